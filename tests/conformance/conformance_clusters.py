@@ -223,7 +223,7 @@ async def served(rt: ShiftedRuntime, api_version: str, *, batch: bool) -> AsyncI
     server = Server(rt, config)
     await server.start()
     assert server.pd is not None
-    addresses = f"127.0.0.1:{server.pd_port}", f"127.0.0.1:{server.port}"
+    addresses = f"127.0.0.1:{server.ports['pd'].port}", f"127.0.0.1:{server.port}"
     cluster = OverTheWire(rt, server.pd.cluster_id, addresses, batch=batch)
     try:
         await cluster.connect()

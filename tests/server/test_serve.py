@@ -90,8 +90,8 @@ def test_another_port_if_the_default_is_used(monkeypatch):
             )
             server = Server(rt, ServeConfig())
             await server.start()
-            assert len({number, server.pd_port, server.port, server.status_port}) == 4
-            assert server.url == f"tikv://127.0.0.1:{server.pd_port}"
+            assert len({number, server.ports["pd"].port, server.port, server.ports["status"].port}) == 4
+            assert server.url == f"tikv://127.0.0.1:{server.ports['pd'].port}"
             await server.stop()
             for option in ("addr", "pd_addr", "status_addr"):
                 busy = Server(rt, any_ports(**{option: f"127.0.0.1:{number}"}))
@@ -185,7 +185,7 @@ def test_nothing_is_served_before_the_server_is_ready(monkeypatch):
         seen = []
 
         def look(engine):
-            with socket.create_connection(("127.0.0.1", server.pd_port), 10) as early:
+            with socket.create_connection(("127.0.0.1", server.ports["pd"].port), 10) as early:
                 early.settimeout(10)
                 try:
                     seen.append(early.recv(1))
@@ -207,8 +207,8 @@ def test_the_number_of_connections_is_limited(monkeypatch):
     async def body(rt):
         server = Server(rt, any_ports())
         await server.start()
-        connections = [await asyncio.open_connection("127.0.0.1", server.pd_port) for _ in range(3)]
-        reader, writer = await asyncio.open_connection("127.0.0.1", server.pd_port)
+        connections = [await asyncio.open_connection("127.0.0.1", server.ports["pd"].port) for _ in range(3)]
+        reader, writer = await asyncio.open_connection("127.0.0.1", server.ports["pd"].port)
         # A reset is also valid.
         with contextlib.suppress(ConnectionError):
             assert await reader.read() == b""
@@ -217,7 +217,7 @@ def test_the_number_of_connections_is_limited(monkeypatch):
         for _ in range(100):
             channel = ClientChannel(rt, address="pd")
             try:
-                await channel.connect("127.0.0.1", server.pd_port, rt.now() + 10)
+                await channel.connect("127.0.0.1", server.ports["pd"].port, rt.now() + 10)
                 await channel.unary("/pdpb.PD/GetMembers", b"", deadline=rt.now() + 10)
                 break
             except RpcError:
@@ -236,7 +236,7 @@ def test_a_stop_ends_streams_and_rejects_new_requests(tmp_path):
     async def body(rt):
         server = Server(rt, any_ports(path=str(tmp_path)))
         await server.start()
-        port = server.pd_port
+        port = server.ports["pd"].port
         channel = ClientChannel(rt, address="pd")
         await channel.connect("127.0.0.1", port, rt.now() + 10)
         stream = channel.stream("/pdpb.PD/Tso", deadline=None)

@@ -68,12 +68,12 @@ class Running:
         return await asyncio.to_thread(fetch)
 
     async def store(self) -> Page:
-        status, _, text = await self.fetch(self.server.status_port, "/metrics")
+        status, _, text = await self.fetch(self.server.ports["status"].port, "/metrics")
         assert status == 200
         return Page(text)
 
     async def pd(self) -> Page:
-        status, _, text = await self.fetch(self.server.pd_port, "/metrics")
+        status, _, text = await self.fetch(self.server.ports["pd"].port, "/metrics")
         assert status == 200
         return Page(text)
 

@@ -61,9 +61,9 @@ def with_server() -> Callable[..., None]:
                 rt, ServeConfig(**{"addr": ANY, "pd_addr": ANY, "status_addr": ANY, **options}), splits_keyspaces=False
             )
             await server.start()
-            channel = ClientChannel(rt, address=f"127.0.0.1:{server.pd_port}")
+            channel = ClientChannel(rt, address=f"127.0.0.1:{server.ports['pd'].port}")
             try:
-                await channel.connect("127.0.0.1", server.pd_port, rt.now() + 10)
+                await channel.connect("127.0.0.1", server.ports["pd"].port, rt.now() + 10)
                 await body(PdCalls(server, channel))
             finally:
                 await channel.close()

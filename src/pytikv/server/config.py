@@ -7,7 +7,6 @@ Sources of the defaults: the ports of PD and TiKV; TiKV's region sizes (componen
 from __future__ import annotations
 
 import dataclasses
-from abc import ABC, abstractmethod
 from typing import Final
 
 from pytikv.codec.address import split_address
@@ -20,7 +19,7 @@ API_VERSIONS: Final = ("1", "1ttl", "2")
 
 
 @dataclasses.dataclass(frozen=True, slots=True, kw_only=True)
-class StoreOptions(ABC):
+class StoreOptions:
     """Options of a server with a store. An address is ``host:port``; port 0 selects a free port."""
 
     path: str | None = None
@@ -48,9 +47,11 @@ class StoreOptions(ABC):
     stop_timeout: float = 5.0
     """How many seconds running requests get to finish when the server stops."""
 
-    @abstractmethod
     def check(self) -> None:
         """Raise ConfigError for invalid options."""
+        if self.api_version not in (None, *API_VERSIONS):
+            raise ConfigError(f"api_version must be one of {', '.join(API_VERSIONS)}, not {self.api_version!r}")
+        self.feed.check()
 
 
 @dataclasses.dataclass(frozen=True, slots=True, kw_only=True)
@@ -66,13 +67,11 @@ class ServeConfig(StoreOptions):
 
     def check(self) -> None:
         """Raise ConfigError for invalid options. The error names the option and the remedy."""
-        if self.api_version not in (None, *API_VERSIONS):
-            raise ConfigError(f"api_version must be one of {', '.join(API_VERSIONS)}, not {self.api_version!r}")
+        StoreOptions.check(self)
         if self.tls is not None and (self.tls.cert is None or self.tls.key is None):
             raise ConfigError("TLS needs both a certificate and a key: set --cert and --key")
         if self.region_split_size_bytes < 1 or self.region_split_keys < 1:
             raise ConfigError("region_split_size_bytes and region_split_keys must be positive")
-        self.feed.check()
         for option, address in (("addr", self.addr), ("pd-addr", self.pd_addr), ("status-addr", self.status_addr)):
             if address is not None:
                 self._check_address(option, address)

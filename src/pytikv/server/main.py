@@ -2,15 +2,18 @@
 
 from __future__ import annotations
 
+import contextlib
 import json
 import sys
 from abc import ABC, abstractmethod
-from collections.abc import Callable
+from collections.abc import Callable, Coroutine
 from typing import Any, Generic, Protocol, TypeVar
 
 from pytikv.errors import TikvError
 from pytikv.rt.interface import Future, Runtime
 from pytikv.rt.main import StopRequest, log_to_stderr, run_main, unless_stopped
+from pytikv.server.engine.interface import Engine
+from pytikv.server.ports import Port
 from pytikv.wire.errors import RpcError
 
 
@@ -22,9 +25,14 @@ _C = TypeVar("_C", bound=_Config)
 
 
 class BaseServer(ABC, Generic[_C]):
-    """A server with a `config`. It serves from `await start()` until `await stop()`."""
+    """A server with an engine, ports and background work. It serves from `await start()` until `await stop()`."""
 
-    config: _C
+    def __init__(self, rt: Runtime, config: _C, engine: Engine | None = None) -> None:
+        self.rt = rt
+        self.config = config
+        self.engine = engine
+        self.ports: dict[str, Port] = {}
+        self._background: Future[None] | None = None
 
     async def start(self) -> None:
         """Open everything and serve. After an error, everything is closed again.
@@ -46,6 +54,35 @@ class BaseServer(ABC, Generic[_C]):
     @abstractmethod
     async def stop(self) -> None:
         """Close everything. Idempotent, also after a failed start."""
+
+    def _start_background(self, work: Callable[[], Coroutine[Any, Any, None]], name: str) -> None:
+        """Run `work`, which `stop` must end."""
+        done = self._background = self.rt.create_future()
+
+        async def run() -> None:
+            try:
+                await work()
+            finally:
+                done.set_result(None)
+
+        self.rt.spawn(run(), name=name)
+
+    async def _close_ports(self, deadline: float) -> None:
+        """Accept no new connections, and let running requests finish until `deadline`."""
+        ports, self.ports = self.ports, {}
+        await self.rt.gather(*(port.close(self.rt, deadline) for port in ports.values()))
+
+    async def _wait_for_background(self, deadline: float) -> None:
+        background, self._background = self._background, None
+        if background is not None:
+            # At most one step is running. The closed engine rejects whatever it still does.
+            with contextlib.suppress(TimeoutError):
+                await self.rt.wait(background, deadline)
+
+    async def _close_engine(self) -> None:
+        engine, self.engine = self.engine, None
+        if engine is not None:
+            await self.rt.run_blocking(engine.close)
 
 
 _S = TypeVar("_S", bound="BaseServer[Any]")

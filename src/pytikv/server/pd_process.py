@@ -9,7 +9,6 @@ continue above all earlier timestamps.
 
 from __future__ import annotations
 
-import contextlib
 import logging
 
 from pytikv.codec.address import split_address
@@ -19,16 +18,14 @@ from pytikv.server.engine.meta import EngineMeta
 from pytikv.server.engine.opening import open_engine
 from pytikv.server.http import shared_port
 from pytikv.server.main import BaseServer, run_server
-from pytikv.server.metrics.exposition import MetricsPage
 from pytikv.server.metrics.pd import PdMetrics
 from pytikv.server.pd.config import PdProcessConfig, url_address
 from pytikv.server.pd.coordinator import Coordinator
 from pytikv.server.pd.http.api import PdApi
-from pytikv.server.pd.http.metrics import pd_families
 from pytikv.server.pd.server import PdConfig, PdServer
 from pytikv.server.pd.services import pd_routes
 from pytikv.server.pd.settings import Settings
-from pytikv.server.ports import Port, open_port
+from pytikv.server.ports import open_port
 
 _STOP_S = 5.0
 _log = logging.getLogger("pytikv.server")
@@ -38,33 +35,30 @@ class PdProcess(BaseServer[PdProcessConfig]):
     """A PD without a store. After `await start()`, clients connect to `urls`, until `await stop()`."""
 
     def __init__(self, rt: Runtime, config: PdProcessConfig) -> None:
-        self.rt = rt
-        self.config = config
+        super().__init__(rt, config)
         self.pd: PdServer | None = None
-        self._engine: Engine | None = None
-        self._ports: list[Port] = []
         self._coordinator: Coordinator | None = None
 
     @property
     def urls(self) -> tuple[str, ...]:
         """The URLs that clients and stores get."""
         scheme = "http" if self.config.tls is None else "https"
-        return self.config.advertise_client_urls or tuple(f"{scheme}://{port.address}" for port in self._ports)
+        return self.config.advertise_client_urls or tuple(f"{scheme}://{port.address}" for port in self.ports.values())
 
     async def _start(self) -> None:
         config, rt = self.config, self.rt
-        self._engine = await rt.run_blocking(open_engine, config.directory, True)
-        for url in config.client_urls:
+        self.engine = await rt.run_blocking(open_engine, config.directory, True)
+        for number, url in enumerate(config.client_urls):
             address = url_address("client-urls", url, tls=config.tls is not None)
-            self._ports.append(await open_port(rt, address, split_address(address), config.tls))
-        self.pd = pd = await rt.run_blocking(self._open_pd, self._engine)
-        settings = await rt.run_blocking(Settings, pd, EngineMeta(self._engine))
+            self.ports[f"client-{number}"] = await open_port(rt, address, split_address(address), config.tls)
+        self.pd = pd = await rt.run_blocking(self._open_pd, self.engine)
+        settings = await rt.run_blocking(Settings, pd)
         self._coordinator = coordinator = Coordinator(rt, pd, settings)
-        rt.spawn(coordinator.run(), name="pd-coordinator")
+        self._start_background(coordinator.run, "pd-coordinator")
         counts = PdMetrics(rt.now)
-        api = PdApi(rt, pd, settings, MetricsPage(pd_families(pd, counts)), coordinator)
+        api = PdApi(rt, pd, settings, counts, coordinator)
         factory = shared_port(rt, pd_routes(rt, pd, counts, coordinator), api.read, api.handle)
-        for port in self._ports:
+        for port in self.ports.values():
             port.serve(factory)
         _log.info("PD %s of cluster %d on %s, data in %s", config.name, pd.cluster_id, self.urls[0], config.directory)
 
@@ -81,16 +75,12 @@ class PdProcess(BaseServer[PdProcessConfig]):
 
     async def stop(self) -> None:
         """Let running requests finish within 5 s, then close everything. Idempotent."""
-        ports, self._ports = self._ports, []
         deadline = self.rt.now() + _STOP_S
-        await self.rt.gather(*(port.close(self.rt, deadline) for port in ports))
+        await self._close_ports(deadline)
         if self._coordinator is not None:
             self._coordinator.stop()
-            with contextlib.suppress(TimeoutError):
-                await self._coordinator.ended(deadline)
-        engine, self._engine = self._engine, None
-        if engine is not None:
-            await self.rt.run_blocking(engine.close)
+        await self._wait_for_background(deadline)
+        await self._close_engine()
 
 
 def main_pd(config: PdProcessConfig, *, as_json: bool = False) -> int:

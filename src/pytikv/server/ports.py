@@ -15,7 +15,7 @@ from typing import Final, Protocol
 
 from pytikv.codec.address import join_address, split_address
 from pytikv.errors import ConfigError
-from pytikv.rt.interface import Listener, Runtime, StreamProtocol, Transport
+from pytikv.rt.interface import Future, Listener, Runtime, StreamProtocol, Transport
 from pytikv.rt.tls import TLS, TlsContext, load_server_tls
 
 MAX_CONNECTIONS: Final = 4096
@@ -85,18 +85,17 @@ class Port:
         self._factory: Factory | None = None
         # The order of a set depends on memory addresses, and simulations must be repeatable.
         self._members: dict[_Member, None] = {}
-        self._emptied: Callable[[], None] = lambda: None
 
     @classmethod
     async def open(cls, rt: Runtime, host: str, port: int, *, or_any: bool, tls: TlsContext | None) -> Port:
         """Listen. With `or_any`, use another free port if `port` is used. Raises OSError."""
         self = cls(host)
         try:
-            self._listener = await rt.listen(host, port, lambda: _Member(self), tls=tls)
+            self._listener = await rt.listen(host, port, lambda: _Member(self, rt), tls=tls)
         except OSError as error:
             if not or_any or error.errno != errno.EADDRINUSE:
                 raise
-            self._listener = await rt.listen(host, 0, lambda: _Member(self), tls=tls)
+            self._listener = await rt.listen(host, 0, lambda: _Member(self, rt), tls=tls)
         return self
 
     @property
@@ -126,28 +125,12 @@ class Port:
         self._members[member] = None
         return self._factory()
 
-    def _left(self, member: _Member) -> None:
-        self._members.pop(member, None)
-        if not self._members:
-            self._emptied()
-
     async def close(self, rt: Runtime, deadline: float) -> None:
         """Stop accepting, let connections finish until `deadline`, then abort them."""
         self._factory = None
         if self._listener is not None:
             await self._listener.close()
-        if not self._members:
-            return
-        emptied = rt.create_future()
-        self._emptied = lambda: None if emptied.done() else emptied.set_result(None)
-        await rt.gather(*(member.shutdown(deadline) for member in list(self._members)))
-        if not self._members:
-            return
-        try:
-            await rt.wait(emptied, deadline)
-        except TimeoutError:
-            for member in list(self._members):
-                member.abort()
+        await rt.gather(*(member.close(rt, deadline) for member in list(self._members)))
 
 
 class _Member(StreamProtocol):
@@ -157,10 +140,11 @@ class _Member(StreamProtocol):
     failed TLS handshake.
     """
 
-    def __init__(self, port: Port) -> None:
+    def __init__(self, port: Port, rt: Runtime) -> None:
         self._port = port
+        self._lost: Future[None] = rt.create_future()
         self._inner: Connection | None = None
-        self._transport: Transport | None = None
+        self._transport: Transport
 
     def connection_made(self, transport: Transport) -> None:
         self._transport = transport
@@ -177,16 +161,18 @@ class _Member(StreamProtocol):
     def connection_lost(self, error: BaseException | None) -> None:
         if self._inner is not None:
             self._inner.connection_lost(error)
-        self._port._left(self)
+        self._port._members.pop(self, None)
+        if not self._lost.done():
+            self._lost.set_result(None)
 
     def writable(self) -> None:
         if self._inner is not None:
             self._inner.writable()
 
-    async def shutdown(self, deadline: float) -> None:
-        if self._inner is not None:
-            await self._inner.shutdown(deadline)
-
-    def abort(self) -> None:
-        if self._transport is not None:
+    async def close(self, rt: Runtime, deadline: float) -> None:
+        assert self._inner is not None
+        await self._inner.shutdown(deadline)
+        try:
+            await rt.wait(self._lost, deadline)
+        except TimeoutError:
             self._transport.abort()

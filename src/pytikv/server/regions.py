@@ -297,11 +297,6 @@ class RegionTable:
             pd.region_heartbeat(part, self._by_id[part.id].peer)
         return parts
 
-    def report_all(self, pd: PdHandle) -> None:
-        """Report all regions to PD, after a start."""
-        for entry in self.entries:
-            pd.region_heartbeat(entry.meta, entry.peer)
-
 
 def without_timestamp(key: bytes) -> bytes:
     """Convert a stored key to a region key: if it starts with an encoded key, remove the rest."""

@@ -26,12 +26,10 @@ from pytikv.server.feed.service import feed_routes
 from pytikv.server.gc_worker import GcWorker
 from pytikv.server.http import HttpProtocol, shared_port
 from pytikv.server.main import run_server, stops_within
-from pytikv.server.metrics.exposition import MetricsPage
 from pytikv.server.metrics.pd import PdMetrics
 from pytikv.server.metrics.store_families import store_stats
 from pytikv.server.mixed_data import MixedDataWarning
 from pytikv.server.pd.http.api import PdApi
-from pytikv.server.pd.http.metrics import pd_families
 from pytikv.server.pd.server import PdConfig, PdServer
 from pytikv.server.pd.services import pd_routes
 from pytikv.server.pd.settings import Settings
@@ -73,19 +71,9 @@ class Server(StoreHost[ServeConfig]):
     # --- addresses ----------------------------------------------------------------------------------------------------
 
     @property
-    def pd_port(self) -> int:
-        """PD's port."""
-        return self._ports["pd"].port
-
-    @property
     def port(self) -> int:
         """The store's port."""
-        return self._ports["store"].port
-
-    @property
-    def status_port(self) -> int:
-        """The port of the store's status endpoints."""
-        return self._ports["status"].port
+        return self.ports["store"].port
 
     @property
     def url(self) -> str:
@@ -93,7 +81,7 @@ class Server(StoreHost[ServeConfig]):
         return f"tikv://{self._advertised('pd')}"
 
     def _advertised(self, name: str) -> str:
-        port = self._ports[name]
+        port = self.ports[name]
         return join_address(self.config.advertise_host or port.host, port.port)
 
     # --- start --------------------------------------------------------------------------------------------------------
@@ -105,7 +93,7 @@ class Server(StoreHost[ServeConfig]):
         store = self.store = await rt.run_blocking(self._open_store, engine, pd)
         await self._send_heartbeat(pd, store)
         self._serve(pd, store)
-        self._start_background(lambda: self._run_background(pd, store))
+        self._start_background(lambda: self._run_background(pd, store), "store")
         where = self._advertised("pd"), self._advertised("store"), self._advertised("status")
         _log.info("PD on %s, store on %s, status on %s, data in %s", *where, config.path or "memory")
 
@@ -134,13 +122,13 @@ class Server(StoreHost[ServeConfig]):
         rt, counts = self.rt, PdMetrics(self.rt.now)
         pd.resolved.ask_store = lambda: pd.resolved.report(store.id, store.txn.ranges.safe_ts(EVERYTHING))
         for_pd = pd_routes(rt, pd, counts)
-        api = PdApi(rt, pd, Settings(pd, EngineMeta(store.engine)), MetricsPage(pd_families(pd, counts)))
+        api = PdApi(rt, pd, Settings(pd), counts)
         service = KvService(store, sync=self.config.sync, now=rt.now, metrics=self.metrics)
         status = self._status_handler(store, (self._advertised("pd"),), _HEARTBEAT_S)
-        self._ports["pd"].serve(shared_port(rt, for_pd, api.read, api.handle))
+        self.ports["pd"].serve(shared_port(rt, for_pd, api.read, api.handle))
         source = LocalSource(self.feeds, store.engine, store.txn, store.regions, pd, sync=self.config.sync)
         self._serve_store({**tikv_routes(rt, service), **feed_routes(rt, source)})
-        self._ports["status"].serve(lambda: HttpProtocol(rt, status))
+        self.ports["status"].serve(lambda: HttpProtocol(rt, status))
 
     # --- background work ----------------------------------------------------------------------------------------------
 

@@ -12,14 +12,15 @@ that they cannot fill the memory. Source: TiKV src/server/status_server and a re
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from typing import Any
 
 from pytikv._version import __version__
 from pytikv.server.cleanup import ROUND_S
 from pytikv.server.config import StoreOptions
 from pytikv.server.http import HttpRequest, HttpResponse, PageHandler, json_response, text_response
-from pytikv.server.metrics.exposition import MetricsPage
+from pytikv.server.metrics.exposition import metrics_page
+from pytikv.server.metrics.model import Family
 from pytikv.server.metrics.store import StoreMetrics
 from pytikv.server.storage.api_version import ApiVersion
 from pytikv.server.storage.limits import MAX_ENTRY_BYTES, MAX_KEY_BYTES
@@ -28,7 +29,7 @@ from pytikv.server.traffic import REPORT_S
 
 
 def status_handler(
-    config: dict[str, Any], page: MetricsPage, metrics: StoreMetrics, now: Callable[[], float]
+    config: dict[str, Any], families: Callable[[], Iterable[Family]], metrics: StoreMetrics, now: Callable[[], float]
 ) -> PageHandler:
     """Return the handler for a store's status port, with a timer for each method and path."""
 
@@ -38,7 +39,7 @@ def status_handler(
         if request.segments == (b"config",):
             return "/config", json_response(config)
         if request.segments == (b"metrics",):
-            return "/metrics", page.answer(request.accept)
+            return "/metrics", metrics_page(families(), request.accept)
         return "unknown", text_response("path not found", 404)
 
     def handle(request: HttpRequest) -> HttpResponse:

@@ -10,6 +10,7 @@ Source: TiKV components/server node.rs (bootstrap).
 
 from __future__ import annotations
 
+import copy
 import dataclasses
 import functools
 from collections.abc import Callable
@@ -150,10 +151,9 @@ def open_store(
     if pd.is_bootstrapped:
         pd.put_store(meta(store_id))
     else:
-        first = metapb.Region()
-        first.CopyFrom(regions.entries[0].meta)
-        pd.bootstrap(meta(store_id), first)
-    regions.report_all(pd)
+        pd.bootstrap(meta(store_id), copy.deepcopy(regions.entries[0].meta))
+    for entry in regions.entries:
+        pd.region_heartbeat(entry.meta, entry.peer)
     clocks = Clocks(now_s, CausalTs(pd.get_ts, _CAUSAL_BLOCK), lambda: pd.get_ts(1))
     split = functools.partial(regions.split, pd=pd)
     return make_store(store_id, pd.cluster_id, engine, api_version, regions=regions, clocks=clocks, pd=pd, split=split)

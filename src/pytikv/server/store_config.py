@@ -8,23 +8,31 @@ TiKV cmd/tikv-server, src/config/mod.rs; `raft-store` was the name of `raftstore
 from __future__ import annotations
 
 import dataclasses
-import logging
-from collections.abc import Callable, Mapping
-from typing import Any, Final
+import functools
+from collections.abc import Mapping
+from typing import Final
 
 from pytikv.codec.address import split_address
 from pytikv.errors import ConfigError
-from pytikv.rt.tls import TLS
-from pytikv.server.config import API_VERSIONS, StoreOptions
+from pytikv.server.config import StoreOptions
 from pytikv.server.feed.hub import FeedSettings
 from pytikv.server.ports import check_exposure
 from pytikv.server.raftstore.peer_log import LogLimits
 from pytikv.server.raftstore.timing import Timing
 from pytikv.server.store_config_names import KNOWN
-from pytikv.server.toml_file import duration_s, read_toml, size_bytes
-from pytikv.settings.kinds import fail
-
-_log = logging.getLogger("pytikv.server")
+from pytikv.server.toml_file import (
+    Options,
+    count,
+    duration_s,
+    fields,
+    read_toml,
+    size_bytes,
+    texts,
+    tls_of,
+    tls_options,
+    warn_of_unused,
+)
+from pytikv.settings.kinds import fail, text
 
 
 @dataclasses.dataclass(frozen=True, slots=True, kw_only=True)
@@ -50,8 +58,7 @@ class StoreServerConfig(StoreOptions):
 
     def check(self) -> None:
         """Raise ConfigError if an option is invalid."""
-        if self.api_version not in (None, *API_VERSIONS):
-            raise ConfigError(f"api_version is {self.api_version!r}; it must be one of {', '.join(API_VERSIONS)}")
+        StoreOptions.check(self)
         if self.tls is not None and (self.tls.cert is None or self.tls.key is None):
             raise ConfigError("TLS needs a certificate and a key: give both security.cert-path and security.key-path")
         if not self.pd:
@@ -59,7 +66,6 @@ class StoreServerConfig(StoreOptions):
         if self.region_split_size_bytes < 1 or self.region_split_keys < 1:
             raise ConfigError("region-split-size and region-split-keys must be positive")
         self.timing.check()
-        self.feed.check()
         is_safe = self.tls is not None or self.insecure
         told = {"addr": self.advertise_addr, "status_addr": self.advertise_status_addr}
         for option, advertised in told.items():
@@ -69,27 +75,17 @@ class StoreServerConfig(StoreOptions):
                 check_exposure(option.replace("_", "-"), address, is_safe=is_safe, advertise=advertise)
 
 
-def _text(name: str, value: object) -> str:
-    if not isinstance(value, str):
-        raise fail(name, "a text", value)
-    return value
-
-
-def _address(name: str, value: object) -> str | None:
-    text = _text(name, value)
+def _address(name: str, value: object) -> str:
+    address: str = text(name, value)
     try:
-        split_address(text)
+        split_address(address)
     except ValueError as error:
         raise ConfigError(f"{name}: {error}") from None
-    return text
+    return address
 
 
-def _texts(name: str, value: object) -> tuple[str, ...]:
-    if isinstance(value, str):
-        value = [part.strip() for part in value.split(",") if part.strip()]
-    if not isinstance(value, list | tuple) or not all(isinstance(item, str) for item in value):
-        raise fail(name, "a list of texts", value)
-    return tuple(value)
+def _endpoints(name: str, value: object) -> tuple[str, ...]:
+    return tuple(part.strip() for part in texts(name, value) if part.strip())
 
 
 def _labels(name: str, value: object) -> tuple[tuple[str, str], ...]:
@@ -103,41 +99,35 @@ def _labels(name: str, value: object) -> tuple[tuple[str, str], ...]:
     return tuple((str(key), str(label)) for key, label in value.items())
 
 
-def _count(name: str, value: object) -> int:
-    if not isinstance(value, int) or isinstance(value, bool) or value < 1:
-        raise fail(name, "a number, 1 or more", value)
-    return value
+_positive: Final = functools.partial(count, least=1)
 
 
-_Places = Mapping[str, tuple[str, Callable[[str, Any], Any]]]
-"""For each option, its field and the function that checks its value."""
-
-_PLACES: Final[_Places] = {
-    "pd.endpoints": ("pd", _texts),
-    "storage.data-dir": ("path", _text),
+_PLACES: Final[Options] = {
+    "pd.endpoints": ("pd", _endpoints),
+    "storage.data-dir": ("path", text),
     "server.addr": ("addr", _address),
     "server.advertise-addr": ("advertise_addr", _address),
     "server.status-addr": ("status_addr", _address),
     "server.advertise-status-addr": ("advertise_status_addr", _address),
     "server.labels": ("labels", _labels),
     "coprocessor.region-split-size": ("region_split_size_bytes", size_bytes),
-    "coprocessor.region-split-keys": ("region_split_keys", _count),
+    "coprocessor.region-split-keys": ("region_split_keys", _positive),
 }
-_OF_TIMING: Final[_Places] = {
+_OF_TIMING: Final[Options] = {
     "raftstore.raft-base-tick-interval": ("tick_s", duration_s),
-    "raftstore.raft-election-timeout-ticks": ("election_ticks", _count),
-    "raftstore.raft-heartbeat-ticks": ("heartbeat_ticks", _count),
+    "raftstore.raft-election-timeout-ticks": ("election_ticks", _positive),
+    "raftstore.raft-heartbeat-ticks": ("heartbeat_ticks", _positive),
 }
-_OF_LOG: Final[_Places] = {
-    "raftstore.raft-log-gc-count-limit": ("entries", _count),
+_OF_LOG: Final[Options] = {
+    "raftstore.raft-log-gc-count-limit": ("entries", _positive),
     "raftstore.raft-log-gc-size-limit": ("size_bytes", size_bytes),
 }
-_OF_FEED: Final[_Places] = {
+_OF_FEED: Final[Options] = {
     "cdc.min-ts-interval": ("min_ts_interval_s", duration_s),
     "cdc.sink-memory-quota": ("memory_quota_bytes", size_bytes),
-    "cdc.incremental-scan-concurrency-limit": ("scan_limit", _count),
+    "cdc.incremental-scan-concurrency-limit": ("scan_limit", _positive),
 }
-_OF_TLS: Final = {"security.ca-path": "ca", "security.cert-path": "cert", "security.key-path": "key"}
+_OF_TLS: Final = tls_options("security.ca-path")
 _API: Final = frozenset(("storage.api-version", "storage.enable-ttl"))
 _OLD: Final = "raft-store."
 OPTIONS: Final = KNOWN | {_OLD + name.partition(".")[2] for name in KNOWN if name.startswith("raftstore.")}
@@ -148,24 +138,17 @@ def gather_store_config(path: str | None, flags: Mapping[str, object], *, insecu
     """Return the configuration from a file and from flags, which have the same names. Raises ConfigError, OSError."""
     found = {} if path is None else read_toml(path, OPTIONS)
     values = {name.replace(_OLD, "raftstore.", 1) if name.startswith(_OLD) else name: found[name] for name in found}
-    unused = sorted(set(values) - {*_PLACES, *_OF_TIMING, *_OF_LOG, *_OF_FEED, *_OF_TLS, *_API})
-    if unused:
-        _log.warning("%s: these options have no effect here: %s", path, ", ".join(unused))
+    warn_of_unused(path, values, {*_PLACES, *_OF_TIMING, *_OF_LOG, *_OF_FEED, *_OF_TLS, *_API})
     values |= flags
-    files = {place: _text(name, values[name]) or None for name, place in _OF_TLS.items() if name in values}
     return StoreServerConfig(
-        **{name: value for name, value in _fields(values, _PLACES).items() if value != ""},
-        timing=Timing(**_fields(values, _OF_TIMING)),
-        log_limits=LogLimits(**_fields(values, _OF_LOG)),
-        feed=FeedSettings(**_fields(values, _OF_FEED)),
+        **{name: value for name, value in fields(values, _PLACES).items() if value != ""},
+        timing=Timing(**fields(values, _OF_TIMING)),
+        log_limits=LogLimits(**fields(values, _OF_LOG)),
+        feed=FeedSettings(**fields(values, _OF_FEED)),
         api_version=_api_version(values),
-        tls=TLS(**files) if any(files.values()) else None,
+        tls=tls_of(values, _OF_TLS),
         insecure=insecure,
     )
-
-
-def _fields(values: Mapping[str, object], places: _Places) -> dict[str, Any]:
-    return {place: read(name, values[name]) for name, (place, read) in places.items() if name in values}
 
 
 def _api_version(values: Mapping[str, object]) -> str | None:

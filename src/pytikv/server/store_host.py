@@ -6,11 +6,9 @@ once. A server is used by one event loop, and only once.
 
 from __future__ import annotations
 
-import contextlib
-import itertools
 from abc import abstractmethod
-from collections.abc import Callable, Coroutine, Mapping
-from typing import Any, Final, TypeVar
+from collections.abc import Iterator, Mapping
+from typing import Final, TypeVar
 
 from pytikv.proto import metapb_pb2 as metapb
 from pytikv.rt.interface import Future, Runtime
@@ -23,11 +21,11 @@ from pytikv.server.feed.metrics import feed_families
 from pytikv.server.health import health_routes
 from pytikv.server.http import PageHandler
 from pytikv.server.main import BaseServer
-from pytikv.server.metrics.exposition import MetricsPage
+from pytikv.server.metrics.model import Family
 from pytikv.server.metrics.store import StoreMetrics
 from pytikv.server.metrics.store_families import store_families
 from pytikv.server.pd.members import VERSION
-from pytikv.server.ports import Port, open_port
+from pytikv.server.ports import open_port
 from pytikv.server.services.forwarding import Forwarder
 from pytikv.server.splits import SplitLimits
 from pytikv.server.status import shown_config, status_handler
@@ -45,17 +43,13 @@ class StoreHost(BaseServer[_C]):
     """A server with a store."""
 
     def __init__(self, rt: Runtime, config: _C, engine: Engine | None) -> None:
-        self.rt = rt
-        self.config = config
-        self.engine = engine
+        super().__init__(rt, config, engine)
         self.metrics = StoreMetrics()
         self.feeds = FeedHub(config.feed)
         self._split_limits = SplitLimits(config.region_split_size_bytes, config.region_split_keys)
-        self._ports: dict[str, Port] = {}
         self._forwarder: Forwarder | None = None
         self._started_s = int(rt.time())
         self._stopping: Future[None] = rt.create_future()
-        self._background: Future[None] | None = None
 
     @abstractmethod
     def _advertised(self, name: str) -> str:
@@ -67,7 +61,7 @@ class StoreHost(BaseServer[_C]):
         if self.engine is None:
             self.engine = await self.rt.run_blocking(open_engine, config.path, config.sync, buffers)
         for name, address in addresses.items():
-            self._ports[name] = await open_port(self.rt, address, (_HOST, _DEFAULT_PORTS[name]), config.tls)
+            self.ports[name] = await open_port(self.rt, address, (_HOST, _DEFAULT_PORTS[name]), config.tls)
         return self.engine
 
     def _store_meta(self, store_id: int) -> metapb.Store:
@@ -86,44 +80,25 @@ class StoreHost(BaseServer[_C]):
         tls = self.config.tls
         forwarder = self._forwarder = Forwarder(self.rt, None if tls is None else load_client_tls(tls))
         served = {**forwarder.around(routes), **health_routes()}
-        self._ports["store"].serve(lambda: ServerConnection(self.rt, served))
+        self.ports["store"].serve(lambda: ServerConnection(self.rt, served))
 
     def _status_handler(self, store: Store, pd_endpoints: tuple[str, ...], heartbeat_s: float) -> PageHandler:
         """Return the handler of ``/status``, ``/config`` and ``/metrics``."""
         addr, status_addr = self._advertised("store"), self._advertised("status")
+        started_at_s = self.rt.time()
         config = shown_config(self.config, store.api_version, addr, status_addr, pd_endpoints, heartbeat_s)
-        families = store_families(store, self.metrics, VERSION, self.rt.time())
-        page = MetricsPage(lambda: itertools.chain(families(), feed_families(self.feeds)))
-        return status_handler(config, page, self.metrics, self.rt.now)
 
-    def _start_background(self, work: Callable[[], Coroutine[Any, Any, None]]) -> None:
-        """Run `work`, which must end when `_stopping` is done."""
-        done = self._background = self.rt.create_future()
+        def families() -> Iterator[Family]:
+            yield from store_families(store, self.metrics, VERSION, started_at_s)
+            yield from feed_families(self.feeds)
 
-        async def run() -> None:
-            try:
-                await work()
-            finally:
-                done.set_result(None)
-
-        self.rt.spawn(run(), name="store")
+        return status_handler(config, families, self.metrics, self.rt.now)
 
     async def _stop_serving(self) -> None:
         """Accept no new connections, and give requests and then the background work `stop_timeout` to end."""
-        ports, self._ports = self._ports, {}
-        deadline = self.rt.now() + self.config.stop_timeout
         if not self._stopping.done():
             self._stopping.set_result(None)
-        await self.rt.gather(*(port.close(self.rt, deadline) for port in ports.values()))
+        await self._close_ports(self.rt.now() + self.config.stop_timeout)
         if self._forwarder is not None:
             self._forwarder.close()
-        background, self._background = self._background, None
-        if background is not None:
-            # At most one step over some thousand keys is running. The closed engine rejects whatever it still does.
-            with contextlib.suppress(TimeoutError):
-                await self.rt.wait(background, self.rt.now() + self.config.stop_timeout)
-
-    async def _close_engine(self) -> None:
-        engine, self.engine = self.engine, None
-        if engine is not None:
-            await self.rt.run_blocking(engine.close)
+        await self._wait_for_background(self.rt.now() + self.config.stop_timeout)

@@ -102,7 +102,7 @@ class StoreServer(StoreHost[StoreServerConfig]):
 
     def _advertised(self, name: str) -> str:
         given = self.config.advertise_addr if name == "store" else self.config.advertise_status_addr
-        return given or self._ports[name].address
+        return given or self.ports[name].address
 
     # --- start --------------------------------------------------------------------------------------------------------
 
@@ -199,13 +199,13 @@ class StoreServer(StoreHost[StoreServerConfig]):
         rt.spawn(catching_up.run(), name="catching up")
         pages = store_pages(self._status_handler(store, self.config.pd, _HEARTBEAT_S), catching_up, transport.faults)
         self._serve_store(routes)
-        self._ports["status"].serve(lambda: HttpProtocol(rt, pages, writes=True))
+        self.ports["status"].serve(lambda: HttpProtocol(rt, pages, writes=True))
         self._worker = PdWorker(rt, pd, admin, lambda: self._stats(store, raft))
         self._worker.start()
         rt.spawn(remove_stale_replicas(rt, pd, raft), name="stale replicas")
         rt.spawn(report_resolved_ts(rt, pd, raft, store.txn), name="resolved ts")
         growth = Growth(rt, admin, context.engine, self._split_limits)
-        self._start_background(lambda: self._run_background(context, store, raft, pd, growth))
+        self._start_background(lambda: self._run_background(context, store, raft, pd, growth), "store")
         _log.info("store %d on %s, status on %s", self.store_id, self.address, self.status_address)
 
     def _stats(self, store: Store, raft: RaftStore) -> pdpb.StoreStats:

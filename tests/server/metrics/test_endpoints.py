@@ -8,12 +8,12 @@ import sys
 import pytest
 
 from pytikv.codec.api import NULL_KEYSPACE_ID
-from pytikv.errors import ConfigError, WriteConflict
+from pytikv.errors import WriteConflict
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
 from pytikv.proto import metapb_pb2 as metapb
 from pytikv.proto import resource_manager_pb2 as rmpb
 from pytikv.server.gc_worker import GcWorker
-from pytikv.server.metrics.exposition import REMEDY, MetricsPage
+from pytikv.server.metrics.exposition import REMEDY, metrics_page
 from pytikv.server.metrics.model import Histogram, counter, exponential, gauge, histogram
 from pytikv.wire.channel import ClientChannel
 from pytikv.wire.errors import RpcError
@@ -54,22 +54,18 @@ def test_an_endpoint_with_another_registry():
         counter("b", "B.", [({"x": 'q"\n'}, 1)]),
         gauge("c", "C.", [({}, 0)]),
     ]
-    page = MetricsPage(lambda: families)
-    text = page.render()[0].decode()
+    text = metrics_page(families).body.decode()
     assert "# TYPE a_total counter\na_total 3.0\n" in text
     assert '# TYPE b untyped\nb{x="q\\"\\n"} 1.0\n' in text
     assert "# TYPE c gauge\nc 0.0\n" in text
-    body, content_type = page.render("application/openmetrics-text; version=1.0.0, text/plain;q=0.5")
-    assert content_type.startswith("application/openmetrics-text")
-    assert body.endswith(b"# EOF\n")
+    page = metrics_page(families, "application/openmetrics-text; version=1.0.0, text/plain;q=0.5")
+    assert page.content_type.startswith("application/openmetrics-text")
+    assert page.body.endswith(b"# EOF\n")
 
 
 def test_without_the_library(monkeypatch):
     monkeypatch.setitem(sys.modules, "prometheus_client", None)
-    page = MetricsPage(lambda: [])
-    with pytest.raises(ConfigError, match="prometheus_client"):
-        page.render()
-    answer = page.answer()
+    answer = metrics_page([])
     assert (answer.status, answer.body.decode()) == (501, REMEDY + "\n")
 
 
@@ -303,7 +299,7 @@ def test_resource_groups(running):
 
 def test_heads_kinds_and_unknown_paths(running, monkeypatch):
     async def body(server):
-        port = server.server.status_port
+        port = server.server.ports["status"].port
         status, kind, text = await server.fetch(port, "/metrics", method="HEAD")
         assert (status, text) == (200, "")
         assert kind.startswith("text/plain; version=0.0.4")
@@ -319,9 +315,9 @@ def test_heads_kinds_and_unknown_paths(running, monkeypatch):
         assert page.value(name, method="GET", path="unknown") == 2
         assert page.value(name, method="HEAD", path="/status") == 1
         monkeypatch.setitem(sys.modules, "prometheus_client", None)
-        for port in (server.server.status_port, server.server.pd_port):
+        for port in (server.server.ports["status"].port, server.server.ports["pd"].port):
             status, _, text = await server.fetch(port, "/metrics")
             assert (status, text) == (501, REMEDY + "\n")
-        assert (await server.fetch(server.server.status_port, "/status"))[0] == 200
+        assert (await server.fetch(server.server.ports["status"].port, "/status"))[0] == 200
 
     running(body)

@@ -69,7 +69,7 @@ def test_a_restart_keeps_the_cluster(run):
         (region_id,) = cluster.regions
         await cluster.until(lambda: voters(cluster, region_id) == set(stores))
         cluster_id, pd = cluster.cluster_id, cluster.process.pd
-        last_id, last_ts = pd.last_id, pd.get_ts()
+        last_id, last_ts = pd.ids.last, pd.get_ts()
         await cluster.stop()
         await cluster.start()
         pd = cluster.process.pd

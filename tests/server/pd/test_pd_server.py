@@ -13,6 +13,7 @@ from pytikv.server.engine.memory import MemoryEngine
 from pytikv.server.engine.meta import EngineMeta
 from pytikv.server.pd.errors import PdError
 from pytikv.server.pd.server import PdConfig, PdServer
+from pytikv.server.pd.state.regions import RegionInfo
 
 
 class Clock:
@@ -138,7 +139,7 @@ def test_splits_and_heartbeats_survive_restarts():
     ids = pd.ask_batch_split(a_region(), 2)
     assert len({i for region_id, peers in ids for i in (region_id, *peers)}) == 4
     (left_id, _), _ = ids
-    pd.region_heartbeat(a_region(left_id, b"", b"m", 2), metapb.Peer(id=3, store_id=1), approximate_keys=5)
+    pd.regions.report(RegionInfo(a_region(left_id, b"", b"m", 2), metapb.Peer(id=3, store_id=1), approximate_keys=5))
     pd.region_heartbeat(a_region(2, b"m", b"", 2), metapb.Peer(id=3, store_id=1))
     pd.region_heartbeat(a_region(2, b"", b"", 1), metapb.Peer(id=3, store_id=1))  # late: ignored
     assert len(pd.regions) == 2

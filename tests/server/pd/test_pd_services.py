@@ -40,7 +40,7 @@ def test_members_and_info(with_server):
         members = await calls.call("/pdpb.PD/GetMembers", pdpb.GetMembersRequest(), pdpb.GetMembersResponse)
         assert members.header.cluster_id == calls.server.pd.cluster_id != 0
         assert members.leader == members.etcd_leader == members.members[0]
-        assert list(members.leader.client_urls) == [f"http://127.0.0.1:{calls.server.pd_port}"]
+        assert list(members.leader.client_urls) == [f"http://127.0.0.1:{calls.server.ports['pd'].port}"]
         data = await calls.channel.unary("/pdpb.PD/GetClusterInfo", b"", deadline=calls.deadline)
         info = pdpb.GetClusterInfoResponse.FromString(data)
         assert list(info.serviceModes) == [pdpb.PD_SVC_MODE]
@@ -185,7 +185,7 @@ def test_stores_and_ids(with_server):
     async def body(calls):
         stores = (await calls.pd("GetAllStores", pdpb.GetAllStoresRequest())).stores
         assert [store.address for store in stores] == [f"127.0.0.1:{calls.server.port}"]
-        assert stores[0].status_address == f"127.0.0.1:{calls.server.status_port}"
+        assert stores[0].status_address == f"127.0.0.1:{calls.server.ports['status'].port}"
         one = await calls.pd("GetStore", pdpb.GetStoreRequest(store_id=stores[0].id))
         assert one.store == stores[0]
         for store_id in (0, 987654):

@@ -11,10 +11,9 @@ The library chooses the text format, or OpenMetrics if the `Accept` header reque
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Iterable
 from typing import TYPE_CHECKING, Final
 
-from pytikv.errors import ConfigError
 from pytikv.server.http import HttpResponse, text_response
 from pytikv.server.metrics.model import Family
 
@@ -26,40 +25,25 @@ REMEDY: Final = 'metrics need prometheus_client: pip install "pytikv[metrics]"'
 _TOTAL: Final = "_total"
 
 
-class MetricsPage:
-    """A ``/metrics`` endpoint. `families()` is called for each request."""
+def metrics_page(families: Iterable[Family], accept: str = "") -> HttpResponse:
+    """Return the response of ``/metrics`` for an `Accept` header. If the library is missing, 501 with the remedy."""
+    try:
+        from prometheus_client import CollectorRegistry, ProcessCollector
+        from prometheus_client.exposition import choose_encoder
+        from prometheus_client.metrics_core import Metric
+        from prometheus_client.registry import Collector
+    except ImportError:
+        return text_response(REMEDY, 501)
 
-    def __init__(self, families: Callable[[], Iterable[Family]]) -> None:
-        self._families = families
+    class Families(Collector):
+        def collect(self) -> Iterable[Metric]:
+            return (_metric(Metric, family) for family in families)
 
-    def render(self, accept: str = "") -> tuple[bytes, str]:
-        """Return the body and its content type for an `Accept` header. Raises ConfigError, see `REMEDY`."""
-        try:
-            from prometheus_client import CollectorRegistry, ProcessCollector
-            from prometheus_client.exposition import choose_encoder
-            from prometheus_client.metrics_core import Metric
-            from prometheus_client.registry import Collector
-        except ImportError:
-            raise ConfigError(REMEDY) from None
-        families = self._families
-
-        class Families(Collector):
-            def collect(self) -> Iterable[Metric]:
-                return (_metric(Metric, family) for family in families())
-
-        registry = CollectorRegistry(auto_describe=False)
-        ProcessCollector(registry=registry)
-        registry.register(Families())
-        encode, content_type = choose_encoder(accept)
-        return encode(registry), content_type
-
-    def answer(self, accept: str = "") -> HttpResponse:
-        """Return the metrics as a response. If the library is missing, 501 with the remedy."""
-        try:
-            body, content_type = self.render(accept)
-        except ConfigError as error:
-            return text_response(str(error), 501)
-        return HttpResponse(200, body, content_type)
+    registry = CollectorRegistry(auto_describe=False)
+    ProcessCollector(registry=registry)
+    registry.register(Families())
+    encode, content_type = choose_encoder(accept)
+    return HttpResponse(200, encode(registry), content_type)
 
 
 def _metric(make: type[Metric], family: Family) -> Metric:

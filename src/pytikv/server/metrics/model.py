@@ -14,11 +14,11 @@ from __future__ import annotations
 import dataclasses
 from bisect import bisect_left
 from collections.abc import Iterable, Mapping
-from typing import Final, Literal, NamedTuple
+from typing import Literal, NamedTuple, TypeVar
 
 Kind = Literal["counter", "gauge", "histogram"]
 Labels = Mapping[str, str]
-NO_LABELS: Final[Labels] = {}
+_T = TypeVar("_T")
 
 
 def exponential(start: float, factor: float, count: int) -> tuple[float, ...]:
@@ -67,21 +67,33 @@ class Family:
     samples: tuple[Sample, ...]
 
 
-def counter(name: str, help: str, values: Iterable[tuple[Labels, float]]) -> Family:
-    """Return a family of counters."""
-    return Family(name, help, "counter", tuple(Sample("", labels, value) for labels, value in values))
+def by(label: str, values: Mapping[str, _T]) -> list[tuple[Labels, _T]]:
+    """Return values with their keys as the values of one label, in order."""
+    return [({label: name}, value) for name, value in sorted(values.items())]
 
 
-def gauge(name: str, help: str, values: Iterable[tuple[Labels, float]]) -> Family:
-    """Return a family of gauges."""
-    return Family(name, help, "gauge", tuple(Sample("", labels, value) for labels, value in values))
+def counter(name: str, help: str, values: float | Iterable[tuple[Labels, float]], /, **common: str) -> Family:
+    """Return a family of one counter, or of counters with their labels. `common`: the labels that all have."""
+    return Family(name, help, "counter", _samples(values, common))
 
 
-def histogram(name: str, help: str, values: Iterable[tuple[Labels, Histogram]]) -> Family:
-    """Return a family of histograms, with cumulative buckets."""
+def gauge(name: str, help: str, values: float | Iterable[tuple[Labels, float]], /, **common: str) -> Family:
+    """Return a family of gauges, like `counter`."""
+    return Family(name, help, "gauge", _samples(values, common))
+
+
+def _samples(values: float | Iterable[tuple[Labels, float]], common: Labels) -> tuple[Sample, ...]:
+    if not isinstance(values, Iterable):
+        return (Sample("", common, values),)
+    return tuple(Sample("", {**labels, **common}, value) for labels, value in values)
+
+
+def histogram(name: str, help: str, values: Histogram | Iterable[tuple[Labels, Histogram]], /, **common: str) -> Family:
+    """Return a family of histograms, like `counter`, with cumulative buckets."""
     samples: list[Sample] = []
-    for labels, each in values:
-        below = 0
+    pairs: Iterable[tuple[Labels, Histogram]] = [({}, values)] if isinstance(values, Histogram) else values
+    for own, each in pairs:
+        labels, below = {**own, **common}, 0
         for bound, count in zip((*map(_shown, each.bounds), "+Inf"), each.counts, strict=True):
             below += count
             samples.append(Sample("_bucket", {**labels, "le": bound}, below))

@@ -11,12 +11,12 @@ src/storage/metrics.rs, components/engine_rocks/src/rocks_metrics.rs, components
 from __future__ import annotations
 
 import os
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Iterator, Mapping
 
 from pytikv.errors import StorageError
 from pytikv.proto import pdpb_pb2 as pdpb
 from pytikv.server.engine.interface import CF_DEFAULT, CF_LOCK, CF_RAFT, CF_WRITE
-from pytikv.server.metrics.model import NO_LABELS, Family, Histogram, Labels, counter, gauge, histogram
+from pytikv.server.metrics.model import Family, Histogram, Labels, by, counter, gauge, histogram
 from pytikv.server.metrics.store import StoreMetrics, command_of
 from pytikv.server.store import Store
 
@@ -39,39 +39,27 @@ def store_stats(store: Store) -> pdpb.StoreStats:
     )
 
 
-def store_families(
-    store: Store, metrics: StoreMetrics, version: str, started_at_s: float
-) -> Callable[[], Iterator[Family]]:
-    """Return a function that creates all metrics for a store's endpoint."""
-
-    def families() -> Iterator[Family]:
-        yield gauge(
-            "tikv_server_info",
-            "Start time of the server in Unix seconds, by version.",
-            [({"version": version, "hash": "None"}, started_at_s)],
-        )
-        yield gauge("tikv_server_cpu_cores_quota", "CPU cores that the server may use.", _plain(_cpus()))
-        yield from _messages(metrics)
-        yield from _storage(metrics)
-        yield from _scheduler(store, metrics)
-        yield from _locks(store, metrics)
-        yield from _background(metrics, store)
-        try:
-            yield from _sizes(store)
-        except StorageError:
-            # The engine is closing.
-            return
-        yield from _rocksdb(store)
-
-    return families
-
-
-def _plain(value: float) -> list[tuple[Labels, float]]:
-    return [(NO_LABELS, value)]
-
-
-def _by(label: str, values: Mapping[str, float]) -> list[tuple[Labels, float]]:
-    return [({label: name}, value) for name, value in sorted(values.items())]
+def store_families(store: Store, metrics: StoreMetrics, version: str, started_at_s: float) -> Iterator[Family]:
+    """Yield all metrics for a store's endpoint."""
+    yield gauge(
+        "tikv_server_info",
+        "Start time of the server in Unix seconds, by version.",
+        started_at_s,
+        version=version,
+        hash="None",
+    )
+    yield gauge("tikv_server_cpu_cores_quota", "CPU cores that the server may use.", _cpus())
+    yield from _messages(metrics)
+    yield from _storage(metrics)
+    yield from _scheduler(store, metrics)
+    yield from _locks(store, metrics)
+    yield from _background(metrics, store)
+    try:
+        yield from _sizes(store)
+    except StorageError:
+        # The engine is closing.
+        return
+    yield from _rocksdb(store)
 
 
 def _histograms(label: str, values: Mapping[str, Histogram]) -> list[tuple[Labels, Histogram]]:
@@ -89,16 +77,12 @@ def _messages(metrics: StoreMetrics) -> Iterator[Family]:
         "Time from the arrival of a request until its answer was sent.",
         [({**labels, "priority": "unknown"}, each) for labels, each in times],
     )
-    yield counter("tikv_grpc_msg_fail_total", "Requests that ended without an answer.", _by("type", metrics.failures))
+    yield counter("tikv_grpc_msg_fail_total", "Requests that ended without an answer.", by("type", metrics.failures))
     yield histogram(
-        "tikv_server_grpc_req_batch_size",
-        "Commands in messages with more than one.",
-        [(NO_LABELS, metrics.requests_in_batch)],
+        "tikv_server_grpc_req_batch_size", "Commands in messages with more than one.", metrics.requests_in_batch
     )
     yield histogram(
-        "tikv_server_grpc_resp_batch_size",
-        "Answers in messages with more than one.",
-        [(NO_LABELS, metrics.answers_in_batch)],
+        "tikv_server_grpc_resp_batch_size", "Answers in messages with more than one.", metrics.answers_in_batch
     )
     yield histogram(
         "tikv_status_server_request_duration_seconds",
@@ -112,23 +96,17 @@ def _storage(metrics: StoreMetrics) -> Iterator[Family]:
     for kind, each in list(metrics.messages.items()):
         if each.count and kind != "invalid":
             commands[command_of(kind)] = each.count
-    yield counter("tikv_storage_command_total", "Executed commands.", _by("type", commands))
+    yield counter("tikv_storage_command_total", "Executed commands.", by("type", commands))
     writes, failed = metrics.writes.count, metrics.failed_writes
-    yield counter(
-        "tikv_storage_engine_async_request_total",
-        "Writes to the engine.",
-        [({"type": "write", "status": status}, value) for status, value in _statuses(writes, failed)],
-    )
+    statuses = by("status", {"all": writes + failed, "success": writes, "err_other": failed})
+    yield counter("tikv_storage_engine_async_request_total", "Writes to the engine.", statuses, type="write")
     yield histogram(
         "tikv_storage_engine_async_request_duration_seconds",
         "Time until a write was durable.",
-        [({"type": "write"}, metrics.writes)],
+        metrics.writes,
+        type="write",
     )
-    yield counter("tikv_storage_mvcc_conflict_counter", "Transaction conflicts.", _by("type", dict(metrics.conflicts)))
-
-
-def _statuses(succeeded: int, failed: int) -> list[tuple[str, float]]:
-    return [("all", succeeded + failed), ("success", succeeded), ("err_other", failed)]
+    yield counter("tikv_storage_mvcc_conflict_counter", "Transaction conflicts.", by("type", dict(metrics.conflicts)))
 
 
 def _scheduler(store: Store, metrics: StoreMetrics) -> Iterator[Family]:
@@ -148,14 +126,12 @@ def _scheduler(store: Store, metrics: StoreMetrics) -> Iterator[Family]:
     late = [({"type": name, "stage": "error"}, value) for name, value in sorted(metrics.too_late.items())]
     done = [({"type": name, "stage": "process"}, each.count) for name, each in sorted(metrics.commands.items())]
     yield counter("tikv_scheduler_stage_total", "Commands by result.", [*done, *late])
-    yield gauge("tikv_scheduler_contex_total", "Commands that run in other threads or wait.", _plain(metrics.pending))
+    yield gauge("tikv_scheduler_contex_total", "Commands that run in other threads or wait.", metrics.pending)
     statuses = store.txn.runner.statuses
-    yield gauge(
-        "tikv_scheduler_txn_status_cache_size", "Cached transaction outcomes.", [({"type": "used"}, len(statuses))]
-    )
+    yield gauge("tikv_scheduler_txn_status_cache_size", "Cached transaction outcomes.", len(statuses), type="used")
     concurrency = store.txn.concurrency
-    yield gauge("tikv_concurrency_manager_max_ts", "The largest timestamp of a read.", _plain(concurrency.max_ts))
-    yield gauge("tikv_concurrency_manager_max_ts_limit", "Upper limit of max_ts.", _plain(concurrency.limit))
+    yield gauge("tikv_concurrency_manager_max_ts", "The largest timestamp of a read.", concurrency.max_ts)
+    yield gauge("tikv_concurrency_manager_max_ts_limit", "Upper limit of max_ts.", concurrency.limit)
 
 
 def _locks(store: Store, metrics: StoreMetrics) -> Iterator[Family]:
@@ -164,51 +140,35 @@ def _locks(store: Store, metrics: StoreMetrics) -> Iterator[Family]:
     yield gauge(
         "tikv_lock_wait_queue_entries_gauge_vec",
         "Requests that wait for locks, and the locked keys.",
-        _by("type", {"waiters": waiters, "keys": keys}),
+        by("type", {"waiters": waiters, "keys": keys}),
     )
-    yield histogram(
-        "tikv_lock_manager_waiter_lifetime_duration", "How long requests waited.", [(NO_LABELS, metrics.waits)]
-    )
+    yield histogram("tikv_lock_manager_waiter_lifetime_duration", "How long requests waited.", metrics.waits)
     yield counter(
-        "tikv_lock_manager_task_counter",
-        "Started waits for locks.",
-        _by("type", {"wait_for": metrics.waits.count + waiters}),
+        "tikv_lock_manager_task_counter", "Started waits for locks.", metrics.waits.count + waiters, type="wait_for"
     )
-    yield counter("tikv_lock_manager_error_counter", "Refused waits.", _by("type", {"deadlock": metrics.deadlocks}))
+    yield counter("tikv_lock_manager_error_counter", "Refused waits.", metrics.deadlocks, type="deadlock")
 
 
 def _background(metrics: StoreMetrics, store: Store) -> Iterator[Family]:
     steps = metrics.gc_steps
-    yield counter("tikv_gcworker_gc_tasks_vec", "Steps of garbage collection.", _by("task", {"gc": steps.count}))
+    yield counter("tikv_gcworker_gc_tasks_vec", "Steps of garbage collection.", steps.count, task="gc")
     yield counter(
-        "tikv_gcworker_gc_task_fail_vec",
-        "Steps of garbage collection that failed.",
-        _by("task", {"gc": metrics.failed_gc_steps}),
+        "tikv_gcworker_gc_task_fail_vec", "Steps of garbage collection that failed.", metrics.failed_gc_steps, task="gc"
     )
-    yield histogram("tikv_gcworker_gc_task_duration_vec", "Time of a GC step.", [({"task": "gc"}, steps)])
-    yield gauge(
-        "tikv_gcworker_autogc_safe_point", "PD's GC safe point as the store knows it.", _plain(store.pd.gc_safe_point)
-    )
+    yield histogram("tikv_gcworker_gc_task_duration_vec", "Time of a GC step.", steps, task="gc")
+    yield gauge("tikv_gcworker_autogc_safe_point", "PD's GC safe point as the store knows it.", store.pd.gc_safe_point)
     working = metrics.is_collecting
     yield gauge(
         "tikv_gcworker_autogc_status",
         "Whether garbage collection is running.",
-        _by("state", {"working": int(working), "idle": int(not working)}),
+        by("state", {"working": int(working), "idle": int(not working)}),
     )
     yield counter(
-        "tikv_worker_handled_task_total", "Steps of the background workers.", _by("name", dict(metrics.worker_tasks))
+        "tikv_worker_handled_task_total", "Steps of the background workers.", by("name", dict(metrics.worker_tasks))
     )
-    yield counter(
-        "tikv_raftstore_admin_cmd_total",
-        "Region splits.",
-        [
-            ({"type": "batch-split", "status": "all"}, store.regions.splits_tried),
-            ({"type": "batch-split", "status": "success"}, store.regions.splits_done),
-        ],
-    )
-    yield counter(
-        "tikv_pd_heartbeat_message_total", "Heartbeats sent to PD.", _by("type", {"send": metrics.heartbeats})
-    )
+    splits = by("status", {"all": store.regions.splits_tried, "success": store.regions.splits_done})
+    yield counter("tikv_raftstore_admin_cmd_total", "Region splits.", splits, type="batch-split")
+    yield counter("tikv_pd_heartbeat_message_total", "Heartbeats sent to PD.", metrics.heartbeats, type="send")
 
 
 def _sizes(store: Store) -> Iterator[Family]:
@@ -216,11 +176,11 @@ def _sizes(store: Store) -> Iterator[Family]:
     yield gauge(
         "tikv_store_size_bytes",
         "Capacity, free space and size of the data.",
-        _by("type", {"capacity": stats.capacity, "available": stats.available, "used": stats.used_size}),
+        by("type", {"capacity": stats.capacity, "available": stats.available, "used": stats.used_size}),
     )
     regions = len(store.regions)
     yield gauge(
-        "tikv_raftstore_region_count", "Regions and leaders.", _by("type", {"region": regions, "leader": regions})
+        "tikv_raftstore_region_count", "Regions and leaders.", by("type", {"region": regions, "leader": regions})
     )
     yield gauge(
         "tikv_engine_size_bytes",
@@ -255,7 +215,7 @@ def _rocksdb(store: Store) -> Iterator[Family]:
     for name, help, key in _PER_CF:
         yield gauge(name, help, [({"db": "kv", "cf": cf}, engine.number(cf, key) or 0) for cf in _DATA_CFS])
     for name, help, key in _PER_DB:
-        yield gauge(name, help, [({"db": "kv"}, engine.number(CF_DEFAULT, key) or 0)])
+        yield gauge(name, help, engine.number(CF_DEFAULT, key) or 0, db="kv")
     yield gauge(
         "tikv_engine_memory_bytes",
         "Size of the memtables of each column family.",
@@ -274,4 +234,4 @@ def _rocksdb(store: Store) -> Iterator[Family]:
             for level in range(_LEVELS)
         ],
     )
-    yield counter("tikv_engine_wal_file_synced", "Syncs of the write-ahead log.", [({"db": "kv"}, engine.flushes)])
+    yield counter("tikv_engine_wal_file_synced", "Syncs of the write-ahead log.", engine.flushes, db="kv")

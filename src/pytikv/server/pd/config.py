@@ -8,21 +8,29 @@ from __future__ import annotations
 
 import contextlib
 import dataclasses
-import logging
-from collections.abc import Callable, Mapping
+from collections.abc import Mapping
 from typing import Any, Final
 from urllib.parse import urlsplit
 
 from pytikv.codec.address import split_address
 from pytikv.errors import ConfigError
 from pytikv.rt.tls import TLS
-from pytikv.server.pd.config_defaults import KNOWN
+from pytikv.server.pd.config_defaults import DEFAULTS
 from pytikv.server.pd.scheduling.cluster_view import DEFAULT_SCHEDULE, Schedule
 from pytikv.server.ports import check_exposure
-from pytikv.server.toml_file import duration_s, read_toml
-from pytikv.settings.kinds import fail
-
-_log = logging.getLogger("pytikv.server")
+from pytikv.server.toml_file import (
+    Options,
+    count,
+    duration_s,
+    fields,
+    flat,
+    read_toml,
+    texts,
+    tls_of,
+    tls_options,
+    warn_of_unused,
+)
+from pytikv.settings.kinds import fail, text
 
 
 @dataclasses.dataclass(frozen=True, slots=True, kw_only=True)
@@ -83,75 +91,50 @@ def _urls(name: str, value: object) -> tuple[str, ...]:
     return tuple(url.strip() for url in value.split(",") if url.strip())
 
 
-def _text(name: str, value: object) -> str:
-    if not isinstance(value, str):
-        raise fail(name, "a string", value)
-    return value
-
-
-def _texts(name: str, value: object) -> tuple[str, ...]:
-    """Read a list of strings, or one string of comma-separated values."""
-    if isinstance(value, str):
-        value = [part for part in value.split(",") if part]
-    if not isinstance(value, list) or not all(isinstance(item, str) for item in value):
-        raise fail(name, "a list of strings", value)
-    return tuple(value)
-
-
-def _count(name: str, value: object) -> int:
-    if not isinstance(value, int) or isinstance(value, bool) or value < 0:
-        raise fail(name, "a number, 0 or more", value)
-    return value
-
-
 def _replicas(name: str, value: object) -> int:
-    count = _count(name, value)
-    if not 1 <= count <= 100:
+    replicas = count(name, value)
+    if not 1 <= replicas <= 100:
         raise fail(name, "a number from 1 to 100", value)
-    return count
+    return replicas
 
 
-_Options = Mapping[str, tuple[str, Callable[[str, Any], Any]]]
-_PROCESS_OPTIONS: Final[_Options] = {
-    "name": ("name", _text),
-    "data-dir": ("data_dir", _text),
+_PROCESS_OPTIONS: Final[Options] = {
+    "name": ("name", text),
+    "data-dir": ("data_dir", text),
     "client-urls": ("client_urls", _urls),
     "advertise-client-urls": ("advertise_client_urls", _urls),
     "peer-urls": ("peer_urls", _urls),
-    "keyspace.pre-alloc": ("keyspaces", _texts),
+    "keyspace.pre-alloc": ("keyspaces", texts),
 }
-_SCHEDULE_OPTIONS: Final[_Options] = {
+_SCHEDULE_OPTIONS: Final[Options] = {
     "replication.max-replicas": ("max_replicas", _replicas),
-    "replication.location-labels": ("location_labels", _texts),
+    "replication.location-labels": ("location_labels", texts),
     "schedule.max-store-down-time": ("max_store_down_s", duration_s),
-    "schedule.leader-schedule-limit": ("leader_limit", _count),
-    "schedule.region-schedule-limit": ("region_limit", _count),
-    "schedule.replica-schedule-limit": ("replica_limit", _count),
+    "schedule.leader-schedule-limit": ("leader_limit", count),
+    "schedule.region-schedule-limit": ("region_limit", count),
+    "schedule.replica-schedule-limit": ("replica_limit", count),
 }
-_TLS_OPTIONS: Final = {"security.cacert-path": "ca", "security.cert-path": "cert", "security.key-path": "key"}
+_TLS_OPTIONS: Final = tls_options("security.cacert-path")
+_WHOLE: Final = ("schedule.default-store-limit", "schedule.store-limit", "label-property", "labels")
+OPTIONS: Final = dict(flat(DEFAULTS, _WHOLE))
+"""All options by their complete names, with their defaults."""
+KNOWN: Final = frozenset((*OPTIONS, "pd-server.trace-region-flow"))
+"""The dotted names in configuration files."""
 
 
 def gather_config(path: str | None, flags: Mapping[str, object], *, insecure: bool = False) -> PdProcessConfig:
     """Combine a configuration file and flags, which have the same names. Raises ConfigError, OSError."""
     values = {} if path is None else read_toml(path, KNOWN)
-    used = {*_PROCESS_OPTIONS, *_SCHEDULE_OPTIONS, *_TLS_OPTIONS}
-    unused = sorted(set(values) - used)
-    if unused:
-        _log.warning("%s: these options have no effect here: %s", path, ", ".join(unused))
+    warn_of_unused(path, values, {*_PROCESS_OPTIONS, *_SCHEDULE_OPTIONS, *_TLS_OPTIONS})
     values |= flags
-    files = {field: _text(name, values[name]) or None for name, field in _TLS_OPTIONS.items() if name in values}
     return PdProcessConfig(
-        **_fields(values, _PROCESS_OPTIONS),
+        **fields(values, _PROCESS_OPTIONS),
         schedule=Schedule(**schedule_fields(values)),
-        tls=TLS(**files) if any(files.values()) else None,
+        tls=tls_of(values, _TLS_OPTIONS),
         insecure=insecure,
     )
 
 
 def schedule_fields(values: Mapping[str, Any]) -> dict[str, Any]:
     """Return the fields of `Schedule` that these options set. Raises ConfigError."""
-    return _fields(values, _SCHEDULE_OPTIONS)
-
-
-def _fields(values: Mapping[str, Any], options: _Options) -> dict[str, Any]:
-    return {field: read(name, values[name]) for name, (field, read) in options.items() if name in values}
+    return fields(values, _SCHEDULE_OPTIONS)

@@ -6,7 +6,6 @@ configuration files and API accept them, so that the same files and tools work. 
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
 from typing import Any, Final
 
 DEFAULTS: Final[dict[str, Any]] = {
@@ -197,19 +196,3 @@ DEFAULTS: Final[dict[str, Any]] = {
     },
     "metering": {"type": "", "region": "", "bucket": "", "endpoint": "", "localfs": None},
 }
-
-_WHOLE: Final = ("schedule.default-store-limit", "schedule.store-limit", "label-property", "labels")
-
-
-def flat(table: Mapping[str, Any], prefix: str = "") -> Iterator[tuple[str, Any]]:
-    """Yield the options of nested tables with their dotted names."""
-    for key, value in table.items():
-        name = prefix + key
-        if isinstance(value, dict) and name not in _WHOLE:
-            yield from flat(value, f"{name}.")
-        else:
-            yield name, value
-
-
-KNOWN: Final = frozenset(name for name, _ in flat(DEFAULTS)) | {"pd-server.trace-region-flow"}
-"""The dotted names in configuration files."""

@@ -45,16 +45,15 @@ class Coordinator:
     def __init__(self, rt: Runtime, pd: PdServer, settings: Settings | None = None) -> None:
         self._rt = rt
         self.pd = pd
-        self._settings = settings
+        self._settings = settings or Settings(pd)
         self._scheduler = Scheduler()
         self._mutex = mutex()
         self._streams: dict[int, ServerStream] = {}
         self._reports: dict[int, pdpb.RegionHeartbeatRequest] = {}
         self._woken: Future[None] = rt.create_future()
         self._stopping = False
-        self._settled: tuple[dict[int, str], Tuning | None] | None = None
+        self._settled: tuple[dict[int, str], Tuning] | None = None
         """The stores' states and the tuning when the last round had nothing to do. None after a change."""
-        self._ended: Future[None] = rt.create_future()
         self._scattered: defaultdict[str, Counter[int]] = defaultdict(Counter)
 
     # --- streams ------------------------------------------------------------------------------------------------------
@@ -70,8 +69,9 @@ class Coordinator:
         # The report moves to the end, because reports are processed in order.
         self._reports.pop(request.region.id, None)
         self._reports[request.region.id] = request
+        known = self.pd.regions.get(request.region.id)
         # Most reports only repeat known facts, and can wait for the next round.
-        if is_new or self.pd.is_change(request):
+        if is_new or known is None or not known.is_like(request):
             self._wake()
 
     def closed(self, stream: ServerStream) -> None:
@@ -134,12 +134,8 @@ class Coordinator:
             self._scattered.clear()
         leaders = self._scattered[group]
         voters = (peer for peer in region.meta.peers if peer.role == metapb.Voter)
-        tuning = None if self._settings is None else self._settings.tuning()
-        candidates = [
-            peer
-            for peer in voters
-            if self.pd.is_up(peer.store_id) and (tuning is None or tuning.may_lead(peer.store_id))
-        ]
+        tuning = self._settings.tuning()
+        candidates = [peer for peer in voters if self.pd.is_up(peer.store_id) and tuning.may_lead(peer.store_id)]
         chosen = min(candidates, key=lambda peer: (leaders[peer.store_id], peer.store_id), default=region.leader)
         leaders[chosen.store_id] += 1
         if chosen.store_id != region.leader.store_id:
@@ -149,12 +145,6 @@ class Coordinator:
 
     async def run(self) -> None:
         """Process reports and send orders until `stop`."""
-        try:
-            await self._work()
-        finally:
-            self._ended.set_result(None)
-
-    async def _work(self) -> None:
         rt, next_round, soon_s = self._rt, self._rt.now(), _SOON_S
         while not self._stopping:
             with contextlib.suppress(TimeoutError):
@@ -182,10 +172,6 @@ class Coordinator:
         self._stopping = True
         self._wake()
 
-    async def ended(self, deadline: float) -> None:
-        """Wait until `run` has ended. Raises TimeoutError."""
-        await self._rt.wait(self._ended, deadline)
-
     def _process(self, reports: Iterable[pdpb.RegionHeartbeatRequest]) -> None:
         for request in reports:
             self.pd.take_report(request)
@@ -193,14 +179,13 @@ class Coordinator:
     def _round(self, now: float) -> list[tuple[Order, RegionInfo]]:
         """Return the orders to send, with their regions. Writes to disk."""
         pd = self.pd
-        tuning = None if self._settings is None else self._settings.tuning()
+        tuning = self._settings.tuning()
         state = {store.meta.id: pd.store_state(store) for store in pd.stores.all()}, tuning
         if state == self._settled:
             return []
         regions = list(pd.regions)
         view = pd.view_cluster(regions)
-        if tuning is not None:
-            tuning.apply(view)
+        tuning.apply(view)
         pd.bury_stores(store.id for store in view.stores.values() if store.state == "Offline" and not store.regions)
         reachable = [region for region in regions if region.leader and region.leader.store_id in self._streams]
         with self._mutex:

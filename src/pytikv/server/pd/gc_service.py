@@ -33,13 +33,9 @@ _Scoped = (
 )
 
 
-def add_gc_routes(maker: RouteMaker, pd: PdServer) -> None:
-    """Add the calls of both interfaces."""
-    _add_old_routes(maker, pd)
-    _add_new_routes(maker, pd)
+def add_old_gc_routes(maker: RouteMaker, pd: PdServer) -> None:
+    """Add the calls of the old interface."""
 
-
-def _add_old_routes(maker: RouteMaker, pd: PdServer) -> None:
     @maker.unary("pdpb.PD/GetGCSafePoint")
     def get_gc_safe_point(request: pdpb.GetGCSafePointRequest) -> pdpb.GetGCSafePointResponse:
         return pdpb.GetGCSafePointResponse(safe_point=pd.gc_states.gc_safe_point)
@@ -59,7 +55,9 @@ def _add_old_routes(maker: RouteMaker, pd: PdServer) -> None:
         )
 
 
-def _add_new_routes(maker: RouteMaker, pd: PdServer) -> None:
+def add_gc_routes(maker: RouteMaker, pd: PdServer) -> None:
+    """Add the calls of the new interface."""
+
     @maker.unary("pdpb.PD/GetGCState")
     def get_gc_state(request: pdpb.GetGCStateRequest) -> pdpb.GetGCStateResponse:
         response = pdpb.GetGCStateResponse(gc_state=_gc_state(pd, _scope(pd, request), request.exclude_gc_barriers))

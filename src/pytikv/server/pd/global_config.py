@@ -24,7 +24,7 @@ _END: Final = b"/global/config0"  # "0" comes after "/"
 def add_global_config_routes(maker: RouteMaker, rt: Runtime, pd: PdServer) -> None:
     """Add the calls that store, load and watch items."""
     values = pd.values
-    maker.stream("pdpb.PD/WatchGlobalConfig", lambda stream: _Watch(rt, values, stream))
+    maker.stream("pdpb.PD/WatchGlobalConfig", lambda stream: _Watch(rt, pd, stream))
 
     @maker.plain("pdpb.PD/StoreGlobalConfig", writes=True)
     def store(request: pdpb.StoreGlobalConfigRequest) -> pdpb.StoreGlobalConfigResponse:

@@ -15,15 +15,14 @@ from pytikv.rt.interface import Runtime
 from pytikv.server.pd.errors import PdError
 from pytikv.server.pd.route_maker import RouteMaker, decode
 from pytikv.server.pd.server import PdServer
-from pytikv.server.pd.state.meta_values import MAX_VALUE, Change, MetaValues
+from pytikv.server.pd.state.meta_values import MAX_VALUE, Change
 from pytikv.server.pd.value_watch import ValueWatch
-from pytikv.wire.server import ServerStream
 
 
 def add_meta_routes(maker: RouteMaker, rt: Runtime, pd: PdServer) -> None:
     """Add the calls of the service."""
     values = pd.values
-    maker.stream("meta_storagepb.MetaStorage/Watch", lambda stream: _Watch(rt, pd.cluster_id, values, stream))
+    maker.stream("meta_storagepb.MetaStorage/Watch", lambda stream: _Watch(rt, pd, stream))
 
     def header() -> metastorage.ResponseHeader:
         return metastorage.ResponseHeader(revision=values.revision)
@@ -71,10 +70,7 @@ def _plain(pair: metastorage.KeyValue) -> metastorage.KeyValue:
 
 
 class _Watch(ValueWatch):
-    def __init__(self, rt: Runtime, cluster_id: int, values: MetaValues, stream: ServerStream) -> None:
-        super().__init__(rt, values, stream)
-        self._cluster_id = cluster_id
-        self._shows_previous = False
+    _shows_previous = False
 
     def start(self, message: bytes) -> tuple[bytes, bytes, int]:
         request = decode(metastorage.WatchRequest, message)
@@ -83,12 +79,12 @@ class _Watch(ValueWatch):
 
     def answer(self, changes: Sequence[Change], revision: int) -> bytes:
         events = [_event(change, shows_previous=self._shows_previous) for change in changes]
-        header = metastorage.ResponseHeader(cluster_id=self._cluster_id, revision=revision)
+        header = metastorage.ResponseHeader(cluster_id=self._pd.cluster_id, revision=revision)
         return metastorage.WatchResponse(header=header, events=events).SerializeToString()
 
     def refusal(self, text: str, revision: int) -> bytes:
         error = metastorage.Error(type=metastorage.DATA_COMPACTED, message=text)
-        header = metastorage.ResponseHeader(cluster_id=self._cluster_id, revision=revision, error=error)
+        header = metastorage.ResponseHeader(cluster_id=self._pd.cluster_id, revision=revision, error=error)
         return metastorage.WatchResponse(header=header, compact_revision=revision).SerializeToString()
 
 

@@ -10,11 +10,8 @@ import re
 from typing import Any, Final
 
 from pytikv.errors import ConfigError
-from pytikv.server.pd.config import schedule_fields
-from pytikv.server.pd.config_defaults import DEFAULTS, flat
+from pytikv.server.pd.config import OPTIONS, schedule_fields
 
-OPTIONS: Final[dict[str, Any]] = dict(flat(DEFAULTS))
-"""All options by their complete names, with their defaults."""
 _TEMPORARY: Final = """
     max-snapshot-count max-merge-region-size max-pending-peer-count max-merge-region-keys leader-schedule-limit
     region-schedule-limit replica-schedule-limit merge-schedule-limit hot-region-schedule-limit

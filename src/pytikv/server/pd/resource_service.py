@@ -8,19 +8,31 @@ Source: PD pkg/mcs/resourcemanager/server/grpc_service.go.
 
 from __future__ import annotations
 
+import contextlib
+
 from pytikv.proto import resource_manager_pb2 as rmpb
 from pytikv.server.pd.errors import PdError
-from pytikv.server.pd.route_maker import RouteMaker, decode
+from pytikv.server.pd.route_maker import RouteMaker
 from pytikv.server.pd.state.resource_groups import ResourceGroups, keyspace_of
 from pytikv.wire.errors import RpcError, Status
-from pytikv.wire.server import ServerStream, StreamHandler
 
 _DONE = "Success!"
 
 
 def add_resource_routes(maker: RouteMaker, groups: ResourceGroups) -> None:
     """Add the calls of the service."""
-    maker.stream("resource_manager.ResourceManager/AcquireTokenBuckets", lambda stream: _TokenStream(groups, stream))
+
+    @maker.replying("resource_manager.ResourceManager/AcquireTokenBuckets")
+    def acquire(request: rmpb.TokenBucketsRequest) -> rmpb.TokenBucketsResponse:
+        period_s, granted = request.target_request_period_ms / 1000, []
+        for one in request.requests:
+            if one.is_background and one.is_tiflash:
+                raise RpcError(Status.UNKNOWN, "background and tiflash cannot be true at the same time")
+            with contextlib.suppress(PdError):
+                groups.consume(keyspace_of(one), one.resource_group_name, one.consumption_since_last_request)
+                if not one.is_background:
+                    granted.append(_grant(groups, one, period_s, request.client_unique_id))
+        return rmpb.TokenBucketsResponse(responses=granted)
 
     @maker.plain("resource_manager.ResourceManager/ListResourceGroups")
     def list_(request: rmpb.ListResourceGroupsRequest) -> rmpb.ListResourceGroupsResponse:
@@ -48,44 +60,15 @@ def add_resource_routes(maker: RouteMaker, groups: ResourceGroups) -> None:
         return rmpb.DeleteResourceGroupResponse(body=_DONE)
 
 
-class _TokenStream(StreamHandler):
-    """Responds to each message of token requests at once, in order."""
-
-    def __init__(self, groups: ResourceGroups, stream: ServerStream) -> None:
-        self._groups = groups
-        self._stream = stream
-
-    def on_message(self, message: bytes) -> None:
-        asked = decode(rmpb.TokenBucketsRequest, message)
-        answer = rmpb.TokenBucketsResponse()
-        for request in asked.requests:
-            granted = self._serve(request, asked.target_request_period_ms / 1000, asked.client_unique_id)
-            if granted is not None:
-                answer.responses.append(granted)
-        self._stream.send(answer.SerializeToString())
-
-    def on_half_close(self) -> None:
-        self._stream.finish()
-
-    def _serve(self, request: rmpb.TokenBucketRequest, period_s: float, client: int) -> rmpb.TokenBucketResponse | None:
-        keyspace_id, name = keyspace_of(request), request.resource_group_name
-        if request.is_background and request.is_tiflash:
-            raise RpcError(Status.UNKNOWN, "background and tiflash cannot be true at the same time")
-        try:
-            self._groups.consume(keyspace_id, name, request.consumption_since_last_request)
-            if request.is_background:
-                return None
-            response = rmpb.TokenBucketResponse(resource_group_name=name)
-            response.keyspace_id.value = keyspace_id
-            for item in request.ru_items.request_r_u:
-                grant = self._groups.request(keyspace_id, name, item.value, period_s, client)
-                response.granted_r_u_tokens.add(
-                    type=item.type,
-                    granted_tokens=rmpb.TokenBucket(
-                        settings=rmpb.TokenLimitSettings(burst_limit=grant.burst_limit), tokens=grant.tokens
-                    ),
-                    trickle_time_ms=grant.trickle_ms,
-                )
-        except PdError:
-            return None
-        return response
+def _grant(
+    groups: ResourceGroups, request: rmpb.TokenBucketRequest, period_s: float, client: int
+) -> rmpb.TokenBucketResponse:
+    """Raises PdError if the group does not exist."""
+    keyspace_id, name = keyspace_of(request), request.resource_group_name
+    response = rmpb.TokenBucketResponse(resource_group_name=name)
+    response.keyspace_id.value = keyspace_id
+    for item in request.ru_items.request_r_u:
+        grant = groups.request(keyspace_id, name, item.value, period_s, client)
+        bucket = rmpb.TokenBucket(settings=rmpb.TokenLimitSettings(burst_limit=grant.burst_limit), tokens=grant.tokens)
+        response.granted_r_u_tokens.add(type=item.type, granted_tokens=bucket, trickle_time_ms=grant.trickle_ms)
+    return response

@@ -41,9 +41,9 @@ def check_cluster(pd: PdServer, header: pdpb.RequestHeader) -> None:
 class RouteMaker:
     """Collects the routes of PD's port in `routes`. Methods are named ``package.Service/Method``.
 
-    `unary` and `plain` decorate a function that turns a request into a response. The annotations of its parameter
-    `request` and of its result are the types of the messages. `writes`: the function writes to disk, so it runs in
-    another thread.
+    `unary`, `plain` and `replying` decorate a function that turns a request into a response. The annotations of its
+    parameter `request` and of its result are the types of the messages. `writes`: the function writes to disk, so it
+    runs in another thread.
     """
 
     def __init__(self, rt: Runtime, pd: PdServer) -> None:
@@ -96,6 +96,15 @@ class RouteMaker:
         """Add a streaming call."""
         self.routes[f"/{method}".encode()] = Streaming(factory)
 
+    def replying(self, method: str) -> Callable[[_Serve], None]:
+        """Add a streaming call that responds to each message at once, until the client half-closes it."""
+
+        def add(serve: _Serve) -> None:
+            request_type = get_type_hints(serve)["request"]
+            self.stream(method, lambda stream: _Replies(request_type, serve, stream))
+
+        return add
+
     def _add(self, method: str, request_type: type[Message], answer: _Serve, *, is_checked: bool, writes: bool) -> None:
         def handle(data: bytes, info: CallInfo) -> bytes | Awaitable[bytes]:
             request: Any = decode(request_type, data)
@@ -121,3 +130,16 @@ class RouteMaker:
         response.header.error.type = error.type
         response.header.error.message = error.message
         return self._pack(response)
+
+
+class _Replies(StreamHandler):
+    def __init__(self, request_type: type[Message], serve: _Serve, stream: ServerStream) -> None:
+        self._request_type = request_type
+        self._serve = serve
+        self._stream = stream
+
+    def on_message(self, message: bytes) -> None:
+        self._stream.send(self._serve(decode(self._request_type, message)).SerializeToString())
+
+    def on_half_close(self) -> None:
+        self._stream.finish()

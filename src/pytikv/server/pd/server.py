@@ -1,7 +1,7 @@
 """PD as an object, used by a store in the same process and by the gRPC and HTTP services.
 
 Its parts have their own state: `oracle` (timestamps), `regions`, `stores`, `keyspaces`, `resource_groups`, `values`
-(other settings), the GC states and the ids. Every change holds the mutex `_writer` while it writes to storage, so
+(other settings), `ids` and the GC states. Every change holds the mutex `_writer` while it writes to storage, so
 changes reach disk and memory in the same order, and memory never shows a failed write (except for regions, which stores
 report again). Reads never wait for the disk.
 
@@ -37,7 +37,7 @@ from pytikv.server.pd.state.region_map import RegionMap
 from pytikv.server.pd.state.regions import RegionInfo
 from pytikv.server.pd.state.resolved import ResolvedTimestamps
 from pytikv.server.pd.state.resource_groups import ResourceGroups
-from pytikv.server.pd.state.storage import MetaStorage, load_number, u64_key
+from pytikv.server.pd.state.storage import MetaStorage, u64_key
 from pytikv.server.pd.state.stores import StoreInfo, StoreTable
 from pytikv.server.pd.state.tso import STEP_MS
 from pytikv.types import Timestamp
@@ -75,7 +75,7 @@ class PdServer:
         getrandbits: Callable[[int], int],
     ) -> None:
         self.config = config or PdConfig()
-        self._storage = storage
+        self.storage = storage
         self._time = time
         self._writer = mutex()
         self.started_at_s = time()
@@ -88,7 +88,7 @@ class PdServer:
         self.stores = StoreTable(storage, self._writer, time)
         self.regions = RegionMap(storage, self._writer)
         self.resolved = ResolvedTimestamps(self.stores, self.regions)
-        self._ids = IdAllocator(load_number(storage.get(keys.ID_KEY)))
+        self.ids = IdAllocator(storage, self._writer)
         self.gc_states = GcStates.load(storage.get(keys.GC_KEY))
         """The cluster's GC states. Do not change them."""
         self._keyspace_gc = {key: GcStates.load(data) for key, data in storage.scan(keys.KEYSPACE_GC_PREFIX)}
@@ -102,14 +102,14 @@ class PdServer:
         self._load_keyspaces()
 
     def _load_cluster(self, getrandbits: Callable[[int], int]) -> dict[str, Any]:
-        data = self._storage.get(keys.CLUSTER_KEY)
+        data = self.storage.get(keys.CLUSTER_KEY)
         if data is None:
             # Like PD: seconds in the upper half, so that clusters created at different times differ. Only 63 bits,
             # because Java clients read a signed number.
             cluster_id = (int(self._time()) & 0x7FFFFFFF) << 32 | getrandbits(32)
             member_id = getrandbits(62) | 1
             cluster = {"format": _FORMAT, "cluster_id": cluster_id, "member_id": member_id, "bootstrap_s": 0.0}
-            self._storage.write({keys.CLUSTER_KEY: json.dumps(cluster).encode()}, sync=True)
+            self.storage.write({keys.CLUSTER_KEY: json.dumps(cluster).encode()}, sync=True)
             return cluster
         found: dict[str, Any] = json.loads(data)
         if found["format"] != _FORMAT:
@@ -117,7 +117,7 @@ class PdServer:
         return found
 
     def _load_keyspaces(self) -> None:
-        for _, data in self._storage.scan(keys.KEYSPACE_PREFIX):
+        for _, data in self.storage.scan(keys.KEYSPACE_PREFIX):
             self.keyspaces.add(keyspacepb.KeyspaceMeta.FromString(data))
         known = {meta.name for meta in self.keyspaces.all()}
         for name in (DEFAULT_KEYSPACE, *self.config.keyspaces):
@@ -152,17 +152,7 @@ class PdServer:
 
     def alloc_id(self, count: int = 1) -> int:
         """Allocate `count` consecutive ids and return the last. Writes to disk once for 1000 ids."""
-        with self._writer:
-            end = self._ids.needs_end(count)
-            if end is not None:
-                self._storage.write({keys.ID_KEY: end.to_bytes(8, "big")}, sync=True)
-                self._ids.end_saved(end)
-            return self._ids.allocate(count)
-
-    @property
-    def last_id(self) -> int:
-        """The last allocated id."""
-        return self._ids.last
+        return self.ids.allocate(count)
 
     def bootstrap(self, store: metapb.Store, region: metapb.Region) -> None:
         """Create the cluster with its first store and region. Writes to disk. Raises PdError ALREADY_BOOTSTRAPPED.
@@ -174,7 +164,7 @@ class PdServer:
                 raise PdError("cluster is already bootstrapped", type=pdpb.ALREADY_BOOTSTRAPPED)
             store.node_state = metapb.Serving
             cluster = {**self._cluster, "bootstrap_s": self._time()}
-            self._storage.write(
+            self.storage.write(
                 {
                     keys.CLUSTER_KEY: json.dumps(cluster).encode(),
                     u64_key(keys.STORE_PREFIX, store.id): store.SerializeToString(),
@@ -193,11 +183,6 @@ class PdServer:
     def store_heartbeat(self, stats: pdpb.StoreStats) -> None:
         """Record a store's statistics. Raises PdError if the store is unknown or a tombstone."""
         self.stores.heartbeat(stats)
-
-    def is_change(self, request: pdpb.RegionHeartbeatRequest) -> bool:
-        """Return whether a report differs from the known state of its region."""
-        known = self.regions.get(request.region.id)
-        return known is None or not known.is_like(request)
 
     def take_report(self, request: pdpb.RegionHeartbeatRequest) -> None:
         """Apply a leader's report from the network. Writes to disk, unsynced, if the region has changed."""
@@ -219,22 +204,14 @@ class PdServer:
         )
         self.regions.report(info)
 
-    def region_heartbeat(
-        self,
-        region: metapb.Region,
-        leader: metapb.Peer | None,
-        *,
-        approximate_size_mib: int = 0,
-        approximate_keys: int = 0,
-    ) -> None:
+    def region_heartbeat(self, region: metapb.Region, leader: metapb.Peer | None) -> None:
         """Apply a leader's report. Like PD, ignore a report that is older than the last report.
 
         The caller must not change the messages afterwards. Writes to disk, unsynced, if the region has changed.
         """
         if leader is not None:
             self.region_heartbeats[leader.store_id] += 1
-        info = RegionInfo(region, leader, approximate_size_mib=approximate_size_mib, approximate_keys=approximate_keys)
-        self.regions.report(info)
+        self.regions.report(RegionInfo(region, leader))
 
     def ask_batch_split(self, region: metapb.Region, count: int) -> list[tuple[int, list[int]]]:
         """Return ids for `count` new regions split from `region`: a region id, and a peer id for each of its peers."""
@@ -298,7 +275,7 @@ class PdServer:
             return self._save_keyspace(change(self.keyspaces.by_name(name)))
 
     def _save_keyspace(self, meta: keyspacepb.KeyspaceMeta) -> keyspacepb.KeyspaceMeta:
-        self._storage.write({u64_key(keys.KEYSPACE_PREFIX, meta.id): meta.SerializeToString()}, sync=True)
+        self.storage.write({u64_key(keys.KEYSPACE_PREFIX, meta.id): meta.SerializeToString()}, sync=True)
         self.keyspaces.add(meta)
         return meta
 
@@ -361,7 +338,7 @@ class PdServer:
             result = change(states)
             after = states.dump()
             if after != before:
-                self._storage.write({key: after}, sync=True)
+                self.storage.write({key: after}, sync=True)
                 if scope == NULL_KEYSPACE_ID:
                     self.gc_states = states
                 else:

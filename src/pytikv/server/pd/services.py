@@ -17,7 +17,7 @@ from pytikv.server.health import health_routes
 from pytikv.server.metrics.pd import PdMetrics
 from pytikv.server.pd.coordinator import Coordinator
 from pytikv.server.pd.errors import PdError
-from pytikv.server.pd.gc_service import add_gc_routes
+from pytikv.server.pd.gc_service import add_gc_routes, add_old_gc_routes
 from pytikv.server.pd.global_config import add_global_config_routes
 from pytikv.server.pd.members import add_member_routes
 from pytikv.server.pd.meta_service import add_meta_routes
@@ -46,6 +46,7 @@ def pd_routes(
     _add_keyspace_routes(maker, pd)
     add_member_routes(maker, pd)
     add_region_routes(maker, pd)
+    add_old_gc_routes(maker, pd)
     add_gc_routes(maker, pd)
     add_scatter_routes(maker, pd, coordinator)
     add_resource_routes(maker, pd.resource_groups)

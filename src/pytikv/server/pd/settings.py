@@ -19,7 +19,7 @@ from pytikv.rt.locks import mutex
 from pytikv.server.pd.config import schedule_fields
 from pytikv.server.pd.scheduling.cluster_view import SCHEDULERS, SHUFFLE_LEADERS, ClusterView, Schedule
 from pytikv.server.pd.server import PdServer
-from pytikv.server.pd.state.storage import SETTINGS_KEY, MetaStorage
+from pytikv.server.pd.state.storage import SETTINGS_KEY
 
 EVICT_LEADER: Final = "evict-leader-scheduler"
 GRANT_LEADER: Final = "grant-leader-scheduler"
@@ -67,14 +67,13 @@ class Tuning:
 
 
 class Settings:
-    """Loads the changes in `storage` and applies them to `pd`."""
+    """Loads the changes in the storage of `pd`, and applies them."""
 
-    def __init__(self, pd: PdServer, storage: MetaStorage) -> None:
+    def __init__(self, pd: PdServer) -> None:
         self._pd = pd
-        self._storage = storage
         self._mutex = mutex()
         self._base = pd.config.schedule
-        data = storage.get(SETTINGS_KEY)
+        data = pd.storage.get(SETTINGS_KEY)
         self.saved = Saved(**json.loads(data)) if data else Saved()
         self._temporary: dict[str, tuple[Any, float]] = {}
         self._paused: dict[str, float] = {}
@@ -84,7 +83,7 @@ class Settings:
         """Replace what is saved by the result of `update`, durably."""
         with self._mutex:
             saved = update(self.saved)
-            self._storage.write({SETTINGS_KEY: json.dumps(dataclasses.asdict(saved)).encode()}, sync=True)
+            self._pd.storage.write({SETTINGS_KEY: json.dumps(dataclasses.asdict(saved)).encode()}, sync=True)
             self.saved = saved
             self._apply()
 

@@ -7,7 +7,8 @@ from collections.abc import Sequence
 from typing import Final
 
 from pytikv.rt.interface import Runtime, Task
-from pytikv.server.pd.state.meta_values import Change, Compacted, MetaValues, is_in_range
+from pytikv.server.pd.server import PdServer
+from pytikv.server.pd.state.meta_values import Change, Compacted, is_in_range
 from pytikv.wire.errors import Status
 from pytikv.wire.server import ServerStream, StreamHandler
 
@@ -17,9 +18,9 @@ _MAX_UNREAD: Final = 16 << 20
 class ValueWatch(StreamHandler):
     """Sends the changes of a key or a range until the client or the server ends the call."""
 
-    def __init__(self, rt: Runtime, values: MetaValues, stream: ServerStream) -> None:
+    def __init__(self, rt: Runtime, pd: PdServer, stream: ServerStream) -> None:
         self._rt = rt
-        self._values = values
+        self._pd = pd
         self._stream = stream
         self._task: Task[None] | None = None
 
@@ -51,7 +52,7 @@ class ValueWatch(StreamHandler):
         super().on_shutdown()
 
     async def _run(self, key: bytes, end: bytes, following: int) -> None:
-        values, stream = self._values, self._stream
+        values, stream = self._pd.values, self._stream
         following = following or values.revision + 1
         while stream.waiting_bytes <= _MAX_UNREAD:
             changed, revision = values.next_change, values.revision

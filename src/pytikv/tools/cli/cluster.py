@@ -123,7 +123,7 @@ def _check_options(name: str | None, of_pd: Path | None, of_stores: Path | None)
     if (of_pd or of_stores) is None or any(one.name == name and one.is_real for _, one in clusters()):
         # Real servers may have newer options.
         return
-    from pytikv.server.pd.config_defaults import KNOWN
+    from pytikv.server.pd.config import KNOWN
     from pytikv.server.store_config import OPTIONS
 
     for path, known in ((of_pd, KNOWN), (of_stores, OPTIONS)):

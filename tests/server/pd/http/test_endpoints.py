@@ -18,6 +18,7 @@ from pytikv.proto import metapb_pb2 as metapb
 from pytikv.rt.tls import TLS, load_client_tls
 from pytikv.server.pd.http.config import go_duration
 from pytikv.server.pd.http.stores import _size
+from pytikv.server.pd.state.regions import RegionInfo
 from pytikv.wire.channel import ClientChannel
 
 RECORDED = pathlib.Path(__file__).parent / "pd_http"
@@ -32,7 +33,7 @@ def fetch(port: int, path: str, context: ssl.SSLContext | None = None):
 
 
 async def page(calls, path: str):
-    _, body = await asyncio.to_thread(fetch, calls.server.pd_port, f"/pd/api/v1/{path}")
+    _, body = await asyncio.to_thread(fetch, calls.server.ports["pd"].port, f"/pd/api/v1/{path}")
     return json.loads(body)
 
 
@@ -55,7 +56,7 @@ def create_three_regions(calls) -> None:
     for region_id, start, end in ((100, b"", b"g"), (101, b"g", b"p"), (meta.id, b"p", b"")):
         region = metapb.Region.FromString(meta.SerializeToString())
         region.id, region.start_key, region.end_key, region.region_epoch.version = region_id, start, end, 2
-        pd.region_heartbeat(region, region.peers[0], approximate_size_mib=1, approximate_keys=7)
+        pd.regions.report(RegionInfo(region, region.peers[0], approximate_size_mib=1, approximate_keys=7))
 
 
 def test_responses_have_the_fields_of_pd(with_server, tmp_path):
@@ -86,7 +87,7 @@ def test_values(with_server):
         assert stores["count"] == 1
         store = stores["stores"][0]
         assert store["store"]["address"] == f"127.0.0.1:{server.port}"
-        assert store["store"]["status_address"] == f"127.0.0.1:{server.status_port}"
+        assert store["store"]["status_address"] == f"127.0.0.1:{server.ports['status'].port}"
         assert store["store"]["state_name"] == "Up"
         assert (store["status"]["region_count"], store["status"]["leader_count"]) == (3, 3)
         assert (await page(calls, "regions/count"))["count"] == 3
@@ -99,7 +100,7 @@ def test_values(with_server):
         assert (await page(calls, "regions/store/999"))["count"] == 0
         members = await page(calls, "members")
         assert members["header"]["cluster_id"] == pd.cluster_id
-        assert members["leader"]["client_urls"] == [f"http://127.0.0.1:{server.pd_port}"]
+        assert members["leader"]["client_urls"] == [f"http://127.0.0.1:{server.ports['pd'].port}"]
         assert (await page(calls, "health"))[0]["health"] is True
         assert (await page(calls, "cluster"))["id"] == pd.cluster_id
 
@@ -124,7 +125,7 @@ def test_values(with_server):
 def test_bad_paths(with_server, path, status):
     async def body(calls):
         with pytest.raises(urllib.error.HTTPError) as refused:
-            await asyncio.to_thread(fetch, calls.server.pd_port, path)
+            await asyncio.to_thread(fetch, calls.server.ports["pd"].port, path)
         assert refused.value.code == status
         assert b"root:" not in refused.value.read()
         refused.value.close()
@@ -163,13 +164,13 @@ def test_the_server_survives_hostile_bytes(with_server):
 
     async def body(calls):
         server = calls.server
-        for port in (server.pd_port, server.status_port, server.port):
+        for port in (server.ports["pd"].port, server.ports["status"].port, server.port):
             for data in attacks:
                 answer = await attack(port, data)
                 assert not answer.startswith(b"HTTP/1.1 2"), data[:40]
                 assert not answer.startswith(b"HTTP/1.1 500"), data[:40]
         assert (await page(calls, "health"))[0]["health"]
-        assert (await asyncio.to_thread(fetch, server.status_port, "/status")) == (200, b"")
+        assert (await asyncio.to_thread(fetch, server.ports["status"].port, "/status")) == (200, b"")
 
     with_server(body)
 
@@ -198,7 +199,7 @@ def over_http2(port: int, method: str, path: str):
 
 def test_endpoints_over_http2(with_server):
     async def body(calls):
-        port = calls.server.pd_port
+        port = calls.server.ports["pd"].port
         headers, text = await asyncio.to_thread(over_http2, port, "GET", "/pd/api/v1/members?x=1")
         assert headers[b":status"] == b"200"
         assert headers[b"content-type"].startswith(b"application/json")
@@ -221,8 +222,8 @@ def test_endpoints_over_http2(with_server):
 def test_status_port(with_server, version, number, ttl):
     async def body(calls):
         server = calls.server
-        assert await asyncio.to_thread(fetch, server.status_port, "/status") == (200, b"")
-        config = json.loads((await asyncio.to_thread(fetch, server.status_port, "/config"))[1])
+        assert await asyncio.to_thread(fetch, server.ports["status"].port, "/status") == (200, b"")
+        config = json.loads((await asyncio.to_thread(fetch, server.ports["status"].port, "/config"))[1])
         assert (config["storage"]["api-version"], config["storage"]["enable-ttl"]) == (number, ttl)
         assert config["server"]["addr"] == f"127.0.0.1:{server.port}"
         assert config["coprocessor"]["region-split-size"] == "256MiB"
@@ -232,7 +233,7 @@ def test_status_port(with_server, version, number, ttl):
         assert config["storage"]["ttl-check-poll-interval"] == "10m"
         for path in ("/none", "/pd/api/v1/stores"):
             with pytest.raises(urllib.error.HTTPError) as refused:
-                await asyncio.to_thread(fetch, server.status_port, path)
+                await asyncio.to_thread(fetch, server.ports["status"].port, path)
             assert refused.value.code == 404
             refused.value.close()
 
@@ -296,20 +297,20 @@ def test_tls_on_every_port(certificates, with_tls_server):
         for alpn in (None, ["http/1.1"]):
             if alpn:
                 context.set_alpn_protocols(alpn)
-            status, text = await asyncio.to_thread(fetch, server.pd_port, "/pd/api/v1/members", context)
+            status, text = await asyncio.to_thread(fetch, server.ports["pd"].port, "/pd/api/v1/members", context)
             assert status == 200
-            assert json.loads(text)["leader"]["client_urls"] == [f"https://127.0.0.1:{server.pd_port}"]
-            assert await asyncio.to_thread(fetch, server.status_port, "/status", context) == (200, b"")
-        for port in (server.pd_port, server.port):
+            assert json.loads(text)["leader"]["client_urls"] == [f"https://127.0.0.1:{server.ports['pd'].port}"]
+            assert await asyncio.to_thread(fetch, server.ports["status"].port, "/status", context) == (200, b"")
+        for port in (server.ports["pd"].port, server.port):
             channel = ClientChannel(rt, address=f"127.0.0.1:{port}")
             await channel.connect("127.0.0.1", port, rt.now() + 10, load_client_tls(certificates))
             await channel.unary("/grpc.health.v1.Health/Check", b"", deadline=rt.now() + 10)
             await channel.close()
         nameless = ssl.create_default_context(cafile=certificates.ca)
         with pytest.raises((urllib.error.URLError, ConnectionError, ssl.SSLError)):
-            await asyncio.to_thread(fetch, server.pd_port, "/pd/api/v1/members", nameless)
+            await asyncio.to_thread(fetch, server.ports["pd"].port, "/pd/api/v1/members", nameless)
         with pytest.raises((urllib.error.URLError, ConnectionError)):
-            await asyncio.to_thread(fetch, server.pd_port, "/pd/api/v1/members")
+            await asyncio.to_thread(fetch, server.ports["pd"].port, "/pd/api/v1/members")
 
     with_tls_server(body, certificates)
 
@@ -329,7 +330,7 @@ def test_no_region_is_hot(with_server):
 
 def test_the_root_lists_the_endpoints(with_server):
     async def body(calls):
-        _, text = await asyncio.to_thread(fetch, calls.server.pd_port, "/")
+        _, text = await asyncio.to_thread(fetch, calls.server.ports["pd"].port, "/")
         methods = {line.split()[1]: line.split()[0] for line in text.decode().splitlines()[2:]}
         assert methods["/metrics"] == methods["/pd/api/v1/stores"] == "GET"
         assert methods["/pd/api/v1/store/{}"] == "DELETE,GET"

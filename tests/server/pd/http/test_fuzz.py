@@ -15,7 +15,7 @@ from pytikv.rt.aio import AioRuntime
 from pytikv.server.engine.memory import MemoryEngine
 from pytikv.server.engine.meta import EngineMeta
 from pytikv.server.http import HttpRequest
-from pytikv.server.metrics.exposition import MetricsPage
+from pytikv.server.metrics.pd import PdMetrics
 from pytikv.server.pd.coordinator import Coordinator
 from pytikv.server.pd.http.api import _ROUTES, PdApi
 from pytikv.server.pd.server import PdServer
@@ -114,8 +114,8 @@ def open_api(rt: AioRuntime) -> PdApi:
     storage = EngineMeta(MemoryEngine())
     pd = PdServer(storage, time=lambda: 1e9, getrandbits=lambda bits: 5)
     pd.bootstrap(metapb.Store(id=1, address="a"), metapb.Region(id=2, peers=[metapb.Peer(id=3, store_id=1)]))
-    changes = Settings(pd, storage)
-    return PdApi(rt, pd, changes, MetricsPage(list), Coordinator(rt, pd, changes))
+    changes = Settings(pd)
+    return PdApi(rt, pd, changes, PdMetrics(rt.now), Coordinator(rt, pd, changes))
 
 
 def refuse_constant(text: str) -> None:

@@ -2,40 +2,42 @@
 
 from __future__ import annotations
 
+from contextlib import nullcontext
+
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from pytikv.server.engine.memory import MemoryEngine
+from pytikv.server.engine.meta import EngineMeta
 from pytikv.server.pd.state.ids import STEP, IdAllocator
+from pytikv.server.pd.state.storage import ID_KEY, load_number
 
 
 def test_ids_are_reserved_before_their_use():
-    ids = IdAllocator()
-    with pytest.raises(ValueError, match="reserve"):
-        ids.allocate()
-    assert ids.needs_end(1) == STEP
-    ids.end_saved(STEP)
-    assert ids.needs_end(1) is None
-    assert ids.allocate() == 1
-    assert ids.allocate(10) == 11
-    assert ids.needs_end(STEP) == 2 * STEP
-    assert ids.needs_end(5 * STEP) == 6 * STEP
+    storage = EngineMeta(MemoryEngine())
+    ids = IdAllocator(storage, nullcontext())
+    with pytest.raises(ValueError, match="cannot allocate"):
+        ids.allocate(0)
+    for count, last, end in (
+        (1, 1, STEP),
+        (10, 11, STEP),
+        (STEP, STEP + 11, 2 * STEP),
+        (5 * STEP, 6 * STEP + 11, 7 * STEP),
+    ):
+        assert ids.allocate(count) == last
+        assert load_number(storage.get(ID_KEY)) == end
 
 
 @given(st.lists(st.one_of(st.integers(1, 2500), st.none()), max_size=40))
 def test_ids_are_unique_over_crashes(steps):
-    disk, last = 0, 0
-    ids = IdAllocator()
+    storage, last = EngineMeta(MemoryEngine()), 0
+    ids = IdAllocator(storage, nullcontext())
     for count in steps:
         if count is None:
-            ids = IdAllocator(disk)
+            ids = IdAllocator(storage, nullcontext())
             continue
-        end = ids.needs_end(count)
-        if end is not None:
-            assert end > disk
-            disk = end
-            ids.end_saved(end)
         got = ids.allocate(count)
         assert got - count >= last
-        assert got <= disk
+        assert got <= load_number(storage.get(ID_KEY))
         last = got

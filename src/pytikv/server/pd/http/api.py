@@ -18,7 +18,8 @@ from typing import Any, Final
 
 from pytikv.rt.interface import Runtime
 from pytikv.server.http import HttpRequest, HttpResponse, json_response, text_response
-from pytikv.server.metrics.exposition import MetricsPage
+from pytikv.server.metrics.exposition import metrics_page
+from pytikv.server.metrics.pd import PdMetrics
 from pytikv.server.pd.coordinator import Coordinator
 from pytikv.server.pd.errors import PdError
 from pytikv.server.pd.http.call import Call, Page, PageError
@@ -26,6 +27,7 @@ from pytikv.server.pd.http.cluster import CLUSTER_CHANGES, CLUSTER_PAGES, health
 from pytikv.server.pd.http.config import CONFIG_CHANGES, CONFIG_PAGES
 from pytikv.server.pd.http.hotspots import HOTSPOT_PAGES
 from pytikv.server.pd.http.keyspaces import KEYSPACE_CHANGES, KEYSPACE_PAGES, v2_json
+from pytikv.server.pd.http.metrics import pd_families
 from pytikv.server.pd.http.operators import OPERATOR_COMMANDS, OPERATOR_PAGES
 from pytikv.server.pd.http.regions import REGION_PAGES
 from pytikv.server.pd.http.resolved import RESOLVED_PAGES
@@ -105,7 +107,7 @@ def _find(path: tuple[bytes, ...]) -> tuple[Mapping[str, _Route], tuple[bytes, .
 class PdApi:
     """Responds to the HTTP requests on PD's port.
 
-    `coordinator`: None if PD does not schedule. `metrics`: ``/metrics``.
+    `coordinator`: None if PD does not schedule. `metrics`: the counters for ``/metrics``.
     """
 
     def __init__(
@@ -113,11 +115,11 @@ class PdApi:
         rt: Runtime,
         pd: PdServer,
         settings: Settings,
-        metrics: MetricsPage,
+        metrics: PdMetrics,
         coordinator: Coordinator | None = None,
     ) -> None:
         self._rt = rt
-        self._metrics = metrics
+        self._families = functools.partial(pd_families, pd, metrics)
         self._call = functools.partial(Call, rt, pd, settings, coordinator=coordinator)
 
     def read(self, request: HttpRequest) -> HttpResponse:
@@ -125,7 +127,7 @@ class PdApi:
         if request.segments == (b"",):
             return _index()
         if request.segments == (b"metrics",):
-            return self._metrics.answer(request.accept)
+            return metrics_page(self._families(), request.accept)
         methods, parts = _find(request.segments)
         if "GET" not in methods:
             return _no_route(methods)

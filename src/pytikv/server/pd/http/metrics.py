@@ -9,18 +9,18 @@ pkg/mcs/resourcemanager/server/metrics.go.
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 
 from pytikv.codec.api import NULL_KEYSPACE_ID
-from pytikv.server.metrics.model import NO_LABELS, Family, Labels, counter, gauge, histogram
+from pytikv.server.metrics.model import Family, Labels, by, counter, gauge, histogram
 from pytikv.server.metrics.pd import PdMetrics
 from pytikv.server.pd.errors import PdError
+from pytikv.server.pd.http.regions import PEER_CHECKS
 from pytikv.server.pd.members import VERSION
 from pytikv.server.pd.server import PdServer
 from pytikv.server.pd.state.regions import RegionInfo
 from pytikv.server.pd.state.stores import StoreInfo
 
-_GROUP = {"group": "0"}
 _STATES = {
     "Up": "store_up_count",
     "Disconnected": "store_disconnected_count",
@@ -30,45 +30,39 @@ _STATES = {
 }
 
 
-def pd_families(pd: PdServer, metrics: PdMetrics) -> Callable[[], Iterator[Family]]:
-    """Return a function that creates all metrics for PD's endpoint."""
-
-    def families() -> Iterator[Family]:
-        regions = list(pd.regions)
-        yield gauge(
-            "pd_server_info",
-            "Start time of the server in Unix seconds, by version.",
-            [({"version": f"v{VERSION}", "hash": "None"}, pd.started_at_s)],
-        )
-        yield gauge("pd_cluster_id", "Id of the cluster.", [(NO_LABELS, pd.cluster_id)])
-        yield gauge(
-            "pd_cluster_metadata",
-            "The last allocated id.",
-            [({"type": f"cluster{pd.cluster_id}"}, 0), ({"type": "id"}, pd.last_id)],
-        )
-        yield gauge("pd_cluster_health_status", "Whether a member is healthy.", [({"name": pd.config.name}, 1)])
-        yield gauge("service_member_role", "Whether the member is the leader.", [({"service": "PD"}, 1)])
-        yield from _tso(pd, metrics)
-        yield from _cluster(pd, regions)
-        yield from _resource_groups(pd)
-        yield from _calls(metrics)
-
-    return families
+def pd_families(pd: PdServer, metrics: PdMetrics) -> Iterator[Family]:
+    """Yield all metrics for PD's endpoint."""
+    regions = list(pd.regions)
+    yield gauge(
+        "pd_server_info",
+        "Start time of the server in Unix seconds, by version.",
+        pd.started_at_s,
+        version=f"v{VERSION}",
+        hash="None",
+    )
+    yield gauge("pd_cluster_id", "Id of the cluster.", pd.cluster_id)
+    yield gauge(
+        "pd_cluster_metadata",
+        "The last allocated id.",
+        [({"type": f"cluster{pd.cluster_id}"}, 0), ({"type": "id"}, pd.ids.last)],
+    )
+    yield gauge("pd_cluster_health_status", "Whether a member is healthy.", 1, name=pd.config.name)
+    yield gauge("service_member_role", "Whether the member is the leader.", 1, service="PD")
+    yield from _tso(pd, metrics)
+    yield from _cluster(pd, regions)
+    yield from _resource_groups(pd)
+    yield from _calls(metrics)
 
 
 def _tso(pd: PdServer, metrics: PdMetrics) -> Iterator[Family]:
     oracle = pd.oracle
-    yield counter("pd_tso_events", "Events of the timestamp oracle.", [({"type": "save", **_GROUP}, oracle.saves)])
-    yield gauge("pd_tso_role", "Whether this member allocates timestamps.", [(_GROUP, 1)])
-    yield gauge(
-        "pd_cluster_tso", "The physical part of the last timestamp.", [({"type": "tso", **_GROUP}, oracle.physical_ms)]
-    )
+    yield counter("pd_tso_events", "Events of the timestamp oracle.", oracle.saves, type="save", group="0")
+    yield gauge("pd_tso_role", "Whether this member allocates timestamps.", 1, group="0")
+    yield gauge("pd_cluster_tso", "The physical part of the last timestamp.", oracle.physical_ms, type="tso", group="0")
     yield histogram(
-        "pd_server_handle_tso_duration_seconds",
-        "Time to answer a timestamp request.",
-        [(NO_LABELS, metrics.tso_durations)],
+        "pd_server_handle_tso_duration_seconds", "Time to answer a timestamp request.", metrics.tso_durations
     )
-    yield histogram("pd_server_handle_tso_batch_size", "Timestamps per request.", [(NO_LABELS, metrics.tso_batches)])
+    yield histogram("pd_server_handle_tso_batch_size", "Timestamps per request.", metrics.tso_batches)
 
 
 def _cluster(pd: PdServer, regions: list[RegionInfo]) -> Iterator[Family]:
@@ -94,14 +88,15 @@ def _cluster(pd: PdServer, regions: list[RegionInfo]) -> Iterator[Family]:
     yield gauge("pd_cluster_status", "Stores by state, with their regions, leaders and sizes.", cluster)
     yield gauge("pd_scheduler_store_status", "Regions, leaders and sizes of each store.", stores)
     yield counter("pd_scheduler_region_heartbeat", "Region heartbeats.", heartbeats)
-    yield gauge("pd_regions_status", "Regions by state.", [({"type": n}, v) for n, v in _states_of(pd, regions)])
+    failing = {f"{name}-region-count": sum(test(one, pd) for one in regions) for name, test in PEER_CHECKS.items()}
+    yield gauge("pd_regions_status", "Regions by state.", by("type", failing))
     schedule = pd.config.schedule
     limits = {
         "max-replicas": schedule.max_replicas,
         "leader-schedule-limit": schedule.leader_limit,
         "region-schedule-limit": schedule.region_limit,
     }
-    yield gauge("pd_config_status", "PD's configuration.", [({"type": n}, v) for n, v in limits.items()])
+    yield gauge("pd_config_status", "PD's configuration.", by("type", limits))
 
 
 def _of_cluster(
@@ -112,16 +107,6 @@ def _of_cluster(
     numbers |= {"region_count": regions, "leader_count": leaders, "storage_size": used, "storage_capacity": capacity}
     labels = {"engine": "tikv", "store": str(store.meta.id)}
     return [({"type": name, **labels}, value) for name, value in numbers.items()]
-
-
-def _states_of(pd: PdServer, regions: list[RegionInfo]) -> list[tuple[str, int]]:
-    wanted = pd.config.schedule.max_replicas
-    return [
-        ("miss-peer-region-count", sum(len(region.meta.peers) < wanted for region in regions)),
-        ("extra-peer-region-count", sum(len(region.meta.peers) > wanted for region in regions)),
-        ("down-peer-region-count", sum(bool(region.down_peers) for region in regions)),
-        ("pending-peer-region-count", sum(bool(region.pending_peers) for region in regions)),
-    ]
 
 
 _CONSUMED = (

@@ -170,6 +170,15 @@ def _top(number: Callable[[RegionInfo], int]) -> Page:
 # --- checks -----------------------------------------------------------------------------------------------------------
 
 
+PEER_CHECKS: Final[dict[str, Callable[[RegionInfo, PdServer], bool]]] = {
+    "miss-peer": lambda region, pd: len(region.meta.peers) < pd.config.schedule.max_replicas,
+    "extra-peer": lambda region, pd: len(region.meta.peers) > pd.config.schedule.max_replicas,
+    "down-peer": lambda region, pd: bool(region.down_peers),
+    "pending-peer": lambda region, pd: bool(region.pending_peers),
+}
+"""The problems with replicas, which the metrics count too."""
+
+
 def _check(test: Callable[[RegionInfo, PdServer], bool]) -> Page:
     """Return an endpoint that lists the regions that fail a check."""
     return lambda call: _regions(region for region in call.pd.regions if test(region, call.pd))
@@ -260,10 +269,7 @@ REGION_PAGES: Final[dict[str, Page]] = {
     "regions/size": _top(lambda region: region.approximate_size_mib),
     "regions/keys": _top(lambda region: region.approximate_keys),
     "regions/cpu": _top(lambda region: 0),
-    "regions/check/miss-peer": _check(lambda region, pd: len(region.meta.peers) < pd.config.schedule.max_replicas),
-    "regions/check/extra-peer": _check(lambda region, pd: len(region.meta.peers) > pd.config.schedule.max_replicas),
-    "regions/check/down-peer": _check(lambda region, pd: bool(region.down_peers)),
-    "regions/check/pending-peer": _check(lambda region, pd: bool(region.pending_peers)),
+    **{f"regions/check/{name}": _check(test) for name, test in PEER_CHECKS.items()},
     "regions/check/learner-peer": _check(lambda region, pd: any(p.role == metapb.Learner for p in region.meta.peers)),
     "regions/check/empty-region": _check(lambda region, pd: region.approximate_size_mib <= 1),
     "regions/check/oversized-region": _check(_is_oversized),

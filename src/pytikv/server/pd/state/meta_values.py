@@ -8,7 +8,6 @@ Thread-safe; reads never wait for the disk. Source: PD pkg/mcs/metastorage/serve
 
 from __future__ import annotations
 
-import bisect
 import itertools
 from collections import deque
 from collections.abc import Iterable
@@ -53,7 +52,6 @@ class MetaValues:
         self._pairs = {
             key[len(_PREFIX) :]: metastorage.KeyValue.FromString(data) for key, data in storage.scan(_PREFIX)
         }
-        self._keys = sorted(self._pairs)
         self._changes: deque[Change] = deque(maxlen=HISTORY)
         self.next_change: SharedFuture[None] = SharedFuture()
         """Done after the next change."""
@@ -61,11 +59,8 @@ class MetaValues:
     def get(self, key: bytes, end: bytes = b"") -> list[metastorage.KeyValue]:
         """Return the pair of `key`, or all pairs from `key` to `end` (b"\\0": to the last)."""
         with self._mutex:
-            if not end:
-                return [self._pairs[key]] if key in self._pairs else []
-            first = bisect.bisect_left(self._keys, key)
-            last = len(self._keys) if end == _UNBOUNDED else bisect.bisect_left(self._keys, end)
-            return [self._pairs[each] for each in self._keys[first:last]]
+            keys = sorted(one for one in self._pairs if is_in_range(one, key, end)) if end else [key]
+            return [self._pairs[one] for one in keys if one in self._pairs]
 
     def since(self, revision: int) -> list[Change]:
         """Return the changes from this revision on. Raises Compacted."""
@@ -88,8 +83,6 @@ class MetaValues:
         """Add values that are stored elsewhere, when PD starts."""
         with self._mutex:
             for key, value in pairs:
-                if key not in self._pairs:
-                    bisect.insort(self._keys, key)
                 revision = self.revision
                 self._pairs[key] = metastorage.KeyValue(
                     key=key, value=value, create_revision=revision, mod_revision=revision, version=1
@@ -122,12 +115,9 @@ class MetaValues:
         self._oldest = max(self._oldest, self.revision - HISTORY + 1)
         self._changes.append(Change(pair, previous))
         if pair.version:
-            if previous is None:
-                bisect.insort(self._keys, pair.key)
             self._pairs[pair.key] = pair
-        elif previous is not None:
-            del self._pairs[pair.key]
-            del self._keys[bisect.bisect_left(self._keys, pair.key)]
+        else:
+            self._pairs.pop(pair.key, None)
 
 
 def is_in_range(key: bytes, start: bytes, end: bytes) -> bool:
