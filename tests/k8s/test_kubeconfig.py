@@ -5,12 +5,24 @@ from __future__ import annotations
 import os
 from pathlib import Path
 from typing import Any
+from unittest import mock
 
 import pytest
 import yaml
 
 from pytikv.errors import ConfigError
-from pytikv.k8s.kubeconfig import find_access
+from pytikv.k8s import kubeconfig
+from pytikv.k8s.kubeconfig import Access, find_access
+
+
+def find_with(environment: dict[str, str], service_account: Path | None = None, **options: Any) -> Access:
+    """Find the access with only these environment variables."""
+    account = service_account or kubeconfig.SERVICE_ACCOUNT
+    with (
+        mock.patch.dict(os.environ, environment, clear=True),
+        mock.patch.object(kubeconfig, "SERVICE_ACCOUNT", account),
+    ):
+        return find_access(**options)
 
 
 def write(path: Path, **changes: Any) -> Path:
@@ -43,7 +55,7 @@ def test_several_files_are_merged(tmp_path: Path) -> None:
     first = write(tmp_path / "a" / "config", clusters=None, users=[{"name": "u", "user": {"token": "first"}}])
     second = write(tmp_path / "config", **{"current-context": "lost"})
     paths = {"KUBECONFIG": f"{first}:{tmp_path / 'missing'}:{second}"}
-    access = find_access(environment=paths)
+    access = find_with(paths)
     assert (access.server, access.token) == ("https://kube:6443", "first")
 
 
@@ -53,27 +65,27 @@ def test_a_pipe_is_not_skipped(tmp_path: Path) -> None:
     with open(reading), open(writing, "w") as pipe:
         pipe.write("users: [{name: u, user: {token: piped}}]")
         pipe.close()
-        assert find_access(environment={"KUBECONFIG": f"/dev/fd/{reading}:{other}"}).token == "piped"
+        assert find_with({"KUBECONFIG": f"/dev/fd/{reading}:{other}"}).token == "piped"
 
 
 def test_a_pod_uses_its_service_account(tmp_path: Path) -> None:
     for name, text in (("token", "t"), ("ca.crt", "PEM"), ("namespace", "shop\n")):
         (tmp_path / name).write_text(text)
     pod = {"KUBERNETES_SERVICE_HOST": "fd00::1", "KUBERNETES_SERVICE_PORT": "443"}
-    access = find_access(environment=pod, service_account=tmp_path)
+    access = find_with(pod, service_account=tmp_path)
     assert (access.server, access.namespace, access.token_file) == ("https://[fd00::1]:443", "shop", tmp_path / "token")
-    assert find_access(environment=pod, service_account=tmp_path, kubeconfig=write(tmp_path / "c")).token == "hunter2"
+    assert find_with(pod, service_account=tmp_path, kubeconfig=write(tmp_path / "c")).token == "hunter2"
 
 
 def test_a_pod_obeys_kubeconfig(tmp_path: Path) -> None:
     for name in ("token", "ca.crt"):
         (tmp_path / name).write_text("of the pod")
     pod = {"KUBERNETES_SERVICE_HOST": "127.0.0.1"}
-    access = find_access(environment={**pod, "KUBECONFIG": str(write(tmp_path / "c"))}, service_account=tmp_path)
+    access = find_with({**pod, "KUBECONFIG": str(write(tmp_path / "c"))}, service_account=tmp_path)
     assert (access.server, access.context, access.is_in_pod) == ("https://kube:6443", "prod", False)
-    assert find_access(environment={**pod, "KUBECONFIG": ""}, service_account=tmp_path).is_in_pod
+    assert find_with({**pod, "KUBECONFIG": ""}, service_account=tmp_path).is_in_pod
     with pytest.raises(ConfigError, match=r"no kubeconfig at .*typo; to use the pod's service account"):
-        find_access(environment={**pod, "KUBECONFIG": str(tmp_path / "typo")}, service_account=tmp_path)
+        find_with({**pod, "KUBECONFIG": str(tmp_path / "typo")}, service_account=tmp_path)
 
 
 @pytest.mark.parametrize(
@@ -124,7 +136,7 @@ def test_faults_are_named(tmp_path: Path, context: str | None, changes: dict[str
 
 def test_no_kubeconfig(tmp_path: Path) -> None:
     with pytest.raises(ConfigError, match=r"no kubeconfig at .*missing, and no service account"):
-        find_access(environment={"KUBECONFIG": str(tmp_path / "missing")})
+        find_with({"KUBECONFIG": str(tmp_path / "missing")})
     broken = tmp_path / "broken"
     broken.write_text("token: [hunter2")
     with pytest.raises(ConfigError, match=r"is not YAML: .* in line 1") as caught:

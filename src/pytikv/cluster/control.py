@@ -70,13 +70,11 @@ class Control:
 
 
 def _line(connection: socket.socket) -> bytes:
-    data = b""
-    while not data.endswith(b"\n"):
-        part = connection.recv(4096)
-        if not part or len(data) > _MAX_LINE:
-            raise ConnectionError("the connection ended early")
-        data += part
-    return data
+    with connection.makefile("rb") as reader:
+        line = reader.readline(_MAX_LINE)
+    if not line.endswith(b"\n"):
+        raise ConnectionError("the connection ended early")
+    return line
 
 
 def command(path: str, wanted: dict[str, Any]) -> Any:

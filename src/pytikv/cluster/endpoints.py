@@ -10,7 +10,6 @@ from typing import Any
 
 from pytikv.cluster.certificates import certificate_files
 from pytikv.cluster.errors import ClusterError
-from pytikv.cluster.home import Description
 from pytikv.codec.address import split_address
 
 _TIMEOUT_S = 3.0
@@ -19,10 +18,13 @@ _NO_LEADER = "ErrRedirect"
 
 
 class Pages:
-    """Sends requests to servers on this machine, never through a proxy. `tls` has the CA and the client certificate."""
+    """Sends requests to servers on this machine, never through a proxy. `certificates`: the folder for TLS."""
 
-    def __init__(self, tls: ssl.SSLContext | None = None) -> None:
-        self._tls = tls
+    def __init__(self, certificates: str = "") -> None:
+        self._tls: ssl.SSLContext | None = None
+        if files := certificate_files(certificates):
+            self._tls = ssl.create_default_context(cafile=files["ca"])
+            self._tls.load_cert_chain(files["cert"], files["key"])
 
     def ask(self, address: str, path: str, method: str = "GET", body: object = None) -> tuple[int, Any]:
         """Return the status and the body of a response: parsed if it is JSON, otherwise as text. Raises OSError."""
@@ -68,13 +70,3 @@ class Pages:
         if refusal is not None:
             raise ClusterError(f"PD refused the request: {refusal}")
         raise ClusterError(f"PD does not answer: {why}", retryable=True)
-
-
-def pages_of(description: Description) -> Pages:
-    """Return a reader for the HTTP endpoints of a cluster's servers."""
-    files = certificate_files(description.certificates)
-    if not files:
-        return Pages()
-    context = ssl.create_default_context(cafile=files["ca"])
-    context.load_cert_chain(files["cert"], files["key"])
-    return Pages(context)

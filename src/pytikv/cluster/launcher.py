@@ -14,7 +14,7 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Any, Final
 
 from pytikv.cluster.certificates import certificate_files, write_certificates
-from pytikv.cluster.endpoints import pages_of
+from pytikv.cluster.endpoints import Pages
 from pytikv.cluster.errors import ClusterError
 from pytikv.cluster.faults import Faults
 from pytikv.cluster.home import Description, Home, choosing_ports
@@ -76,7 +76,7 @@ class Launcher:
         self._tls = certificate_files(description.certificates)
         if self._tls:
             write_certificates(description.certificates)
-        self.pages = pages_of(description)
+        self.pages = Pages(description.certificates)
         self.processes = Processes()
         self.proxies = Proxies()
 

@@ -129,15 +129,7 @@ def pd_command(
     """Return the command that starts a PD. `directory`: the member's directory with its `config.toml`."""
     scheme = "https" if is_encrypted else "http"
     client, peer = f"{scheme}://{member.address}", f"{scheme}://{member.second}"
-    command = [
-        *programs.pd,
-        "--name",
-        member.name,
-        "--data-dir",
-        f"{directory}/data",
-        "--config",
-        f"{directory}/config.toml",
-    ]
+    command = [*programs.pd, "--name", member.name, *_files(directory)]
     command += ["--client-urls", f"{scheme}://{member.direct}", "--advertise-client-urls", client, "--peer-urls", peer]
     if programs.are_real:
         together = ",".join(f"{one.name}={scheme}://{one.second}" for one in pds)
@@ -151,5 +143,9 @@ def store_command(programs: Programs, member: Member, pds: Sequence[Member], dir
         *programs.store,
         *("--pd", ",".join(pd.address for pd in pds)),
         *("--addr", member.direct, "--advertise-addr", member.address, "--status-addr", member.second),
-        *("--data-dir", f"{directory}/data", "--config", f"{directory}/config.toml"),
+        *_files(directory),
     ]
+
+
+def _files(directory: str) -> list[str]:
+    return ["--data-dir", f"{directory}/data", "--config", f"{directory}/config.toml"]

@@ -6,7 +6,7 @@ import dataclasses
 from collections.abc import Mapping
 from typing import Any
 
-from pytikv.cluster.endpoints import pages_of
+from pytikv.cluster.endpoints import Pages
 from pytikv.cluster.errors import ClusterError
 from pytikv.cluster.home import Description
 from pytikv.cluster.leaders import add_leaders
@@ -41,7 +41,7 @@ class Report:
 
 def report(description: Description) -> Report:
     """Return the state of a cluster. If PD is down, only the state of the processes is known."""
-    pages, addresses = pages_of(description), description.pd_addresses
+    pages, addresses = Pages(description.certificates), description.pd_addresses
     problems = [f"{one.name} is {one.state}" for one in description.members if one.state != "running"]
     problems += description.faults
     try:

@@ -72,7 +72,8 @@ class Cache(Generic[R]):
         self._entries: dict[Key, _Entry] = {}
         self._indexes = dict(indexes)
         self._found: dict[str, dict[str, set[Key]]] = {name: {} for name in indexes}
-        self._followers: list[Changes[R]] = []
+        self._followers: list[tuple[dict[Key, _Entry | None], Callable[[], Any]]] = []
+        """For each handler: the entries that it received last of the objects that have changed, and its `wake`."""
 
     # --- reading ------------------------------------------------------------------------------------------------------
 
@@ -80,7 +81,7 @@ class Cache(Generic[R]):
         """Return an object, or None if it does not exist."""
         with self._lock:
             entry = self._entries.get(key)
-        return self.decode(entry)
+        return self._decode(entry)
 
     def all(self, namespace: str | None) -> list[R]:
         """Return the objects of a namespace, or of all namespaces if `namespace` is None."""
@@ -94,7 +95,7 @@ class Cache(Generic[R]):
             entries = [self._entries[key] for key in sorted(self._found[index].get(value, ()))]
         return self._decode_all(entries)
 
-    def decode(self, entry: _Entry | None) -> R | None:
+    def _decode(self, entry: _Entry | None) -> R | None:
         """Decode an entry."""
         return None if entry is None else self._kind(msgspec.json.decode(entry.data))
 
@@ -144,11 +145,12 @@ class Cache(Generic[R]):
                         del self._found[name][value]
                 for value in new - old:
                     self._found[name].setdefault(value, set()).add(key)
-            for follower in self._followers:
-                follower.note(key, before)
+            for seen, wake in self._followers:
+                seen.setdefault(key, before)
+                wake()
 
     def _values(self, index: str, entry: _Entry | None) -> set[str]:
-        found = self.decode(entry)
+        found = self._decode(entry)
         try:
             return set() if found is None else set(self._indexes[index](found))
         except Exception:
@@ -159,38 +161,20 @@ class Cache(Generic[R]):
 
     # --- following ----------------------------------------------------------------------------------------------------
 
-    def follow(self, wake: Callable[[], Any]) -> Changes[R]:
-        """Return a queue of all changes from now on. The queue begins with the existing objects."""
+    def follow(self, wake: Callable[[], Any]) -> Callable[[], list[Change[R]]]:
+        """Return a function that takes the changes since its last call, beginning with the existing objects.
+
+        `wake` is called when there are some. At most one change is kept for each object, which limits the memory.
+        """
         with self._lock:
-            follower = Changes(self, wake, dict.fromkeys(self._entries))
-            self._followers.append(follower)
+            seen: dict[Key, _Entry | None] = dict.fromkeys(self._entries)
+            self._followers.append((seen, wake))
+
+        def take() -> list[Change[R]]:
+            with self._lock:
+                pairs = [(old, self._entries.get(key)) for key, old in seen.items()]
+                seen.clear()
+            return [Change(self._decode(old), self._decode(new)) for old, new in pairs if old != new]
+
         wake()
-        return follower
-
-    def entry(self, key: Key) -> _Entry | None:
-        """Return the stored entry of a key."""
-        return self._entries.get(key)
-
-
-class Changes(Generic[R]):
-    """The changes that one handler has not received yet: at most one for each object, which limits the memory."""
-
-    def __init__(self, cache: Cache[R], wake: Callable[[], Any], seen: dict[Key, _Entry | None]) -> None:
-        self._cache = cache
-        self._wake = wake
-        self._seen = seen
-        """For each changed object, the entry that the handler received last."""
-        self._lock = threading.Lock()
-
-    def note(self, key: Key, before: _Entry | None) -> None:
-        """Record that an object has changed."""
-        with self._lock:
-            self._seen.setdefault(key, before)
-        self._wake()
-
-    def take(self) -> list[Change[R]]:
-        """Return the new changes and remove them from the queue."""
-        with self._lock:
-            seen, self._seen = self._seen, {}
-        pairs = [(old, self._cache.entry(key)) for key, old in seen.items()]
-        return [Change(self._cache.decode(old), self._cache.decode(new)) for old, new in pairs if old != new]
+        return take

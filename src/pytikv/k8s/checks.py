@@ -10,7 +10,7 @@ from __future__ import annotations
 import ipaddress
 import json
 import re
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Iterator, Mapping
 from decimal import Decimal
 from typing import Any, Final
 
@@ -109,9 +109,8 @@ def _cluster_faults(raw: Mapping[str, Any]) -> Iterator[Fault]:
     for name in _COMPONENTS:
         component = spec.get(name)
         if component:
-            for check in _CHECKS:
-                for path, what in check(name, component):
-                    yield f"spec.{name}.{path}", what
+            for path, what in _component_faults(name, component):
+                yield f"spec.{name}.{path}", what
 
 
 def _is_integer_list(text: str) -> bool:
@@ -122,12 +121,28 @@ def _is_integer_list(text: str) -> bool:
     return isinstance(found, list) and all(type(one) is int for one in found)
 
 
-def _storage(name: str, component: Mapping[str, Any]) -> Iterator[Fault]:
+def _component_faults(name: str, component: Mapping[str, Any]) -> Iterator[Fault]:
     if name in ("pd", "tikv", "pump") and not setting(component, "requests.storage"):
         yield "requests.storage", "is missing"
+    yield from _volumes(component)
+    yield from _environment(component)
+    if name == "tikv":
+        yield from _tikv(component)
+    claims = component.get("storageClaims") or ()
+    if name == "tiflash" and not (claims and all(setting(one, "resources.requests.storage") for one in claims)):
+        yield "storageClaims", "must have at least one claim, each with resources.requests.storage"
+    for key in ("scaleInParallelism", "scaleOutParallelism"):
+        count = setting(component, f"scalePolicy.{key}")
+        if name in ("tikv", "tidb", "tiflash") and isinstance(count, int) and count < 1:
+            yield f"scalePolicy.{key}", "must be at least 1"
+    for index, container in enumerate(component.get("additionalContainers") or ()):
+        if not container.get("image"):
+            yield f"additionalContainers[{index}].image", "is missing"
+    yield from _service(component)
+    yield from _log_volumes(name, component)
 
 
-def _volumes(name: str, component: Mapping[str, Any]) -> Iterator[Fault]:
+def _volumes(component: Mapping[str, Any]) -> Iterator[Fault]:
     for index, volume in enumerate(component.get("storageVolumes") or ()):
         if not volume.get("name"):
             yield f"storageVolumes[{index}].name", "is missing"
@@ -135,7 +150,7 @@ def _volumes(name: str, component: Mapping[str, Any]) -> Iterator[Fault]:
             yield f"storageVolumes[{index}].storageSize", "must be a quantity such as '100Gi'"
 
 
-def _environment(name: str, component: Mapping[str, Any]) -> Iterator[Fault]:
+def _environment(component: Mapping[str, Any]) -> Iterator[Fault]:
     for index, variable in enumerate(component.get("env") or ()):
         if not _VARIABLE.match(variable.get("name", "")):
             yield f"env[{index}].name", "must be the name of a variable"
@@ -153,9 +168,7 @@ def _environment(name: str, component: Mapping[str, Any]) -> Iterator[Fault]:
             yield f"env[{index}]", "must not have both value and valueFrom"
 
 
-def _tikv(name: str, component: Mapping[str, Any]) -> Iterator[Fault]:
-    if name != "tikv":
-        return
+def _tikv(component: Mapping[str, Any]) -> Iterator[Fault]:
     timeout = component.get("evictLeaderTimeout")
     if timeout is not None and not _DURATION.match(timeout):
         yield "evictLeaderTimeout", "must be a duration such as '10m'"
@@ -164,26 +177,7 @@ def _tikv(name: str, component: Mapping[str, Any]) -> Iterator[Fault]:
         yield "dataSubDir", "must be a relative path without '..'"
 
 
-def _tiflash(name: str, component: Mapping[str, Any]) -> Iterator[Fault]:
-    claims = component.get("storageClaims") or ()
-    if name == "tiflash" and not (claims and all(setting(one, "resources.requests.storage") for one in claims)):
-        yield "storageClaims", "must have at least one claim, each with resources.requests.storage"
-
-
-def _scale_policy(name: str, component: Mapping[str, Any]) -> Iterator[Fault]:
-    for key in ("scaleInParallelism", "scaleOutParallelism"):
-        count = setting(component, f"scalePolicy.{key}")
-        if name in ("tikv", "tidb", "tiflash") and isinstance(count, int) and count < 1:
-            yield f"scalePolicy.{key}", "must be at least 1"
-
-
-def _containers(name: str, component: Mapping[str, Any]) -> Iterator[Fault]:
-    for index, container in enumerate(component.get("additionalContainers") or ()):
-        if not container.get("image"):
-            yield f"additionalContainers[{index}].image", "is missing"
-
-
-def _service(name: str, component: Mapping[str, Any]) -> Iterator[Fault]:
+def _service(component: Mapping[str, Any]) -> Iterator[Fault]:
     for source in setting(component, "service.loadBalancerSourceRanges") or ():
         try:
             is_network = "/" in source and bool(ipaddress.ip_network(source, strict=False))
@@ -201,16 +195,3 @@ def _log_volumes(name: str, component: Mapping[str, Any]) -> Iterator[Fault]:
         volume = component.get(key)
         if name == owner and component.get(switch) and volume and volume not in volumes:
             yield key, f"names volume {volume!r}, which the component does not have"
-
-
-_CHECKS: Final[tuple[Callable[[str, Mapping[str, Any]], Iterator[Fault]], ...]] = (
-    _storage,
-    _volumes,
-    _environment,
-    _tikv,
-    _tiflash,
-    _scale_policy,
-    _containers,
-    _service,
-    _log_volumes,
-)

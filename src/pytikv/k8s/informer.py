@@ -19,7 +19,7 @@ from collections.abc import Callable, Coroutine, Mapping, Sequence
 from typing import Any, Final, Generic, Self, TypeVar
 
 from pytikv.errors import ConfigError, DeadlineExceeded, TikvError
-from pytikv.k8s.cache import Cache, Change, Changes, Index, read_head
+from pytikv.k8s.cache import Cache, Change, Index, read_head
 from pytikv.k8s.errors import Expired, Forbidden
 from pytikv.k8s.loop_thread import LoopThread
 from pytikv.k8s.resource import Resource
@@ -121,20 +121,19 @@ class AsyncInformer(_Reading[R]):
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
 
-    async def _deliver(self, handler: Handler[R], changes: Changes[R], woken: asyncio.Event) -> None:
+    async def _deliver(
+        self, handler: Handler[R], take: Callable[[], Sequence[Change[R]]], woken: asyncio.Event
+    ) -> None:
         while True:
             await woken.wait()
             woken.clear()
-            await self._call(handler, changes.take())
-
-    async def _call(self, handler: Handler[R], changes: Sequence[Change[R]]) -> None:
-        for change in changes:
-            try:
-                result = handler(change)
-                if inspect.isawaitable(result):
-                    await result
-            except Exception:
-                logger.exception("a handler of an informer failed")
+            for change in take():
+                try:
+                    result = handler(change)
+                    if inspect.isawaitable(result):
+                        await result
+                except Exception:
+                    logger.exception("a handler of an informer failed")
 
     # --- following ----------------------------------------------------------------------------------------------------
 
@@ -187,21 +186,6 @@ class AsyncInformer(_Reading[R]):
             self._settled.set()
 
 
-class _Core(AsyncInformer[R]):
-    """Calls handlers in another thread, so that they may block."""
-
-    async def _call(self, handler: Handler[R], changes: Sequence[Change[R]]) -> None:
-        await asyncio.to_thread(self._call_all, handler, changes)
-
-    @staticmethod
-    def _call_all(handler: Handler[R], changes: Sequence[Change[R]]) -> None:
-        for change in changes:
-            try:
-                handler(change)
-            except Exception:
-                logger.exception("a handler of an informer failed")
-
-
 class Informer(_Reading[R]):
     """An informer with its own thread. Create it with `OperatorClient.informer` and use it in `with`."""
 
@@ -210,7 +194,7 @@ class Informer(_Reading[R]):
     ) -> None:
         """Use `OperatorClient.informer` instead. The informer closes the connections of `source`."""
         self._http = source.http
-        self._core = _Core(source, labels, fields, indexes)
+        self._core = AsyncInformer(source, labels, fields, indexes)
         self._cache, self._namespace = self._core._cache, self._core._namespace
         self._settled = threading.Event()
         self._thread: LoopThread | None = None
@@ -253,4 +237,12 @@ class Informer(_Reading[R]):
         If the handler raises an error, the error is logged, and the next change is delivered as usual.
         """
         assert self._thread is not None, "use the informer in a `with` block"
-        self._thread.call(self._core.add_handler, handler)
+        self._thread.call(self._core.add_handler, lambda change: asyncio.to_thread(_call, handler, change))
+
+
+def _call(handler: Handler[R], change: Change[R]) -> None:
+    # The error is logged in the thread, because a future cannot carry a StopIteration.
+    try:
+        handler(change)
+    except Exception:
+        logger.exception("a handler of an informer failed")

@@ -64,20 +64,12 @@ class Access(msgspec.Struct, frozen=True, kw_only=True):
         return f"Access({self.server!r}, {self.source!r})"
 
 
-def find_access(
-    context: str | None = None,
-    kubeconfig: str | os.PathLike[str] | None = None,
-    *,
-    environment: Mapping[str, str] | None = None,
-    service_account: Path | None = None,
-) -> Access:
+def find_access(context: str | None = None, kubeconfig: str | os.PathLike[str] | None = None) -> Access:
     """Return address and credentials of the API. The module's docstring describes the order. Raises ConfigError."""
-    environment = os.environ if environment is None else environment
-    account = service_account or SERVICE_ACCOUNT
-    host = environment.get("KUBERNETES_SERVICE_HOST")
-    listed = environment.get("KUBECONFIG")
-    if context is None and kubeconfig is None and not listed and host and (account / "token").exists():
-        return _from_pod(account, host, environment.get("KUBERNETES_SERVICE_PORT", "443"))
+    host = os.environ.get("KUBERNETES_SERVICE_HOST")
+    listed = os.environ.get("KUBECONFIG")
+    if context is None and kubeconfig is None and not listed and host and (SERVICE_ACCOUNT / "token").exists():
+        return _from_pod(SERVICE_ACCOUNT, host, os.environ.get("KUBERNETES_SERVICE_PORT", "443"))
     if kubeconfig is not None:
         paths = [Path(kubeconfig)]
     else:
@@ -87,7 +79,7 @@ def find_access(
     found = [path for path in paths if path.is_fifo() or path.is_file()]
     if not found:
         names = ", ".join(map(str, paths))
-        if host and (account / "token").exists():
+        if host and (SERVICE_ACCOUNT / "token").exists():
             advice = "to use the pod's service account, unset KUBECONFIG and name no file or context"
             raise ConfigError(f"there is no kubeconfig at {names}; {advice}")
         raise ConfigError(

@@ -57,24 +57,31 @@ class Http(ABC):
 
     async def send(self, request: Request) -> bytes:
         """Send a request and return the body of the response."""
-        until = time.monotonic() + request.timeout
-        while True:
-            with translated(self.access, request):
-                response = await self._request(arguments(self.access, request))
-            if response.is_success:
-                return response.content
-            await self._pause(response, response.content, until)
+        return b"".join([chunk async for chunk in self._body(request)])
 
     async def lines(self, request: Request) -> AsyncGenerator[bytes, None]:
-        """Send a GET request and yield the lines of the response. `timeout` limits the time between two lines."""
+        """Send a GET request and yield the lines of the response. `timeout` limits the time between two lines.
+
+        An incomplete last line means a lost connection and is dropped.
+        """
+        parts: list[bytes] = []
+        async with contextlib.aclosing(self._body(request)) as chunks:
+            async for chunk in chunks:
+                *whole, rest = chunk.split(b"\n")
+                for line in whole:
+                    yield b"".join([*parts, line])
+                    parts.clear()
+                parts.append(rest)
+
+    async def _body(self, request: Request) -> AsyncGenerator[bytes, None]:
+        """Send a request until it is accepted, and yield the body of the response as it arrives."""
         until = time.monotonic() + request.timeout
         while True:
             with translated(self.access, request):
                 async with self._stream(arguments(self.access, request)) as (response, chunks):
                     if response.is_success:
-                        async with contextlib.aclosing(_split(chunks)) as lines:
-                            async for line in lines:
-                                yield line
+                        async for chunk in chunks:
+                            yield chunk
                         return
                     body = b"".join([chunk async for chunk in chunks])
             await self._pause(response, body, until)
@@ -88,9 +95,6 @@ class Http(ABC):
                 await self.sleep(pause)
                 return
         raise refusal(self.access, response, body)
-
-    @abstractmethod
-    async def _request(self, options: dict[str, Any]) -> httpx2.Response: ...
 
     @abstractmethod
     def _stream(self, options: dict[str, Any]) -> AbstractAsyncContextManager[Stream]: ...
@@ -174,9 +178,6 @@ class AsyncHttp(Http):
         super().__init__(access)
         self.client = httpx2.AsyncClient(**settings(access))
 
-    async def _request(self, options: dict[str, Any]) -> httpx2.Response:
-        return await self.client.request(**options)
-
     @contextlib.asynccontextmanager
     async def _stream(self, options: dict[str, Any]) -> AsyncIterator[Stream]:
         async with self.client.stream(**options) as response:
@@ -196,9 +197,6 @@ class BlockingHttp(Http):
         super().__init__(access)
         self._client = httpx2.Client(**settings(access))
 
-    async def _request(self, options: dict[str, Any]) -> httpx2.Response:
-        return self._client.request(**options)
-
     @contextlib.asynccontextmanager
     async def _stream(self, options: dict[str, Any]) -> AsyncIterator[Stream]:
         with self._client.stream(**options) as response:
@@ -214,14 +212,3 @@ class BlockingHttp(Http):
 async def _as_async(chunks: Any) -> AsyncIterator[bytes]:
     for chunk in chunks:
         yield chunk
-
-
-async def _split(chunks: AsyncIterator[bytes]) -> AsyncGenerator[bytes, None]:
-    """Yield the lines of a stream. An incomplete last line means a lost connection and is dropped."""
-    parts: list[bytes] = []
-    async for chunk in chunks:
-        *whole, rest = chunk.split(b"\n")
-        for line in whole:
-            yield b"".join([*parts, line])
-            parts.clear()
-        parts.append(rest)
