@@ -109,11 +109,6 @@ class Port:
         """`host:port`, with brackets around an IPv6 address."""
         return join_address(self.host, self.port)
 
-    @property
-    def connections(self) -> int:
-        """The number of open connections."""
-        return len(self._members)
-
     def serve(self, factory: Factory) -> None:
         """Serve new connections with protocols created by `factory`."""
         self._factory = factory

@@ -21,6 +21,7 @@ coprocessor/split_observer.rs.
 
 from __future__ import annotations
 
+import dataclasses
 import itertools
 from bisect import bisect_left, bisect_right
 from collections.abc import Callable, Iterable, Iterator, Sequence
@@ -94,16 +95,14 @@ class RegionEntry:
         return self.start_key <= key and (not self.end_key or key < self.end_key)
 
 
+@dataclasses.dataclass(slots=True, eq=False)
 class Claim:
     """The result of checking a request's context."""
 
-    __slots__ = ("api_version", "limit_s", "region")
-
-    def __init__(self, region: RegionEntry, api_version: int, limit_s: float = 0.0) -> None:
-        self.region = region
-        self.api_version = api_version
-        self.limit_s = limit_s
-        """The request may start until this many seconds after its arrival. 0: no limit."""
+    region: RegionEntry
+    api_version: int
+    limit_s: float = 0.0
+    """The request may start until this many seconds after its arrival. 0: no limit."""
 
 
 def first_region(region_id: int, peer_id: int, store_id: int) -> metapb.Region:
@@ -125,30 +124,22 @@ def overlaps(region: metapb.Region, other: metapb.Region | kvrpcpb.KeyRange) -> 
 def check_key_in_region(region: RegionEntry, key: bytes) -> None:
     """Raise RegionError key_not_in_region for a region key outside the region."""
     if not region.contains(key):
-        error = errorpb.Error(message=f"key is not in region {region.id}")
-        error.key_not_in_region.key = key
-        error.key_not_in_region.region_id = region.id
-        error.key_not_in_region.start_key = region.start_key
-        error.key_not_in_region.end_key = region.end_key
-        raise RegionError(error)
+        why = errorpb.KeyNotInRegion(key=key, region_id=region.id, start_key=region.start_key, end_key=region.end_key)
+        raise RegionError(errorpb.Error(message=f"key is not in region {region.id}", key_not_in_region=why))
 
 
 def check_store(context: kvrpcpb.Context, store_id: int) -> None:
     """Raise RegionError store_not_match if a request is for another store."""
     if context.peer.store_id != store_id:
-        error = errorpb.Error(message="store not match")
-        error.store_not_match.request_store_id = context.peer.store_id
-        error.store_not_match.actual_store_id = store_id
-        raise RegionError(error)
+        why = errorpb.StoreNotMatch(request_store_id=context.peer.store_id, actual_store_id=store_id)
+        raise RegionError(errorpb.Error(message="store not match", store_not_match=why))
 
 
 def check_peer(context: kvrpcpb.Context, peer_id: int) -> None:
     """Raise RegionError mismatch_peer_id if a request is for another peer of the region."""
     if context.peer.id != peer_id:
-        error = errorpb.Error(message="mismatch peer id")
-        error.mismatch_peer_id.request_peer_id = context.peer.id
-        error.mismatch_peer_id.store_peer_id = peer_id
-        raise RegionError(error)
+        why = errorpb.MismatchPeerId(request_peer_id=context.peer.id, store_peer_id=peer_id)
+        raise RegionError(errorpb.Error(message="mismatch peer id", mismatch_peer_id=why))
 
 
 def split_since(region: metapb.Region, version: int, neighbours: Iterable[metapb.Region]) -> list[metapb.Region]:
@@ -239,9 +230,8 @@ class RegionTable:
         """Return a region by id. Raises RegionError region_not_found."""
         region = self._by_id.get(region_id)
         if region is None:
-            error = errorpb.Error(message=f"region {region_id} is missing")
-            error.region_not_found.region_id = region_id
-            raise RegionError(error)
+            why = errorpb.RegionNotFound(region_id=region_id)
+            raise RegionError(errorpb.Error(message=f"region {region_id} is missing", region_not_found=why))
         return region
 
     def check(self, context: kvrpcpb.Context) -> Claim:
@@ -250,9 +240,7 @@ class RegionTable:
         region = self.find(context.region_id)
         check_peer(context, region.peer.id)
         if context.term and context.term + 1 < self._term:
-            error = errorpb.Error(message="stale command")
-            error.stale_command.SetInParent()
-            raise RegionError(error)
+            raise RegionError(errorpb.Error(message="stale command", stale_command=errorpb.StaleCommand()))
         self.check_epoch(region, context)
         return Claim(region, context.api_version, context.max_execution_duration_ms / 1000)
 

@@ -94,7 +94,7 @@ def test_no_connection_opens_after_the_end() -> None:
             await here.sleep(0.05)
             transport.close()
             await here.sleep(2.0)
-            assert port.connections == 0
+            assert not port._members
             await port.close(there, there.now())
 
         world.run(main())

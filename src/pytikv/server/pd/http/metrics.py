@@ -21,13 +21,7 @@ from pytikv.server.pd.server import PdServer
 from pytikv.server.pd.state.regions import RegionInfo
 from pytikv.server.pd.state.stores import StoreInfo
 
-_STATES = {
-    "Up": "store_up_count",
-    "Disconnected": "store_disconnected_count",
-    "Down": "store_down_count",
-    "Offline": "store_offline_count",
-    "Tombstone": "store_tombstone_count",
-}
+_STATES = ("Up", "Disconnected", "Down", "Offline", "Tombstone")
 
 
 def pd_families(pd: PdServer, metrics: PdMetrics) -> Iterator[Family]:
@@ -102,8 +96,8 @@ def _cluster(pd: PdServer, regions: list[RegionInfo]) -> Iterator[Family]:
 def _of_cluster(
     pd: PdServer, store: StoreInfo, regions: int, leaders: int, used: int, capacity: int
 ) -> list[tuple[Labels, float]]:
-    state = _STATES[pd.store_state(store)]
-    numbers = {name: int(name == state) for name in _STATES.values()}
+    state = pd.store_state(store)
+    numbers = {f"store_{name.lower()}_count": int(name == state) for name in _STATES}
     numbers |= {"region_count": regions, "leader_count": leaders, "storage_size": used, "storage_capacity": capacity}
     labels = {"engine": "tikv", "store": str(store.meta.id)}
     return [({"type": name, **labels}, value) for name, value in numbers.items()]
