@@ -10,10 +10,11 @@ from typing import Any, Final, TypeVar
 
 from google.protobuf.message import Message
 
-from pytikv.client.connections.rpcs import Rpc
+from pytikv.client.connections.rpcs import KV_PESSIMISTIC_ROLLBACK, Rpc
 from pytikv.client.requests.by_region import run_by_region
 from pytikv.client.requests.call import Call, RegionStale
 from pytikv.client.txn.backend import DEFAULT_CONTEXT, RequestContext, TxnBackend
+from pytikv.client.txn.key_errors import key_error
 from pytikv.client.txn.plan import BATCH_BYTES, batches
 from pytikv.rt.tracebacks import to_raise
 
@@ -32,6 +33,19 @@ async def send_to_key(
             return await backend.send(rpc, region, request, call, context)
         except RegionStale:
             continue
+
+
+async def send_checked(
+    backend: TxnBackend, rpc: Rpc, region: Any, request: Any, call: Call, context: RequestContext = DEFAULT_CONTEXT
+) -> Any:
+    """Send a request about the transaction `request.start_version`. Return the response, or raise its first error."""
+    response = await backend.send(rpc, region, request, call, context)
+    if rpc is KV_PESSIMISTIC_ROLLBACK:
+        if response.errors:
+            raise key_error(response.errors[0], backend.codec, request.start_version)
+    elif response.HasField("error"):
+        raise key_error(response.error, backend.codec, request.start_version)
+    return response
 
 
 async def for_each_batch(

@@ -24,8 +24,7 @@ from pytikv.client.requests.by_region import run_bounded
 from pytikv.client.requests.call import Call
 from pytikv.client.txn.backend import TxnBackend
 from pytikv.client.txn.background import Background
-from pytikv.client.txn.key_batches import for_each_batch
-from pytikv.client.txn.key_errors import key_error
+from pytikv.client.txn.key_batches import for_each_batch, send_checked
 from pytikv.client.txn.locks.decisions import LockGroup, TxnStatus
 from pytikv.client.txn.locks.joint_resolve import JointResolve
 from pytikv.client.txn.plan import BATCH_BYTES
@@ -107,9 +106,7 @@ class LockRemoval:
 
     async def send_resolve(self, region: Any, request: kvrpcpb.ResolveLockRequest, call: Call) -> None:
         """Send a ResolveLock. Raises RegionStale and TikvError."""
-        answer = await self._backend.send(rpcs.KV_RESOLVE_LOCK, region, request, call)
-        if answer.HasField("error"):
-            raise key_error(answer.error, self._backend.codec, request.start_version)
+        await send_checked(self._backend, rpcs.KV_RESOLVE_LOCK, region, request, call)
 
     async def roll_back_pessimistic(
         self, group: LockGroup, status: TxnStatus, call: Call, *, region_wide: bool = False
@@ -138,12 +135,6 @@ class LockRemoval:
         self, start_ts: int, for_update_ts: int, region: Any, keys: Sequence[bytes], call: Call
     ) -> None:
         request = kvrpcpb.PessimisticRollbackRequest(start_version=start_ts, for_update_ts=for_update_ts, keys=keys)
-
-        async def load() -> None:
-            answer = await self._backend.send(rpcs.KV_PESSIMISTIC_ROLLBACK, region, request, call)
-            if answer.errors:
-                raise key_error(answer.errors[0], self._backend.codec, start_ts)
-
-        await self._loads.run(
-            ("roll back", start_ts, for_update_ts, tuple(keys) or region), load, call.backoffer.deadline
-        )
+        load = partial(send_checked, self._backend, rpcs.KV_PESSIMISTIC_ROLLBACK, region, request, call)
+        what = ("roll back", start_ts, for_update_ts, tuple(keys) or region)
+        await self._loads.run(what, load, call.backoffer.deadline)

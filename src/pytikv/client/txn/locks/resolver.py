@@ -34,7 +34,7 @@ from pytikv.client.connections.shared_loads import SharedLoads
 from pytikv.client.requests.by_region import run_bounded
 from pytikv.client.requests.call import Call
 from pytikv.client.txn.backend import TxnBackend, shared_service
-from pytikv.client.txn.key_batches import for_each_batch, send_to_key
+from pytikv.client.txn.key_batches import for_each_batch, send_checked, send_to_key
 from pytikv.client.txn.key_errors import key_error
 from pytikv.client.txn.locks.decisions import (
     Fate,
@@ -58,6 +58,8 @@ _MAX_CHECKS: Final = 3
 _TIME_AGE_S: Final = 0.05
 _MISMATCH: Final = TxnStatus(Fate.LOCK_GONE, is_fresh=True)
 """The key that the lock names as its primary has another lock or none. Leave that key alone."""
+_NOT_FOUND: Final = TxnStatus(Fate.ALIVE)
+"""The primary key has neither a lock nor a record of the transaction."""
 
 
 class ReadLocks(NamedTuple):
@@ -69,12 +71,8 @@ class ReadLocks(NamedTuple):
     """0: read again at once."""
 
 
-class _NotFound(Exception):
-    """The primary key has neither a lock nor a record of the transaction."""
-
-
-class _Mismatch(Exception):
-    """The key that a lock names is not its transaction's primary key."""
+def _not_ended(group: LockGroup) -> ServerError:
+    return ServerError(f"the store did not end transaction {group.start_ts}")
 
 
 def _may_share_status(start_ts: int) -> bool:
@@ -249,7 +247,7 @@ class LockResolver:
     ) -> TxnStatus:
         """Request the status until the primary key has a lock or a record, or the lock that was met has expired.
 
-        After `_MAX_CHECKS` attempts the result is ALIVE without a TTL: the lock may be gone, and the caller finds out
+        After `_MAX_CHECKS` attempts the result is `_NOT_FOUND`: the lock may be gone, and the caller finds out
         by repeating its request. `now_ts`: PD's time if known; an outdated time only delays the expiry of a lock.
         """
         lock = group.first
@@ -260,20 +258,16 @@ class LockResolver:
             if lock.lock_ttl:
                 current_ts = now_ts or await self._now_ts(call)
                 now_ts = None
-            try:
-                return await self._check(
-                    group,
-                    start_ts,
-                    current_ts,
-                    call,
-                    rollback_if_not_exist=rollback_if_not_exist,
-                    force_sync_commit=force_sync_commit,
-                )
-            except _Mismatch:
-                return _MISMATCH
-            except _NotFound:
-                if rollback_if_not_exist:
-                    raise ServerError(f"the store did not end transaction {group.start_ts}") from None
+            status = await self._check(
+                group,
+                start_ts,
+                current_ts,
+                call,
+                rollback_if_not_exist=rollback_if_not_exist,
+                force_sync_commit=force_sync_commit,
+            )
+            if status is not _NOT_FOUND:
+                return status
             left_ms = expires_in_ms(group.start_ts, lock.lock_ttl, await self._now_ts(call)) if lock.lock_ttl else 0
             if not left_ms:
                 rollback_if_not_exist = True
@@ -283,7 +277,7 @@ class LockResolver:
                 cause = f"the primary of transaction {group.start_ts} is not locked"
                 await call.backoffer.backoff(backoff.TXN_NOT_FOUND, cause, at_most_s=left_ms / 1000)
                 if call.backoffer.uses(backoff.TXN_NOT_FOUND) >= _MAX_CHECKS:
-                    return TxnStatus(Fate.ALIVE)
+                    return _NOT_FOUND
 
     async def _check(
         self,
@@ -295,7 +289,7 @@ class LockResolver:
         rollback_if_not_exist: bool,
         force_sync_commit: bool = False,
     ) -> TxnStatus:
-        """Return the status from the cache or from CheckTxnStatus. Raises _NotFound, _Mismatch."""
+        """Return the status from the cache or from CheckTxnStatus. It may be `_NOT_FOUND` or `_MISMATCH`."""
         known = self.statuses.get(group.start_ts)
         if known is not None:
             return known
@@ -318,9 +312,11 @@ class LockResolver:
             answer = await ask()
         if answer.HasField("error"):
             if answer.error.HasField("txn_not_found"):
-                raise _NotFound
+                if rollback_if_not_exist:
+                    raise _not_ended(group)
+                return _NOT_FOUND
             if answer.error.HasField("primary_mismatch") and group.is_pessimistic:
-                raise _Mismatch
+                return _MISMATCH
             raise key_error(answer.error, self._backend.codec, group.start_ts)
         status = status_of(answer)
         self.statuses.put(group.start_ts, status)
@@ -329,20 +325,15 @@ class LockResolver:
     async def _end(self, group: LockGroup, call: Call) -> TxnStatus:
         """End a transaction now, regardless of its TTL."""
         check = partial(self._check, group, 0, MAX_TIMESTAMP, call, rollback_if_not_exist=True)
-        try:
-            status = await check()
-            if status.is_async_commit:
-                try:
-                    return (await self._recover(group, status, call))[0]
-                except FellBack:
-                    status = await check(force_sync_commit=True)
-            if not status.is_alive:
-                return status
-        except _Mismatch:
-            return _MISMATCH
-        except _NotFound:
-            pass
-        raise ServerError(f"the store did not end transaction {group.start_ts}")
+        status = await check()
+        if status.is_async_commit:
+            try:
+                return (await self._recover(group, status, call))[0]
+            except FellBack:
+                status = await check(force_sync_commit=True)
+        if status.is_alive:
+            raise _not_ended(group)
+        return status
 
     # --- async commit -------------------------------------------------------------------------------------------------
 
@@ -356,9 +347,7 @@ class LockResolver:
 
             async def ask(region: Any, keys: Sequence[bytes], own: Call) -> None:
                 request = kvrpcpb.CheckSecondaryLocksRequest(keys=keys, start_version=group.start_ts)
-                answer = await self._backend.send(rpcs.KV_CHECK_SECONDARY_LOCKS, region, request, own)
-                if answer.HasField("error"):
-                    raise key_error(answer.error, self._backend.codec, group.start_ts)
+                answer = await send_checked(self._backend, rpcs.KV_CHECK_SECONDARY_LOCKS, region, request, own)
                 check.take(answer.locks, len(keys), answer.commit_ts)
 
             await for_each_batch(self._backend, list(dict.fromkeys(primary.secondaries)), call, ask)

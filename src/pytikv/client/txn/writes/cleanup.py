@@ -29,8 +29,7 @@ from pytikv.client.connections.rpcs import (
 from pytikv.client.requests.by_region import Piece, run_bounded, run_by_region
 from pytikv.client.requests.call import Call, RegionStale
 from pytikv.client.txn.backend import RequestContext, TxnBackend
-from pytikv.client.txn.key_batches import for_each_batch, send_to_key
-from pytikv.client.txn.key_errors import key_error
+from pytikv.client.txn.key_batches import for_each_batch, send_checked, send_to_key
 from pytikv.client.txn.locks.resolver import LockResolver
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
 from pytikv.rt.tracebacks import to_raise
@@ -46,9 +45,7 @@ async def roll_back_keys(backend: TxnBackend, keys: Sequence[bytes], start_ts: i
 
     async def send(region: Any, some: Sequence[bytes], call: Call) -> None:
         request = kvrpcpb.BatchRollbackRequest(start_version=start_ts, keys=some)
-        response = await backend.send(KV_BATCH_ROLLBACK, region, request, call, context)
-        if response.HasField("error"):
-            raise key_error(response.error, backend.codec, start_ts)
+        await send_checked(backend, KV_BATCH_ROLLBACK, region, request, call, context)
 
     await for_each_batch(backend, keys, backend.call(backend.rt.now() + _CLEANUP_S), send)
 
@@ -81,9 +78,7 @@ async def release_locks(
 
     async def send(region: Any, some: Sequence[bytes], own: Call) -> None:
         request = kvrpcpb.PessimisticRollbackRequest(start_version=start_ts, for_update_ts=for_update_ts, keys=some)
-        response = await backend.send(KV_PESSIMISTIC_ROLLBACK, region, request, own, context)
-        for error in response.errors:
-            raise key_error(error, backend.codec, start_ts)
+        await send_checked(backend, KV_PESSIMISTIC_ROLLBACK, region, request, own, context)
 
     await for_each_batch(backend, keys, call or backend.call(backend.rt.now() + _CLEANUP_S), send)
 
@@ -107,9 +102,7 @@ async def resolve_keys(
 
     async def send(region: Any, some: Sequence[bytes], call: Call) -> None:
         request = kvrpcpb.ResolveLockRequest(start_version=start_ts, commit_version=commit_ts, keys=some)
-        response = await backend.send(KV_RESOLVE_LOCK, region, request, call, context)
-        if response.HasField("error"):
-            raise key_error(response.error, backend.codec, start_ts)
+        await send_checked(backend, KV_RESOLVE_LOCK, region, request, call, context)
 
     await for_each_batch(backend, keys, backend.call(backend.rt.now() + _CLEANUP_S), send)
 
@@ -130,9 +123,7 @@ async def resolve_range(
 
     async def send(region: Any, _: Piece, __: Call) -> None:
         request = kvrpcpb.ResolveLockRequest(start_version=start_ts, commit_version=commit_ts)
-        response = await backend.send(KV_RESOLVE_LOCK, region, request, new_call(), context)
-        if response.HasField("error"):
-            raise key_error(response.error, backend.codec, start_ts)
+        await send_checked(backend, KV_RESOLVE_LOCK, region, request, new_call(), context)
 
     whole = Piece(None, start_key, end_key)
     for _, error in await run_by_region(
