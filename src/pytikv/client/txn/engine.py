@@ -25,8 +25,6 @@ _HOMES: Final = {
     "batches": "pytikv.client.txn.plan",
     "committer_of": "pytikv.client.txn.writes.ending",
     "refuse_changes": "pytikv.client.txn.writes.ending",
-    "release": "pytikv.client.txn.writes.ending",
-    "release_in_background": "pytikv.client.txn.writes.ending",
     "run_bounded": "pytikv.client.requests.by_region",
 }
 
@@ -47,8 +45,6 @@ if TYPE_CHECKING:
     from pytikv.client.txn.writes.committer import DirectCommit as DirectCommit
     from pytikv.client.txn.writes.ending import committer_of as committer_of
     from pytikv.client.txn.writes.ending import refuse_changes as refuse_changes
-    from pytikv.client.txn.writes.ending import release as release
-    from pytikv.client.txn.writes.ending import release_in_background as release_in_background
     from pytikv.client.txn.writes.heartbeat import Heartbeats as Heartbeats
     from pytikv.client.txn.writes.lock_requests import Found as Found
     from pytikv.client.txn.writes.lock_requests import LockWish as LockWish

@@ -22,7 +22,7 @@ from __future__ import annotations
 
 import contextlib
 import logging
-from collections.abc import Callable, Container, Coroutine, Generator, Iterable, Mapping, Sequence
+from collections.abc import Container, Coroutine, Generator, Iterable, Mapping, Sequence
 from types import TracebackType
 from typing import Any, Final, TypeVar
 
@@ -84,7 +84,6 @@ class AsyncTransaction(AsyncScans):
         "_id",
         "_life",
         "_locks",
-        "_on_done",
         "_options",
         "_outcome",
         "_pipeline",
@@ -96,13 +95,10 @@ class AsyncTransaction(AsyncScans):
     _connection: object
     """Stays open while the transaction is in use."""
 
-    def __init__(
-        self, backend: TxnBackend, options: TxnOptions, *, on_done: Callable[[Any], None] | None = None
-    ) -> None:
-        """For internal use: call `begin` of a client instead. `on_done` is called when the transaction has ended."""
+    def __init__(self, backend: TxnBackend, options: TxnOptions) -> None:
+        """For internal use: call `begin` of a client instead."""
         self._backend = backend
         self._options = options
-        self._on_done = on_done
         self._life = Lifecycle()
         self._calls: Lifecycle | None = None  # the turns of the calls of tables; see `access.in_turn`
         self._buffer = WriteBuffer(options.max_entry_bytes, None if options.pipelined else options.max_txn_bytes)
@@ -278,7 +274,7 @@ class AsyncTransaction(AsyncScans):
         assert self._pipeline is not None
         if not self._pipeline.has_flushed:
             return {}
-        return await self._pipeline.read(keys, self._backend.call(self._deadline()))
+        return await self._pipeline.read(keys, self._backend.call())
 
     # --- writing ------------------------------------------------------------------------------------------------------
 
@@ -410,7 +406,7 @@ class AsyncTransaction(AsyncScans):
 
     async def _flush(self) -> None:
         assert self._pipeline is not None
-        await self._pipeline.flush(self._backend.call(self._deadline()))
+        await self._pipeline.flush(self._backend.call())
 
     def savepoint(self) -> Savepoint:
         """Return a block, for `with` or `async with`, whose writes are undone if an exception leaves the block.
@@ -609,7 +605,7 @@ class AsyncTransaction(AsyncScans):
                 committer = await pipeline.committer(call)
         except BaseException:
             if self._locks is not None:
-                await engine.release_in_background(self._backend, self._locks)
+                await self._locks.roll_back(waits=False)
             raise
         if committer is None:
             self._outcome = _APPLIED
@@ -645,7 +641,7 @@ class AsyncTransaction(AsyncScans):
             if self._pipeline is not None:
                 await self._pipeline.roll_back()
             if self._locks is not None:
-                await engine.release(self._backend, self._id, self._locks, waits=waits)
+                await self._locks.roll_back(waits=waits)
         except ClientClosed:
             logger.info("the client is closed: the locks of transaction %s will expire", self._id)
 
@@ -660,9 +656,6 @@ class AsyncTransaction(AsyncScans):
             self._drop_guard.__class__ = Disarmed
         if self._locks is not None:
             self._locks.end_beat()
-        if self._on_done is not None:
-            done, self._on_done = self._on_done, None
-            done(self)
 
 
 def _exists(key: bytes) -> KeyExists:

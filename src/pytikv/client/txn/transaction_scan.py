@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import dataclasses
 from collections.abc import Awaitable, Callable, Sequence
 
 from pytikv.client.pages import Pages, Pair, ScanSpec
@@ -11,45 +12,36 @@ from pytikv.client.txn.lifecycle import Lifecycle
 from pytikv.client.txn.reads.merged_scan import MergedScan
 
 
+@dataclasses.dataclass(slots=True, eq=False, repr=False)
 class TransactionScan:
     """A scan in which each page counts as an operation of the transaction, with the checks of `Lifecycle`.
 
     The scan starts with its first page. Only then does the scan call `reader` and look at `buffer`.
     """
 
-    __slots__ = ("_buffer", "_life", "_reader", "_scan", "_spec", "_wait")
-
-    def __init__(
-        self,
-        life: Lifecycle,
-        wait: Callable[[], Awaitable[None]],
-        buffer: WriteBuffer,
-        reader: Callable[[], Awaitable[engine.SnapshotReader]],
-        spec: ScanSpec,
-    ) -> None:
-        self._life = life
-        self._wait = wait
-        self._buffer = buffer
-        self._reader = reader
-        self._spec = spec
-        self._scan: Pages | None = None
+    life: Lifecycle
+    wait: Callable[[], Awaitable[None]]
+    buffer: WriteBuffer
+    reader: Callable[[], Awaitable[engine.SnapshotReader]]
+    spec: ScanSpec
+    scan: Pages | None = None
 
     @property
     def is_done(self) -> bool:
         """See `Pages`."""
-        return self._scan is not None and self._scan.is_done
+        return self.scan is not None and self.scan.is_done
 
     async def next_page(self) -> Sequence[Pair]:
         """See `Pages`."""
-        if not self._life.token:
-            await self._wait()
-        with self._life:
-            if self._scan is None:
-                self._scan = self._start(await self._reader())
-            return await self._scan.next_page()
+        if not self.life.token:
+            await self.wait()
+        with self.life:
+            if self.scan is None:
+                self.scan = self._start(await self.reader())
+            return await self.scan.next_page()
 
     def _start(self, reader: engine.SnapshotReader) -> Pages:
-        spec, buffer = self._spec, self._buffer
+        spec, buffer = self.spec, self.buffer
         if not len(buffer):
             return engine.SnapshotScan(reader, spec)
         most = None

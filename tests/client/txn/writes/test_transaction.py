@@ -126,24 +126,6 @@ def test_the_block_commits_or_rolls_back(store: Store) -> None:
     store.run(run(), node)
 
 
-def test_on_done_is_called_once(store: Store) -> None:
-    node = store.node()
-    told: list[Any] = []
-
-    async def run() -> None:
-        from pytikv.client.txn.options import TxnOptions
-        from pytikv.client.txn.transaction import AsyncTransaction
-
-        for end in ("commit", "rollback"):
-            txn = await AsyncTransaction(node, TxnOptions(), on_done=told.append)
-            await getattr(txn, end)()
-            await txn.rollback()
-            assert told.pop() is txn
-            assert told == []
-
-    store.run(run(), node)
-
-
 def test_a_forgotten_transaction_warns(store: Store) -> None:
     node = store.node()
 

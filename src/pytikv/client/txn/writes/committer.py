@@ -24,15 +24,16 @@ Sources: client-go txnkv/transaction/2pc.go, commit.go, txn.go.
 
 from __future__ import annotations
 
+import dataclasses
 import logging
 import math
 from collections.abc import Collection, Sequence
 from types import CoroutineType
-from typing import Any, Final, NamedTuple, Protocol
+from typing import Any, Final, Protocol
 
 from pytikv.client.connections.rpcs import KV_CHECK_TXN_STATUS, KV_COMMIT
 from pytikv.client.requests.call import Call, RegionStale
-from pytikv.client.txn.backend import TxnBackend
+from pytikv.client.txn.backend import RequestContext, TxnBackend
 from pytikv.client.txn.background import Background
 from pytikv.client.txn.buffer import WriteBuffer
 from pytikv.client.txn.conditions import Condition, ensure
@@ -71,7 +72,7 @@ from pytikv.errors import (
 )
 from pytikv.observe.telemetry import as_step
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
-from pytikv.types import Timestamp
+from pytikv.types import KeyRange, Timestamp
 
 _AGE_MAX_S: Final = 24 * 3600.0
 _PREWRITE_MS: Final = 250  # conditions that run out sooner than this are renewed before the prewrite
@@ -121,154 +122,120 @@ class DirectCommit(Protocol):
         ...
 
 
-class Flushed(NamedTuple):
-    """A range of wire keys that contains all locks of a pipelined transaction."""
-
-    start_key: bytes
-    end_key: bytes
-
-
+@dataclasses.dataclass(slots=True, eq=False, repr=False)
 class Committer:
     """One commit. Call `run` once; then `outcome` and `commit_ts` are valid, even if `run` raised."""
 
-    __slots__ = (
-        "_backend",
-        "_beat",
-        "_begun_s",
-        "_broken",
-        "_conditions",
-        "_context",
-        "_flushed",
-        "_is_in_doubt",
-        "_keys",
-        "_options",
-        "_plan",
-        "_prewrite",
-        "_terms",
-        "commit_ts",
-        "outcome",
-    )
+    backend: TxnBackend
+    options: TxnOptions
+    terms: Terms
+    """They have the primary, start_ts, for_update_ts and TTL. The rest is set here."""
+    plan: Plan
+    """It has at least one mutation."""
+    begun_s: float
+    """When the transaction began (`rt.now()`)."""
+    beat: Beat | None = None
+    broken: TransactionError | None = None
+    """An assertion that is known to be false. It is raised after the prewrite, unless the prewrite fails first."""
+    flushed: KeyRange | None = None
+    """The wire keys among which a pipelined transaction has its locks. Its `plan` has the primary alone."""
+    conditions: Collection[Condition] = ()
+    is_in_doubt: bool = False
+    outcome: Outcome = _NOT_APPLIED
+    commit_ts: Timestamp | None = None
+    context: RequestContext = dataclasses.field(init=False)
+    prewrite: Prewrite = dataclasses.field(init=False)
 
-    def __init__(
-        self,
-        backend: TxnBackend,
-        options: TxnOptions,
-        terms: Terms,
-        plan: Plan,
-        begun_s: float,
-        beat: Beat | None = None,
-        broken: TransactionError | None = None,
-        flushed: Flushed | None = None,
-    ) -> None:
-        """Prepare a commit.
-
-        `terms` has the primary, start_ts, for_update_ts and TTL; the rest is set here. `plan` has at least one
-        mutation. The transaction began at `begun_s` (`rt.now()`) and may have a heartbeat `beat`. `broken` is an
-        assertion that is known to be false: its error is raised after the prewrite, unless the prewrite fails first.
-        `flushed` is the range of a pipelined transaction, whose `plan` has the primary alone.
-        """
-        self._backend = backend
-        self._options = options
-        self._terms = terms
-        self._plan = plan
-        self._begun_s = begun_s
-        self._beat = beat
-        self._broken = broken
-        self._flushed = flushed
-        self._context = options.write_context()
-        needs_beat = beat is None and plan.size > HEARTBEAT_BYTES
-        self._prewrite = Prewrite(backend, terms, plan, self._context, self._begin_beat if needs_beat else None)
-        self._is_in_doubt = False
-        self._keys = plan.keys
-        self._conditions: Collection[Condition] = ()
-        self.outcome = _NOT_APPLIED
-        self.commit_ts: Timestamp | None = None
+    def __post_init__(self) -> None:
+        self.context = self.options.write_context()
+        on_primary = self._begin_beat if self.beat is None and self.plan.size > HEARTBEAT_BYTES else None
+        self.prewrite = Prewrite(self.backend, self.terms, self.plan, self.context, on_primary)
 
     async def run(self, call: Call, conditions: Collection[Condition] = ()) -> None:
         """Commit while `conditions` hold. Raises the TikvError that prevented the commit, or CommitUndetermined."""
-        self._conditions = conditions
+        self.conditions = conditions
         try:
             await self._run(call)
         except TikvError as error:
             await self._end_failed(call if error.outcome is _NOT_APPLIED else None)
             if self.outcome is _APPLIED:
-                logger.info("transaction %d is committed, but a later step failed: %s", self._terms.start_ts, error)
+                logger.info("transaction %d is committed, but a later step failed: %s", self.terms.start_ts, error)
                 return
             if self.outcome is Outcome.UNDETERMINED:
-                raise undetermined(self._terms.start_ts, error) from error
+                raise undetermined(self.terms.start_ts, error) from error
             error.outcome = _NOT_APPLIED
             raise
         except BaseException:
             await self._end_failed(None)
             raise
         finally:
-            if self._beat is not None:
-                Heartbeats.of(self._backend).end(self._beat)
+            if self.beat is not None:
+                Heartbeats.of(self.backend).end(self.beat)
             # This breaks a reference cycle, so that the written data is freed at once.
-            del self._prewrite
+            del self.prewrite
 
     async def _run(self, call: Call) -> None:
-        backend, options, terms = self._backend, self._options, self._terms
+        backend, options, terms = self.backend, self.options, self.terms
         visibility = Visibility.of(backend)
         # Garbage collection may have removed a conflicting deletion.
         if not visibility.allows(terms.start_ts):
             await visibility.ensure(terms.start_ts, call.backoffer.deadline)
-        if self._flushed is not None:
+        if self.flushed is not None:
             await self._commit_primary(await self._new_commit_ts(call), call)
             await self._resolve_flushed(int(self.commit_ts or 0))
             return
         # This must happen before anything is sent. Later, others might commit what this client reports as failed.
-        if (age_s := backend.rt.now() - self._begun_s) > _AGE_MAX_S:
+        if (age_s := backend.rt.now() - self.begun_s) > _AGE_MAX_S:
             raise _too_old(age_s)
-        if self._conditions:
+        if self.conditions:
             await self._renew_conditions()
-        if self._broken is None:
-            terms.is_async_commit, terms.is_one_pc = choose_protocol(self._plan, options)
+        if self.broken is None:
+            terms.is_async_commit, terms.is_one_pc = choose_protocol(self.plan, options)
         if terms.is_async_commit or terms.is_one_pc:
             if not options.causal or options.commit_wait_until is not None:
                 # Above a new timestamp, so that transactions that begin after the commit read at a later timestamp.
                 terms.min_commit_ts = await later_timestamp(backend, options, call) + 1
-            elif self._conditions:
+            elif self.conditions:
                 # A condition may have been checked after start_ts, and says nothing about the time before that.
                 terms.min_commit_ts = await backend.low_resolution_timestamp(math.inf, call.backoffer.deadline) + 1
             self._let_stores_commit()
-        if len(self._plan.mutations) >= options.presplit_keys:
-            await presplit(backend, self._plan, options, call)
-        await as_step(backend.rt.now, "phase", "prewrite", self._prewrite.run(call))
-        if self._broken is not None:
-            raise self._broken
-        if not self._keys:
+        if len(self.plan.mutations) >= options.presplit_keys:
+            await presplit(backend, self.plan, options, call)
+        await as_step(backend.rt.now, "phase", "prewrite", self.prewrite.run(call))
+        if self.broken is not None:
+            raise self.broken
+        if not self.plan.keys:
             # All mutations were successful checks.
             self.outcome = _APPLIED
         elif terms.is_one_pc:
-            self._on_committed(self._prewrite.one_pc_commit_ts)
+            self._on_committed(self.prewrite.one_pc_commit_ts)
         else:
             await self._commit_locks(call)
 
     async def _renew_conditions(self) -> None:
         """Renew the conditions that may run out during the prewrite."""
-        for condition in self._conditions:
-            soon_ms = int((self._backend.rt.now() - self._begun_s) * 1000) + _PREWRITE_MS
-            if condition.holds_until() <= self._terms.start_ts + Timestamp.compose(soon_ms):
+        for condition in self.conditions:
+            soon_ms = int((self.backend.rt.now() - self.begun_s) * 1000) + _PREWRITE_MS
+            if condition.holds_until() <= self.terms.start_ts + Timestamp.compose(soon_ms):
                 await condition.renew()
 
     def _let_stores_commit(self) -> None:
         """Complete the terms of async commit and 1PC."""
-        terms = self._terms
-        if terms.is_async_commit and len(self._keys) > 1:
-            terms.secondaries = [key for key in self._keys if key != terms.primary]
-        elapsed_ms = int((self._backend.rt.now() - self._begun_s) * 1000)
-        terms.max_commit_ts = max_commit_ts(terms.start_ts, elapsed_ms, self._options.async_commit_window_ms)
-        for condition in self._conditions:
+        terms = self.terms
+        if terms.is_async_commit and len(self.plan.keys) > 1:
+            terms.secondaries = [key for key in self.plan.keys if key != terms.primary]
+        elapsed_ms = int((self.backend.rt.now() - self.begun_s) * 1000)
+        terms.max_commit_ts = max_commit_ts(terms.start_ts, elapsed_ms, self.options.async_commit_window_ms)
+        for condition in self.conditions:
             # A limit of 0 would mean none. A limit that has passed makes the store fall back to 2PC.
             terms.max_commit_ts = min(terms.max_commit_ts, max(terms.start_ts, condition.holds_until() - 1))
 
     async def _commit_locks(self, call: Call) -> None:
         """The second phase, after a prewrite that has left locks."""
-        if self._prewrite.one_pc_in_doubt and (committed_at := await self._committed_at(call)):
+        if self.prewrite.one_pc_in_doubt and (committed_at := await self._committed_at(call)):
             self._on_committed(committed_at)
-        elif self._terms.is_async_commit:
-            self._on_committed(self._prewrite.min_commit_ts)
+        elif self.terms.is_async_commit:
+            self._on_committed(self.prewrite.min_commit_ts)
             await self._commit_others(await self._parts(call), call)
         else:
             commit_ts = await self._new_commit_ts(call)
@@ -276,63 +243,63 @@ class Committer:
 
     def _begin_beat(self) -> None:
         """Start a heartbeat when the primary has been prewritten, because the other writes may take long."""
-        if self._beat is None and not self._terms.is_one_pc:
-            self._beat = Beat(self._terms.primary, self._terms.start_ts)
-            Heartbeats.of(self._backend).begin(self._beat)
+        if self.beat is None and not self.terms.is_one_pc:
+            self.beat = Beat(self.terms.primary, self.terms.start_ts)
+            Heartbeats.of(self.backend).begin(self.beat)
 
     async def _committed_at(self, call: Call) -> int:
         """Return the commit timestamp from the primary key, or 0 if that key is locked and not committed."""
-        terms = self._terms
+        terms = self.terms
         request = kvrpcpb.CheckTxnStatusRequest(
             primary_key=terms.primary, lock_ts=terms.start_ts, current_ts=terms.start_ts
         )
-        answer = await send_to_key(self._backend, KV_CHECK_TXN_STATUS, terms.primary, request, call, self._context)
+        answer = await send_to_key(self.backend, KV_CHECK_TXN_STATUS, terms.primary, request, call, self.context)
         if answer.HasField("error"):
-            raise key_error(answer.error, self._backend.codec, terms.start_ts)
-        self._prewrite.one_pc_in_doubt = bool(answer.commit_version)
+            raise key_error(answer.error, self.backend.codec, terms.start_ts)
+        self.prewrite.one_pc_in_doubt = bool(answer.commit_version)
         return int(answer.commit_version)
 
     # --- the primary --------------------------------------------------------------------------------------------------
 
     async def _new_commit_ts(self, call: Call, expired: kvrpcpb.CommitTsExpired | None = None) -> Timestamp:
-        commit_ts = await new_commit_ts(self._backend, self._options, self._terms.start_ts, call, expired)
-        if self._conditions:
-            await ensure(self._conditions, commit_ts)
+        commit_ts = await new_commit_ts(self.backend, self.options, self.terms.start_ts, call, expired)
+        if self.conditions:
+            await ensure(self.conditions, commit_ts)
         return commit_ts
 
     def _commit_primary(self, commit_ts: Timestamp, call: Call) -> CoroutineType[Any, Any, list[Part]]:
         """Commit the part that contains the primary. Return the others."""
-        return as_step(self._backend.rt.now, "phase", "commit", self._send_primary(commit_ts, call))
+        return as_step(self.backend.rt.now, "phase", "commit", self._send_primary(commit_ts, call))
 
     async def _send_primary(self, commit_ts: Timestamp, call: Call) -> list[Part]:
-        terms = self._terms
+        terms = self.terms
         while True:
             parts = await self._parts(call)
             region, keys = _take_part(parts, terms.primary)
             request = self._committed(commit_ts).request(keys)
-            self._is_in_doubt = True
+            self.is_in_doubt = True
             try:
-                response = await self._backend.send(KV_COMMIT, region, request, call, self._context)
+                response = await self.backend.send(KV_COMMIT, region, request, call, self.context)
             except RegionStale:
-                self._is_in_doubt = call.is_in_doubt
-                self._prewrite.groups = None
+                self.is_in_doubt = call.is_in_doubt
+                self.prewrite.groups = None
                 continue
             except TikvError as error:
-                self._is_in_doubt = error.outcome is not _NOT_APPLIED
+                self.is_in_doubt = error.outcome is not _NOT_APPLIED
                 raise
             if not response.HasField("error"):
                 self._on_committed(commit_ts)
                 return parts
-            self._is_in_doubt = not any(map(response.error.HasField, _NOT_COMMITTED))
+            self.is_in_doubt = not any(map(response.error.HasField, _NOT_COMMITTED))
             if not response.error.HasField("commit_ts_expired"):
-                raise key_error(response.error, self._backend.codec, terms.start_ts)
+                raise key_error(response.error, self.backend.codec, terms.start_ts)
             commit_ts = await self._new_commit_ts(call, response.error.commit_ts_expired)
 
     async def _parts(self, call: Call) -> list[Part]:
         """Divide the keys into requests."""
-        found = self._prewrite.groups
-        if found is None or len(self._keys) < len(self._plan.mutations):
-            groups = await self._backend.group(self._keys, None, call)
+        found = self.prewrite.groups
+        if found is None or len(self.plan.keys) < len(self.plan.mutations):
+            groups = await self.backend.group(self.plan.keys, None, call)
         else:
             # The groups that the prewrite found can be reused.
             groups = [(region, list(map(mutation_key, some))) for region, some in found]
@@ -345,14 +312,14 @@ class Committer:
         self.outcome = _APPLIED
 
     def _committed(self, commit_ts: int) -> Committed:
-        terms = self._terms
-        return Committed(terms.start_ts, commit_ts, terms.primary, terms.is_async_commit, self._context)
+        terms = self.terms
+        return Committed(terms.start_ts, commit_ts, terms.primary, terms.is_async_commit, self.context)
 
     async def _commit_others(self, parts: Sequence[Part], call: Call) -> None:
         try:
-            await commit_secondaries(self._backend, parts, self._committed(int(self.commit_ts or 0)), call)
+            await commit_secondaries(self.backend, parts, self._committed(int(self.commit_ts or 0)), call)
         except ClientClosed:
-            logger.info(_CLOSED, self._terms.start_ts)
+            logger.info(_CLOSED, self.terms.start_ts)
 
     async def _end_failed(self, call: Call | None) -> None:
         """Determine the outcome after a failure, and remove the locks. `call`: None if there is no time to ask a
@@ -360,32 +327,32 @@ class Committer:
         if self.outcome is _APPLIED:
             await self._finish_committed()
             return
-        if self._is_in_doubt or self._prewrite.may_be_committed:
+        if self.is_in_doubt or self.prewrite.may_be_committed:
             await self._end_in_doubt(call)
             return
         self.outcome = _NOT_APPLIED
-        if self._flushed is not None:
+        if self.flushed is not None:
             await self._resolve_flushed(0)
             return
-        backend, terms, keys = self._backend, self._terms, self._keys
-        leaves_locks = self._prewrite.was_sent and not terms.is_one_pc
+        backend, terms, keys = self.backend, self.terms, self.plan.keys
+        leaves_locks = self.prewrite.sent > 0 and not terms.is_one_pc
         if keys and leaves_locks:
-            await self._submit(lambda: roll_back_keys(backend, keys, terms.start_ts, self._context), "rollback")
+            await self._submit(lambda: roll_back_keys(backend, keys, terms.start_ts, self.context), "rollback")
         elif keys and terms.for_update_ts:
-            await self._submit(lambda: release_locks(backend, keys, terms.start_ts, self._context), "rollback")
+            await self._submit(lambda: release_locks(backend, keys, terms.start_ts, self.context), "rollback")
 
     async def _finish_committed(self) -> None:
         """Remove the locks of a committed transaction, so that readers need not wait for them."""
         commit_ts = int(self.commit_ts or 0)
-        if self._flushed is not None:
+        if self.flushed is not None:
             await self._resolve_flushed(commit_ts)
-        elif self._keys and not self._terms.is_one_pc:
+        elif self.plan.keys and not self.terms.is_one_pc:
             await self._submit(lambda: self._resolve(commit_ts), "commit of secondaries")
 
     async def _end_in_doubt(self, call: Call | None) -> None:
         """Find out whether the transaction was committed, in `call` or later, and resolve its locks."""
         self.outcome = Outcome.UNDETERMINED
-        backend, primary, start_ts = self._backend, self._terms.primary, self._terms.start_ts
+        backend, primary, start_ts = self.backend, self.terms.primary, self.terms.start_ts
 
         async def finish() -> None:
             await self._resolve(await end_transaction(backend, primary, start_ts))
@@ -407,13 +374,13 @@ class Committer:
 
     async def _resolve(self, commit_ts: int) -> None:
         """Commit (`commit_ts` 0: roll back) all locks of the transaction."""
-        if self._flushed is not None:
-            await resolve_range(self._backend, *self._flushed, self._terms.start_ts, commit_ts, self._context)
+        if self.flushed is not None:
+            await resolve_range(self.backend, *self.flushed, self.terms.start_ts, commit_ts, self.context)
         else:
-            await resolve_keys(self._backend, self._keys, self._terms.start_ts, commit_ts, self._context)
+            await resolve_keys(self.backend, self.plan.keys, self.terms.start_ts, commit_ts, self.context)
 
     async def _submit(self, work: Any, name: str) -> None:
         try:
-            await Background.of(self._backend).submit(work, name)
+            await Background.of(self.backend).submit(work, name)
         except ClientClosed:
-            logger.info(_CLOSED, self._terms.start_ts)
+            logger.info(_CLOSED, self.terms.start_ts)

@@ -1,26 +1,18 @@
-"""The two ends of a transaction: the committer for its writes, or the release of its locks."""
+"""Prepares the commit of a transaction: the committer for its writes, and the checks before it."""
 
 from __future__ import annotations
 
-import contextlib
 import dataclasses
-import logging
-from typing import Final
 
-from pytikv.calls.current import end_of_call
 from pytikv.client.txn.backend import TxnBackend
-from pytikv.client.txn.background import Background
 from pytikv.client.txn.buffer import ASSERT_EXIST, WriteBuffer
 from pytikv.client.txn.options import ASSERTION_LEVELS, TxnOptions
 from pytikv.client.txn.plan import Plan, Terms, broken_assertion, choose_primary, lock_ttl_ms, plan_mutations
 from pytikv.client.txn.reads.snapshot_reader import SnapshotReader
 from pytikv.client.txn.writes.committer import Committer
 from pytikv.client.txn.writes.pessimistic import PessimisticLocks
-from pytikv.errors import AssertionFailed, ClientClosed, TikvError, format_key
-from pytikv.observe.telemetry import as_step
+from pytikv.errors import AssertionFailed, format_key
 from pytikv.types import Timestamp
-
-logger: Final = logging.getLogger("pytikv")
 
 
 def committer_of(
@@ -69,28 +61,3 @@ def _broken_assertion(buffer: WriteBuffer, start_ts: Timestamp) -> AssertionFail
     claim = "exists, but it does not" if flag == ASSERT_EXIST else "does not exist, but it does"
     text = f"the transaction asserted that key {format_key(key)} {claim}"
     return AssertionFailed(text, key=key, start_ts=start_ts)
-
-
-async def release(backend: TxnBackend, start_ts: int | None, locks: PessimisticLocks, *, waits: bool) -> None:
-    """Release the locks of a transaction. Without `waits`, or after a failure, they are released in the background."""
-    if waits:
-        try:
-            call = backend.call(end_of_call(backend.rt.now(), backend.config))
-            await as_step(backend.rt.now, "phase", "rollback", locks.release(call))
-            return
-        except ClientClosed:
-            raise
-        except TikvError as error:
-            # Usually the deadline has passed. Other transactions should not have to wait for the TTL.
-            logger.info("locks of transaction %s are released in the background: %s", start_ts, error)
-        except BaseException:  # cancelled
-            with contextlib.suppress(ClientClosed):
-                await release_in_background(backend, locks)
-            raise
-    await release_in_background(backend, locks)
-
-
-async def release_in_background(backend: TxnBackend, locks: PessimisticLocks) -> None:
-    """Stop the heartbeats of a transaction, and let a background task release its locks."""
-    locks.end_beat()
-    await Background.of(backend).submit(lambda: locks.release(None), "rollback")

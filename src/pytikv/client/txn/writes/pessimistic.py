@@ -21,8 +21,9 @@ acquire_pessimistic_lock.rs. For one task at a time.
 from __future__ import annotations
 
 import contextlib
+import logging
 from collections.abc import Sequence
-from typing import Any
+from typing import Any, Final
 
 from pytikv.client.requests.call import Call, RegionStale
 from pytikv.client.txn.backend import TxnBackend
@@ -34,6 +35,7 @@ from pytikv.client.txn.writes.cleanup import release_locks
 from pytikv.client.txn.writes.heartbeat import Heartbeats
 from pytikv.client.txn.writes.lock_requests import Found, LockRequests, LockWish, Taking
 from pytikv.errors import (
+    ClientClosed,
     InvalidArgument,
     KeyExists,
     Outcome,
@@ -42,8 +44,11 @@ from pytikv.errors import (
     TransactionError,
     format_key,
 )
+from pytikv.observe.telemetry import as_step
 from pytikv.rt.shared import SharedFuture
 from pytikv.types import MAX_TIMESTAMP
+
+logger: Final = logging.getLogger("pytikv")
 
 
 class PessimisticLocks(LockRequests):
@@ -205,7 +210,25 @@ class PessimisticLocks(LockRequests):
             Heartbeats.of(self._backend).end(self.beat)
             self.beat = None
 
-    async def release(self, call: Call | None) -> None:
+    async def roll_back(self, *, waits: bool) -> None:
+        """Release all locks. Without `waits`, or after a failure, they are released in the background."""
+        if waits:
+            try:
+                await as_step(self._backend.rt.now, "phase", "rollback", self._release(self._backend.call()))
+                return
+            except ClientClosed:
+                raise
+            except TikvError as error:
+                # Usually the deadline has passed. Other transactions should not have to wait for the TTL.
+                logger.info("locks of transaction %s are released in the background: %s", self._start_ts, error)
+            except BaseException:  # cancelled
+                with contextlib.suppress(ClientClosed):
+                    await self.roll_back(waits=False)
+                raise
+        self.end_beat()
+        await Background.of(self._backend).submit(lambda: self._release(None), "rollback")
+
+    async def _release(self, call: Call | None) -> None:
         """Release all locks. Raises the first failure; locks that remain will expire."""
         self.end_beat()
         self._release_late()

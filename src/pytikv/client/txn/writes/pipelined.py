@@ -50,12 +50,13 @@ from pytikv.client.txn.plan import (
     write_size,
 )
 from pytikv.client.txn.writes.cleanup import resolve_range
-from pytikv.client.txn.writes.committer import Committer, Flushed
+from pytikv.client.txn.writes.committer import Committer
 from pytikv.client.txn.writes.heartbeat import Beat, Heartbeats
 from pytikv.client.txn.writes.prewrite import settle_locks
 from pytikv.errors import InvalidArgument, Outcome, TikvError, TransactionAborted
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
 from pytikv.rt.tracebacks import to_raise
+from pytikv.types import KeyRange
 
 _FORCED: Final = 8
 
@@ -214,15 +215,9 @@ class Pipeline:
             raise
         assert self._primary is not None
         terms = Terms(self._primary, self._start_ts, MANAGED_TTL_MS)
-        return Committer(
-            self._backend,
-            self._options,
-            terms,
-            Plan([put_of(self._primary)]),
-            begun_s=self._begun_s,
-            beat=self._beat,
-            flushed=Flushed(self._low, self._high),
-        )
+        plan = Plan([put_of(self._primary)])
+        flushed = KeyRange(self._low, self._high)
+        return Committer(self._backend, self._options, terms, plan, self._begun_s, self._beat, flushed=flushed)
 
     async def roll_back(self) -> None:
         """Remove the flushed locks in the background."""

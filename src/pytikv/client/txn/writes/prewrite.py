@@ -63,6 +63,7 @@ class _Part:
     was_lost: bool = False
 
 
+@dataclasses.dataclass(slots=True, eq=False, repr=False)
 class Prewrite:
     """The prewrite of one transaction. `one_pc_commit_ts` and `min_commit_ts` are results (0: none).
 
@@ -71,98 +72,68 @@ class Prewrite:
     Then every prewrite succeeds, and only the records on the keys show the commit timestamp.
     """
 
-    __slots__ = (
-        "_backend",
-        "_context",
-        "_is_refused",
-        "_mutations",
-        "_on_primary",
-        "_size",
-        "_terms",
-        "_unsent",
-        "groups",
-        "min_commit_ts",
-        "one_pc_commit_ts",
-        "one_pc_in_doubt",
-    )
-
-    def __init__(
-        self,
-        backend: TxnBackend,
-        terms: Terms,
-        plan: Plan,
-        context: RequestContext,
-        on_primary: Callable[[], None] | None,
-    ) -> None:
-        """Prepare the prewrite.
-
-        A fallback changes `terms`. `on_primary` is called when the primary has been prewritten.
-        """
-        self._backend = backend
-        self._terms = terms
-        self._mutations = plan.mutations
-        self._size = plan.size
-        self._context = context
-        self._on_primary = on_primary
-        self._unsent = len(plan.mutations)
-        self._is_refused = False
-        self.groups: Sequence[tuple[Any, Sequence[Mutation]]] | None = None
-        """The mutations by region, or None if regions have changed meanwhile."""
-        self.one_pc_in_doubt = False
-        self.one_pc_commit_ts = 0
-        self.min_commit_ts = 0
-
-    @property
-    def was_sent(self) -> bool:
-        """Whether anything was sent."""
-        return self._unsent < len(self._mutations)
+    backend: TxnBackend
+    terms: Terms
+    """A fallback changes them."""
+    plan: Plan
+    context: RequestContext
+    on_primary: Callable[[], None] | None
+    """Called when the primary has been prewritten."""
+    sent: int = 0
+    """The number of mutations that were sent."""
+    is_refused: bool = False
+    groups: Sequence[tuple[Any, Sequence[Mutation]]] | None = None
+    """The mutations by region, or None if regions have changed meanwhile."""
+    one_pc_in_doubt: bool = False
+    one_pc_commit_ts: int = 0
+    min_commit_ts: int = 0
 
     @property
     def may_be_committed(self) -> bool:
         """Whether the transaction may become committed without another request from this client."""
-        by_itself = self._terms.is_async_commit or self._terms.is_one_pc or self.one_pc_in_doubt
-        return by_itself and not self._is_refused and self._unsent == 0
+        by_itself = self.terms.is_async_commit or self.terms.is_one_pc or self.one_pc_in_doubt
+        return by_itself and not self.is_refused and self.sent == len(self.plan.mutations)
 
     def run(self, call: Call) -> Coroutine[Any, Any, object]:
         """Prewrite all mutations. Raises the TikvError that ends the commit."""
-        whole = _Part(self._mutations)
+        whole = _Part(self.plan.mutations)
         return run_by_region(
-            self._backend.rt, whole, call, self._divide, self._send, limit=COMMITTER_CONCURRENCY, stops=True
+            self.backend.rt, whole, call, self._divide, self._send, limit=COMMITTER_CONCURRENCY, stops=True
         )
 
     async def _divide(self, part: _Part, call: Call) -> list[tuple[Any, _Part]]:
         try:
-            groups = await self._backend.group(part.mutations, mutation_key, call)
+            groups = await self.backend.group(part.mutations, mutation_key, call)
         except TikvError:
-            self._is_refused |= not part.was_lost
+            self.is_refused |= not part.was_lost
             raise
         self.groups = None if part.is_again else groups
-        most = self._backend.prewrite_bytes
+        most = self.backend.prewrite_bytes
         parts = []
         for region, items in groups:
             # After a region change the number of keys is unknown, and a store must not resolve them one by one.
             txn_size = UNKNOWN_TXN_SIZE if part.is_again else len(items)
-            if len(groups) == 1 and self._size < most:
+            if len(groups) == 1 and self.plan.size < most:
                 # There is nothing to divide.
                 part.txn_size = txn_size
                 return [(region, part)]
-            for batch in (items,) if self._size < most else batches(items, write_size, most):
+            for batch in (items,) if self.plan.size < most else batches(items, write_size, most):
                 parts.append((region, _Part(batch, txn_size, part.is_again, part.was_lost)))  # noqa: PERF401 (quicker)
         if len(parts) > 1:
-            self._terms.is_one_pc = False
+            self.terms.is_one_pc = False
         return parts
 
     async def _send(self, region: Any, part: _Part, call: Call) -> None:
         batch = part.mutations
         if not part.is_again:
-            self._unsent -= len(batch)
+            self.sent += len(batch)
         is_answered = False
         try:
             while True:
-                request = prewrite_request(self._terms, batch, part.txn_size)
+                request = prewrite_request(self.terms, batch, part.txn_size)
                 is_answered, lost = False, call.lost
                 try:
-                    response = await self._backend.send(KV_PREWRITE, region, request, call, self._context)
+                    response = await self.backend.send(KV_PREWRITE, region, request, call, self.context)
                 finally:
                     part.was_lost |= call.lost > lost
                 is_answered = True
@@ -172,20 +143,20 @@ class Prewrite:
                 await self._on_errors(response.errors, call)
         except RegionStale:
             part.is_again = True
-            self.one_pc_in_doubt |= self._terms.is_one_pc and part.was_lost
+            self.one_pc_in_doubt |= self.terms.is_one_pc and part.was_lost
             raise
         except TikvError as error:
             call.settle(error)
-            self._is_refused |= not part.was_lost and (is_answered or error.outcome is Outcome.NOT_APPLIED)
+            self.is_refused |= not part.was_lost and (is_answered or error.outcome is Outcome.NOT_APPLIED)
             if isinstance(error, InvalidArgument):
-                raise refused_entry(error, sizes(batch), self._backend.codec) from error
+                raise refused_entry(error, sizes(batch), self.backend.codec) from error
             raise
 
     def _take(
         self, request: kvrpcpb.PrewriteRequest, response: kvrpcpb.PrewriteResponse, batch: Sequence[Mutation]
     ) -> None:
         """Read the response to a successful prewrite."""
-        terms = self._terms
+        terms = self.terms
         if request.try_one_pc:
             if commit_ts := response.one_pc_commit_ts:
                 self.one_pc_commit_ts = commit_ts
@@ -196,16 +167,16 @@ class Prewrite:
                 self.min_commit_ts = max(self.min_commit_ts, response.min_commit_ts)
             else:
                 terms.is_async_commit = False
-        if self._on_primary is not None and has_key(batch, terms.primary):
-            self._on_primary()
+        if self.on_primary is not None and has_key(batch, terms.primary):
+            self.on_primary()
 
     async def _on_errors(self, errors: Sequence[kvrpcpb.KeyError], call: Call) -> None:
         """Resolve the locks that were met, or wait for them. Raises all other errors."""
-        terms = self._terms
+        terms = self.terms
         if any(error.HasField("commit_ts_too_large") for error in errors):
             terms.is_one_pc = terms.is_async_commit = False
             return
-        await settle_locks(self._backend, errors, terms.start_ts, call, may_wait_for_younger=terms.for_update_ts > 0)
+        await settle_locks(self.backend, errors, terms.start_ts, call, may_wait_for_younger=terms.for_update_ts > 0)
 
 
 def settle_locks(
