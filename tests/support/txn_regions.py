@@ -107,14 +107,7 @@ class RoutedFake:
             return None if answer.not_found else answer.value
 
     async def batch_get(
-        self,
-        region: Any,
-        keys: Sequence[bytes],
-        version: int,
-        call: Call,
-        context: RequestContext = DEFAULT_CONTEXT,
-        *,
-        need_commit_ts: bool = False,
+        self, region: Any, keys: Sequence[bytes], version: int, call: Call, context: RequestContext = DEFAULT_CONTEXT
     ) -> Any:
         request = kvrpcpb.BatchGetRequest(keys=keys, version=version)
         return await self._serve("KvBatchGet", region, request, call, context)

@@ -16,7 +16,6 @@ from pytikv.calls.service_classes import Sla
 from pytikv.client.arguments import check_range
 from pytikv.client.connecting import Connecting
 from pytikv.client.lifetime import Backend, Closed, Connection
-from pytikv.client.openers import Opener
 from pytikv.errors import ConfigError, WrongType
 from pytikv.observe.telemetry import Telemetry
 from pytikv.rt.forks import notice_fork
@@ -103,7 +102,6 @@ class AsyncBase(Generic[BackendT]):
     __slots__ = ("__weakref__", "_backend", "_connection", "is_owner")
 
     _VIEW_OPTIONS: ClassVar[frozenset[str]]
-    _open_backend: ClassVar[Opener[Any]]
 
     def __init__(self, connection: Connection, backend: BackendT | None = None, *, is_owner: bool = False) -> None:
         """For internal use: call `connect` instead."""
@@ -196,11 +194,15 @@ class AsyncBase(Generic[BackendT]):
 
         return metrics.serve(port, host)
 
+    @staticmethod
+    async def _open_backend(rt: Runtime, target: Target, config: ClientConfig) -> Any:
+        raise NotImplementedError
+
     def _observe(self, telemetry: Telemetry | None) -> None:
         """Record calls with `telemetry`, or (None) stop recording. See `client.observed`."""
 
     def _begin_work(self, backend: Any) -> None:
-        """Start background work, once for all views. The work ends with `_finish`."""
+        """Start background work, once for all views. The work ends with the connection."""
 
     async def _finish(self, backend: Any) -> None:
         """End the background work within `timeout`. No new calls begin any more."""

@@ -216,21 +216,14 @@ class EmbeddedTxn(EmbeddedPd):
         return await self.send(KV_GET, _REGION, request, call or self.call(), context)
 
     async def batch_get(
-        self,
-        region: Any,
-        keys: Sequence[bytes],
-        version: int,
-        call: Call,
-        context: RequestContext = DEFAULT_CONTEXT,
-        *,
-        need_commit_ts: bool = False,
+        self, region: Any, keys: Sequence[bytes], version: int, call: Call, context: RequestContext = DEFAULT_CONTEXT
     ) -> Any:
-        if context is DEFAULT_CONTEXT and not need_commit_ts:
+        if context is DEFAULT_CONTEXT:
             await self._begin(0)
             # After an error, the full command below runs and reports all locks.
             with contextlib.suppress(MvccError):
                 return await self._run(len(keys), self._get_all, keys, version)
-        request = kvrpcpb.BatchGetRequest(keys=keys, version=version, need_commit_ts=need_commit_ts)
+        request = kvrpcpb.BatchGetRequest(keys=keys, version=version)
         return await self.send(KV_BATCH_GET, region, request, call, context)
 
     def _get_all(self, keys: Sequence[bytes], version: int) -> tuple[list[bytes], list[bytes]]:

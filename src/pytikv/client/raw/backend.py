@@ -8,19 +8,21 @@ begin at a region border that is not a user key; `b""` means no limit. Backends 
 
 from __future__ import annotations
 
+import importlib
 from collections.abc import Callable, Coroutine, Iterator, Sequence
-from typing import TYPE_CHECKING, Any, Final, Protocol
+from typing import TYPE_CHECKING, Any, Protocol
 
 from pytikv.client.lifetime import Backend
-from pytikv.client.openers import Opener, opener
 from pytikv.client.pages import Page
 from pytikv.client.pages import Span as Span
 from pytikv.errors import TikvError
+from pytikv.rt.interface import Runtime
 from pytikv.settings.client_config import ClientConfig
 from pytikv.types import Checksum, CompareAndSwap, KeyRange
 
 if TYPE_CHECKING:
     from pytikv.client.txn.backend import TxnBackend
+    from pytikv.settings.url import Target
 
 Ttl = int | Callable[[], int]
 """Seconds, or a function that returns them whenever the write is about to be sent."""
@@ -127,8 +129,9 @@ class RawBackend(Backend, Protocol):
         ...
 
 
-open_backend: Final[Opener[RawBackend]] = opener(
-    "open_raw",
-    {"tikv": "pytikv.client.raw.remote", "k8s": "pytikv.client.raw.remote", "embedded": "pytikv.embedded.raw"},
-)
-"""Connects to the raw data at a target."""
+async def open_backend(rt: Runtime, target: Target, config: ClientConfig) -> RawBackend:
+    """Connect to the raw data at `target`. Raises like `connect`."""
+    # The client half must not import the server half, and a program must not load the backend that it does not use.
+    module = "pytikv.embedded.raw" if target.scheme == "embedded" else "pytikv.client.raw.remote"
+    backend: RawBackend = await importlib.import_module(module).open_raw(rt, target, config)
+    return backend

@@ -16,12 +16,12 @@ Responses contain no region errors. Callers handle what a store says about keys 
 from __future__ import annotations
 
 import dataclasses
+import importlib
 from collections.abc import Callable, Coroutine, Sequence
 from typing import TYPE_CHECKING, Any, Final, Protocol, TypeVar
 
 from pytikv._pickles import loads_older_pickles
 from pytikv.client.lifetime import Backend
-from pytikv.client.openers import Opener, opener
 from pytikv.client.txn.shared_state import Shared, Slot
 from pytikv.observe.telemetry import Telemetry
 from pytikv.rt.interface import Runtime
@@ -38,6 +38,7 @@ if TYPE_CHECKING:
     from pytikv.client.watch.feed import Feed
     from pytikv.client.watch.stores import Stores
     from pytikv.codec.api import KeyCodec
+    from pytikv.settings.url import Target
 
 ItemT = TypeVar("ItemT")
 T = TypeVar("T")
@@ -168,14 +169,7 @@ class TxnBackend(Backend, Protocol):
         ...
 
     async def batch_get(
-        self,
-        region: Any,
-        keys: Sequence[bytes],
-        version: int,
-        call: Call,
-        context: RequestContext = DEFAULT_CONTEXT,
-        *,
-        need_commit_ts: bool = False,
+        self, region: Any, keys: Sequence[bytes], version: int, call: Call, context: RequestContext = DEFAULT_CONTEXT
     ) -> Any:
         """Like `send`, for KvBatchGet of at least one key in one region.
 
@@ -255,8 +249,9 @@ def shared_service(backend: TxnBackend, kind: type[T], make: Callable[[TxnBacken
     return found
 
 
-open_txn_backend: Final[Opener[TxnBackend]] = opener(
-    "open_txn",
-    {"tikv": "pytikv.client.txn.remote", "k8s": "pytikv.client.txn.remote", "embedded": "pytikv.embedded.txn"},
-)
-"""Connects to the transactional data at a target."""
+async def open_txn_backend(rt: Runtime, target: Target, config: ClientConfig) -> TxnBackend:
+    """Connect to the transactional data at `target`. Raises like `connect`."""
+    # The client half must not import the server half, and a program must not load the backend that it does not use.
+    module = "pytikv.embedded.txn" if target.scheme == "embedded" else "pytikv.client.txn.remote"
+    backend: TxnBackend = await importlib.import_module(module).open_txn(rt, target, config)
+    return backend

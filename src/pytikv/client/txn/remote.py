@@ -147,22 +147,13 @@ class RemoteTxn(RemoteView):
         return read(await self._send_with_care(rpcs.KV_GET, key, body, call, extra))
 
     async def batch_get(
-        self,
-        region: Any,
-        keys: Sequence[bytes],
-        version: int,
-        call: Call,
-        context: RequestContext = DEFAULT_CONTEXT,
-        *,
-        need_commit_ts: bool = False,
+        self, region: Any, keys: Sequence[bytes], version: int, call: Call, context: RequestContext = DEFAULT_CONTEXT
     ) -> Any:
         if context.isolation:
             await self._require_isolation(call)
-        request = kvrpcpb.BatchGetRequest(keys=keys, version=version, need_commit_ts=need_commit_ts)
-        body = request.SerializeToString()
+        body = kvrpcpb.BatchGetRequest(keys=keys, version=version).SerializeToString()
         data = await self._sender.send(rpcs.KV_BATCH_GET, region, body, call, self._extra(context))
-        pairs = None if need_commit_ts else decode_batch(data, keys)
-        return pairs or rpcs.KV_BATCH_GET.read(data)
+        return decode_batch(data, keys) or rpcs.KV_BATCH_GET.read(data)
 
     async def scan(self, region: Any, request: kvrpcpb.ScanRequest, call: Call, context: RequestContext) -> Any:
         if context.isolation:

@@ -54,6 +54,7 @@ def in_simulation(scenario: Callable[[Runtime], Coroutine[Any, Any, Any]]) -> An
 
 def test_every_region_once_and_few_at_a_time(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(range_task, "REGIONS_AHEAD", 10)
+    monkeypatch.setattr(range_task, "CONCURRENCY", 4)
 
     async def scenario(rt: Runtime) -> None:
         regions: Any = Regions(rt, [b"%02d" % number for number in range(1, 25)])
@@ -70,7 +71,7 @@ def test_every_region_once_and_few_at_a_time(monkeypatch: pytest.MonkeyPatch) ->
             running -= 1
             return 2, None
 
-        task = RangeTask(regions, b"", b"", handle, concurrency=4, on_progress=told.append)
+        task = RangeTask(regions, b"", b"", handle, on_progress=told.append)
         done = await task.run()
         assert done == Progress(25, 50, None) == told[-1]
         assert peak == 4

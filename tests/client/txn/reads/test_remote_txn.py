@@ -201,9 +201,9 @@ def test_batch_get(make: Any) -> None:
     model, backend = make()
     model.data = {b"k%d" % n: b"v%d" % n for n in range(5)}
 
-    async def read(keys: list[bytes], **options: Any) -> Any:
+    async def read(keys: list[bytes]) -> Any:
         call = backend.call()
-        return await backend.batch_get(await backend.find(b"k", call), keys, 9, call, **options)
+        return await backend.batch_get(await backend.find(b"k", call), keys, 9, call)
 
     assert model.rt.run(read([b"k0", b"k3", b"x"])) == ([b"k0", b"k3"], [b"v0", b"v3"])
     model.data[b"k3"] = b"longer"
@@ -211,8 +211,6 @@ def test_batch_get(make: Any) -> None:
     model.data[b"k3"] = b""
     answer = model.rt.run(read([b"k0", b"k3"]))
     assert [pair.value for pair in answer.pairs] == [b"v0", b""]
-    answer = model.rt.run(read([b"k0"], need_commit_ts=True))
-    assert answer.pairs[0].value == b"v0"
 
 
 # --- contexts ---------------------------------------------------------------------------------------------------------
@@ -480,7 +478,7 @@ def test_late_responses_are_asked_for_in_parts(make: Any, monkeypatch: pytest.Mo
         pass
 
     model.fault = fault
-    monkeypatch.setattr(SnapshotReader, "_ensure_visible", visible)
+    monkeypatch.setattr(SnapshotReader, "ensure_visible", visible)
     reader = SnapshotReader(backend, 5, ReadOptions())
     assert len(model.rt.run(reader.batch_get([b"k%02d" % n for n in range(40)]))) == 40
 

@@ -55,12 +55,10 @@ class RangeTask:
         end_key: bytes,
         handler: Handler,
         *,
-        concurrency: int = CONCURRENCY,
         on_progress: OnProgress | None = None,
     ) -> None:
         self._backend = backend
         self._handler = handler
-        self._concurrency = concurrency
         self._on_progress = on_progress
         self._end_key = end_key
         self._position: bytes | None = start_key if not end_key or start_key < end_key else None
@@ -78,7 +76,7 @@ class RangeTask:
         while self._position is not None:
             pieces, rest = await self._next_pieces(self._position)
             jobs = [partial(self._handle, piece) for piece in pieces]
-            await run_bounded(self._backend.rt, jobs, self._concurrency)
+            await run_bounded(self._backend.rt, jobs, CONCURRENCY)
             self._position = rest
             self._tell()
         return self.progress

@@ -70,7 +70,7 @@ class SnapshotReader:
         wire = self._prefix + key
         answer = await self.backend.get(wire, self.start_ts, None, self.context)
         if answer is not None and type(answer) is not bytes:
-            answer = await self._get_past_locks(wire, answer, began)
+            answer = await self._get_past_locks(wire, answer, self.backend.call(self._deadline(began)))
             answer = None if answer.not_found else answer.value
         if not self._visibility.allows(self.start_ts):
             await self._visibility.ensure(self.start_ts, self._deadline(began))
@@ -84,13 +84,13 @@ class SnapshotReader:
         began = self._now()
         wire = self._prefix + key
         answer = await self.backend.get(wire, self.start_ts, None, self.context, need_commit_ts=True)
-        answer = await self._get_past_locks(wire, answer, began, need_commit_ts=True)
-        await self._ensure_visible(began)
+        call = self.backend.call(self._deadline(began))
+        answer = await self._get_past_locks(wire, answer, call, need_commit_ts=True)
+        await self.ensure_visible(call)
         return None if answer.not_found else (answer.value, answer.commit_ts)
 
-    async def _get_past_locks(self, wire: bytes, answer: Any, began: float, *, need_commit_ts: bool = False) -> Any:
+    async def _get_past_locks(self, wire: bytes, answer: Any, call: Call, *, need_commit_ts: bool = False) -> Any:
         """Resolve the lock in `answer` and read again, until the response has no error."""
-        call = self.backend.call(self._deadline(began))
         context = self.context
         first_ts = 0
         while True:
@@ -118,11 +118,11 @@ class SnapshotReader:
         values: dict[bytes, Any] = {}  # None: the key does not exist
         if missing:
             found: dict[bytes, bytes] = {}
-            began = self._now()
+            call = self.backend.call()
             prefix = self._prefix
             wire = [prefix + key for key in missing] if prefix else missing
-            await self._read(wire, self.backend.call(self._deadline(began)), found)
-            await self._ensure_visible(began)
+            await self._read(wire, call, found)
+            await self.ensure_visible(call)
             # Usually all keys exist and come in the order of the request.
             is_as_asked = not prefix and list(found) == missing
             values = found if is_as_asked else dict(zip(missing, map(found.get, wire), strict=True))
@@ -223,10 +223,6 @@ class SnapshotReader:
         if context.stale_read:
             context = dataclasses.replace(context, stale_read=False, replica_read="leader")
         return context
-
-    async def _ensure_visible(self, began: float) -> None:
-        if not self._visibility.allows(self.start_ts):
-            await self._visibility.ensure(self.start_ts, self._deadline(began))
 
     async def ensure_visible(self, call: Call) -> None:
         """Raise SnapshotTooOld if garbage collection may have removed a part of what was read."""
