@@ -25,7 +25,7 @@ from pytikv.observe import state, telemetry
 from pytikv.observe.state import ClusterStats
 from pytikv.observe.telemetry import Telemetry
 from pytikv.rt import forks
-from pytikv.rt.interface import Runtime
+from pytikv.rt.interface import Runtime, Task
 from pytikv.rt.locks import mutex
 from pytikv.rt.turns import Turns
 from pytikv.settings.client_config import ClientConfig
@@ -131,6 +131,8 @@ class Connection:
         """Set in a forked child, until the owner is closed there."""
         self.successor: Connection | None = None
         """The connection that has replaced this one after a fork."""
+        self.collector: Task[None] | None = None
+        """Collects garbage for the option `gc_interval`, until `close`."""
         self.close_runtime: Callable[[], Awaitable[None]] | None = None
         """Closes the runtime after `close`, if it belongs to this connection."""
         self.drop_runtime: Callable[[], None] | None = None
@@ -191,6 +193,9 @@ class Connection:
         backend = self._take(CLOSED)
         if backend is not None:
             state.changed()
+            if self.collector is not None:
+                self.collector.cancel()
+                self.collector = None
             try:
                 try:
                     await finish(backend)

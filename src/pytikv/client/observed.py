@@ -5,7 +5,7 @@ restores them when the last sink is removed. There are three ways:
 
 * *Raw operations*: `client.raw.observed.ObservedRaw` replaces the view's backend and records each of its calls. So
   `exists` appears as a `raw_scan` of one key, and `put_if_absent` as `raw_compare_and_swap`. A scan is one call for
-  each page that its caller gets (`ObservedRawPages`), however many requests the page takes.
+  each page that its caller gets (`ObservedPages`), however many requests the page takes.
 * *Transactions and snapshots* (`client.txn.observed`): the client makes subclasses that record. Those that began before
   the first sink are not recorded.
 * *Other operations of a client* (`recorded`) look for the connection's telemetry at each call.
@@ -18,52 +18,32 @@ from __future__ import annotations
 
 import functools
 from collections.abc import Callable, Coroutine, Sequence
-from types import CoroutineType
-from typing import Any, TypeVar, cast
+from typing import Any, NamedTuple, TypeVar, cast
 
 from pytikv.calls.outcome import counted
 from pytikv.client.pages import Pages, Pair
 from pytikv.observe.telemetry import Telemetry
 
 
-class ObservedPages:
-    """A scan that records each page as a call. `facts` returns the fields of the next record."""
+class ObservedPages(NamedTuple):
+    """A scan that records each page as a call. `record` fetches the next page of `pages`, and records that."""
 
-    __slots__ = ("_facts", "_method", "_pages", "_telemetry")
-
-    def __init__(self, pages: Pages, method: str, telemetry: Telemetry, facts: Callable[[], dict[str, Any]]) -> None:
-        self._pages = pages
-        self._method = method
-        self._telemetry = telemetry
-        self._facts = facts
+    pages: Pages
+    record: Callable[[], Coroutine[Any, Any, Sequence[Pair]]]
 
     @property
     def is_done(self) -> bool:
         """See `Pages`."""
-        return self._pages.is_done
+        return self.pages.is_done
 
-    def next_page(self) -> CoroutineType[Any, Any, Sequence[Pair]]:
+    def next_page(self) -> Coroutine[Any, Any, Sequence[Pair]]:
         """See `Pages`."""
-        return self._telemetry.call(self._method, self._facts(), self._pages.next_page)
+        return self.record()
 
 
-class ObservedRawPages:
-    """A raw scan that records each page as a call. Its end is no call, unless it takes a request."""
-
-    __slots__ = ("_pages", "_telemetry")
-
-    def __init__(self, pages: Pages, telemetry: Telemetry) -> None:
-        self._pages = pages
-        self._telemetry = telemetry
-
-    @property
-    def is_done(self) -> bool:
-        """See `Pages`."""
-        return self._pages.is_done
-
-    async def next_page(self) -> Sequence[Pair]:
-        """See `Pages`."""
-        return [] if self._pages.is_done else await self._telemetry.run("raw_scan", self._pages.next_page())
+async def record_raw_page(pages: Pages, telemetry: Telemetry) -> Sequence[Pair]:
+    """Return the next page of a raw scan, as a call. The end of the scan is no call, unless it takes a request."""
+    return [] if pages.is_done else await telemetry.run("raw_scan", pages.next_page())
 
 
 OperationT = TypeVar("OperationT", bound=Callable[..., Coroutine[Any, Any, Any]])

@@ -6,7 +6,7 @@ are requested. `Paging` says how the pages of one scan grow, and `client.scannin
 
 from __future__ import annotations
 
-from collections.abc import AsyncGenerator, AsyncIterator, Iterator, Sequence
+from collections.abc import AsyncGenerator, AsyncIterator, Coroutine, Iterator, Sequence
 from typing import Any, Final, NamedTuple, Protocol
 
 from pytikv.client.arguments import MAX_SCAN_PAGE, check_count
@@ -191,7 +191,7 @@ class Pages(Protocol):
         """Whether the scan already knows that no pairs are left."""
         ...
 
-    async def next_page(self) -> Sequence[Pair]:
+    def next_page(self) -> Coroutine[Any, Any, Sequence[Pair]]:
         """Return the next pairs, or none at the end. The scan can continue after an error."""
         ...
 

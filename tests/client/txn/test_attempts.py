@@ -154,8 +154,11 @@ def test_a_transaction_that_was_not_used_is_found() -> None:
 
 @pytest.mark.parametrize("count", [0, -1, 1.5, True])
 def test_bad_numbers(count: Any) -> None:
-    with pytest.raises(pytikv.InvalidArgument, match="attempts"):
-        attempts(count)
+    with pytikv.TransactionClient.connect("embedded://:memory:") as db:
+        with pytest.raises(pytikv.InvalidArgument, match="attempts"):
+            db.attempts(count)
+        with pytest.raises(pytikv.InvalidArgument, match="attempts"):
+            db.run(lambda txn: None, attempts=count)
 
 
 # --- what lies behind a block -----------------------------------------------------------------------------------------

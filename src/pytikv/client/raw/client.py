@@ -9,6 +9,7 @@ Any number of tasks of one event loop may share a client. Besides the errors in 
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Coroutine, Iterable, Mapping
+from functools import partial
 from typing import TYPE_CHECKING, Any, TypeVar, cast
 
 from pytikv.calls.outcome import settle
@@ -25,7 +26,7 @@ from pytikv.client.arguments import (
 )
 from pytikv.client.base import AsyncBase
 from pytikv.client.batch_result import MAX_BYTES
-from pytikv.client.observed import ObservedRawPages, recorded
+from pytikv.client.observed import ObservedPages, record_raw_page, recorded
 from pytikv.client.pages import Pages, Paging, Pair, ScanSpec, drain
 from pytikv.client.raw import updates
 from pytikv.client.raw.backend import RawBackend, Ttl, open_backend
@@ -84,17 +85,11 @@ class AsyncRawClient(AsyncBase[RawBackend], AsyncScans):
             self._backend = cast("RawBackend", ObservedRaw(self._backend, telemetry))
 
     def _begin_work(self, backend: RawBackend) -> None:
-        if _collects_regularly(backend):
+        if backend.config.gc_interval is not None and backend.config.api_version == 2:
             # The import is here because most raw programs never collect garbage.
-            from pytikv.client.txn.admin.gc import BackgroundGc
+            from pytikv.client.txn.admin.gc import start_collections
 
-            BackgroundGc.start_for(backend.txn_backend)
-
-    async def _finish(self, backend: RawBackend) -> None:
-        if _collects_regularly(backend):
-            from pytikv.client.txn.admin.gc import BackgroundGc
-
-            BackgroundGc.stop_for(backend.txn_backend)
+            self._connection.collector = start_collections(backend.txn_backend, backend.config.gc_interval)
 
     def with_options(
         self: _Self,
@@ -289,7 +284,7 @@ class AsyncRawClient(AsyncBase[RawBackend], AsyncScans):
     def _pages(self, spec: ScanSpec) -> Pages:
         telemetry = self._connection.telemetry
         pages = raw_scan(self._connection.rt, self._unobserved, spec)
-        return pages if telemetry is None else ObservedRawPages(pages, telemetry)
+        return pages if telemetry is None else ObservedPages(pages, partial(record_raw_page, pages, telemetry))
 
     async def batch_scan(
         self,
@@ -375,10 +370,6 @@ class AsyncRawClient(AsyncBase[RawBackend], AsyncScans):
         return await collect_raw_garbage(
             shared.txn_backend.with_config(config), life_time, timeout=timeout, on_progress=on_progress
         )
-
-
-def _collects_regularly(backend: RawBackend) -> bool:
-    return backend.config.gc_interval is not None and backend.config.api_version == 2
 
 
 def _ranges(ranges: Iterable[tuple[bytes | None, bytes | None]]) -> list[tuple[bytes | None, bytes | None]]:

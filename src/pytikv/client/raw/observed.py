@@ -4,15 +4,22 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from types import CoroutineType
 from typing import Any
 
-from pytikv.client.pages import Page, Span
-from pytikv.client.raw.backend import RawBackend, Ttl, Write
+from pytikv.client.raw.backend import RawBackend, Write
 from pytikv.errors import TikvError
 from pytikv.observe.telemetry import Telemetry
-from pytikv.types import Checksum, CompareAndSwap, KeyRange
+
+
+def _recorded(operation: str, method: str) -> Callable[..., CoroutineType[Any, Any, Any]]:
+    """Return a method of `ObservedRaw` that records an operation of the backend under the name `method`."""
+
+    def call(self: ObservedRaw, *args: Any, **options: Any) -> CoroutineType[Any, Any, Any]:
+        return self._run(method, getattr(self.inner, operation)(*args, **options))
+
+    return call
 
 
 class ObservedRaw:
@@ -48,37 +55,16 @@ class ObservedRaw:
     def batch_delete(self, keys: Sequence[bytes]) -> CoroutineType[Any, Any, dict[bytes, TikvError]]:
         return self._run("raw_batch_delete", self.inner.batch_delete(keys), {"keys": len(keys)}, _failure_of_batch)
 
-    def scan_page(
-        self, span: Span, limit: int, *, reverse: bool, keys_only: bool, max_bytes: int | None = None
-    ) -> CoroutineType[Any, Any, Page]:
-        return self._run(
-            "raw_scan", self.inner.scan_page(span, limit, reverse=reverse, keys_only=keys_only, max_bytes=max_bytes)
-        )
-
-    def delete_range(self, start: bytes, end: bytes) -> CoroutineType[Any, Any, None]:
-        return self._run("raw_delete_range", self.inner.delete_range(start, end))
-
-    def get_ttl(self, key: bytes) -> CoroutineType[Any, Any, int | None]:
-        return self._run("raw_get_ttl", self.inner.get_ttl(key))
-
     def batch_get_ttl(self, keys: Sequence[bytes]) -> CoroutineType[Any, Any, dict[bytes, int]]:
         return self._run("raw_batch_get_ttl", self.inner.batch_get_ttl(keys), {"keys": len(keys)})
 
-    def split(self, keys: Sequence[bytes]) -> CoroutineType[Any, Any, list[int]]:
-        return self._run("raw_split", self.inner.split(keys))
-
-    def compare_and_swap(
-        self, key: bytes, expected: bytes | None, value: bytes | None, ttl: Ttl
-    ) -> CoroutineType[Any, Any, CompareAndSwap]:
-        return self._run("raw_compare_and_swap", self.inner.compare_and_swap(key, expected, value, ttl))
-
-    def checksum(self, start: bytes, end: bytes) -> CoroutineType[Any, Any, Checksum]:
-        return self._run("raw_checksum", self.inner.checksum(start, end))
-
-    def coprocessor(
-        self, name: str, version: str, ranges: Sequence[KeyRange], data: bytes
-    ) -> CoroutineType[Any, Any, list[tuple[list[KeyRange], bytes]]]:
-        return self._run("raw_coprocessor", self.inner.coprocessor(name, version, ranges, data))
+    scan_page = _recorded("scan_page", "raw_scan")
+    delete_range = _recorded("delete_range", "raw_delete_range")
+    get_ttl = _recorded("get_ttl", "raw_get_ttl")
+    split = _recorded("split", "raw_split")
+    compare_and_swap = _recorded("compare_and_swap", "raw_compare_and_swap")
+    checksum = _recorded("checksum", "raw_checksum")
+    coprocessor = _recorded("coprocessor", "raw_coprocessor")
 
 
 def _failure_of_batch(failed: dict[bytes, TikvError]) -> TikvError | None:

@@ -21,6 +21,7 @@ program then leaves the loop, the lost transaction is logged.
 
 from __future__ import annotations
 
+import dataclasses
 import dis
 import logging
 import weakref
@@ -30,7 +31,6 @@ from types import CodeType, FrameType, MethodType
 from typing import Final, TypeVar, cast
 
 from pytikv.calls.current import Timed, current_deadline, end_of_call
-from pytikv.client.arguments import check_count
 from pytikv.errors import (
     DeadlineExceeded,
     InvalidArgument,
@@ -51,7 +51,6 @@ NOT_GIVEN: Final = cast("None", ...)
 """The default of `attempts` in `run`. It means None, but a None in the call may be meant for a field."""
 BASE_S: Final = 0.004
 CAP_S: Final = 0.5
-_MAX_ATTEMPTS: Final = 1_000_000
 
 _ADVICE: Final = "; with pessimistic=True a transaction waits for the others instead of starting over"
 _LEFT: Final = (
@@ -109,94 +108,79 @@ def may_retry(error: BaseException, outcome: Outcome | None) -> bool:
     return outcome in (None, Outcome.NOT_APPLIED)
 
 
+@dataclasses.dataclass(slots=True, eq=False, repr=False)
 class Attempts:
     """Counts the attempts of one `run` or one loop. Belongs to one task or thread."""
 
-    __slots__ = (
-        "_alarm",
-        "_began",
-        "_conflicts",
-        "_is_open",
-        "_is_pessimistic",
-        "_limit",
-        "_made",
-        "_options",
-        "_rt",
-        "_wants_more",
-        "loop",
-        "wait_s",
-    )
-
-    def __init__(self, rt: Runtime, limit: int | None, options: Timed, *, is_pessimistic: bool) -> None:
-        """`limit`: the number of attempts; None: retry for as long as a call with these `options` may take."""
-        self._limit = None if limit is None else check_count("attempts", limit, high=_MAX_ATTEMPTS)
-        self._rt = rt
-        self._options = options
-        self._is_pessimistic = is_pessimistic
-        self._began = 0.0
-        self._made = 0
-        self._conflicts: tuple[int, float, str] | None = None
-        """How many attempts ended with a conflict, and when and how the last of them did."""
-        self._wants_more = True
-        self._is_open = False
-        self._alarm: weakref.ref[object] | None = None
-        self.loop: weakref.ref[object] | None = None
-        """The iterator of a loop, which Python drops when the program leaves the loop."""
-        self.wait_s = 0.0
-        """Seconds to wait before the attempt that `begin` allowed."""
+    rt: Runtime
+    limit: int | None
+    """The number of attempts. None: retry for as long as a call with these `options` may take."""
+    options: Timed
+    is_pessimistic: bool
+    began: float = 0.0
+    made: int = 0
+    conflicts: tuple[int, float, str] | None = None
+    """How many attempts ended with a conflict, and when and how the last of them did."""
+    wants_more: bool = True
+    is_open: bool = False
+    alarm: weakref.ref[object] | None = None
+    loop: weakref.ref[object] | None = None
+    """The iterator of a loop, which Python drops when the program leaves the loop."""
+    wait_s: float = 0.0
+    """Seconds to wait before the attempt that `begin` allowed."""
 
     def begin(self) -> bool:
         """Return whether to make another attempt, and count it.
 
         Raises InvalidArgument if the last attempt was not used.
         """
-        if self._is_open:
+        if self.is_open:
             raise InvalidArgument(_UNUSED)
-        if not self._wants_more:
+        if not self.wants_more:
             return False
-        if not self._made:
-            self._began = self._rt.now()
-        self._alarm = None
-        self._is_open = True
-        self._wants_more = False
-        self._made += 1
+        if not self.made:
+            self.began = self.rt.now()
+        self.alarm = None
+        self.is_open = True
+        self.wants_more = False
+        self.made += 1
         return True
 
     def end(self) -> None:
         """Note that the attempt succeeded."""
-        self._is_open = False
+        self.is_open = False
 
     def failed(self, error: BaseException, outcome: Outcome | None) -> bool:
         """Note that the attempt failed. Return whether to retry after `wait_s`; if not, the caller raises the error."""
-        self._is_open = False
-        if self._conflicts is not None and isinstance(error, DeadlineExceeded):
-            self._name_conflicts(error, *self._conflicts)
+        self.is_open = False
+        if self.conflicts is not None and isinstance(error, DeadlineExceeded):
+            self._name_conflicts(error, *self.conflicts)
         if not may_retry(error, outcome):
             return False
-        now = self._rt.now()
-        until = end_of_call(self._began, self._options) if self._limit is None else current_deadline()
+        now = self.rt.now()
+        until = end_of_call(self.began, self.options) if self.limit is None else current_deadline()
         left_s = CAP_S * 2 if until is None else until - now
-        if self._made == self._limit or left_s < BASE_S:
+        if self.made == self.limit or left_s < BASE_S:
             self._explain(error, now)
             gave_up(error)
             return False
         if isinstance(error, TransactionError):
-            self._conflicts = (1 if self._conflicts is None else self._conflicts[0] + 1), now, str(error)
-        longest = min(CAP_S, BASE_S * (1 << min(self._made - 1, 20)))
-        self.wait_s = min(self._rt.rng.uniform(0, longest), left_s / 2)
-        self._wants_more = True
+            self.conflicts = (1 if self.conflicts is None else self.conflicts[0] + 1), now, str(error)
+        longest = min(CAP_S, BASE_S * (1 << min(self.made - 1, 20)))
+        self.wait_s = min(self.rt.rng.uniform(0, longest), left_s / 2)
+        self.wants_more = True
         return True
 
     def _name_conflicts(self, error: BaseException, count: int, until: float, last: str) -> None:
         conflicts = "1 conflict" if count == 1 else f"{count} conflicts"
-        text = f"the time ran out after {conflicts} in {until - self._began:.3g} s. The last: {last}. Then: {error}"
+        text = f"the time ran out after {conflicts} in {until - self.began:.3g} s. The last: {last}. Then: {error}"
         error.args = (text, *error.args[1:])
 
     def _explain(self, error: BaseException, now: float) -> None:
         """Add the number of attempts to the text of the last error."""
-        attempts = "1 attempt" if self._made == 1 else f"{self._made} attempts"
-        advice = _ADVICE if isinstance(error, WriteConflict) and not self._is_pessimistic else ""
-        text = f"{error} (gave up after {attempts} in {now - self._began:.3g} s{advice})"
+        attempts = "1 attempt" if self.made == 1 else f"{self.made} attempts"
+        advice = _ADVICE if isinstance(error, WriteConflict) and not self.is_pessimistic else ""
+        text = f"{error} (gave up after {attempts} in {now - self.began:.3g} s{advice})"
         error.args = (text, *error.args[1:])
 
     def body_failed(self, error: BaseException, outcome: Outcome | None) -> bool:
@@ -206,7 +190,7 @@ class Attempts:
         text = str(error)
         loop = None if self.loop is None else self.loop()
         if loop is not None:
-            self._alarm = weakref.ref(loop, lambda _: logger.error(_LOST, text))
+            self.alarm = weakref.ref(loop, lambda _: logger.error(_LOST, text))
         return True
 
     def commit_failed(self, error: BaseException, outcome: Outcome | None, caller: FrameType | None) -> bool:
@@ -215,7 +199,7 @@ class Attempts:
             return False
         if caller is not None and falls_through(caller.f_code, caller.f_lasti):
             return True
-        self._wants_more = False
+        self.wants_more = False
         error.add_note(_LEFT)
         gave_up(error)
         return False

@@ -44,6 +44,7 @@ T = TypeVar("T")
 Ts = TypeVarTuple("Ts")
 _Self = TypeVar("_Self", bound="AsyncTransactionClient")
 _DEFAULT_OPTIONS = txn_options({})
+_MAX_ATTEMPTS = 1_000_000
 
 
 async def _open_with_engine(rt: Runtime, target: Target, config: ClientConfig) -> TxnBackend:
@@ -75,17 +76,13 @@ class AsyncTransactionClient(AsyncAdministration):
 
     def _begin_work(self, backend: TxnBackend) -> None:
         if backend.config.gc_interval is not None:
-            from pytikv.client.txn.admin.gc import BackgroundGc
+            from pytikv.client.txn.admin.gc import start_collections
 
-            BackgroundGc.start_for(backend)
+            self._connection.collector = start_collections(backend, backend.config.gc_interval)
 
     async def _finish(self, backend: TxnBackend) -> None:
         if feeds := list(backend.shared.get(WATCHES) or ()):
             await backend.rt.gather(*(feed.close(ClientClosed("the client was closed")) for feed in feeds))
-        if backend.config.gc_interval is not None:
-            from pytikv.client.txn.admin.gc import BackgroundGc
-
-            BackgroundGc.stop_for(backend)
         if (stop := backend.shared.get(STOP_SAFE_TIMESTAMP)) is not None:
             stop()
         engine.Heartbeats.of(backend).close()
@@ -148,6 +145,8 @@ class AsyncTransactionClient(AsyncAdministration):
         return await self._run(fn, args, self._attempts(attempts, wanted), lambda: wanted)
 
     def _attempts(self, limit: int | None, options: TxnOptions) -> Attempts:
+        if limit is not None:
+            check_count("attempts", limit, high=_MAX_ATTEMPTS)
         backend = self._backend
         return Attempts(backend.rt, limit, backend.config, is_pessimistic=options.pessimistic)
 

@@ -64,7 +64,8 @@ class ObservedTransaction(AsyncTransaction):
         return self._record("txn_batch_get", super().batch_get, wanted, keys=len(wanted))
 
     def _pages(self, spec: ScanSpec) -> Pages:
-        return ObservedPages(super()._pages(spec), "txn_scan", self._backend.shared[Telemetry], self._facts)
+        pages = super()._pages(spec)
+        return ObservedPages(pages, partial(self._record, "txn_scan", pages.next_page))
 
     def _lock(self, keys: Sequence[bytes], wish: LockWish) -> CoroutineType[Any, Any, dict[bytes, Found]]:
         if self._locks is None:
@@ -139,7 +140,8 @@ class ObservedSnapshot(AsyncSnapshot):
         return self._record("snapshot_batch_get", super().batch_get, wanted, keys=len(wanted))
 
     def _pages(self, spec: ScanSpec) -> Pages:
-        return ObservedPages(super()._pages(spec), "snapshot_scan", self._backend.shared[Telemetry], self._facts)
+        pages = super()._pages(spec)
+        return ObservedPages(pages, partial(self._record, "snapshot_scan", pages.next_page))
 
 
 OBSERVED: Final = Factories(ObservedTransaction, ObservedAttempt, ObservedSnapshot, ObservedRetried)

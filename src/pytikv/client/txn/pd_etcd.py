@@ -5,7 +5,7 @@
 * The signs of TiDB, which collects the garbage of its cluster or keyspace itself. The list of its servers is empty
   while they restart, but its schema version stays for good.
 
-A keyspace with its own safe points has both under a prefix. Sources: client-go
+A keyspace with its own safe points has both under a prefix. The functions raise like `PdClient`. Sources: client-go
 tikv/compatible_txn_safe_point_loader.go, PD pkg/utils/keypath; TiDB pkg/ddl/util; etcd api/etcdserverpb.
 """
 
@@ -23,42 +23,39 @@ _TIDB_SERVERS: Final = "/tidb/server/info/"
 _TIDB_SCHEMA: Final = "/tidb/ddl/global_schema_version"
 
 
-class PdEtcd:
-    """Reads and writes this data. Raises like `PdClient`."""
+async def txn_safe_point(pd: PdClient, deadline: float) -> int:
+    """Return the cluster's transaction safe point, or 0 if there is none yet."""
+    return (await _saved(pd, deadline))[0]
 
-    def __init__(self, pd: PdClient) -> None:
-        self._pd = pd
 
-    async def txn_safe_point(self, deadline: float) -> int:
-        """Return the cluster's transaction safe point, or 0 if there is none yet."""
-        return (await self._saved(deadline))[0]
+async def raise_txn_safe_point(pd: PdClient, target: int, deadline: float) -> int:
+    """Raise the safe point to at least `target` and return the resulting safe point."""
+    while True:
+        safe_point, revision = await _saved(pd, deadline)
+        if safe_point >= target:
+            return safe_point
+        key = _SAFE_POINT.encode()
+        put = etcd.PutRequest(key=key, value=str(target).encode())
+        unchanged = etcd.Compare(target=etcd.Compare.MOD, key=key, mod_revision=revision)
+        request = etcd.TxnRequest(compare=[unchanged], success=[etcd.RequestOp(request_put=put)])
+        await call_etcd(pd, "Txn", request, etcd.TxnResponse.FromString, deadline)
 
-    async def raise_txn_safe_point(self, target: int, deadline: float) -> int:
-        """Raise the safe point to at least `target` and return the resulting safe point."""
-        while True:
-            safe_point, revision = await self._saved(deadline)
-            if safe_point >= target:
-                return safe_point
-            key = _SAFE_POINT.encode()
-            put = etcd.PutRequest(key=key, value=str(target).encode())
-            unchanged = etcd.Compare(target=etcd.Compare.MOD, key=key, mod_revision=revision)
-            request = etcd.TxnRequest(compare=[unchanged], success=[etcd.RequestOp(request_put=put)])
-            await call_etcd(self._pd, "Txn", request, etcd.TxnResponse.FromString, deadline)
 
-    async def has_tidb(self, keyspace_id: int | None, deadline: float) -> bool:
-        """Return whether TiDB uses the keyspace (None: the cluster without keyspaces), even if TiDB is not running."""
-        prefix = "" if keyspace_id is None else f"/keyspaces/tidb/{keyspace_id}"
-        servers = prefix + _TIDB_SERVERS
-        try:
-            if await read_range(self._pd, prefix + _TIDB_SCHEMA, deadline):
-                return True
-            # The range covers the prefix, because "0" comes directly after "/".
-            return bool(await read_range(self._pd, servers, deadline, end=servers[:-1] + "0"))
-        except UnsupportedByServer:
-            return False
+async def has_tidb(pd: PdClient, keyspace_id: int | None, deadline: float) -> bool:
+    """Return whether TiDB uses the keyspace (None: the cluster without keyspaces), even if TiDB is not running."""
+    prefix = "" if keyspace_id is None else f"/keyspaces/tidb/{keyspace_id}"
+    servers = prefix + _TIDB_SERVERS
+    try:
+        if await read_range(pd, prefix + _TIDB_SCHEMA, deadline):
+            return True
+        # The range covers the prefix, because "0" comes directly after "/".
+        return bool(await read_range(pd, servers, deadline, end=servers[:-1] + "0"))
+    except UnsupportedByServer:
+        return False
 
-    async def _saved(self, deadline: float) -> tuple[int, int]:
-        """Return the safe point and the revision of its last change."""
-        for pair in await read_range(self._pd, _SAFE_POINT, deadline):
-            return int(pair.value or b"0"), pair.mod_revision
-        return 0, 0
+
+async def _saved(pd: PdClient, deadline: float) -> tuple[int, int]:
+    """Return the safe point and the revision of its last change."""
+    for pair in await read_range(pd, _SAFE_POINT, deadline):
+        return int(pair.value or b"0"), pair.mod_revision
+    return 0, 0

@@ -30,8 +30,8 @@ from typing import Any, Final, NamedTuple
 from pytikv.calls.outcome import count_writes
 from pytikv.client.pd.client import PdClient
 from pytikv.client.pd.status import check_header
+from pytikv.client.txn import pd_etcd
 from pytikv.client.txn.backend import GcState
-from pytikv.client.txn.pd_etcd import PdEtcd
 from pytikv.codec.api import NULL_KEYSPACE_ID
 from pytikv.errors import InvalidArgument, ServerError, UnsupportedByServer
 from pytikv.proto import pdpb_pb2 as pdpb
@@ -56,7 +56,6 @@ class PdGc:
 
     def __init__(self, pd: PdClient, keyspace_id: int) -> None:
         self._pd = pd
-        self._etcd = PdEtcd(pd)
         self._keyspace_id = keyspace_id
         self._is_old = False
 
@@ -86,7 +85,7 @@ class PdGc:
                 self._is_old = False
                 return GcState(state.txn_safe_point, state.gc_safe_point, is_keyspace_level=state.is_keyspace_level_gc)
         gc_safe_point = (await self._call("GetGCSafePoint", pdpb.GetGCSafePointRequest(), deadline)).safe_point
-        return GcState(max(gc_safe_point, await self._etcd.txn_safe_point(deadline)), gc_safe_point)
+        return GcState(max(gc_safe_point, await pd_etcd.txn_safe_point(self._pd, deadline)), gc_safe_point)
 
     # --- collecting ---------------------------------------------------------------------------------------------------
 
@@ -95,7 +94,7 @@ class PdGc:
         state = await self._state_of(_CLUSTER, deadline, may_be_upgraded=True)
         if target <= state.txn_safe_point:
             return state
-        if await self._etcd.has_tidb(None, deadline):
+        if await pd_etcd.has_tidb(self._pd, None, deadline):
             return dataclasses.replace(state, blocker=_TIDB)
         limit = await self._prepare(target, deadline)
         if limit.ts <= state.txn_safe_point:
@@ -130,7 +129,7 @@ class PdGc:
             return _Limit(target)
         limit = min([_Limit(target), *_barriers(states)])
         for scope, state in separate.items():
-            if state.gc_safe_point < limit.ts and await self._etcd.has_tidb(scope, deadline):
+            if state.gc_safe_point < limit.ts and await pd_etcd.has_tidb(self._pd, scope, deadline):
                 limit = _Limit(state.gc_safe_point, _in_keyspace(_TIDB, scope))
         for scope, state in separate.items():
             if state.txn_safe_point < limit.ts:
@@ -168,7 +167,7 @@ class PdGc:
         if lowest < target:
             # PD has stored the target. Once the barrier has ended, it would refuse barriers for data that still exists.
             await self._update_service(_GC_WORKER, lowest, _FOREVER_S, deadline)
-        safe_point = await self._etcd.raise_txn_safe_point(min(target, lowest), deadline)
+        safe_point = await pd_etcd.raise_txn_safe_point(self._pd, min(target, lowest), deadline)
         return _Limit(safe_point, _barrier_text(holder, lowest) if lowest < target else "")
 
     # --- barriers -----------------------------------------------------------------------------------------------------

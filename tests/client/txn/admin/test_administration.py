@@ -135,13 +135,15 @@ def test_gc_in_the_background(place: Place, monkeypatch: pytest.MonkeyPatch) -> 
     from pytikv.client.txn.admin import gc
 
     seen: list[gc.GcReport] = []
+    reports: list[gc.GcReport] = []
     twice = threading.Event()
 
     async def collect(*arguments: Any) -> gc.GcReport:
         try:
             if not seen:
                 raise pytikv.Overloaded("not now")
-            return await real(*arguments)
+            reports.append(await real(*arguments))
+            return reports[-1]
         finally:
             seen.append(arguments)
             if len(seen) == 3:
@@ -149,14 +151,12 @@ def test_gc_in_the_background(place: Place, monkeypatch: pytest.MonkeyPatch) -> 
 
     real = gc.collect_garbage
     monkeypatch.setattr(gc, "collect_garbage", collect)
-    init = gc.BackgroundGc.__init__
-    monkeypatch.setattr(gc.BackgroundGc, "__init__", lambda self, backend, _, life_s: init(self, backend, 0.01, life_s))
+    start = gc.start_collections
+    monkeypatch.setattr(gc, "start_collections", lambda backend, _: start(backend, 0.01))
     with place.connect(gc_interval=60, gc_life_time=5) as client:
         put(client, {b"k": b"1"})
         assert twice.wait(20)
-        work = client._core._backend.shared[gc.BackgroundGc]
-    assert work.last is not None
-    assert work.last.target < put_ts(place)
+    assert reports[-1].target < put_ts(place)
     ended = len(seen)
     threading.Event().wait(0.05)
     assert len(seen) == ended

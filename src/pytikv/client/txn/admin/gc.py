@@ -37,6 +37,7 @@ from pytikv.client.txn.backend import GcState, TxnBackend, recorded_work
 from pytikv.client.txn.reads.visibility import Visibility
 from pytikv.errors import ConnectionFailed, DeadlineExceeded, TikvError
 from pytikv.observe.telemetry import forget_record
+from pytikv.rt.interface import Task
 from pytikv.types import Timestamp
 
 _MAX_LIFE_S: Final = 10 * 365 * 86_400.0
@@ -169,43 +170,22 @@ def _is_pending(state: GcState) -> bool:
     return state.gc_safe_point < state.txn_safe_point
 
 
-class BackgroundGc:
-    """Runs `collect_garbage` after each `interval_s` seconds, until `stop_for`. Failures are logged."""
+def start_collections(backend: TxnBackend, interval_s: float) -> Task[None]:
+    """Return a task that collects garbage after each `interval_s` seconds. Failures are logged."""
+    return backend.rt.spawn(_collect_regularly(backend, interval_s), name="garbage collection")
 
-    def __init__(self, backend: TxnBackend, interval_s: float, life_time_s: float) -> None:
-        self._backend = backend
-        self._interval_s = interval_s
-        self._life_time_s = check_seconds("life_time", life_time_s, high=_MAX_LIFE_S)
-        self.last: GcReport | None = None
-        """The report of the last successful collection."""
-        self._task = backend.rt.spawn(self._run(), name="garbage collection")
 
-    @classmethod
-    def start_for(cls, backend: TxnBackend) -> None:
-        """Start the collections that the option `gc_interval` asks for, once for all views of a connection."""
-        config = backend.config
-        if config.gc_interval is not None:
-            backend.shared[cls] = cls(backend, config.gc_interval, config.gc_life_time)
-
-    @classmethod
-    def stop_for(cls, backend: TxnBackend) -> None:
-        """Cancel a running collection and start no more."""
-        work: BackgroundGc | None = backend.shared.pop(cls, None)
-        if work is not None:
-            work._task.cancel()
-
-    async def _run(self) -> None:
-        forget_ambient()
-        forget_record()
-        while True:
-            await self._backend.rt.sleep(self._interval_s)
-            try:
-                collect = collect_garbage(self._backend, self._life_time_s)
-                self.last = await recorded_work(self._backend, "client_gc", collect)
-            except TikvError as error:
-                logger.warning("garbage collection failed and will be retried in %g s: %s", self._interval_s, error)
-                continue
-            if self.last.blocker:
-                # Barriers and TiDB are normal, but in such a keyspace the option can never have an effect.
-                level = logging.WARNING if self.last.blocker == _KEYSPACE_LEVEL else logging.INFO
-                logger.log(level, "garbage collection is held back by %s", self.last.blocker)
+async def _collect_regularly(backend: TxnBackend, interval_s: float) -> None:
+    forget_ambient()
+    forget_record()
+    while True:
+        await backend.rt.sleep(interval_s)
+        try:
+            report = await recorded_work(backend, "client_gc", collect_garbage(backend, backend.config.gc_life_time))
+        except TikvError as error:
+            logger.warning("garbage collection failed and will be retried in %g s: %s", interval_s, error)
+            continue
+        if report.blocker:
+            # Barriers and TiDB are normal, but in such a keyspace the option can never have an effect.
+            level = logging.WARNING if report.blocker == _KEYSPACE_LEVEL else logging.INFO
+            logger.log(level, "garbage collection is held back by %s", report.blocker)
