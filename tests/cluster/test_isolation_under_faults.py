@@ -19,8 +19,9 @@ from pytikv.cluster import ClusterError, LocalCluster
 from pytikv.rt.aio import AioRuntime
 from pytikv.testing.isolation import TxnHistory, TxnStatus, check_bank, check_isolation
 from pytikv.tools.simulation.store_records import settle
+from pytikv.tools.simulation.txn_options import TxnRunOptions, TxnWorkload
 from pytikv.tools.simulation.txn_simulation import account_totals
-from pytikv.tools.simulation.txn_workload import TxnProcess, TxnWorkload
+from pytikv.tools.simulation.txn_workload import TxnProcess
 
 pytestmark = [pytest.mark.long(on_tikv=True), pytest.mark.process, pytest.mark.timeout(900)]
 
@@ -97,7 +98,7 @@ class Run:
 
     def __init__(self, url, rt, pipelined_share):
         self._url, self._rt = url, rt
-        self.workload = TxnWorkload(keys=4, operations=1, pause_seconds=0.02, pipelined_share=pipelined_share)
+        self.workload = TxnWorkload(TxnRunOptions(keys=4, operations=1, pause_seconds=0.02), pipelined_share)
         self.history = TxnHistory()
         self.changes = {True: [], False: []}
         self.is_over = False

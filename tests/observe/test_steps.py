@@ -16,6 +16,7 @@ from pytikv.observe.telemetry import CallRecord
 from pytikv.testing.server import ServerProcess
 from pytikv.tools.simulation.fleet import URL
 from pytikv.tools.simulation.load import LoadRun
+from tests.support.load_runs import within
 from tests.support.recording_sink import RecordingSink
 from tests.support.scraping import counts, samples
 
@@ -189,7 +190,7 @@ def test_heartbeats_are_separate_calls(recorder: RecordingSink) -> None:
             await txn.put(b"a", b"v")
             await run.world.process("client-0").sleep(25)
 
-    LoadRun(5, clients=1, per_second=1, seconds=0.001).play(lambda run: run.within("client-0", hold(run)))
+    LoadRun(5, clients=1, per_second=1, seconds=0.001).play(lambda run: within(run, "client-0", hold(run)))
     beats = [record for record in recorder.ended if record.method == "txn_heartbeat"]
     assert len(beats) >= 2
     assert all(record.parent is None and ("rpc", "KvTxnHeartBeat") in kinds(record) for record in beats)

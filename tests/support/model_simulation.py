@@ -18,7 +18,8 @@ from pytikv.errors import CommitUndetermined, TikvError
 from pytikv.model.storage.tuples import encode
 from pytikv.testing.sim import SimRuntime
 from pytikv.tools.simulation.simulated import SimulatedRun
-from pytikv.tools.simulation.txn_simulation import _LOCK_LIVES_S, TxnRunOptions, _TxnNemesis
+from pytikv.tools.simulation.txn_options import TxnRunOptions
+from pytikv.tools.simulation.txn_simulation import _LOCK_LIVES_S, _TxnNemesis
 
 
 class Tally:
@@ -67,6 +68,8 @@ class Work:
 
 
 class _Run(SimulatedRun):
+    client_type = AsyncTransactionClient
+
     def __init__(self, seed: int, options: TxnRunOptions, work: Work) -> None:
         self.work = work
         super().__init__(seed, options)
@@ -76,17 +79,17 @@ class _Run(SimulatedRun):
         return _TxnNemesis(self)
 
     async def prepare(self, here: SimRuntime) -> None:
-        async with await self.connect(here, AsyncTransactionClient) as db:
+        async with await self.connect(here) as db:
             await self.work.prepare(db)
 
     async def client(self, rt: SimRuntime, number: int, rng: random.Random) -> None:
-        db = await self.connect(rt, AsyncTransactionClient)
+        db = await self.connect(rt)
         await self.work.client(db, rt.name, rt, rng)
         with contextlib.suppress(TikvError):
             await db.close()
 
     async def finish(self, here: SimRuntime) -> None:
-        async with await self.connect(here, AsyncTransactionClient) as db:
+        async with await self.connect(here) as db:
             patient = db.with_options(timeout=_LOCK_LIVES_S)
             lead_s = (await patient.current_timestamp()).physical_ms / 1000 - self.server.rt.time()
             await self.work.finish(patient.with_options(timeout=_LOCK_LIVES_S + max(0.0, lead_s)))

@@ -7,17 +7,31 @@ collection, before the engine is closed, and at the end of the test. The rules a
 If the store runs in another process, only the order and the chain of old values can be checked.
 """
 
+import itertools
+
 from pytikv.client.txn.followers import NOTE_PREFIX
 from pytikv.client.watch.watch import AsyncWatch
 from pytikv.server.engine.interface import CF_DEFAULT, CF_WRITE
 from pytikv.server.feed.subscription import Subscription
 from pytikv.server.storage.txn_storage import TxnStorage
 from pytikv.tools.simulation.store_records import RecordingEngine
-from pytikv.tools.simulation.watch_judge import Delivery, differences, versions_of
+from pytikv.tools.simulation.watch_judge import Delivery, _by_key, _fact, differences, early_changes, versions_of
 
 MARKS = {
     "breaks_watches": "lets a watch differ from the store on purpose: by delete_range, a script or a planted fault"
 }
+
+
+def differences_without_store(delivery):
+    """Yield what is wrong with the order and the old values of a delivery."""
+    yield from early_changes(delivery)
+    got, plan = list(map(_fact, delivery.changes)), delivery.plan
+    for facts in [got] if plan.ordered else _by_key(got).values():
+        if any(earlier[:3] >= later[:3] for earlier, later in itertools.pairwise(facts)):
+            yield "a watch delivered changes twice or out of order"
+    for key, facts in _by_key(got).items() if plan.skip_source is None else ():
+        if any((earlier.value or None) != later.old for earlier, later in itertools.pairwise(facts)):
+            yield f"an old value of {key!r} is not the value that the watch delivered before"
 
 
 def read_versions(engine):
@@ -100,4 +114,5 @@ class Witness:
             # Most writes of a follower's note are hidden from watches, so its old values form no chain.
             for delivery in deliveries:
                 delivery.changes = [change for change in delivery.changes if not change.key.startswith(NOTE_PREFIX)]
+            return [text for delivery in deliveries for text in differences_without_store(delivery)]
         return [text for delivery in deliveries for text in differences(delivery, versions)]

@@ -9,6 +9,7 @@ import pytest
 from pytikv.errors import TikvError
 from pytikv.tools.simulation.capacity import Capacity
 from pytikv.tools.simulation.load import LoadRun
+from tests.support.load_runs import within
 from tests.support.outages import Outage, OutageOptions, Phases, StoreFault, run_outage, run_storm
 
 USUAL_P99_S = 0.012
@@ -133,16 +134,16 @@ def test_many_calls_at_half_open_breakers() -> None:
         good.append(sum(results))
 
     async def script(run: LoadRun) -> None:
-        await run.within("client-0", run.clients["client-0"].get(b"a1"))
+        await within(run, "client-0", run.clients["client-0"].get(b"a1"))
         run.fleet.trouble(1).is_silent = True
-        await run.within("client-0", crowd(run))
+        await within(run, "client-0", crowd(run))
         for _ in range(5):
             await run.until(run.now + 2.0)
-            await run.within("client-0", crowd(run))
+            await within(run, "client-0", crowd(run))
         run.fleet.heal()
         for _ in range(2):
             await run.until(run.now + 2.0)
-            await run.within("client-0", crowd(run))
+            await within(run, "client-0", crowd(run))
 
     breaker = {"min_calls": 20, "open_s": 1.0, "open_cap_s": 1.0}
     options = {"timeout": 0.5, "rpc_timeout": 0.5, "breaker": breaker}

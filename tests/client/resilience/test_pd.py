@@ -10,6 +10,7 @@ import pytest
 from pytikv.errors import TikvError
 from pytikv.tools.simulation.fleet import Fleet
 from pytikv.tools.simulation.load import LoadRun, between, errors_of, percentile
+from tests.support.load_runs import within
 
 TIMEOUT_S = 1.0
 BROWN_AT, HEALED_AT, END = 2.0, 8.0, 16.0
@@ -43,12 +44,12 @@ def brown_out(fault: Callable[[Fleet], None], **options: Any) -> tuple[LoadRun, 
         await run.until(BROWN_AT)
         fault(run.fleet)
         while run.now < HEALED_AT - TIMEOUT_S:
-            await run.within("client-0", ask(run))
+            await within(run, "client-0", ask(run))
             await run.until(run.now + 0.05)
         await run.until(HEALED_AT)
         run.fleet.heal()
         await run.until(END - 4)
-        await run.within("client-0", ask(run))
+        await within(run, "client-0", ask(run))
 
     options = {"timeout": TIMEOUT_S, "rpc_timeout": TIMEOUT_S, "pd_timeout": 0.5, **options}
     run = LoadRun(1, clients=2, per_second=60, seconds=END, regions=(b"a",), options=options)

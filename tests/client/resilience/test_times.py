@@ -11,6 +11,7 @@ from pytikv.errors import DeadlineExceeded, Outcome
 from pytikv.testing.sim import Link
 from pytikv.tools.simulation.fleet import PD, store_name
 from pytikv.tools.simulation.load import LoadRun, errors_of
+from tests.support.load_runs import within
 
 RTT_S = 0.1
 SLOW_LINK = Link(min_delay=RTT_S / 2, max_delay=RTT_S / 2)
@@ -45,7 +46,7 @@ def test_a_deadline_shorter_than_a_round_trip() -> None:
             seen["value"] = await client.get(b"a")
         seen["took"] = run.now - began
 
-    alone().play(lambda run: run.within("client-0", script(run)))
+    alone().play(lambda run: within(run, "client-0", script(run)))
     outcomes = {name: seen[name] for name in ("get", "put", "cas")}
     assert {name: outcome for name, (outcome, _) in outcomes.items()} == {  # type: ignore[misc]
         "get": Outcome.NOT_APPLIED,
@@ -70,7 +71,7 @@ def test_an_expired_deadline_sends_nothing() -> None:
         assert len(run.arrivals(1)) == before
         assert await client.get(b"a") == b"old"
 
-    alone().play(lambda run: run.within("client-0", script(run)))
+    alone().play(lambda run: within(run, "client-0", script(run)))
     assert seen == [(Outcome.NOT_APPLIED, pytest.approx(0.0, abs=1e-6))]
 
 

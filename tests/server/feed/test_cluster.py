@@ -7,7 +7,7 @@ from pytikv.proto import eraftpb_pb2 as eraftpb
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
 from pytikv.proto import pdpb_pb2 as pdpb
 from pytikv.tools.simulation.cluster_simulation import ClusterTxnRun
-from pytikv.tools.simulation.txn_simulation import TxnRunOptions
+from pytikv.tools.simulation.txn_options import TxnRunOptions
 from tests.support.feed_calls import FeedCall, Writer, errors_of, registration, resolved_of, told
 
 INITIALIZED = ("INITIALIZED", b"", b"", b"")
@@ -26,7 +26,7 @@ class Stores(ClusterTxnRun):
         await self.cluster.settle(self.rt)
         for server in self.cluster.servers.values():
             server.feeds.settings = dataclasses.replace(server.feeds.settings, min_ts_interval_s=0.1)
-        self.db = await self._connect(self.rt)
+        self.db = await self.connect(self.rt)
         await self._test(self)
         await self.db.close()
 

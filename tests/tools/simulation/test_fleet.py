@@ -9,6 +9,7 @@ import pytest
 from pytikv.errors import TikvError
 from pytikv.tools.simulation.capacity import Capacity
 from pytikv.tools.simulation.load import LoadRun, between, errors_of, goodput, percentile
+from tests.support.load_runs import within
 
 
 def arrived(run: LoadRun) -> list[int]:
@@ -41,7 +42,7 @@ def test_replicas_return_data_written_by_the_leader() -> None:
 
     # The script belongs to the same process as its clients.
     run = LoadRun(1, clients=1, per_second=1, seconds=0.001)
-    run.play(lambda run: run.within("client-0", script(run)))
+    run.play(lambda run: within(run, "client-0", script(run)))
     assert found == [b"%d" % number for number in range(20)]
     assert min(arrived(run)[1:]) > 5
 
@@ -159,7 +160,7 @@ def test_a_cancelled_call_frees_its_worker() -> None:
 
     async def script(run: LoadRun) -> None:
         rt = run.world.process("client-0")
-        await run.within("client-0", run.clients["client-0"].get(b"a"))
+        await within(run, "client-0", run.clients["client-0"].get(b"a"))
         for number in range(3):
             rt.spawn(swap(run, number), name="swap")
         await run.until(run.now + 0.2)
@@ -167,7 +168,7 @@ def test_a_cancelled_call_frees_its_worker() -> None:
         run.world.network.break_connections("client-0", "store-1")
         await run.until(run.now + 1.0)
         assert run.fleet.queued == 0
-        found.append(await run.within("client-0", run.clients["client-0"].get(b"a")))
+        found.append(await within(run, "client-0", run.clients["client-0"].get(b"a")))
 
     slow = Capacity(workers=1, service_seconds=0.5)
     LoadRun(1, clients=1, per_second=0.001, seconds=0.001, regions=(b"a",), capacity=slow).play(script)

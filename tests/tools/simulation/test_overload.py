@@ -9,13 +9,13 @@ import xml.etree.ElementTree
 import pytest
 
 from pytikv.tools.simulation import overload_report, simulate
-from pytikv.tools.simulation.overload import GUARDS, Curve, OverloadOptions, Point, run_curve, run_point
+from pytikv.tools.simulation.overload import GUARDS, Curve, OverloadOptions, Point, run_point
 
 LOADS = (0.5, 1.0, 2.0)
 
 
 def test_with_protection_goodput_stays_high() -> None:
-    curve = run_curve("with guards", 1, GUARDS, loads=LOADS)
+    curve = Curve("with guards", tuple(run_point(1, load, GUARDS) for load in LOADS))
     assert curve.at(2.0).goodput >= 0.9 * curve.peak  # the goal was 0.8
     # Calls are refused immediately and do not time out.
     assert set(curve.at(2.0).errors) <= {"Overloaded", "CircuitOpen"}
@@ -27,7 +27,7 @@ def test_with_protection_goodput_stays_high() -> None:
 @pytest.mark.long
 def test_without_protection_goodput_falls_to_zero() -> None:
     """The stores work at full capacity, but for calls that have already timed out."""
-    curve = run_curve("without", 1, loads=(1.0, 1.25, 2.0), options=OverloadOptions(seconds=5))
+    curve = Curve("without", tuple(run_point(1, load, None, OverloadOptions(seconds=5)) for load in (1.0, 1.25, 2.0)))
     assert curve.at(1.0).goodput >= 0.95 * OverloadOptions().per_second
     for load in (1.25, 2.0):
         assert curve.at(load).goodput < 0.1 * curve.peak

@@ -26,7 +26,8 @@ from pytikv.server.storage.actions import (
 )
 from pytikv.server.storage.concurrency import ConcurrencyManager
 from pytikv.tools.simulation import simulate
-from pytikv.tools.simulation.txn_simulation import TxnOutcome, TxnRunOptions, run_txn
+from pytikv.tools.simulation.txn_options import TxnRunOptions
+from pytikv.tools.simulation.txn_simulation import TxnOutcome, run_txn
 from tests.support.seed_order import starting_at
 
 SEEDS_A_TEST = 2

@@ -62,6 +62,13 @@ class Trouble:
         self.delay_seconds = 0.0
         self.is_silent = False
 
+    async def suffer(self, rt: SimRuntime) -> None:
+        """Wait as long as the faults require. A silent process waits for ever."""
+        if self.is_silent:
+            await rt.wait(rt.create_future(), None)
+        if self.delay_seconds:
+            await rt.sleep(self.delay_seconds)
+
 
 @dataclasses.dataclass(slots=True)
 class Tally:
@@ -96,7 +103,7 @@ class Station:
         Return the response if the command is refused, otherwise None.
         """
         self.tally.arrivals.append(self._rt.world.now)
-        await self.suffer()
+        await self.trouble.suffer(self._rt)
         capacity = self._capacity
         if capacity is not None:
             if not await self._take_worker(capacity):
@@ -108,13 +115,6 @@ class Station:
                 self._leave_worker()
         self.tally.served += 1
         return None
-
-    async def suffer(self) -> None:
-        """Wait as long as the faults require. A silent process waits for ever."""
-        if self.trouble.is_silent:
-            await self._rt.wait(self._rt.create_future(), None)
-        if self.trouble.delay_seconds:
-            await self._rt.sleep(self.trouble.delay_seconds)
 
     async def _take_worker(self, capacity: Capacity) -> bool:
         if self._free:

@@ -15,26 +15,23 @@ from __future__ import annotations
 
 import dataclasses
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Final, Protocol, cast
+from typing import Final, cast
 
 from pytikv.proto import eraftpb_pb2 as eraftpb
 from pytikv.proto import metapb_pb2 as metapb
 from pytikv.proto import raft_serverpb_pb2 as raft_serverpb
 from pytikv.server.engine.interface import Engine, Snapshot
+from pytikv.server.engine.memory import MemoryEngine
 from pytikv.server.raft.node import RaftNode
 from pytikv.server.raftstore.peer import Peer
 from pytikv.server.raftstore.peer_log import LogLimits, has_entry
 from pytikv.server.raftstore.serving import Serving
 from pytikv.server.raftstore.store import SETTINGS, RaftStore, Sender
 from pytikv.server.raftstore.wire import decode_message
+from pytikv.server.store_server import StoreServer
+from pytikv.testing.sim import SimRuntime
+from pytikv.tools.simulation.disk import Disk
 from pytikv.tools.simulation.raft_judge import BrokenPromise, RaftJudge
-
-if TYPE_CHECKING:
-    from pytikv.server.engine.memory import MemoryEngine
-    from pytikv.server.store_server import StoreServer
-    from pytikv.testing.sim import SimRuntime
-    from pytikv.tools.simulation.disk import Disk
-
 
 _REMEMBERED: Final = 64
 _REPEATED: Final = 0.5
@@ -44,23 +41,44 @@ _ONE_AT_A_TIME: Final = dataclasses.replace(SETTINGS, max_message_size=1)
 """Each message has one entry."""
 
 
-class WatchedCluster(Protocol):
-    """What the judge needs of a `raft_cluster.RaftCluster`."""
+class WatchedCluster:
+    """The disks and stores of a `raft_cluster.RaftCluster`, by the names of their processes."""
 
-    engines: dict[str, Disk]
-    servers: dict[str, StoreServer]
+    def __init__(self, engines: dict[str, Disk]) -> None:
+        self.engines = engines
+        self.servers: dict[str, StoreServer] = {}
+        self._names: dict[int, str] = {}
 
     def durable(self, store_id: int) -> Snapshot | None:
-        """Return the synced data of a store."""
-        ...
+        """Return the synced data of a store, or None if no store has this id."""
+        self._learn_names()
+        name = self._names.get(store_id, "")
+        return self.engines[name].durable() if name else None
 
-    def leaders(self) -> list[tuple[StoreServer, Peer]]:
-        """Return the replicas that consider themselves leaders, with their stores."""
-        ...
+    def _learn_names(self) -> None:
+        """Remember the ids that PD has given to the stores."""
+        for name, server in self.servers.items():
+            if server.store_id:
+                # The id is remembered, because a restarted store does not know its id at first.
+                self._names[server.store_id] = name
+
+    def running(self) -> list[tuple[str, StoreServer, RaftStore]]:
+        """Return the stores that serve, with their replicas."""
+        return [
+            (name, server, server.raft)
+            for name, server in sorted(self.servers.items())
+            if not cast("SimRuntime", server.rt).dead and server.raft is not None and server.admin is not None
+        ]
 
     def replicas(self, region_id: int) -> list[tuple[str, StoreServer, Peer]]:
         """Return the replicas of a region, with their stores."""
-        ...
+        return [
+            (name, server, raft.peers[region_id]) for name, server, raft in self.running() if region_id in raft.peers
+        ]
+
+    def leaders(self) -> list[tuple[StoreServer, Peer]]:
+        """Return the replicas that consider themselves leaders, with their stores."""
+        return [(server, peer) for _, server, raft in self.running() for peer in raft.peers.values() if peer.is_leader]
 
 
 class _Replica:

@@ -7,11 +7,18 @@ replicas move between them, and stores stay down until PD replaces their replica
 
 from __future__ import annotations
 
-from typing import Final
+import contextlib
+from typing import Final, cast
 
+from pytikv.proto import eraftpb_pb2 as eraftpb
+from pytikv.proto import metapb_pb2 as metapb
+from pytikv.proto import pdpb_pb2 as pdpb
+from pytikv.server.pd.scheduling.replicas import Wish
+from pytikv.server.raftstore.peer import Peer
+from pytikv.server.store_server import StoreServer
 from pytikv.testing.sim import SimRuntime
 from pytikv.tools.simulation.nemesis import Action, Nemesis
-from pytikv.tools.simulation.raft_cluster import PD, RaftCluster
+from pytikv.tools.simulation.raft_cluster import PD, REPLICAS, RaftCluster
 from pytikv.tools.simulation.simulated import SimulatedRun
 
 _SHARE_OF_RUNS: Final = 0.3
@@ -60,11 +67,7 @@ class ClusterNemesis(Nemesis):
 
     def _crash(self, here: SimRuntime) -> str:
         name = self.rng.choice((PD, *self._stores, *self._stores))
-        if self.world.process(name).dead:
-            return ""
-        self.world.crash(name, silent=self.rng.random() < 0.3)
-        self.later(here, lambda: self._cluster.revive(name))
-        return "crash"
+        return self.crash(here, name, lambda: self._cluster.revive(name))
 
     def _lose_store(self, here: SimRuntime) -> str:
         """Crash a store, which stays down until `heal`."""
@@ -89,14 +92,37 @@ class ClusterNemesis(Nemesis):
         return "split" if self._cluster.split(self.rng.choice(self.run.borders())) else ""
 
     def _drop_replica(self, here: SimRuntime) -> str:
-        """Remove a replica. PD then adds another replica to the same store."""
-        return "replica dropped" if self._cluster.drop_replica(self.rng.choice) else ""
+        """Remove a follower of a complete region. PD then adds another replica to the same store."""
+        complete = [(server, peer) for server, peer in self._cluster.leaders() if _is_complete(peer.region)]
+        if not complete:
+            return ""
+        server, peer = self.rng.choice(complete)
+        follower = self.rng.choice([one for one in peer.region.peers if one.id != peer.meta.id])
+        self.run.spawn(cast("SimRuntime", server.rt), _remove_peer(server, peer, follower), name="drop replica")
+        return "replica dropped"
 
     def _move_replicas(self, here: SimRuntime) -> str:
-        return "replicas moved" if self._cluster.move_replicas(self.rng) else ""
+        """Ask PD to move the replicas of a region to any stores, unless it is down or knows too few."""
+        coordinator = self._cluster.coordinator
+        if coordinator is None or self.world.process(PD).dead:
+            return ""
+        regions = [region.meta.id for region in coordinator.pd.regions]
+        stores = [store.meta.id for store in coordinator.pd.stores.all()]
+        if len(stores) <= REPLICAS:
+            return ""
+        region_id = self.rng.choice(regions)
+        coordinator.wish(Wish(region_id, frozenset(self.rng.sample(stores, REPLICAS)), "admin-move-region"))
+        return "replicas moved"
 
     def _move_leader(self, here: SimRuntime) -> str:
-        return "leader moved" if self._cluster.move_leader(self.rng.choice) else ""
+        leaders = self._cluster.leaders()
+        if not leaders:
+            return ""
+        server, peer = self.rng.choice(leaders)
+        admin = server.admin
+        assert admin is not None
+        server.rt.call_soon(lambda: admin.transfer_leader(peer))
+        return "leader moved"
 
     def _disorder_messages(self, here: SimRuntime) -> str:
         """Let a store's Raft messages arrive late, twice, out of order or never."""
@@ -128,3 +154,14 @@ class ClusterNemesis(Nemesis):
         self._cluster.engines[name].writes_left = self.rng.randrange(_LAST_WRITES)
         self.later(here, lambda: self._cluster.repair_disk(name))
         return "full disk"
+
+
+def _is_complete(region: metapb.Region) -> bool:
+    return [peer.role for peer in region.peers] == [metapb.Voter] * REPLICAS
+
+
+async def _remove_peer(server: StoreServer, leader: Peer, follower: metapb.Peer) -> None:
+    assert server.admin is not None
+    # A timeout means that the leader has changed.
+    with contextlib.suppress(TimeoutError):
+        await server.admin.change_peer(leader, pdpb.ChangePeer(peer=follower, change_type=eraftpb.RemoveNode))

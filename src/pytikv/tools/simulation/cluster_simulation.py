@@ -16,25 +16,27 @@ from pytikv.proto import metapb_pb2 as metapb
 from pytikv.server.engine.interface import CF_WRITE
 from pytikv.server.engine.memory import MemoryEngine
 from pytikv.server.feed.hub import FeedHub
+from pytikv.server.mvcc.consistency import check_consistency
 from pytikv.server.mvcc.keys import split_data_key
 from pytikv.server.mvcc.records import WriteType, decode_write
 from pytikv.server.raftstore.snapshots import DATA_CFS
 from pytikv.testing.sim import SimRuntime
 from pytikv.tools.simulation.cluster_nemesis import ClusterNemesis
-from pytikv.tools.simulation.disk import Disk
 from pytikv.tools.simulation.nemesis import Nemesis
 from pytikv.tools.simulation.raft_cluster import PD, RaftCluster
 from pytikv.tools.simulation.raft_judge import BrokenPromise
 from pytikv.tools.simulation.raw_simulation import RawOptions, RawOutcome, RawRun
-from pytikv.tools.simulation.simulated import FaultInjector
+from pytikv.tools.simulation.simulated import SimulatedRun, close_quietly
 from pytikv.tools.simulation.store_records import RecordingEngine
-from pytikv.tools.simulation.txn_simulation import TxnOutcome, TxnRun, TxnRunOptions, judge
+from pytikv.tools.simulation.txn_options import TxnRunOptions
+from pytikv.tools.simulation.txn_simulation import TxnOutcome, TxnRun, judge
 
 _MAX_DELAY_S: Final = 0.05
 _MAX_DISK_S: Final = 0.02
 _PATIENCE_S: Final = 10.0
 """For the last reads: some connections still break."""
 _COMPLETE_AT_START: Final = 0.75
+_REPLICA_READS: Final = ("leader", "mixed", "leader", "prefer_leader")
 _MARK_EVERY_S: Final = 0.05
 _MARK_BORDERS: Final = (b"a", b"b", b"c")
 """The keys of marks begin with these bytes, below the range that clients scan."""
@@ -49,25 +51,25 @@ def milder(options: Any) -> Any:
     )
 
 
-def _replica_read(seed: int) -> str:
-    """Return which replicas the clients of a run read."""
-    return ("leader", "mixed", "leader", "prefer_leader")[seed % 4]
+class ClusterRun(SimulatedRun):
+    """Replaces the server of a run by a cluster."""
 
-
-class ClusterRawRun(RawRun):
     pd_address = f"{PD}:2379"
     nemesis_type = ClusterNemesis
-    last_read_s = _PATIENCE_S
 
     def start_servers(self) -> None:
         self.cluster.start()
 
-    def make_nemesis(self) -> FaultInjector:
-        self.cluster = RaftCluster(self, Disk)
+    def make_nemesis(self) -> Nemesis:
+        self.cluster = RaftCluster(self)
         return self.nemesis_type(self, self.cluster)
 
     def client_options(self) -> dict[str, Any]:
-        return super().client_options() | {"replica_read": _replica_read(self.seed)}
+        return super().client_options() | {"replica_read": _REPLICA_READS[self.seed % len(_REPLICA_READS)]}
+
+
+class ClusterRawRun(ClusterRun, RawRun):
+    last_read_s = _PATIENCE_S
 
     def names_of_keys(self) -> list[bytes]:
         """Return keys at which regions may be split."""
@@ -83,20 +85,19 @@ class ClusterRawRun(RawRun):
 
     async def _write_marks(self, rt: SimRuntime) -> None:
         """Write a new key each time, so that a lost write cannot be hidden by a later write."""
-        client = await self.open(rt)
+        client = await self.connect(rt)
         while self.running:
             mark = _MARK_BORDERS[len(self._marks) % len(_MARK_BORDERS)] + b" %d" % len(self._marks)
             with contextlib.suppress(TikvError):
                 await client.put(mark, b"1")
                 self._marks.append(mark)
             await rt.sleep(_MARK_EVERY_S)
-        with contextlib.suppress(TikvError):
-            await client.close()
+        await close_quietly(client)
 
     async def finish(self, here: SimRuntime) -> None:
         await self.cluster.settle(here)
         await super().finish(here)
-        client = await self.open(here)
+        client = await self.connect(here)
         # The last write may still be on its way.
         marks = list(self._marks)
         found = await client.with_options(timeout=_PATIENCE_S).batch_get(marks)
@@ -142,16 +143,8 @@ def _newest_versions(engine: MemoryEngine, region: metapb.Region) -> dict[bytes,
     return found
 
 
-class ClusterTxnRun(TxnRun):
-    pd_address = f"{PD}:2379"
-    nemesis_type = ClusterNemesis
-
-    def start_servers(self) -> None:
-        self.cluster.start()
-
-    def make_nemesis(self) -> Nemesis:
-        self.cluster = RaftCluster(self, _ReplicaEngine)
-        return self.nemesis_type(self, self.cluster)
+class ClusterTxnRun(ClusterRun, TxnRun):
+    engine_type = _ReplicaEngine
 
     def engines(self) -> list[RecordingEngine]:
         return [engine for engine in self.cluster.engines.values() if isinstance(engine, RecordingEngine)]
@@ -176,13 +169,8 @@ class ClusterTxnRun(TxnRun):
     def pd_clock_s(self) -> float:
         return self.world.process(PD).time()
 
-    async def _connect(self, rt: SimRuntime, **options: Any) -> Any:
-        return await super()._connect(rt, **{"replica_read": _replica_read(self.seed), **options})
-
     def check_store(self) -> None:
         """Check the column families of every replica."""
-        from pytikv.server.mvcc.consistency import check_consistency
-
         for name in self.cluster.stores:
             check_consistency(self.cluster.engines[name]).raise_for_damage()
 

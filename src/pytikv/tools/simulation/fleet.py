@@ -22,7 +22,7 @@ from __future__ import annotations
 import copy
 import dataclasses
 import itertools
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from functools import partial
 from typing import Final
 
@@ -191,8 +191,7 @@ class Fleet:
         # Shared, so that a new leader does not return older timestamps (TiKV then fetches new ones).
         self._causal_ts = CausalTs(self.pd.get_ts, _CAUSAL_BLOCK)
         self._bootstrap()
-        routes = {path: self._browned(rt, route) for path, route in pd_routes(rt, self.pd).items()}
-        self._listen(rt, _PD_PORT, routes)
+        self._listen(rt, _PD_PORT, _guarded(pd_routes(rt, self.pd), partial(self._brown_out, rt)))
         for number in self.numbers:
             self._start_store(self.world.process(self._hosts[number]), number)
 
@@ -233,7 +232,7 @@ class Fleet:
         rng = self.world.rng.child(f"station {number}")
         station = Station(rt, rng, self._capacity, self._troubles[number], self.tallies[number])
         self._stations[number] = station
-        health = {path: _guarded(route, station.suffer) for path, route in health_routes().items()}
+        health = _guarded(health_routes(), partial(station.trouble.suffer, rt))
         on_loop = _QueuedKv(rt, KvService(store, sync=False, now=rt.now), station)
         self._listen(rt, _STORE_PORT, {**Forwarder(rt, None).around(routes_of(on_loop)), **health})
 
@@ -241,16 +240,11 @@ class Fleet:
     def _listen(rt: SimRuntime, port: int, routes: dict[bytes, Route]) -> None:
         rt.world.network.bind(rt, rt.name, port, lambda: ServerConnection(rt, routes))
 
-    def _browned(self, rt: SimRuntime, route: Route) -> Route:
-        """Add PD's current faults to a route."""
-        station = Station(rt, self.world.rng.child("pd"), None, self.pd_trouble, Tally())
-
-        async def before() -> None:
-            await station.suffer()
-            if self.pd_refuses:
-                raise RpcError(Status.UNAVAILABLE, "not leader")
-
-        return _guarded(route, before)
+    async def _brown_out(self, rt: SimRuntime) -> None:
+        """Let a call suffer PD's current faults."""
+        await self.pd_trouble.suffer(rt)
+        if self.pd_refuses:
+            raise RpcError(Status.UNAVAILABLE, "not leader")
 
     # --- faults -------------------------------------------------------------------------------------------------------
 
@@ -324,13 +318,13 @@ def _holds(region: metapb.Region, key: bytes) -> bool:
     return region.start_key <= key and (not region.end_key or key < region.end_key)
 
 
-def _guarded(route: Route, before: Callable[[], Awaitable[None]]) -> Route:
-    if not isinstance(route, Unary):
-        return route
+def _guarded(routes: Mapping[bytes, Route], before: Callable[[], Awaitable[None]]) -> dict[bytes, Route]:
+    """Return routes whose unary calls first wait for `before`."""
 
     async def handle(inner: Unary, request: bytes, info: CallInfo) -> bytes:
         await before()
         answer = inner.handler(request, info)
         return answer if isinstance(answer, bytes) else await answer
 
-    return Unary(partial(handle, route))
+    unary = {path: Unary(partial(handle, route)) for path, route in routes.items() if isinstance(route, Unary)}
+    return {**routes, **unary}

@@ -13,14 +13,14 @@ import dataclasses
 import random
 from collections import Counter
 from collections.abc import Awaitable, Callable, Iterable, Mapping
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from pytikv.client.raw.client import AsyncRawClient
 from pytikv.errors import TikvError
 from pytikv.testing.sim import Link, SimRuntime, World
 from pytikv.tools.simulation.capacity import Capacity
 from pytikv.tools.simulation.fleet import URL, Fleet
-from pytikv.tools.simulation.simulated import errors_logged, forget_locals, ignore_leftovers
+from pytikv.tools.simulation.simulated import play_out
 
 REGIONS: Final = (b"a", b"j", b"q")
 """The first bytes of the keys of each region. Region i is led by store i + 1."""
@@ -32,7 +32,6 @@ _CONNECTING: Final = 40
 """How many clients connect at once. Each asks a store for its API version, which must not overload it before time 0."""
 _CLOSING_S: Final = 6.0  # longer than a pool waits for its running calls
 
-T = TypeVar("T")
 Script = Callable[["LoadRun"], Awaitable[None]]
 
 
@@ -106,37 +105,12 @@ class LoadRun:
         """Connect one more client in the process `name`."""
         return await AsyncRawClient._open(self.world.process(name), URL, self._options | options)
 
-    async def within(self, name: str, work: Awaitable[T]) -> T:
-        """Run `work` in the process `name` and return its result. Everything about a client must run in its process."""
-        done: list[T] = []
-        failed: list[Exception] = []
-
-        async def do() -> None:
-            try:
-                done.append(await work)
-            except Exception as error:
-                failed.append(error)
-
-        self.world.process(name).spawn(do(), name="work")
-        while not done and not failed:
-            await self.world.process("main").sleep(0.001)
-        if failed:
-            raise failed[0]
-        return done[0]
-
     def play(self, script: Script | None = None) -> LoadRun:
         """Run the experiment and return it. Raises errors of the script."""
-        with ignore_leftovers(self.world), self.world, errors_logged(self._failures):
-            self.fleet.start()
-            try:
-                self.world.run(self._main(script))
-            except Exception as error:
-                # The error is raised below, after the world is closed.
-                self._failures.insert(0, error)
-            if self._failures:
-                forget_locals(self._failures[0])
-        for failure in self._failures:
-            raise failure
+        self.fleet.start()
+        error = play_out(self.world, self._main(script), self._failures)
+        if error is not None:
+            raise error
         return self
 
     async def _main(self, script: Script | None) -> None:

@@ -56,6 +56,14 @@ class Nemesis:
         """Call `act` after some time, to end a fault."""
         here.call_at(here.now() + self.rng.expovariate(1 / self.run.options.fault_lasts_seconds), act)
 
+    def crash(self, here: SimRuntime, name: str, revive: Callable[[], None]) -> str:
+        """Crash a process, if it is running, and call `revive` after some time."""
+        if self.world.process(name).dead:
+            return ""
+        self.world.crash(name, silent=self.rng.random() < 0.3)
+        self.later(here, revive)
+        return "crash"
+
     def pause(self, here: SimRuntime, name: str) -> str:
         """Pause a process for some time, if it is running."""
         if self.world.process(name).dead or self.world.process(name).paused:
@@ -75,11 +83,7 @@ class Nemesis:
         return self.rng.sample(names, self.rng.randint(1, len(names)))
 
     def _crash_server(self, here: SimRuntime) -> str:
-        if self.run.server.rt.dead:
-            return ""
-        self.world.crash(SERVER, silent=self.rng.random() < 0.3)
-        self.later(here, self.run.server.revive)
-        return "crash"
+        return self.crash(here, SERVER, self.run.server.revive)
 
     def _pause_server(self, here: SimRuntime) -> str:
         return self.pause(here, SERVER)

@@ -13,7 +13,7 @@ during an overload need some seconds to adapt.
 from __future__ import annotations
 
 import dataclasses
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Mapping
 from typing import Any, Final
 
 from pytikv.tools.simulation.capacity import Capacity
@@ -94,22 +94,3 @@ def run_point(
         p99_good=percentile([answer for answer in answers if answer.is_good], 0.99),
         errors=errors_of(answers),
     )
-
-
-def run_curve(
-    name: str,
-    seed: int,
-    guards: Mapping[str, Any] | None = None,
-    *,
-    loads: Sequence[float] = LOADS,
-    options: OverloadOptions | None = None,
-    on_point: Callable[[Point], None] | None = None,
-) -> Curve:
-    """Run experiments at many loads. `on_point` is called with each result."""
-    points = []
-    for load in loads:
-        point = run_point(seed, load, guards, options)
-        points.append(point)
-        if on_point is not None:
-            on_point(point)
-    return Curve(name, tuple(points))

@@ -11,6 +11,7 @@ It compares clients with and without protection, using the same seed (see `tools
 from __future__ import annotations
 
 import dataclasses
+import itertools
 import json
 import pathlib
 import sys
@@ -19,7 +20,7 @@ from typing import Final
 
 from pytikv.tools.bench.charts import lines
 from pytikv.tools.cli.chart import bars
-from pytikv.tools.simulation.overload import GUARDS, LOADS, Curve, OverloadOptions, run_curve
+from pytikv.tools.simulation.overload import GUARDS, LOADS, Curve, OverloadOptions, Point, run_point
 
 GOOD_SHARE: Final = 0.8
 """The minimum share of the peak goodput at twice the capacity."""
@@ -51,18 +52,14 @@ def compare(
 ) -> tuple[Curve, Curve]:
     """Run both curves, by default at `LOADS`. Return the curve with protection first."""
     loads = loads or LOADS
-    done = 0
-
-    def step(_: object) -> None:
-        nonlocal done
-        done += 1
+    points: list[Point] = []
+    for guards, load in itertools.product((GUARDS, None), loads):
+        points.append(run_point(seed, load, guards, options))
         if is_progress_shown:
-            end = "\n" if done == 2 * len(loads) else ""
-            sys.stderr.write(f"\r{done} of {2 * len(loads)} experiments{end}")
+            end = "\n" if len(points) == 2 * len(loads) else ""
+            sys.stderr.write(f"\r{len(points)} of {2 * len(loads)} experiments{end}")
             sys.stderr.flush()
-
-    guarded = run_curve(_WITH, seed, GUARDS, loads=loads, options=options, on_point=step)
-    return guarded, run_curve(_WITHOUT, seed, loads=loads, options=options, on_point=step)
+    return Curve(_WITH, tuple(points[: len(loads)])), Curve(_WITHOUT, tuple(points[len(loads) :]))
 
 
 def text_of(curves: tuple[Curve, Curve], options: OverloadOptions) -> list[str]:

@@ -11,20 +11,15 @@ from __future__ import annotations
 import contextlib
 import dataclasses
 import math
-import random
-from collections.abc import Callable
-from typing import TYPE_CHECKING, Any, Final, cast
+from typing import Final, cast
 
 from pytikv.errors import TikvError
 from pytikv.proto import eraftpb_pb2 as eraftpb
-from pytikv.proto import metapb_pb2 as metapb
-from pytikv.proto import pdpb_pb2 as pdpb
 from pytikv.proto import raft_serverpb_pb2 as raft_serverpb
-from pytikv.server.engine.interface import Engine, Snapshot
+from pytikv.server.engine.interface import Engine
 from pytikv.server.engine.meta import EngineMeta
 from pytikv.server.pd.coordinator import Coordinator
 from pytikv.server.pd.scheduling.cluster_view import DEFAULT_SCHEDULE
-from pytikv.server.pd.scheduling.replicas import Wish
 from pytikv.server.pd.server import PdConfig, PdServer
 from pytikv.server.pd.services import pd_routes
 from pytikv.server.ports import Port
@@ -33,20 +28,16 @@ from pytikv.server.raftstore.store import RaftStore, Sender
 from pytikv.server.regions import RegionError
 from pytikv.server.store_config import StoreServerConfig
 from pytikv.server.store_server import StoreServer
-from pytikv.tools.simulation.cluster_judge import ClusterJudge, WatchedStore
+from pytikv.testing.sim import SimRuntime
+from pytikv.tools.simulation.cluster_judge import ClusterJudge, WatchedCluster, WatchedStore
 from pytikv.tools.simulation.disk import Disk
 from pytikv.tools.simulation.raft_judge import BrokenPromise
+from pytikv.tools.simulation.simulated import SimulatedRun
 from pytikv.wire.errors import RpcError
 from pytikv.wire.server import ServerConnection
 
-if TYPE_CHECKING:
-    from pytikv.testing.sim import SimRuntime
-    from pytikv.tools.simulation.simulated import SimulatedRun
-
-
 PD: Final = "pd"
 REPLICAS: Final = DEFAULT_SCHEDULE.max_replicas
-_ALL_VOTERS: Final = [metapb.Voter] * REPLICAS
 _SOON_DOWN: Final = dataclasses.replace(DEFAULT_SCHEDULE, max_store_down_s=5.0)
 _URL: Final = "http://pd:2379"
 _PATIENCE_S: Final = 5.0
@@ -103,21 +94,19 @@ class _Store(StoreServer):
             self._cluster.revive(name)
 
 
-class RaftCluster:
+class RaftCluster(WatchedCluster):
     """The processes and their disks."""
 
-    def __init__(self, run: SimulatedRun, make_engine: Callable[[], Disk]) -> None:
+    def __init__(self, run: SimulatedRun) -> None:
         self._run = run
         self._world = run.world
         self.stores = tuple(f"store-{number + 1}" for number in range(5 if run.seed % 5 == 4 else REPLICAS))
         """The names of the stores' processes."""
         self.has_spare_stores = len(self.stores) > REPLICAS
-        self.engines = {PD: Disk(), **{name: make_engine() for name in self.stores}}
-        self.servers: dict[str, StoreServer] = {}
+        super().__init__({PD: Disk(), **{name: run.engine_type() for name in self.stores}})
         self.disordered: set[str] = set()
         """The stores whose Raft messages arrive late, twice or never."""
-        self._names: dict[int, str] = {}
-        self._coordinator: Coordinator | None = None
+        self.coordinator: Coordinator | None = None
         self.judge = ClusterJudge(self, run.failures.append)
 
     def start(self) -> None:
@@ -169,7 +158,7 @@ class RaftCluster:
         schedule = _SOON_DOWN if self.has_spare_stores else DEFAULT_SCHEDULE
         config = PdConfig(client_urls=(_URL,), peer_urls=(_URL,), schedule=schedule)
         pd = PdServer(EngineMeta(self.engines[PD]), config, time=rt.time, getrandbits=rt.rng.getrandbits)
-        coordinator = self._coordinator = Coordinator(rt, pd)
+        coordinator = self.coordinator = Coordinator(rt, pd)
         rt.spawn(coordinator.run(), name="pd-coordinator")
         routes = pd_routes(rt, pd, coordinator=coordinator)
         port.serve(lambda: ServerConnection(rt, routes))
@@ -211,38 +200,7 @@ class RaftCluster:
         wanted = {one.id: leader.node.raft.log.last_index() for leader in leaders for one in leader.region.peers}
         return wanted == {peer.meta.id: peer.log.applied for raft in stores for peer in raft.peers.values()}
 
-    def durable(self, store_id: int) -> Snapshot | None:
-        """Return the synced data of a store, or None if no store has this id."""
-        self._learn_names()
-        name = self._names.get(store_id, "")
-        return self.engines[name].durable() if name else None
-
-    def _learn_names(self) -> None:
-        """Remember the ids that PD has given to the stores."""
-        for name, server in self.servers.items():
-            if server.store_id:
-                # The id is remembered, because a restarted store does not know its id at first.
-                self._names[server.store_id] = name
-
     # --- regions ------------------------------------------------------------------------------------------------------
-
-    def running(self) -> list[tuple[str, StoreServer, RaftStore]]:
-        """Return the stores that serve, with their replicas."""
-        return [
-            (name, server, server.raft)
-            for name, server in sorted(self.servers.items())
-            if not self._world.process(name).dead and server.raft is not None and server.admin is not None
-        ]
-
-    def replicas(self, region_id: int) -> list[tuple[str, StoreServer, Peer]]:
-        """Return the replicas of a region, with their stores."""
-        return [
-            (name, server, raft.peers[region_id]) for name, server, raft in self.running() if region_id in raft.peers
-        ]
-
-    def leaders(self) -> list[tuple[StoreServer, Peer]]:
-        """Return the replicas that consider themselves leaders, with their stores."""
-        return [(server, peer) for _, server, raft in self.running() for peer in raft.peers.values() if peer.is_leader]
 
     def split(self, border: bytes) -> bool:
         """Start to split a region at `border`. Return False if the region has no leader or already begins there."""
@@ -256,49 +214,6 @@ class RaftCluster:
     @staticmethod
     async def _split(server: StoreServer, peer: Peer, border: bytes) -> None:
         assert server.admin is not None
-        try:
+        # The leader may have changed, or PD may be down.
+        with contextlib.suppress(RegionError, TikvError, RpcError, OSError, TimeoutError):
             await server.admin.split(peer, [border], server.rt.now() + _PATIENCE_S)
-        except (RegionError, TikvError, RpcError, OSError, TimeoutError):
-            # The leader changed, or PD is down.
-            return
-
-    def drop_replica(self, choose: Callable[[list[Any]], Any]) -> bool:
-        """Start to remove a follower of a complete region. Return False if there is none."""
-        complete = [
-            (server, peer) for server, peer in self.leaders() if [one.role for one in peer.region.peers] == _ALL_VOTERS
-        ]
-        if complete:
-            server, peer = choose(complete)
-            follower = choose([one for one in peer.region.peers if one.id != peer.meta.id])
-            change = pdpb.ChangePeer(peer=follower, change_type=eraftpb.RemoveNode)
-            self._run.spawn(server.rt, self._change_peer(server, peer, change), name="drop replica")
-        return bool(complete)
-
-    @staticmethod
-    async def _change_peer(server: StoreServer, peer: Peer, change: pdpb.ChangePeer) -> None:
-        assert server.admin is not None
-        # A timeout means that the leader has changed.
-        with contextlib.suppress(TimeoutError):
-            await server.admin.change_peer(peer, change)
-
-    def move_replicas(self, rng: random.Random) -> bool:
-        """Ask PD to move the replicas of a region to any stores. Return False if PD is down or knows too few."""
-        coordinator = self._coordinator
-        if coordinator is None or self._world.process(PD).dead:
-            return False
-        regions = [region.meta.id for region in coordinator.pd.regions]
-        stores = [store.meta.id for store in coordinator.pd.stores.all()]
-        if len(stores) <= REPLICAS:
-            return False
-        coordinator.wish(Wish(rng.choice(regions), frozenset(rng.sample(stores, REPLICAS)), "admin-move-region"))
-        return True
-
-    def move_leader(self, choose: Callable[[list[tuple[StoreServer, Peer]]], tuple[StoreServer, Peer]]) -> bool:
-        """Transfer the leadership of a region. Return False if there is no leader."""
-        led = self.leaders()
-        if led:
-            server, peer = choose(led)
-            admin = server.admin
-            assert admin is not None
-            server.rt.call_soon(lambda: admin.transfer_leader(peer))
-        return bool(led)

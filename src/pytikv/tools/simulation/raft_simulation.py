@@ -15,7 +15,7 @@ import dataclasses
 import hashlib
 import random
 from collections import Counter
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from typing import Any, Final
 
 from pytikv.server.raft.memory_log import MemoryLog
@@ -76,15 +76,10 @@ class RaftOptions:
 
 @dataclasses.dataclass(frozen=True, slots=True)
 class RaftOutcome(Outcome):
-    """The result of a run."""
+    """The result of a run. A violation is in `error`."""
 
     options: Any
     done: dict[str, int] = dataclasses.field(default_factory=dict)
-
-    @property
-    def passed(self) -> bool:
-        """Whether no guarantee was violated. A violation is in `error`."""
-        return True
 
     def counts(self) -> dict[str, int]:
         """Return the number of events by kind."""
@@ -126,7 +121,7 @@ class _Member:
         self.start()
 
     def start(self) -> None:
-        self.stages: list[Callable[[], None]] = []
+        self.stages: Iterator[bool] | None = None
         self.node = RaftNode(self.id, self.disk, self.run.settings, self.run.rng.randrange, applied=self.applied)
 
     def has_durably(self, index: int, term: int) -> bool:
@@ -140,33 +135,31 @@ class _Member:
 
     def work(self) -> None:
         """Process the next stage of the current `Ready`."""
-        if not self.stages:
-            if not self.node.has_ready():
-                return
-            ready = self.node.ready()
-            self.run.send(ready.messages)
-            self.stages = [
-                lambda: self._write(ready),
-                self.disk.sync,
-                lambda: self._say(ready),
-                lambda: self._apply(ready),
-                self.node.advance,
-            ]
-        self.stages.pop(0)()
+        if self.stages is None and self.node.has_ready():
+            self.stages = self._process(self.node.ready())
+        if self.stages is not None and not next(self.stages, False):
+            self.stages = None
 
-    def _write(self, ready: Ready) -> None:
+    def _process(self, ready: Ready) -> Iterator[bool]:
+        """Write, sync, send, apply and advance. Anything can happen between these stages, so each is one step."""
+        self.run.send(ready.messages)
         if ready.snapshot is not None:
             self.disk.restore(ready.snapshot)
             self.applied, self.conf = ready.snapshot.index, ready.snapshot.conf
         self.disk.append(ready.entries)
         if ready.hard_state is not None:
             self.disk.hard_state = ready.hard_state
-
-    def _say(self, ready: Ready) -> None:
+        yield True
+        self.disk.sync()
+        yield True
         self.run.judge.votes(ready.after_save)
         self.run.send(ready.after_save)
         for state in ready.read_states:
             self.run.judge.read(state.context, state.index)
+        yield True
+        self._apply(ready)
+        yield True
+        self.node.advance()
 
     def _apply(self, ready: Ready) -> None:
         for entry in ready.committed:
@@ -178,7 +171,7 @@ class _Member:
 
     def compact(self) -> None:
         """Create a snapshot of the applied state and truncate the log, if no other work is pending."""
-        if not self.stages and self.applied > self.disk.base[0]:
+        if self.stages is None and self.applied > self.disk.base[0]:
             term = self.disk.term(self.applied)
             self.disk.saved_snapshot = Snapshot(self.applied, term, self.conf)
             self.disk.compact(self.applied)

@@ -6,7 +6,6 @@ more, and the history is checked for linearizability, with `retry_lost_writes` o
 
 from __future__ import annotations
 
-import contextlib
 import dataclasses
 import random
 from collections.abc import Iterator
@@ -14,13 +13,12 @@ from typing import Any, Final
 
 from pytikv.client.raw.client import AsyncRawClient
 from pytikv.codec import memcomparable
-from pytikv.errors import TikvError
 from pytikv.testing.history import History, Status
 from pytikv.testing.linearizability import Report, Verdict, check
 from pytikv.testing.sim import SimRuntime
 from pytikv.tools.simulation.nemesis import Nemesis
 from pytikv.tools.simulation.raw_workload import RawProcess, key_names
-from pytikv.tools.simulation.simulated import FaultInjector, Outcome, SimulatedRun, SimulationOptions
+from pytikv.tools.simulation.simulated import FaultInjector, Outcome, SimulatedRun, SimulationOptions, close_quietly
 
 _STEPS: Final = 300_000
 _KEYSPACE_PREFIX: Final = b"r\x00\x00\x00"  # raw data of the default keyspace
@@ -42,18 +40,11 @@ class RawOutcome(Outcome):
     history: History
     report: Report | None
 
-    @property
-    def passed(self) -> bool:
-        return self.report is not None and self.report.verdict is Verdict.LINEARIZABLE
-
     def counts(self) -> dict[str, int]:
-        found = dict.fromkeys((status.value for status in Status), 0)
-        for operation in self.history:
-            found[operation.status.value] += 1
-        return found
+        return {status.value: sum(operation.status is status for operation in self.history) for status in Status}
 
     def judgement(self) -> str:
-        return "" if self.report is None else self.report.describe()
+        return "" if self.report is None or self.report.verdict is Verdict.LINEARIZABLE else self.report.describe()
 
     def history_lines(self) -> Iterator[str]:
         return self.history.to_json_lines()
@@ -66,6 +57,7 @@ def run_raw(seed: int, options: RawOptions | None = None) -> RawOutcome:
 
 class RawRun(SimulatedRun):
     options: RawOptions
+    client_type = AsyncRawClient
     last_read_s = 2.0
     """The time for each read at the end."""
 
@@ -83,13 +75,12 @@ class RawRun(SimulatedRun):
         return Nemesis(self)
 
     async def client(self, rt: SimRuntime, number: int, rng: random.Random) -> None:
-        client = await self.open(rt)
+        client = await self.connect(rt)
         await RawProcess(number, client, rt, self.history, self.options, rng).run()
-        with contextlib.suppress(TikvError):
-            await client.close()
+        await close_quietly(client)
 
     async def finish(self, here: SimRuntime) -> None:
-        client = await self.open(here)
+        client = await self.connect(here)
         patient = client.with_options(timeout=self.last_read_s)
         await RawProcess(-1, patient, here, self.history, self.options, self.world.rng.child("last")).read_all()
         await client.close()
@@ -102,7 +93,4 @@ class RawRun(SimulatedRun):
         return key_names(self.options.keys)
 
     def client_options(self) -> dict[str, Any]:
-        return {"retry_lost_writes": self.options.retry_lost_writes, "atomic": True}
-
-    async def open(self, rt: SimRuntime) -> Any:
-        return await self.connect(rt, AsyncRawClient, **self.client_options())
+        return super().client_options() | {"retry_lost_writes": self.options.retry_lost_writes, "atomic": True}

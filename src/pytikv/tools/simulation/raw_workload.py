@@ -10,7 +10,8 @@ from __future__ import annotations
 import contextlib
 import dataclasses
 import random
-from typing import Final
+from collections.abc import Awaitable
+from typing import Any, Final
 
 from pytikv import AsyncRawClient
 from pytikv.client.pages import Paging, drain
@@ -73,6 +74,15 @@ class RawProcess:
     def _invoke(self, kind: Kind, key: bytes, value: bytes | None = None, expected: bytes | None = None) -> Operation:
         return self.history.invoke(self.number, kind, key, value=value, expected=expected)
 
+    async def _read(self, operations: list[Operation], answer: Awaitable[Any]) -> Any:
+        """Return the response to a read of many keys. After an error, all its operations are recorded as failed."""
+        try:
+            return await answer
+        except TikvError:
+            for operation in operations:
+                self.history.failed(operation)
+            raise
+
     # --- operations ---------------------------------------------------------------------------------------------------
 
     async def _get(self) -> None:
@@ -117,12 +127,7 @@ class RawProcess:
 
     async def _batch_get(self) -> None:
         operations = [self._invoke(Kind.GET, key) for key in self._names]
-        try:
-            found = await self.client.batch_get(self._names)
-        except TikvError:
-            for operation in operations:
-                self.history.failed(operation)
-            raise
+        found = await self._read(operations, self.client.batch_get(self._names))
         for operation in operations:
             self.history.ok(operation, found.get(operation.key))
 
@@ -135,12 +140,9 @@ class RawProcess:
         size = rng.randint(1, 3)
         # The few keys of a simulation make a long scan only with such pages.
         batch_size = Paging(1, long_after=1, most=2) if size == 1 else size - 1
-        try:
-            found = await drain(self.client._scan(names[0], None, limit, reverse, False, batch_size))
-        except TikvError:
-            for operation in operations:
-                self.history.failed(operation)
-            raise
+        found = await self._read(
+            operations, drain(self.client._scan(names[0], None, limit, reverse, False, batch_size))
+        )
         left, is_cut = dict(found), len(found) == limit
         if list(left) != [operation.key for operation in operations if operation.key in left] or len(left) < len(found):
             raise AssertionError(f"a scan returned unordered, duplicate or unknown keys: {found}")

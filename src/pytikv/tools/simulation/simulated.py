@@ -24,7 +24,7 @@ import random
 import traceback
 import warnings
 from abc import ABC, abstractmethod
-from collections.abc import Awaitable, Iterator
+from collections.abc import Awaitable, Coroutine, Iterator
 from typing import Any, Final, Protocol
 
 from pytikv.client import lifetime as handle
@@ -98,16 +98,11 @@ class Outcome(ABC):
     faults: dict[str, int]
     error: BaseException | None
 
-    @property
-    @abstractmethod
-    def passed(self) -> bool:
-        """Whether the history of a completed run is correct."""
-
     @abstractmethod
     def counts(self) -> dict[str, int]: ...
 
     def judgement(self) -> str:
-        """Say what is wrong with the history, if the run keeps one."""
+        """Say what is wrong with the history. Empty if it is correct, or if the run keeps none."""
         return ""
 
     def history_lines(self) -> Iterator[str]:
@@ -116,7 +111,9 @@ class Outcome(ABC):
 
     @property
     def ok(self) -> bool:
-        return self.error is None and self.passed
+        return self.error is None and not self.judgement()
+
+    passed = ok
 
     def describe(self) -> str:
         """Describe what went wrong, or return one line."""
@@ -197,6 +194,8 @@ class SimulatedRun(ABC):
     """One run with its world. Subclasses define what clients do and how the result is checked."""
 
     pd_address = PD_ADDRESS
+    client_type: Any
+    engine_type: type[Disk] = Disk
 
     def __init__(self, seed: int, options: SimulationOptions) -> None:
         self.seed = seed
@@ -205,7 +204,7 @@ class SimulatedRun(ABC):
         self.failures: list[BaseException] = []
         self.running: dict[str, int] = {}  # running clients: the number of the current process for each name
         self.names: dict[str, None] = {}
-        self.server = SimServer(self, self.make_engine())
+        self.server = SimServer(self, self.engine_type())
         self.nemesis = self.make_nemesis()
         self._started = 0
         self._disk_rng = random.Random(seed)
@@ -217,8 +216,15 @@ class SimulatedRun(ABC):
 
     # --- defined by subclasses ----------------------------------------------------------------------------------------
 
-    def make_engine(self) -> Disk:
-        return Disk()
+    def client_options(self) -> dict[str, Any]:
+        """Return the options of all clients."""
+        return {
+            "api_version": 2 if self.options.api_version == "2" else 1,
+            "timeout": _TIMEOUT_S,
+            "rpc_timeout": _TIMEOUT_S / 2,
+            "connect_timeout": _TIMEOUT_S / 2,
+            "pd_timeout": _TIMEOUT_S / 2,
+        }
 
     def start_servers(self) -> None:
         """Start the servers. Clients connect to `pd_address`."""
@@ -247,16 +253,7 @@ class SimulatedRun(ABC):
 
     def play(self) -> BaseException | None:
         """Run to the end. Return the error that ended the run early, instead of raising it."""
-        error: BaseException | None = None
-        with ignore_leftovers(self.world), self.world, errors_logged(self.failures):
-            try:
-                self.world.run(self._main(), _VIRTUAL_SECONDS)
-            except Exception as failure:
-                error = failure
-            error = error or (self.failures[0] if self.failures else None)
-            self.failures.clear()
-            forget_locals(error)
-        return error
+        return play_out(self.world, self._main(), self.failures)
 
     async def _main(self) -> None:
         here = self.world.process("main")
@@ -309,22 +306,34 @@ class SimulatedRun(ABC):
             if self.running.get(rt.name) == number:
                 del self.running[rt.name]
 
-    async def connect(self, rt: SimRuntime, client_type: Any, **options: Any) -> Any:
+    async def connect(self, rt: SimRuntime, **options: Any) -> Any:
         """Connect a client, and retry while the server is down. `options` extend those of the run."""
-        options |= {
-            "api_version": 2 if self.options.api_version == "2" else 1,
-            "timeout": _TIMEOUT_S,
-            "rpc_timeout": _TIMEOUT_S / 2,
-            "connect_timeout": _TIMEOUT_S / 2,
-            "pd_timeout": _TIMEOUT_S / 2,
-        }
         while True:
             try:
-                return await client_type._open(rt, f"tikv://{self.pd_address}", options)
+                return await self.client_type._open(rt, f"tikv://{self.pd_address}", self.client_options() | options)
             except TikvError as error:
                 if not error.retryable:
                     raise
                 await rt.sleep(0.1)
+
+
+def play_out(world: World, main: Coroutine[Any, Any, None], failures: list[BaseException]) -> BaseException | None:
+    """Run `main` and close the world. Return its error, or else the first of `failures`, which gets logged errors."""
+    with ignore_leftovers(world), world, errors_logged(failures):
+        try:
+            world.run(main, _VIRTUAL_SECONDS)
+        except Exception as failure:
+            failures.insert(0, failure)
+        error = failures[0] if failures else None
+        failures.clear()
+        forget_locals(error)
+    return error
+
+
+async def close_quietly(client: Any) -> None:
+    """Close a client while there may be faults."""
+    with contextlib.suppress(TikvError):
+        await client.close()
 
 
 def forget_locals(error: BaseException | None) -> None:

@@ -26,12 +26,12 @@ _READS_EVERY_S: Final = 0.1
 
 @dataclasses.dataclass
 class CollidingProcess(TxnProcess):
-    """Causes this case in a share of its transactions (`TxnWorkload.collision_share`). `late` delays its requests."""
+    """Causes this case in a share of its transactions (`TxnRunOptions.collision_share`). `late` delays its requests."""
 
     late: LateRequests
 
     async def _do_next(self) -> None:
-        if self.rng.random() >= self.workload.collision_share:
+        if self.rng.random() >= self.workload.options.collision_share:
             await super()._do_next()
             return
         share = self.late.share

@@ -61,12 +61,12 @@ def _commit_ts(txn: Txn) -> int:
 
 @dataclasses.dataclass
 class FreshReadingProcess(CollidingProcess):
-    """Reads around a share of its commits (`TxnWorkload.fresh_share`), and adds the results to `reads`."""
+    """Reads around a share of its commits (`TxnRunOptions.fresh_share`), and adds the results to `reads`."""
 
     reads: list[FreshRead]
 
     async def _commit(self, run: Running) -> None:
-        keys, share = list(run.record.writes()), self.workload.fresh_share
+        keys, share = list(run.record.writes()), self.workload.options.fresh_share
         if not keys or not share or self.rng.random() >= share:
             await super()._commit(run)
             return

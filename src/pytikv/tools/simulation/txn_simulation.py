@@ -40,12 +40,14 @@ from pytikv.testing.isolation import (
     check_isolation,
 )
 from pytikv.testing.sim import SimRuntime
+from pytikv.tools.simulation.disk import Disk
 from pytikv.tools.simulation.late_requests import LateRequests
 from pytikv.tools.simulation.nemesis import Action, Nemesis
-from pytikv.tools.simulation.simulated import SERVER, Outcome, SimulatedRun, SimulationOptions
+from pytikv.tools.simulation.simulated import SERVER, Outcome, SimulatedRun, close_quietly
 from pytikv.tools.simulation.store_records import Commits, RecordingEngine, commit_records, settle
 from pytikv.tools.simulation.txn_fresh_reads import FreshRead, FreshReadingProcess, check_fresh_reads
-from pytikv.tools.simulation.txn_workload import TxnProcess, TxnWorkload, balance
+from pytikv.tools.simulation.txn_options import TxnRunOptions, TxnWorkload
+from pytikv.tools.simulation.txn_workload import TxnProcess, balance
 
 _LOCK_LIVES_S: Final = 25.0  # the longest time that a dead client's lock blocks others: 20 s, plus some delay
 _SPLIT_AT_START: Final = 0.5  # share of the keys
@@ -53,48 +55,6 @@ _GC_EVERY_S: Final = 2.0
 _GC_LIFE_S: Final = 20.0
 _CLOCK_JUMP_S: Final = 3600.0
 _SERVER_CLOCK_JUMP_S: Final = 2.0  # small compared with _GC_LIFE_S, since GC may remove what is older
-
-
-@dataclasses.dataclass(frozen=True, slots=True)
-class TxnRunOptions(SimulationOptions):
-    """The options of one run. The shares are those of `TxnWorkload`."""
-
-    operations: int = 25
-    pessimistic_share: float = 0.4
-    async_commit_share: float = 0.6
-    one_pc_share: float = 0.6
-    causal_share: float = 0.1
-    snapshot_share: float = 0.2
-    cancel_share: float = 0.1
-    short_ttl_share: float = 0.1
-    collision_share: float = 0.1
-    late_share: float = 0.0
-    """Share of writes that reach the store late (`late_requests`)."""
-    weights: tuple[int, int, int] = (4, 4, 3)
-    gc: bool = True
-    fresh_share: float = 0.1
-
-    @classmethod
-    def draw(cls, seed: int, **fixed: Any) -> TxnRunOptions:
-        rng = random.Random(f"txn options {seed}")
-        drawn = cls.drawn(rng) | {
-            # A store in v1ttl mode does not support transactions.
-            "api_version": rng.choice(["1", "2"]),
-            "keys": rng.randint(1, 3),
-            "client_deaths": rng.choice([0, 2, 4, 8]),
-            "pessimistic_share": rng.choice([0.0, 0.3, 0.6, 1.0]),
-            "async_commit_share": rng.choice([0.0, 0.5, 1.0]),
-            "one_pc_share": rng.choice([0.0, 0.5, 1.0]),
-            "causal_share": rng.choice([0.0, 0.0, 0.2]),
-            "cancel_share": rng.choice([0.0, 0.1, 0.3]),
-            "short_ttl_share": rng.choice([0.0, 0.1, 0.5]),
-            "collision_share": rng.choice([0.0, 0.1]),
-            "clock_step_seconds": rng.choice([0.05, 0.5]),  # real PD: 0.05
-            "late_share": rng.choice([0.0, 0.0, 0.1, 0.3]),
-            "weights": rng.choice([(4, 4, 3), (1, 0, 0), (0, 1, 0), (0, 0, 1)]),
-            "fresh_share": rng.choice([0.0, 0.1, 0.4]),
-        }
-        return cls(**(drawn | fixed))
 
 
 @dataclasses.dataclass(frozen=True, slots=True)
@@ -109,11 +69,6 @@ class TxnOutcome(Outcome):
     fresh_reads: int = 0
     missed: tuple[Finding, ...] = ()
     """Reads without a snapshot that returned a wrong value."""
-
-    @property
-    def passed(self) -> bool:
-        reports = self.report, self.bank
-        return not self.store and not self.missed and all(report is not None and report.ok for report in reports)
 
     def counts(self) -> dict[str, int]:
         allowed = () if self.report is None else self.report.allowed
@@ -140,9 +95,7 @@ def run_txn(seed: int, options: TxnRunOptions | None = None) -> TxnOutcome:
 
 def judge(run: TxnRun) -> TxnOutcome:
     error = run.play()
-    statuses = dict.fromkeys((status.value for status in TxnStatus), 0)
-    for txn in run.history:
-        statuses[txn.status.value] += 1
+    statuses = {status.value: sum(txn.status is status for txn in run.history) for status in TxnStatus}
     store: tuple[Finding, ...] = ()
     missed: tuple[Finding, ...] = ()
     report = bank = None
@@ -194,14 +147,15 @@ class _TxnNemesis(Nemesis):
 class TxnRun(SimulatedRun):
     options: TxnRunOptions
     nemesis: Nemesis
+    client_type = AsyncTransactionClient
+    engine_type: type[Disk] = RecordingEngine
 
     def __init__(self, seed: int, options: TxnRunOptions) -> None:
         super().__init__(seed, options)
         self.history = TxnHistory()
         self.fresh_reads: list[FreshRead] = []
         self.codec = api.v2(api.DEFAULT_KEYSPACE_ID, is_raw=False) if options.api_version == "2" else api.txn_v1()
-        shared = {field.name for field in dataclasses.fields(TxnWorkload)}
-        self.workload = TxnWorkload(**{n: value for n, value in dataclasses.asdict(options).items() if n in shared})
+        self.workload = TxnWorkload(options)
 
     @property
     def engine(self) -> RecordingEngine:
@@ -230,15 +184,12 @@ class TxnRun(SimulatedRun):
                 known.setdefault(start_ts, {}).update(keys)
         return known
 
-    def make_engine(self) -> RecordingEngine:
-        return RecordingEngine()
-
     def make_nemesis(self) -> Nemesis:
         return _TxnNemesis(self)
 
     async def prepare(self, here: SimRuntime) -> None:
         """Create the accounts, and start garbage collection."""
-        client = await self._connect(here)
+        client = await self.connect(here)
         await self._process(-1, client, here).open_accounts()
         await client.close()
         for border in self.borders():
@@ -252,15 +203,14 @@ class TxnRun(SimulatedRun):
         late = LateRequests(rt, self.world.rng.child(f"late {number}"), self.options.late_share)
         # Without interceptors, requests take a shorter path.
         has_late = self.options.late_share or self.options.collision_share
-        client = await self._connect(rt, interceptors=(late.intercept,) if has_late else ())
+        client = await self.connect(rt, interceptors=(late.intercept,) if has_late else ())
         await FreshReadingProcess(number, client, rt, self.history, self.workload, rng, late, self.fresh_reads).run()
-        with contextlib.suppress(TikvError):
-            await client.close()
+        await close_quietly(client)
 
     async def finish(self, here: SimRuntime) -> None:
         """Read everything, which locks of dead clients may delay only for their TTL. Then check the store."""
         for work in (TxnProcess.lock_all, TxnProcess.read_all):
-            client = await self._connect(here)
+            client = await self.connect(here)
             patient = client.with_options(timeout=_LOCK_LIVES_S)
             # Locks expire by PD's time, which may be ahead of the clock after restarts (PD continues at the stored
             # limit) and clock changes. It then stands still until the clock has caught up.
@@ -277,21 +227,17 @@ class TxnRun(SimulatedRun):
             raise AssertionError(f"locks are left on {left}, although every key was locked and the client was closed")
 
     async def _collect_garbage(self, rt: SimRuntime) -> None:
-        client = await self._connect(rt)
+        client = await self.connect(rt)
         # All transactions are younger than _GC_LIFE_S.
         Visibility.of(client._backend).notice_s = 0.0
         while self.running:
             await rt.sleep(_GC_EVERY_S)
             with contextlib.suppress(TikvError):
                 await client.gc(life_time=_GC_LIFE_S)
-        with contextlib.suppress(TikvError):
-            await client.close()
+        await close_quietly(client)
 
     def borders(self) -> list[bytes]:
         return [self.codec.region_key(self.codec.encode_key(key)) for key in self.workload.names()]
 
     def _process(self, number: int, client: Any, rt: SimRuntime) -> TxnProcess:
         return TxnProcess(number, client, rt, self.history, self.workload, self.world.rng.child(f"process {number}"))
-
-    async def _connect(self, rt: SimRuntime, **options: Any) -> Any:
-        return await self.connect(rt, AsyncTransactionClient, **options)

@@ -20,7 +20,6 @@ from __future__ import annotations
 
 import contextlib
 import dataclasses
-import itertools
 import random
 from collections.abc import AsyncIterator, Sequence
 from typing import Any, Final
@@ -31,44 +30,11 @@ from pytikv.client.txn.access import use_start_ts_as_id
 from pytikv.errors import Outcome, TikvError
 from pytikv.rt.interface import Runtime
 from pytikv.testing.isolation import Op, OpKind, Txn, TxnHistory
+from pytikv.tools.simulation.txn_options import TxnWorkload
 
 _LONG_BYTES: Final = 300
-_BALANCE: Final = 100
 _HISTORY_S: Final = 5.0
 _MAX_AGE_S: Final = 6.0
-
-
-@dataclasses.dataclass(frozen=True, slots=True)
-class TxnWorkload:
-    """The settings of the workload. `weights` are for lists, registers and accounts. Shares are of all transactions."""
-
-    keys: int = 3
-    operations: int = 30
-    pause_seconds: float = 0.05
-    weights: tuple[int, int, int] = (4, 4, 3)
-    pessimistic_share: float = 0.4
-    async_commit_share: float = 0.6
-    one_pc_share: float = 0.6
-    causal_share: float = 0.1
-    pipelined_share: float = 0.05
-    snapshot_share: float = 0.2
-    cancel_share: float = 0.1
-    short_ttl_share: float = 0.1
-    collision_share: float = 0.0
-    fresh_share: float = 0.0
-    elements: itertools.count[int] = dataclasses.field(default_factory=lambda: itertools.count(1))
-
-    def lists(self) -> list[bytes]:
-        return [b"a-%d" % number for number in range(self.keys)]
-
-    def registers(self) -> list[bytes]:
-        return [b"r-%d" % number for number in range(self.keys)]
-
-    def accounts(self) -> dict[bytes, int]:
-        return {b"b-%d" % number: _BALANCE for number in range(self.keys + 1)}
-
-    def names(self) -> list[bytes]:
-        return [*self.lists(), *self.accounts(), *self.registers()]
 
 
 def _is_list(key: bytes) -> bool:
@@ -141,14 +107,14 @@ class TxnProcess:
 
     async def run(self) -> None:
         """Run all transactions. Errors with a known meaning are recorded, others end the simulation."""
-        for _ in range(self.workload.operations):
+        for _ in range(self.workload.options.operations):
             # The history has recorded the error, so the next transaction can follow.
             with contextlib.suppress(TikvError):
                 await self._do_next()
-            await self.rt.sleep(self.rng.expovariate(1 / self.workload.pause_seconds))
+            await self.rt.sleep(self.rng.expovariate(1 / self.workload.options.pause_seconds))
 
     async def _do_next(self) -> None:
-        if self.rng.random() < self.workload.snapshot_share:
+        if self.rng.random() < self.workload.options.snapshot_share:
             await self._read_snapshot()
         else:
             await self._transact()
@@ -245,13 +211,13 @@ class TxnProcess:
     def _draw_options(self) -> dict[str, Any]:
         rng, workload = self.rng, self.workload
         options: dict[str, Any] = {
-            "async_commit": rng.random() < workload.async_commit_share,
-            "one_pc": rng.random() < workload.one_pc_share,
-            "causal": rng.random() < workload.causal_share,
-            "pessimistic": rng.random() < workload.pessimistic_share,
+            "async_commit": rng.random() < workload.options.async_commit_share,
+            "one_pc": rng.random() < workload.options.one_pc_share,
+            "causal": rng.random() < workload.options.causal_share,
+            "pessimistic": rng.random() < workload.options.pessimistic_share,
         }
         # With a short TTL, other clients may roll the transaction back while it runs.
-        if rng.random() < workload.short_ttl_share:
+        if rng.random() < workload.options.short_ttl_share:
             options["lock_ttl_ms"] = rng.choice([1, 50, 500])
         if options["pessimistic"]:
             options["fair_locking"] = rng.random() < 0.3
@@ -307,7 +273,7 @@ class TxnProcess:
         if how < 0.4 and not run.is_pipelined:
             await (self._undone if rng.random() < 0.5 else self._lock)(run)
             return
-        await rng.choices((self._append, self._change_register, self._transfer), self.workload.weights)[0](run)
+        await rng.choices((self._append, self._change_register, self._transfer), self.workload.options.weights)[0](run)
 
     async def _read_for_update(self, run: Running, key: bytes) -> Any:
         """Read a key that will be changed. A pessimistic transaction locks the key first."""
@@ -379,7 +345,7 @@ class TxnProcess:
     async def _commit(self, run: Running) -> None:
         txn = run.source
         self.history.committing(run.record)
-        how = self.rng.random() / (self.workload.cancel_share or 1e-9)
+        how = self.rng.random() / (self.workload.options.cancel_share or 1e-9)
         try:
             if how < 0.5:
                 with deadline(self.rng.expovariate(1 / 0.05)):

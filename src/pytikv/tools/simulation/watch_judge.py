@@ -73,19 +73,21 @@ def owed_changes(versions: Versions, plan: Plan, start_ts: int) -> list[Fact]:
     return sorted(owed, key=lambda fact: fact[:3])
 
 
-def differences(delivery: Delivery, versions: Versions | None) -> Iterator[str]:
-    """Yield what is wrong with a delivery. Without `versions`, only the order and the old values are checked."""
-    plan, position = delivery.plan, delivery.start_ts
-    got = list(map(_fact, delivery.changes))
+def early_changes(delivery: Delivery) -> Iterator[str]:
+    """Yield the changes that a watch delivered after it had reported their position."""
+    position = delivery.start_ts
     for change in delivery.changes:
         if change.commit_ts <= position:
             yield f"a watch delivered {change.key!r} at {change.commit_ts} after the position {position}"
         position = max(position, change.resume_ts)
-    if versions is None:
-        yield from _without_store(got, plan)
-        return
-    owed, position = owed_changes(versions, plan, delivery.start_ts), max(position, delivery.position)
-    if plan.ordered:
+
+
+def differences(delivery: Delivery, versions: Versions) -> Iterator[str]:
+    """Yield what is wrong with a delivery."""
+    yield from early_changes(delivery)
+    got, owed = list(map(_fact, delivery.changes)), owed_changes(versions, delivery.plan, delivery.start_ts)
+    position = max(delivery.start_ts, delivery.position, *(change.resume_ts for change in delivery.changes))
+    if delivery.plan.ordered:
         yield from _first_difference(got, owed, position)
         yield from _torn(delivery.transactions, owed)
         return
@@ -128,12 +130,3 @@ def _torn(transactions: Iterable[Sequence[Change]], owed: list[Fact]) -> Iterato
         names = {_fact(change)[:2] for change in changes}
         if len(names) > 1 or any(sizes[name] != len(changes) for name in names):
             yield f"a watch grouped {[change.key for change in changes]}, which is not one whole transaction"
-
-
-def _without_store(got: list[Fact], plan: Plan) -> Iterator[str]:
-    for facts in [got] if plan.ordered else _by_key(got).values():
-        if any(earlier[:3] >= later[:3] for earlier, later in itertools.pairwise(facts)):
-            yield "a watch delivered changes twice or out of order"
-    for key, facts in _by_key(got).items() if plan.skip_source is None else ():
-        if any((earlier.value or None) != later.old for earlier, later in itertools.pairwise(facts)):
-            yield f"an old value of {key!r} is not the value that the watch delivered before"

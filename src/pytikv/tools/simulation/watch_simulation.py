@@ -24,7 +24,8 @@ from pytikv.server.mvcc.records import LockType
 from pytikv.testing.sim import SimRuntime
 from pytikv.tools.simulation.cluster_simulation import ClusterTxnRun, milder
 from pytikv.tools.simulation.simulated import Outcome
-from pytikv.tools.simulation.txn_simulation import TxnOutcome, TxnRun, TxnRunOptions, judge
+from pytikv.tools.simulation.txn_options import TxnRunOptions
+from pytikv.tools.simulation.txn_simulation import TxnOutcome, TxnRun, judge
 from pytikv.tools.simulation.watch_consumer import Consumer, ConsumerOptions
 from pytikv.tools.simulation.watch_judge import Versions, versions_of
 
@@ -51,10 +52,6 @@ class WatchOutcome(Outcome):
     consumers: tuple[Consumer, ...]
     findings: tuple[str, ...]
 
-    @property
-    def passed(self) -> bool:
-        return not self.findings and self.transactions.passed
-
     def counts(self) -> dict[str, int]:
         deliveries = [delivery for consumer in self.consumers for delivery in consumer.deliveries]
         return {
@@ -65,8 +62,9 @@ class WatchOutcome(Outcome):
         }
 
     def judgement(self) -> str:
+        wrong = list(filter(None, [*self.findings, self.transactions.judgement()]))
         consumers = [f"{consumer.name}: {consumer.options}" for consumer in self.consumers]
-        return "\n".join(filter(None, [*self.findings, self.transactions.judgement(), *consumers]))
+        return "\n".join(wrong + consumers) if wrong else ""
 
     def history_lines(self) -> Iterator[str]:
         return self.transactions.history_lines()
@@ -133,7 +131,7 @@ class _WatchRun(TxnRun):
 
     def _start(self, consumer: Consumer, rt: SimRuntime) -> None:
         async def consume() -> None:
-            await consumer.run(rt, await self._connect(rt))
+            await consumer.run(rt, await self.connect(rt))
 
         consumer.paused_until = 0.0
         self.spawn(rt, consume(), name="consumer")
@@ -141,7 +139,7 @@ class _WatchRun(TxnRun):
     async def finish(self, here: SimRuntime) -> None:
         """Wait until all consumers have reached the present, and stop them. Then check the store."""
         await self._leave_locks(here)
-        client = await self._connect(here)
+        client = await self.connect(here)
         if self.options.gc and self._rng.random() < _LAST_COLLECTION:
             self.nemesis.count(self._kill(here))
             Visibility.of(client._backend).notice_s = 0.0

@@ -18,11 +18,13 @@ from pytikv.client.raw.client import AsyncRawClient
 from pytikv.errors import Outcome, TikvError
 from pytikv.testing.sim import Link, SimRuntime
 from pytikv.tools.simulation.cluster_nemesis import ClusterNemesis
-from pytikv.tools.simulation.cluster_simulation import ClusterRawRun, ClusterTxnRun, milder
+from pytikv.tools.simulation.cluster_simulation import ClusterRawRun, ClusterRun, ClusterTxnRun, milder
 from pytikv.tools.simulation.nemesis import Action
 from pytikv.tools.simulation.raft_judge import BrokenPromise
 from pytikv.tools.simulation.raw_simulation import RawOptions, RawOutcome
-from pytikv.tools.simulation.txn_simulation import TxnOutcome, TxnRunOptions, judge
+from pytikv.tools.simulation.simulated import close_quietly
+from pytikv.tools.simulation.txn_options import TxnRunOptions
+from pytikv.tools.simulation.txn_simulation import TxnOutcome, judge
 
 _CHOICES: Final[dict[str, Sequence[Any]]] = {
     "forwarding": (True,),
@@ -39,11 +41,6 @@ _SOLE_CALL_S: Final = 5.0
 _SOLE_PAUSE_S: Final = 0.2
 _FIND_WAY_S: Final = 1.0
 _FROZEN_S: Final = (1.5, 3.0)
-
-
-def _client_options(seed: int) -> dict[str, Any]:
-    rng = random.Random(f"zones options {seed}")
-    return {name: rng.choice(choices) for name, choices in _CHOICES.items()}
 
 
 class _ZonesNemesis(ClusterNemesis):
@@ -134,19 +131,22 @@ class _SoleWriter:
                 raise BrokenPromise(f"the write of {value!r} has returned after that of {latest!r}")
 
 
-class _ZonesRaw(ClusterRawRun):
+class _ZonesRun(ClusterRun):
     nemesis_type = _ZonesNemesis
 
     def client_options(self) -> dict[str, Any]:
-        return super().client_options() | _client_options(self.seed)
+        rng = random.Random(f"zones options {self.seed}")
+        return super().client_options() | {name: rng.choice(choices) for name, choices in _CHOICES.items()}
 
+
+class _ZonesRaw(_ZonesRun, ClusterRawRun):
     async def prepare(self, here: SimRuntime) -> None:
         await super().prepare(here)
         rt = self.world.process(_SOLE_WRITER)
         self.spawn(rt, self._write_alone(rt), name=_SOLE_WRITER)
 
     async def _write_alone(self, rt: SimRuntime) -> None:
-        owner = await self.open(rt)
+        owner = await self.connect(rt)
         client = owner.with_options(retry_lost_writes=True, rpc_timeout=_SOLE_ATTEMPT_S, timeout=_SOLE_CALL_S)
         writer = _SoleWriter(client)
         keys = itertools.cycle(_SOLE_KEYS)
@@ -158,15 +158,11 @@ class _ZonesRaw(ClusterRawRun):
             await writer.put(key, b"second at %f" % rt.now())
             with contextlib.suppress(TikvError):
                 await writer.check()
-        with contextlib.suppress(TikvError):
-            await owner.close()
+        await close_quietly(owner)
 
 
-class _ZonesTxn(ClusterTxnRun):
-    nemesis_type = _ZonesNemesis
-
-    async def _connect(self, rt: SimRuntime, **options: Any) -> Any:
-        return await super()._connect(rt, **options, **_client_options(self.seed))
+class _ZonesTxn(_ZonesRun, ClusterTxnRun):
+    """The transactions of `ClusterTxnRun` with the faults and clients of `_ZonesRun`."""
 
 
 def run_zones_raw(seed: int) -> RawOutcome:
