@@ -23,7 +23,7 @@ import itertools
 from collections.abc import AsyncIterator, Callable, Iterator
 from contextlib import AbstractAsyncContextManager, ExitStack, asynccontextmanager, closing
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 import pytest
 
@@ -128,30 +128,22 @@ def tikv_db(_new_url: Callable[[], str]) -> Iterator[TransactionClient]:
         yield client
 
 
+@asynccontextmanager
+async def _opened(client_type: Any, url: str) -> AsyncIterator[Any]:
+    async with client_type.connect(url) as client:
+        yield client
+
+
 @pytest.fixture
 def async_tikv(_new_url: Callable[[], str]) -> AbstractAsyncContextManager[AsyncRawClient]:
     """A raw client for asyncio on an empty store. Open it with `async with`."""
-    url = _new_url()
-
-    @asynccontextmanager
-    async def opened() -> AsyncIterator[AsyncRawClient]:
-        async with pytikv.AsyncRawClient.connect(url) as client:
-            yield client
-
-    return opened()
+    return _opened(pytikv.AsyncRawClient, _new_url())
 
 
 @pytest.fixture
 def async_tikv_db(_new_url: Callable[[], str]) -> AbstractAsyncContextManager[AsyncTransactionClient]:
     """A transactional client for asyncio on an empty store. Open it with `async with`."""
-    url = _new_url()
-
-    @asynccontextmanager
-    async def opened() -> AsyncIterator[AsyncTransactionClient]:
-        async with pytikv.AsyncTransactionClient.connect(url) as client:
-            yield client
-
-    return opened()
+    return _opened(pytikv.AsyncTransactionClient, _new_url())
 
 
 @pytest.fixture(scope="session")

@@ -3,8 +3,6 @@
 from pytikv.tools.simulation.simulate import *  # noqa: F403
 
 if __name__ == "__main__":
-    import sys
-
     from pytikv.tools.simulation.simulate import main
 
-    sys.exit(main())
+    raise SystemExit(main())

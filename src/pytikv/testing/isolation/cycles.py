@@ -19,6 +19,7 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable, Hashable, Iterable, Iterator
+from itertools import islice
 from typing import Final, TypeVar
 
 from pytikv.testing.isolation.dependencies import RT, RW, START, WR, WW, Edge, Graph
@@ -35,47 +36,40 @@ _State = tuple[int, bool]
 def components(nodes: Iterable[NodeT], successors: Callable[[NodeT], Iterable[NodeT]]) -> list[list[NodeT]]:
     """Return the strongly connected components with more than one node (Tarjan, without recursion)."""
     index: dict[NodeT, int] = {}
+    # The stack of nodes without a component, each with the lowest index that it reaches.
     low: dict[NodeT, int] = {}
-    stack: list[NodeT] = []
-    on_stack: set[NodeT] = set()
+    work: list[tuple[NodeT, Iterator[NodeT]]] = []
     found: list[list[NodeT]] = []
+
+    def enter(node: NodeT) -> None:
+        index[node] = low[node] = len(index)
+        work.append((node, iter(successors(node))))
+
     for root in nodes:
-        if root in index:
-            continue
-        index[root] = low[root] = len(index)
-        stack.append(root)
-        on_stack.add(root)
-        work: list[tuple[NodeT, Iterator[NodeT]]] = [(root, iter(successors(root)))]
+        if root not in index:
+            enter(root)
         while work:
             node, rest = work[-1]
             for target in rest:
                 if target not in index:
-                    index[target] = low[target] = len(index)
-                    stack.append(target)
-                    on_stack.add(target)
-                    work.append((target, iter(successors(target))))
+                    enter(target)
                     break
-                if target in on_stack:
+                if target in low:
                     low[node] = min(low[node], index[target])
             else:
                 work.pop()
-                if work:
+                if low[node] < index[node]:
                     low[work[-1][0]] = min(low[work[-1][0]], low[node])
-                if low[node] == index[node]:
-                    component = _pop_component(node, stack, on_stack)
-                    if len(component) > 1:
-                        found.append(component)
+                elif len(component := _pop_component(node, low)) > 1:
+                    found.append(component)
     return found
 
 
-def _pop_component(node: NodeT, stack: list[NodeT], on_stack: set[NodeT]) -> list[NodeT]:
+def _pop_component(root: NodeT, stack: dict[NodeT, int]) -> list[NodeT]:
     component = []
-    while True:
-        top = stack.pop()
-        on_stack.discard(top)
-        component.append(top)
-        if top == node:
-            return component
+    while root in stack:
+        component.append(stack.popitem()[0])
+    return component
 
 
 def find_cycles(graph: Graph) -> list[Finding]:
@@ -122,7 +116,7 @@ class _Search:
         for inside in self._components(self._kinds | {RW}):
             cycles = []
             for edge in self._edges(inside, RW):
-                cycle = self._close(edge, self._kinds, inside) or self._close_apart(edge, inside)
+                cycle = self._close(edge, self._kinds, inside) or self._close(edge, self._kinds, inside, apart=True)
                 if cycle is not None and (need is None or any(step.kind == need for step in cycle)):
                     cycles.append(cycle)
             singles = [cycle for cycle in cycles if sum(step.kind == RW for step in cycle) == 1]
@@ -131,14 +125,12 @@ class _Search:
     def write_skews(self) -> Iterator[Finding]:
         """Find the cycles that are not forbidden: write skew and `LOCKED_SKEW`."""
         for inside in self._components(self._kinds):
-            cycles = [self._close(edge, self._kinds, inside) for edge in self._edges(inside, RW)]
-            skews = [cycle for cycle in cycles if cycle is not None and _has_two_in_a_row(cycle)]
+            cycles = list(filter(None, (self._close(edge, self._kinds, inside) for edge in self._edges(inside, RW))))
+            skews = [cycle for cycle in cycles if _has_two_in_a_row(cycle)]
             if skews:
                 yield from self._shortest(Anomaly.G2_ITEM, skews)
-                continue
-            locked = [cycle for cycle in cycles if cycle is not None and any(e.kind == RW for e in cycle)]
-            if locked and any(self._graph.txn(e.source).pessimistic for cycle in locked for e in cycle):
-                yield from self._shortest(Anomaly.LOCKED_SKEW, locked)
+            elif any(self._graph.txn(edge.source).pessimistic for cycle in cycles for edge in cycle):
+                yield from self._shortest(Anomaly.LOCKED_SKEW, cycles)
 
     # --- paths --------------------------------------------------------------------------------------------------------
 
@@ -148,45 +140,25 @@ class _Search:
         return [set(component) for component in found]
 
     def _edges(self, inside: set[int], kind: str) -> Iterator[Edge]:
-        count = 0
-        for node in sorted(inside):
-            for edge in self._graph.edges.get(node, ()):
-                if edge.kind == kind and edge.target in inside:
-                    yield edge
-                    count += 1
-                    if count == _TRIED:
-                        return
+        edges = (edge for node in sorted(inside) for edge in self._graph.edges.get(node, ()))
+        return islice((edge for edge in edges if edge.kind == kind and edge.target in inside), _TRIED)
 
-    def _close(self, edge: Edge, kinds: frozenset[str], inside: set[int]) -> list[Edge] | None:
-        """Return the shortest cycle that begins with `edge` and continues with edges of `kinds`."""
-        came: dict[int, Edge] = {}
-        queue = deque([edge.target])
-        while queue:
-            node = queue.popleft()
-            if node == edge.source:
-                return [edge, *_walk_back(came, edge.target, node)]
-            for step in self._graph.edges.get(node, ()):
-                if step.kind in kinds and step.target in inside and step.target not in came:
-                    came[step.target] = step
-                    queue.append(step.target)
-        return None
+    def _close(self, edge: Edge, kinds: frozenset[str], inside: set[int], *, apart: bool = False) -> list[Edge] | None:
+        """Return the shortest cycle that begins with `edge` and continues with edges of `kinds`.
 
-    def _close_apart(self, edge: Edge, inside: set[int]) -> list[Edge] | None:
-        """Return the shortest cycle that begins with the rw `edge` and has no two rw edges in a row."""
+        With `apart`, `edge` is an rw edge, and the cycle may have more of them, but never two in a row.
+        """
+        start, goal = (edge.target, apart), (edge.source, False)
         came: dict[_State, tuple[_State, Edge]] = {}
-        start, goal = (edge.target, True), (edge.source, False)
         queue: deque[_State] = deque([start])
         while queue:
             state = queue.popleft()
             if state == goal:
-                path = []
-                while state != start:
-                    state, step = came[state]
-                    path.append(step)
-                return [edge, *reversed(path)]
-            for step in self._graph.edges.get(state[0], ()):
-                is_rw = step.kind == RW
-                fits = (is_rw and not state[1]) or step.kind in self._kinds
+                return [edge, *_walk_back(came, start, goal)]
+            node, after_rw = state
+            for step in self._graph.edges.get(node, ()):
+                is_rw = apart and step.kind == RW
+                fits = (is_rw and not after_rw) or step.kind in kinds
                 following = step.target, is_rw
                 if fits and step.target in inside and following not in came:
                     came[following] = state, step
@@ -201,12 +173,11 @@ class _Search:
             yield Finding(anomaly, " -> ".join([*(txn.name for txn in txns), txns[0].name]), txns, steps)
 
 
-def _walk_back(came: dict[int, Edge], start: int, node: int) -> list[Edge]:
-    path: list[Edge] = []
-    while node != start:
-        step = came[node]
+def _walk_back(came: dict[_State, tuple[_State, Edge]], start: _State, state: _State) -> list[Edge]:
+    path = []
+    while state != start:
+        state, step = came[state]
         path.append(step)
-        node = step.source
     return path[::-1]
 
 

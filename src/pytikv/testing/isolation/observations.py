@@ -169,21 +169,19 @@ def _noticed(by_key: dict[bytes, list[Seen]], writers: dict[bytes, _Writers]) ->
 # --- one key ----------------------------------------------------------------------------------------------------------
 
 
+@dataclasses.dataclass
 class _KeyView:
     """The reads and writers of one key, and the anomalies found in them."""
 
-    def __init__(
-        self, key: bytes, reads: list[Seen], writers: _Writers, visible: set[int], findings: list[Finding]
-    ) -> None:
-        self.key = key
-        self.reads = reads
-        self.writers = writers
-        self.visible = visible
-        self.findings = findings
-        self.versions = KeyVersions(key)
-        for version, (txn, _) in writers.items():
-            if txn.number in visible:
-                self.versions.writer[version] = txn
+    key: bytes
+    reads: list[Seen]
+    writers: _Writers
+    visible: set[int]
+    findings: list[Finding]
+
+    def __post_init__(self) -> None:
+        writer = {version: txn for version, (txn, _) in self.writers.items() if txn.number in self.visible}
+        self.versions = KeyVersions(self.key, writer)
 
     def _find(self, anomaly: Anomaly, text: str, *txns: Txn) -> None:
         self.findings.append(Finding(anomaly, f"on {self.key!r}, {text}", tuple(dict.fromkeys(txns))))

@@ -53,10 +53,6 @@ class _Key:
     floating: dict[Any, Txn] = dataclasses.field(default_factory=dict)  # values with an unknown commit_ts
     deleters: list[Txn] = dataclasses.field(default_factory=list)  # may have deleted the key, at an unknown time
 
-    def newest(self, ts: int) -> int:
-        """Return the index of the newest version at `ts`, or -1 for the initial version."""
-        return bisect_right(self.stamps, ts) - 1
-
     def deleters_before(self, read: Seen) -> list[Txn]:
         """Return the undetermined transactions whose deletion `read` may have seen."""
         ts = (read.txn.commit_ts if read.locked else read.txn.start_ts) or 0
@@ -74,8 +70,12 @@ class _Snapshots:
         stamped = [t for t in history if t.commit_ts is not None and t.status is not TxnStatus.ABORTED]
         for txn in sorted(stamped, key=lambda t: t.commit_ts or 0):
             assert txn.commit_ts is not None
-            for key, values in txn.writes().items():
-                self._add(self._keys[key], txn.commit_ts, txn, key, values)
+            for name, values in txn.writes().items():
+                key = self._keys[name]
+                before = key.values[-1] if key.values else ()
+                key.stamps.append(txn.commit_ts)
+                key.txns.append(txn)
+                key.values.append((*before, *values) if name in self._lists else values[-1])
         for txn in history:
             if txn.status is TxnStatus.UNDETERMINED and txn.commit_ts is None:
                 for name, values in txn.writes().items():
@@ -84,21 +84,16 @@ class _Snapshots:
                     if values[-1] is None:
                         versions.deleters.append(txn)
 
-    def _add(self, key: _Key, commit_ts: int, txn: Txn, name: bytes, values: list[Any]) -> None:
-        before = key.values[-1] if key.values else ()
-        key.stamps.append(commit_ts)
-        key.txns.append(txn)
-        key.values.append((*before, *values) if name in self._lists else values[-1])
-
     # --- reads --------------------------------------------------------------------------------------------------------
 
     def judge(self, read: Seen) -> Iterator[Finding]:
         """Compare an external read with its snapshot."""
         key = self._keys[read.key]
         txn = read.txn
+        # `at` is the index of the version that the read must return, or -1 for the initial version.
         if not read.locked:
             assert txn.start_ts is not None
-            at, moment = key.newest(txn.start_ts), f"at its start_ts {txn.start_ts}"
+            at, moment = bisect_right(key.stamps, txn.start_ts) - 1, f"at its start_ts {txn.start_ts}"
         elif txn.commit_ts is not None and txn.status is TxnStatus.COMMITTED:
             at, moment = bisect_left(key.stamps, txn.commit_ts) - 1, f"before its commit_ts {txn.commit_ts}"
         else:
