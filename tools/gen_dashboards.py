@@ -21,9 +21,7 @@ from grafana_foundation_sdk.builders import prometheus, stat, statetimeline, tim
 from grafana_foundation_sdk.cog.encoder import JSONEncoder
 from grafana_foundation_sdk.models import common, dashboard
 
-from pytikv.tools.monitoring.board import Board, Panel
-from pytikv.tools.monitoring.client_board import CLIENT_BOARD
-from pytikv.tools.monitoring.server_board import SERVER_BOARD
+from pytikv.tools.monitoring.board import CLIENT_BOARD, SERVER_BOARD, Board, Panel
 
 BOARDS = (CLIENT_BOARD, SERVER_BOARD)
 OUT = Path(__file__).resolve().parent.parent / "src" / "pytikv" / "tools" / "monitoring" / "data"

@@ -72,7 +72,9 @@ def test_statistics_of_samples() -> None:
     assert found["update"].retries == {"WriteConflict": 1}
     assert found["read"].service["p50_us"] == pytest.approx(50_000, rel=0.002)
     assert found["read"].response["p50_us"] == pytest.approx(550_000, rel=0.002)
-    assert Histogram.decode(found["read"].histogram).summary() == found["read"].service
+    decoded = Histogram()
+    decoded._inner.decode_and_add(found["read"].histogram)
+    assert decoded.summary() == found["read"].service
 
 
 def test_a_short_remainder_is_no_separate_interval() -> None:
@@ -83,11 +85,10 @@ def test_a_short_remainder_is_no_separate_interval() -> None:
     assert [one.end_s for one in recorder.intervals] == [0.1, 1.1]
 
 
-def test_histograms_merge_and_clear() -> None:
-    one, other = Histogram(), Histogram()
+def test_histograms_limit_their_values_and_clear() -> None:
+    one = Histogram()
     one.add(5_000)
-    other.add(10**18)
-    one.merge(other)
+    one.add(10**18)
     assert len(one) == 2
     assert one.summary()["max_us"] == pytest.approx(3.6e9, rel=0.001)
     one.clear()

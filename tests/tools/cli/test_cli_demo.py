@@ -20,11 +20,12 @@ from pytikv.tools.demo import contention, dataset, loading, queries, seats, tabl
 from pytikv.tools.demo import run as demo_run
 from pytikv.tools.demo.latency import Latencies
 from pytikv.tools.demo.tables import Offer, Purse, Seat
+from tests.support.demo_data import installed
 
 Run = Callable[..., Any]
 
 needs_data = pytest.mark.skipif(
-    not all(dataset.installed(data) for data in (dataset.AIRPORTS, dataset.FLIGHTS)),
+    not all(installed(data) for data in (dataset.AIRPORTS, dataset.FLIGHTS)),
     reason="the demonstration's data packages are not installed",
 )
 FEW = ("--rows", "300", "--buyers", "4", "--seats", "24")

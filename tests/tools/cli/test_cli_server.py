@@ -12,6 +12,7 @@ import pytest
 
 from pytikv.testing.server import ServerProcess
 from pytikv.tools.demo import dataset
+from tests.support.demo_data import installed
 
 Run = Callable[..., Any]
 
@@ -69,7 +70,7 @@ def test_export_and_import(run: Run, tmp_path: Path) -> None:
     assert run("scan", "--limit", "0").out.count("\n") == 3000
 
 
-@pytest.mark.skipif(not dataset.installed(dataset.FLIGHTS), reason="the demonstration's data is not installed")
+@pytest.mark.skipif(not installed(dataset.FLIGHTS), reason="the demonstration's data is not installed")
 def test_demo(run: Run, url: str) -> None:
     record = run("demo", "--rows", "300", "--buyers", "8", "--seats", "40", "--url", url, "--json").json()
     assert record["ok"] is True

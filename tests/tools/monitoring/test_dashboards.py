@@ -11,9 +11,7 @@ from typing import Any
 
 import pytest
 
-from pytikv.tools.monitoring.board import Board, metric_names
-from pytikv.tools.monitoring.client_board import CLIENT_BOARD
-from pytikv.tools.monitoring.server_board import SERVER_BOARD
+from pytikv.tools.monitoring.board import CLIENT_BOARD, SERVER_BOARD, Board, metric_names
 from pytikv.tools.monitoring.starter_files import BOARDS
 from tests.support.paths import ROOT
 

@@ -25,15 +25,14 @@ from pytikv.testing.server import ServerProcess
 from pytikv.tools.cli.app import app
 from pytikv.tools.cli.topology import find_stores
 from pytikv.tools.demo import dataset
-from pytikv.tools.monitoring.board import Board
-from pytikv.tools.monitoring.client_board import CLIENT_BOARD
+from pytikv.tools.monitoring.board import CLIENT_BOARD, SERVER_BOARD, Board
 from pytikv.tools.monitoring.rules import ALERTS, RECORDINGS
-from pytikv.tools.monitoring.server_board import SERVER_BOARD
 from pytikv.wire.errors import RpcError
+from tests.support.demo_data import installed
 
 pytestmark = [
     pytest.mark.process,
-    pytest.mark.skipif(not dataset.installed(dataset.FLIGHTS), reason="the demonstration's data is not installed"),
+    pytest.mark.skipif(not installed(dataset.FLIGHTS), reason="the demonstration's data is not installed"),
 ]
 
 Samples = Sequence[dict[str, Any]]

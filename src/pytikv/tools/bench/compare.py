@@ -43,15 +43,11 @@ class Delta:
 
 def differences(before: Report, after: Report) -> list[str]:
     """Return the options that differ, which make the runs hard to compare."""
-    found = []
     pairs = [("workload", before.workload, after.workload), ("api", before.api, after.api)]
     for part in ("load", "options", "machine"):
         one, other = getattr(before, part), getattr(after, part)
         pairs += [(name, one.get(name), other.get(name)) for name in dict.fromkeys([*one, *other])]
-    for name, old, new in pairs:
-        if old != new:
-            found.append(f"{name}: {old} and {new}")
-    return found
+    return [f"{name}: {old} and {new}" for name, old, new in pairs if old != new]
 
 
 def compared(before: Report, after: Report) -> list[Delta]:

@@ -7,7 +7,7 @@ Values are nanoseconds. Values outside the range count as its limits. `encode` r
 from __future__ import annotations
 
 import importlib
-from typing import Any, Final
+from typing import Final
 
 from pytikv.errors import ConfigError
 
@@ -18,18 +18,15 @@ _HIGHEST_NS: Final = 3_600_000_000_000
 _DIGITS: Final = 3
 
 
-def _library() -> Any:
-    try:
-        return importlib.import_module("hdrh.histogram").HdrHistogram
-    except ImportError:
-        raise ConfigError('bench needs hdrhistogram: run pip install "pytikv[bench]"') from None
-
-
 class Histogram:
     """Latencies of one kind. Not thread-safe."""
 
-    def __init__(self, inner: Any = None) -> None:
-        self._inner = _library()(_LOWEST_NS, _HIGHEST_NS, _DIGITS) if inner is None else inner
+    def __init__(self) -> None:
+        try:
+            library = importlib.import_module("hdrh.histogram")
+        except ImportError:
+            raise ConfigError('bench needs hdrhistogram: run pip install "pytikv[bench]"') from None
+        self._inner = library.HdrHistogram(_LOWEST_NS, _HIGHEST_NS, _DIGITS)
         self._record = self._inner.record_value
 
     def __len__(self) -> int:
@@ -37,9 +34,6 @@ class Histogram:
 
     def add(self, nanoseconds: int) -> None:
         self._record(min(max(nanoseconds, _LOWEST_NS), _HIGHEST_NS))
-
-    def merge(self, other: Histogram) -> None:
-        self._inner.add(other._inner)
 
     def clear(self) -> None:
         self._inner.reset()
@@ -58,7 +52,3 @@ class Histogram:
 
     def encode(self) -> str:
         return str(self._inner.encode().decode("ascii"))
-
-    @classmethod
-    def decode(cls, text: str) -> Histogram:
-        return cls(_library().decode(text.encode("ascii")))

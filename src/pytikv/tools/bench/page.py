@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import html
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Any, Final
 
 from pytikv.tools.bench import charts
@@ -61,17 +61,14 @@ def _summary(report: Report) -> str:
     return f'<p class="note">{_text(figures)}; {_text(how)}, {_text(pace)}; {_text(report.began)}</p>'
 
 
-def _warnings(report: Report) -> list[str]:
-    found = []
+def _warnings(report: Report) -> Iterator[str]:
     if report.interrupted:
-        found.append("The run was interrupted.")
+        yield '<p class="bad">The run was interrupted.</p>'
     if report.missed:
-        found.append(f"{report.missed:,} operations were due but did not begin: the rate was not reached.")
-    paragraphs = [f'<p class="bad">{_text(text)}</p>' for text in found]
+        yield f'<p class="bad">{report.missed:,} operations were due but did not begin: the rate was not reached.</p>'
     if report.check is not None:
         kind = "note" if report.check["is_sound"] else "bad"
-        paragraphs.append(f'<p class="{kind}">{_text(report.check["text"])}</p>')
-    return paragraphs
+        yield f'<p class="{kind}">{_text(report.check["text"])}</p>'
 
 
 def _by_percentile(report: Report) -> str:

@@ -19,7 +19,7 @@ from pytikv.model import Table
 from pytikv.model.catalog.table_catalog import READY, CatalogRow
 from pytikv.tools.bench.choosers import make_chooser
 from pytikv.tools.bench.stores import Codes, Missing, Steps, Store, TxnStore
-from pytikv.tools.bench.workloads import Check, Operation, Records, Worker
+from pytikv.tools.bench.workloads import Check, Operation, Records, Worker, Workload
 
 KINDS: Final = ("point", "unique", "range", "insert", "booking")
 _SEATS: Final = 1 << 40
@@ -47,41 +47,36 @@ class Ticket:
     flight: int
 
 
-class TableWorkload:
+@dataclasses.dataclass
+class TableWorkload(Workload):
     """One of the `KINDS` of operations, on tables of `records` rows below `prefix`. Raises ConfigError.
 
     `note_bytes`: size of a person's largest field. `distribution`: how rows are chosen (see `choosers`).
     """
 
-    def __init__(
-        self,
-        kind: str,
-        prefix: bytes,
-        *,
-        records: int = 10_000,
-        note_bytes: int = 100,
-        distribution: str = "zipfian",
-        seed: int = 1,
-    ) -> None:
-        if kind not in KINDS:
-            raise ConfigError(f"unknown table workload {kind!r}: use one of {', '.join(KINDS)}")
-        if records < 1 or note_bytes < 0:
+    kind: str
+    prefix: bytes
+    records: int = 10_000
+    note_bytes: int = 100
+    distribution: str = "zipfian"
+    seed: int = 1
+
+    def __post_init__(self) -> None:
+        if self.kind not in KINDS:
+            raise ConfigError(f"unknown table workload {self.kind!r}: use one of {', '.join(KINDS)}")
+        if self.records < 1 or self.note_bytes < 0:
             raise ConfigError("records must be at least 1, and note_bytes must not be negative")
         # This raises ConfigError for an unknown name.
-        make_chooser(distribution)
-        self.kind = kind
-        self.name = f"table-{kind}"
-        self.distribution = distribution
-        self.seed = seed
-        self.numbers = Records(records)
-        self.ages = max(1, records // _ROWS_AN_AGE)
-        self.people = Table("person", Person, key="id", unique=["email"], index=["age"], prefix=prefix)
-        self.flights = Table("flight", Flight, key="id", prefix=prefix)
-        self.tickets = Table("ticket", Ticket, key=("worker", "number"), index=["flight"], prefix=prefix)
-        self._records = records
-        self._note = "n" * note_bytes
-        self.operations = (kind,)
-        self.options = {"records": records, "note_bytes": note_bytes, "distribution": distribution, "seed": seed}
+        make_chooser(self.distribution)
+        self.name = f"table-{self.kind}"
+        self.numbers = Records(self.records)
+        self.ages = max(1, self.records // _ROWS_AN_AGE)
+        self.people = Table("person", Person, key="id", unique=["email"], index=["age"], prefix=self.prefix)
+        self.flights = Table("flight", Flight, key="id", prefix=self.prefix)
+        self.tickets = Table("ticket", Ticket, key=("worker", "number"), index=["flight"], prefix=self.prefix)
+        self._note = "n" * self.note_bytes
+        self.operations = (self.kind,)
+        self.options = {name: getattr(self, name) for name in ("records", "note_bytes", "distribution", "seed")}
 
     def person(self, number: int) -> Person:
         return Person(number, f"person-{number}@example.org", number % self.ages, self._note)
@@ -89,12 +84,12 @@ class TableWorkload:
     def pairs(self) -> Iterator[tuple[bytes, bytes]]:
         if self.kind == "booking":
             yield _complete(self.tickets)
-            for number in range(self._records):
-                yield from _stored(self.flights, Flight(number, _SEATS))
+            for number in range(self.records):
+                yield from self.flights.rows.new_row(Flight(number, _SEATS)).puts.items()
             return
         yield _complete(self.people)
-        for number in range(self._records):
-            yield from _stored(self.people, self.person(number))
+        for number in range(self.records):
+            yield from self.people.rows.new_row(self.person(number)).puts.items()
 
     def worker(self, number: int, store: Store) -> Worker:
         """Raises ConfigError for the raw API."""
@@ -117,10 +112,6 @@ class TableWorkload:
 
 def _complete(table: Table[Any]) -> tuple[bytes, bytes]:
     return table.rows.catalog.key, CatalogRow(dict.fromkeys(table.schema.indexes, READY), {}).encode()
-
-
-def _stored(table: Table[Any], record: Any) -> Iterator[tuple[bytes, bytes]]:
-    yield from table.rows.new_row(record).puts.items()
 
 
 class _TableWorker:

@@ -16,13 +16,13 @@ from __future__ import annotations
 import dataclasses
 import itertools
 import random
-from collections.abc import Iterator, Mapping
-from typing import ClassVar, Final
+from collections.abc import Iterator
+from typing import Final
 
 from pytikv.client.arguments import prefix_end
 from pytikv.errors import ConfigError
 from pytikv.tools.bench.stores import Change, Steps, Store
-from pytikv.tools.bench.workloads import Check, Operation, Worker
+from pytikv.tools.bench.workloads import Check, Operation, Worker, Workload
 
 TELLERS_A_BRANCH: Final = 10
 AMOUNT_MAX: Final = 999_999
@@ -42,12 +42,12 @@ def balance(value: bytes) -> int:
     return int.from_bytes(value[:_BALANCE_BYTES], "big", signed=True)
 
 
-@dataclasses.dataclass(frozen=True, slots=True)
-class TpcB:
+@dataclasses.dataclass
+class TpcB(Workload):
     """A bank of `scale` branches."""
 
-    name: ClassVar = "tpcb"
-    operations: ClassVar = ("transfer",)
+    name = "tpcb"
+    operations = ("transfer",)
 
     prefix: bytes
     scale: int = 1
@@ -57,10 +57,7 @@ class TpcB:
     def __post_init__(self) -> None:
         if self.scale < 1 or self.accounts_a_branch < 1:
             raise ConfigError("scale and accounts_a_branch must be at least 1")
-
-    @property
-    def options(self) -> Mapping[str, object]:
-        return {"scale": self.scale, "accounts_a_branch": self.accounts_a_branch, "seed": self.seed}
+        self.options = {"scale": self.scale, "accounts_a_branch": self.accounts_a_branch, "seed": self.seed}
 
     def key(self, table: str, number: int) -> bytes:
         return b"%s%s/%010d" % (self.prefix, table.encode(), number)

@@ -14,13 +14,14 @@ from __future__ import annotations
 import dataclasses
 import random
 import threading
+from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterator, Mapping
-from typing import Final, Protocol
+from typing import Final
 
 from pytikv.client.arguments import prefix_end
 from pytikv.errors import ConfigError
 from pytikv.tools.bench.choosers import make_chooser, scattered
-from pytikv.tools.bench.stores import Change, Codes, Steps, Store
+from pytikv.tools.bench.stores import Codes, Steps, Store
 
 Operation = tuple[str, Steps[Codes]]
 Worker = Callable[[], Operation]
@@ -35,27 +36,25 @@ class Check:
     text: str
 
 
-class Workload(Protocol):
-    @property
-    def name(self) -> str: ...
+class Workload(ABC):
+    """`operations` has the names of the operations, and `options` what a report shows of the settings."""
 
-    @property
-    def operations(self) -> tuple[str, ...]: ...
+    name: str
+    operations: tuple[str, ...]
+    options: Mapping[str, object]
 
-    @property
-    def options(self) -> Mapping[str, object]: ...
-
+    @abstractmethod
     def pairs(self) -> Iterator[tuple[bytes, bytes]]:
         """Return the initial records."""
-        ...
 
+    @abstractmethod
     def worker(self, number: int, store: Store) -> Worker:
         """Return the operations of one worker."""
-        ...
 
     def check(self, store: Store) -> Steps[Check | None]:
         """Check the data after the run. Return None if there is nothing to check."""
-        ...
+        return None
+        yield
 
 
 class Records:
@@ -100,8 +99,8 @@ YCSB: Final[Mapping[str, YcsbMix]] = {
 }
 
 
-@dataclasses.dataclass(frozen=True, slots=True)
-class Ycsb:
+@dataclasses.dataclass
+class Ycsb(Workload):
     """A YCSB workload. Records have `fields` times `field_bytes` bytes, and scans read 1 to `scan_length` records."""
 
     name: str
@@ -113,28 +112,18 @@ class Ycsb:
     scan_length: int = 100
     distribution: str | None = None
     seed: int = 1
-    numbers: Records = dataclasses.field(init=False)
 
     def __post_init__(self) -> None:
         if self.records < 1 or self.scan_length < 1 or self.fields < 0 or self.field_bytes < 0:
             raise ConfigError("records and scan_length must be at least 1, and sizes must not be negative")
-        object.__setattr__(self, "distribution", self.distribution or self.mix.distribution)
-        object.__setattr__(self, "numbers", Records(self.records))
+        self.distribution = self.distribution or self.mix.distribution
         # This raises ConfigError for an unknown name.
-        make_chooser(str(self.distribution))
-
-    @property
-    def operations(self) -> tuple[str, ...]:
-        return tuple(self.mix.shares)
-
-    @property
-    def options(self) -> Mapping[str, object]:
+        make_chooser(self.distribution)
+        self.numbers = Records(self.records)
+        self.value_bytes = self.fields * self.field_bytes
+        self.operations = tuple(self.mix.shares)
         names = ("records", "fields", "field_bytes", "scan_length", "distribution", "seed")
-        return {name: getattr(self, name) for name in names}
-
-    @property
-    def value_bytes(self) -> int:
-        return self.fields * self.field_bytes
+        self.options = {name: getattr(self, name) for name in names}
 
     def key(self, number: int) -> bytes:
         return b"%suser%020d" % (self.prefix, scattered(number))
@@ -145,11 +134,6 @@ class Ycsb:
 
     def worker(self, number: int, store: Store) -> Worker:
         return _YcsbWorker(self, store, random.Random(f"{self.seed}/{number}")).next
-
-    def check(self, store: Store) -> Steps[Check | None]:
-        """Nothing to check."""
-        return None
-        yield
 
 
 class _YcsbWorker:
@@ -181,8 +165,8 @@ class _YcsbWorker:
 
     def _read_modify_write(self) -> Steps[Codes]:
         value = self._value()
-        change: Change = lambda _: value  # noqa: E731  # as in YCSB, the new value does not depend on the old one
-        return self._store.change({self._key(): change}, {})
+        # As in YCSB, the new value does not depend on the old one.
+        return self._store.change({self._key(): lambda _: value}, {})
 
     def _insert(self) -> Steps[Codes]:
         numbers = self._workload.numbers
@@ -200,7 +184,7 @@ def ycsb(letter: str, prefix: bytes, **options: object) -> Ycsb:
     return Ycsb(f"ycsb-{letter.lower()}", mix, prefix, **options)  # type: ignore[arg-type]  # the options are its fields
 
 
-class Points:
+class Points(Workload):
     """One kind of operation, `get` or `put`, on uniformly chosen keys of one length."""
 
     def __init__(self, kind: str, prefix: bytes, *, keys: int, value_bytes: int, seed: int) -> None:
@@ -223,8 +207,3 @@ class Points:
             return self.name, store.read(key) if self.name == "get" else store.write(key, self._value)
 
         return operation
-
-    def check(self, store: Store) -> Steps[Check | None]:
-        """Nothing to check."""
-        return None
-        yield

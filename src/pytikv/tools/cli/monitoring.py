@@ -108,9 +108,8 @@ def _servers(url: str) -> tuple[tuple[str, ...], tuple[str, ...]]:
 
 def show(as_json: JsonOption = False) -> None:
     """List the panels of the dashboards with their metrics, and the alerts."""
-    from pytikv.tools.monitoring.client_board import CLIENT_BOARD
+    from pytikv.tools.monitoring.board import CLIENT_BOARD, SERVER_BOARD
     from pytikv.tools.monitoring.rules import ALERTS
-    from pytikv.tools.monitoring.server_board import SERVER_BOARD
 
     boards = (CLIENT_BOARD, SERVER_BOARD)
     panels = [record for board in boards for record in _panels(board)]

@@ -7,11 +7,11 @@ of their work.
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+import itertools
+from collections.abc import Sequence
 from typing import Final
 
-from pytikv import TransactionClient
-from pytikv.tools.demo.seats import STRATEGIES, Sale, SaleReport, sell
+from pytikv.tools.demo.seats import STRATEGIES, Sale, SaleReport
 
 _LEVELS: Final = 4
 SEATS: Final = 640
@@ -28,11 +28,10 @@ def levels(buyers: int, flights: int) -> list[int]:
     return sorted(set(steps), reverse=True)
 
 
-def compare(db: TransactionClient, flights: Sequence[str], buyers: int, seats: int = SEATS) -> Iterator[SaleReport]:
-    """Run a sale with every strategy at every level, and yield the reports. `seats`: approximate number per sale."""
-    for count in levels(buyers, len(flights)):
-        for strategy in STRATEGIES:
-            yield sell(db, Sale(flights[:count], strategy, buyers, max(1, seats // count)))
+def plan_sales(flights: Sequence[str], buyers: int, seats: int) -> list[Sale]:
+    """Return a sale for every strategy at every level. `seats`: approximate number per sale."""
+    pairs = itertools.product(levels(buyers, len(flights)), STRATEGIES)
+    return [Sale(flights[:count], strategy, buyers, max(1, seats // count)) for count, strategy in pairs]
 
 
 def throughputs(sales: Sequence[SaleReport]) -> tuple[list[str], dict[str, list[float | None]]]:

@@ -122,14 +122,6 @@ def _locate(data: DataSet[Any]) -> Path:
     return path
 
 
-def installed(data: DataSet[Any]) -> bool:
-    try:
-        _locate(data)
-    except ConfigError:
-        return False
-    return True
-
-
 def carrier_names() -> dict[str, str]:
     """Return the names of carriers by code. Empty if the package does not include them."""
     path = _locate(FLIGHTS).with_name("airlines.csv")

@@ -16,7 +16,6 @@ class Latencies:
 
     def __init__(self) -> None:
         self._nanoseconds = array("q")
-        self._sorted = True
         self.elapsed_seconds: float | None = None
 
     def __len__(self) -> int:
@@ -30,11 +29,11 @@ class Latencies:
 
     def add(self, nanoseconds: int) -> None:
         self._nanoseconds.append(nanoseconds)
-        self._sorted = False
 
     def percentile_us(self, percent: float) -> float:
         """Return a percentile in microseconds, 0.0 if there are no latencies."""
-        values = self._in_order()
+        # The order is kept, which makes the next sort fast.
+        values = self._nanoseconds = array("q", sorted(self._nanoseconds))
         if not values:
             return 0.0
         return values[max(0, math.ceil(len(values) * percent / 100) - 1)] / 1000
@@ -57,9 +56,3 @@ class Latencies:
             "p99_us": round(self.percentile_us(99), 1),
             "max_us": round(self.percentile_us(100), 1),
         }
-
-    def _in_order(self) -> array[int]:
-        if not self._sorted:
-            self._nanoseconds = array("q", sorted(self._nanoseconds))
-            self._sorted = True
-        return self._nanoseconds

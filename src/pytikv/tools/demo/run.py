@@ -20,7 +20,7 @@ from pytikv.model import Table
 from pytikv.tools.demo import contention, dataset, loading
 from pytikv.tools.demo.examples import Example, examples
 from pytikv.tools.demo.queries import Answers, Questions, Source
-from pytikv.tools.demo.seats import STRATEGIES, SaleReport
+from pytikv.tools.demo.seats import SaleReport, sell
 from pytikv.tools.demo.tables import TABLES, Flight, airports, flights
 
 R = TypeVar("R")
@@ -166,10 +166,9 @@ class Demo:
             self.report.flights_by_carrier[carrier] = found
             self.report.answers.compare(f"flights of {carrier} in the index", found, expected[carrier])
             self._listener.step(number)
-        found = airports.count(snapshot, index="country")
-        self.report.answers.compare("airports in the index by country", found, len(source.airports))
-        found = airports.count(snapshot, index="iata")
-        self.report.answers.compare("airports in the index by iata", found, len(source.airports))
+        for index in ("country", "iata"):
+            found = airports.count(snapshot, index=index)
+            self.report.answers.compare(f"airports in the index by {index}", found, len(source.airports))
 
     # --- transactions -------------------------------------------------------------------------------------------------
 
@@ -179,8 +178,8 @@ class Demo:
         names = [f"{flight.carrier}{flight.number} {flight.day} {flight.origin}" for flight in source.flights[-buyers:]]
         if not names or not buyers:
             return
-        sales = contention.compare(self._db, names, buyers, self._plan.seats)
-        self._listener.stage("sell seats", len(contention.levels(buyers, len(names))) * len(STRATEGIES))
+        sales = contention.plan_sales(names, buyers, self._plan.seats)
+        self._listener.stage("sell seats", len(sales))
         for number, sale in enumerate(sales, 1):
-            self.report.sales.append(sale)
+            self.report.sales.append(sell(self._db, sale))
             self._listener.step(number)

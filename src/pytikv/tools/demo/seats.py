@@ -64,8 +64,6 @@ class SaleReport:
     buyers_a_flight: int
     seats: int
     latencies: Latencies = dataclasses.field(default_factory=Latencies)
-    tries: int = 0
-    """Number of transactions begun, including those that found the flight sold out."""
     retries: int = 0
     """Number of transactions that were retried after a conflict."""
     sold: int = 0
@@ -157,7 +155,6 @@ class _Market:
         finally:
             took = time.perf_counter_ns() - started
             with self._lock:
-                self.report.tries += tries
                 self.report.retries += max(tries - 1, 0)
         with self._lock:
             self.report.moments.append((time.perf_counter() - self._started, booked))
@@ -197,14 +194,10 @@ def _runner(db: TransactionClient, sale: Sale) -> Callable[[Callable[[Transactio
     """Return a function that runs its argument in a transaction with the sale's strategy."""
     if sale.strategy == "adaptive":
         adaptive = Adaptive(db, attempts=sale.attempts)
-        return lambda fn, flight: adaptive.run(fn, keys=[_place(flight)])
+        layout = tables.offers.rows.layout
+        return lambda fn, flight: adaptive.run(fn, keys=[layout.row_key(layout.encoded(flight))])
     strategy = {"optimistic": optimistic, "pessimistic": pessimistic}[sale.strategy]
     return lambda fn, flight: strategy(db, fn, attempts=sale.attempts)
-
-
-def _place(flight: str) -> bytes:
-    rows = tables.offers.rows
-    return rows.layout.row_key(rows.layout.encoded(flight))
 
 
 def audit(snapshot: Snapshot, sale: Sale) -> list[str]:

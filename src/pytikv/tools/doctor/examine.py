@@ -70,21 +70,16 @@ async def examine(
     end = rt.now() + timeout_s
     on_check("Connecting")
     connect_s = max(0.1, min(config.timeout, _CONNECT_SHARE * timeout_s))
-    async with plain_target(rt, target, config.replace(timeout=connect_s)) as plain:
-        results = await _make_all(await open_site(*plain), end, on_check)
-    return Report(str(target), tuple(results))
-
-
-async def _make_all(site: Site, end: float, on_check: Callable[[str], None]) -> list[CheckResult]:
-    rt = site.rt
     results = []
-    try:
-        for check in CHECKS:
-            on_check(check.title)
-            results.append(await _make(check, site, min(end, rt.now() + _SHARE_S)))
-    finally:
-        await site.close()
-    return results
+    async with plain_target(rt, target, config.replace(timeout=connect_s)) as plain:
+        site = await open_site(*plain)
+        try:
+            for check in CHECKS:
+                on_check(check.title)
+                results.append(await _make(check, site, min(end, site.rt.now() + _SHARE_S)))
+        finally:
+            await site.close()
+    return Report(str(target), tuple(results))
 
 
 async def _make(check: Check, site: Site, deadline: float) -> CheckResult:

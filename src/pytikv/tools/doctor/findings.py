@@ -34,12 +34,7 @@ class Finding:
     advice: str = ""
 
     def record(self) -> dict[str, Any]:
-        return {
-            "severity": self.severity.label,
-            "title": self.title,
-            "evidence": list(self.evidence),
-            "advice": self.advice,
-        }
+        return dataclasses.asdict(self) | {"severity": self.severity.label, "evidence": list(self.evidence)}
 
 
 @dataclasses.dataclass(frozen=True, slots=True)

@@ -13,6 +13,7 @@ import ssl
 import sys
 import threading
 import time
+from collections import Counter
 from typing import Any, Final
 
 from pytikv._version import __version__
@@ -295,8 +296,8 @@ async def balance(site: Site, deadline: float) -> ev.Balance:
     """Count leaders and peers by store, for the first `_REGION_PAGES` pages of regions."""
     cluster = site.need_cluster()
     metas = await cluster.pd.get_all_stores(deadline)
-    leaders = {meta.id: 0 for meta in metas if meta.state == 0}
-    peers = dict(leaders)
+    leaders = Counter({meta.id: 0 for meta in metas if meta.state == 0})
+    peers = leaders.copy()
     regions: list[Region] = []
     start, complete = b"", False
     for _ in range(_REGION_PAGES):
@@ -307,11 +308,8 @@ async def balance(site: Site, deadline: float) -> ev.Balance:
             break
         start = page[-1].end_key
     regions, untried = await find_leaders(site, metas, regions, deadline - _MARGIN_S)
-    for region in regions:
-        if region.leader is not None:
-            leaders[region.leader.store_id] = leaders.get(region.leader.store_id, 0) + 1
-        for peer in region.peers:
-            peers[peer.store_id] = peers.get(peer.store_id, 0) + 1
+    leaders.update(region.leader.store_id for region in regions if region.leader is not None)
+    peers.update(peer.store_id for region in regions for peer in region.peers)
     lost = tuple(region.id for region in regions if region.leader is None and region.id not in untried)
     down = tuple(region.id for region in regions if region.down_peer_ids)
     return ev.Balance(leaders, peers, len(regions), lost, down, complete, tuple(sorted(untried)))

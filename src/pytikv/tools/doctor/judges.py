@@ -105,9 +105,7 @@ def certificates(found: ev.Certificates) -> list[Finding]:
             findings.append(Finding(WARNING, f"the certificate of {one.address} expires soon", shown, _RENEW))
     if not findings:
         left = min((one.expires_at - found.now for one in found.certificates), default=0.0)
-        findings.append(
-            Finding(OK, f"{many(len(found.certificates), 'certificate')}, good for {duration(left)} at least")
-        )
+        return [Finding(OK, f"{many(len(found.certificates), 'certificate')}, good for {duration(left)} at least")]
     return findings
 
 

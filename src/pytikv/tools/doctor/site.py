@@ -7,8 +7,8 @@ transactions). If a connection fails, its reason is kept.
 from __future__ import annotations
 
 import dataclasses
-from collections.abc import Awaitable, Callable
-from typing import Any, Final, cast
+from collections.abc import Awaitable
+from typing import Final, cast
 
 from pytikv.client.connections.redirected import Locate
 from pytikv.client.raw.backend import RawBackend, open_backend
@@ -57,9 +57,8 @@ class Site:
 
     def need_txn(self) -> TxnBackend:
         if self.txn is None:
-            raise CannotCheck(
-                self.txn_error if self.cluster is not None or self.is_embedded else "there is no connection"
-            )
+            is_reached = self.cluster is not None or self.is_embedded
+            raise CannotCheck(self.txn_error if is_reached else "there is no connection")
         return self.txn
 
     async def close(self) -> None:
@@ -71,41 +70,35 @@ class Site:
 async def open_site(rt: Runtime, target: Target, config: ClientConfig, locate: Locate | None = None) -> Site:
     """Connect as far as possible. Problems of the servers are not raised."""
     site = Site(rt, target, config, Sockets(config, locate))
-    opener = _open_embedded if site.is_embedded else _open_remote
-    await opener(site, config)
+    site.raw_error = await _reason(_open_raw(site))
+    # If a cluster's raw data cannot be reached, transactional data cannot either: do not wait for another timeout.
+    is_unreachable = site.raw is None and not site.is_embedded
+    site.txn_error = site.raw_error if is_unreachable else await _reason(_open_txn(site))
     return site
 
 
-async def _open_remote(site: Site, config: ClientConfig) -> None:
-    async def raw() -> None:
-        settled = cluster_config(config)
-        cluster, codec = await connect_cluster(site.rt, site.target, settled)
-        site.cluster, site.raw = cluster, RemoteRaw(cluster, settled, codec)
-
-    async def txn() -> None:
-        settled = cluster_config(config)
-        cluster, codec = await connect_cluster(site.rt, site.target, settled, is_raw=False)
-        site.cluster, site.txn = cluster, cast("TxnBackend", RemoteTxn(cluster, settled, codec, new_shared()))
-
-    site.raw_error = await _reason(raw)
-    # If raw data cannot be reached, transactional data cannot either: do not wait for another timeout.
-    site.txn_error = site.raw_error if site.raw is None else await _reason(txn)
+async def _open_raw(site: Site) -> None:
+    if site.is_embedded:
+        site.raw = await open_backend(site.rt, site.target, site.config)
+        return
+    settled = cluster_config(site.config)
+    cluster, codec = await connect_cluster(site.rt, site.target, settled)
+    site.cluster, site.raw = cluster, RemoteRaw(cluster, settled, codec)
 
 
-async def _open_embedded(site: Site, config: ClientConfig) -> None:
-    async def raw() -> None:
-        site.raw = await open_backend(site.rt, site.target, config)
+async def _open_txn(site: Site) -> None:
+    if site.is_embedded:
+        site.txn = await open_txn_backend(site.rt, site.target, site.config)
+        return
+    settled = cluster_config(site.config)
+    cluster, codec = await connect_cluster(site.rt, site.target, settled, is_raw=False)
+    site.cluster, site.txn = cluster, cast("TxnBackend", RemoteTxn(cluster, settled, codec, new_shared()))
 
-    async def txn() -> None:
-        site.txn = await open_txn_backend(site.rt, site.target, config)
 
-    site.raw_error, site.txn_error = await _reason(raw), await _reason(txn)
-
-
-async def _reason(connect: Callable[[], Awaitable[Any]]) -> str:
-    """Call `connect`. Return why it failed, or an empty text."""
+async def _reason(connecting: Awaitable[None]) -> str:
+    """Return why connecting fails, or an empty text."""
     try:
-        await connect()
+        await connecting
     except (TikvError, ConfigError, OSError) as error:
         return " ".join(str(error).split())
     return ""

@@ -1,8 +1,6 @@
 """Monitoring of programs that use TiKV: dashboards, recording rules, alerts, and a directory of starter files.
 
-    board            the parts of a dashboard: rows, panels, queries
-    client_board     the dashboard for programs that use this library
-    server_board     the dashboard for `pytikv serve`, TiKV and PD
+    board            the dashboards for programs and for servers: rows, panels, queries
     rules            recording rules and alerts
     starter_files    the directory that `pytikv monitoring init` writes
     yaml             writes YAML

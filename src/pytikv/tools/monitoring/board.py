@@ -93,3 +93,24 @@ def _panel(table: dict[str, Any]) -> Panel:
 
 def metric_names(expr: str) -> set[str]:
     return set(_NAME.findall(_LABELS.sub("", expr)))
+
+
+CLIENT_BOARD: Final = read_board("pytikv-client")
+"""The dashboard for programs that use this library.
+
+The rows begin with what callers see (rate, errors, latency) and continue inwards: retries and limits, transactions,
+tables, timestamps and regions, stores and connections. Every status except ``ok`` is an error. `rules` defines which
+errors count against the error budget.
+"""
+
+
+SERVER_BOARD: Final = read_board("pytikv-server")
+"""The dashboard for servers: `pytikv serve`, TiKV and PD, which use the same metric names.
+
+It shows requests, writes and locks, data, PD, and the processes, as far as all servers have these metrics. For a real
+cluster, TiKV's own dashboards show more. `$job` contains the jobs of stores and PD together.
+
+Sources: names and labels are TiKV's (src/server/metrics.rs, src/storage/metrics.rs, src/server/lock_manager/metrics.rs,
+components/engine_rocks/src/rocks_metrics.rs) and PD's (pkg/tso/metrics.go, server/metrics.go,
+pkg/statistics/metrics.go), checked against a real cluster.
+"""
