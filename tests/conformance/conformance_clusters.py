@@ -86,7 +86,7 @@ class InProcess:
     async def pd(self, path: str, request: bytes) -> bytes:
         route = self._routes[path.encode()]
         if isinstance(route, Unary):
-            answer = route.handler(request, CallInfo(path.encode(), [], None, "test"))
+            answer = route.handler(request, CallInfo(path.encode(), [], None))
             return answer if isinstance(answer, bytes) else await answer
         stream: Any = _OneAnswer(self._rt)
         route.factory(stream).on_message(request)

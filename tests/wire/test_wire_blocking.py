@@ -32,7 +32,6 @@ from pytikv.wire.http2 import frames
 from pytikv.wire.http2.headers import encode_headers
 from pytikv.wire.server import (
     CallInfo,
-    ServerConfig,
     ServerConnection,
     ServerStream,
     StreamHandler,
@@ -142,8 +141,7 @@ class ServerThread:
 
 @contextlib.contextmanager
 def serving(factory: Callable[[AioRuntime], Any] | None = None, tls: Any = None) -> Iterator[ServerThread]:
-    config = ServerConfig(require_alpn=tls is not None)
-    server = ServerThread(factory or (lambda rt: ServerConnection(rt, ROUTES, config)), tls)
+    server = ServerThread(factory or (lambda rt: ServerConnection(rt, ROUTES)), tls)
     try:
         yield server
     finally:

@@ -43,7 +43,7 @@ class Link:
         owner = SimpleNamespace(engine=self.engine)
         config = ChannelConfig(max_message_bytes=1 << 20, batch_max_requests=4, batch_max_bytes=20_000)
         self.batch = BatchStream(owner, self._write, config)
-        self.batch.stream = self.engine.open_stream(self.batch, RequestHeaders("a", "b").encode(BATCH_COMMANDS_PATH))
+        self.batch.stream = self.engine.open_stream(self.batch, RequestHeaders("a").encode(BATCH_COMMANDS_PATH))
         self.batch._next, self.batch._high = first_id, envelope.varint(first_id >> 7)
         self.exchange()
 

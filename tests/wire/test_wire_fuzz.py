@@ -89,9 +89,8 @@ ROUTES = {b"/t/echo": Unary(lambda message, info: message), b"/t/slow": Unary(sl
 def test_a_server_survives_random_input(parts: list[bytes], chunk: int) -> None:
     async def main() -> None:
         rt = AioRuntime()
-        closed: list[ServerConnection] = []
         config = ServerConfig(max_queued_bytes=200, max_queued_bytes_per_stream=50, max_buffered_bytes=300)
-        connection = ServerConnection(rt, ROUTES, config, on_close=closed.append)
+        connection = ServerConnection(rt, ROUTES, config)
         transport = Transport(connection)
         connection.connection_made(transport)
         everything = frames.PREFACE + frames.settings_frame({}) + b"".join(parts)
@@ -108,7 +107,7 @@ def test_a_server_survives_random_input(parts: list[bytes], chunk: int) -> None:
         transport.close()
         for _ in range(4):
             await asyncio.sleep(0)
-        assert closed == [connection]
+        assert connection.engine.closed
         assert connection.buffered_bytes == 0
         assert connection.engine.queued_bytes == 0 or connection.engine.closed
         assert not connection.engine.streams

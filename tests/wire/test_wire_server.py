@@ -50,7 +50,6 @@ class RunningServer:
         self.rt = rt
         self.connections: list[ServerConnection] = []
         self.cancelled: list[str] = []
-        self.closed: list[ServerConnection] = []
         self.infos: list[CallInfo] = []
         self.gate = asyncio.Event()
         world = self
@@ -88,7 +87,7 @@ class RunningServer:
         self.config = config
 
     def make(self) -> ServerConnection:
-        connection = ServerConnection(self.rt, self.routes, self.config, on_close=self.closed.append)
+        connection = ServerConnection(self.rt, self.routes, self.config)
         self.connections.append(connection)
         return connection
 
@@ -274,8 +273,8 @@ def test_shutdown_lets_calls_finish() -> None:
         world.gate.set()
         assert await slow == b"s"
         await shutdown
-        await until_async(lambda: bool(world.closed))
-        assert world.closed == world.connections
+        (connection,) = world.connections
+        await until_async(lambda: connection.engine.closed)
 
     with_server(body)
 
@@ -387,14 +386,6 @@ def test_connections_with_other_protocols_are_closed(first: bytes) -> None:
         _, connection, transport = raw()
         connection.data_received(first)
         assert (transport.sent, transport.closed) == (b"", "closed")
-
-    on_loop(body)
-
-
-def test_connections_without_h2_in_alpn_are_closed() -> None:
-    def body() -> None:
-        _, _, transport = raw(ServerConfig(require_alpn=True))
-        assert transport.closed == "aborted"
 
     on_loop(body)
 

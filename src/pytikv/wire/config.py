@@ -6,7 +6,6 @@ import dataclasses
 import math
 from collections.abc import Callable
 
-from pytikv._version import __version__
 from pytikv.wire import grpc
 from pytikv.wire.http2.limits import Http2Config
 
@@ -28,7 +27,6 @@ class ChannelConfig:
     max_queued_bytes: int = 256 << 20
     batch_max_requests: int = 128
     batch_max_bytes: int = 1 << 20
-    user_agent: str = f"pytikv/{__version__}"
     on_health_feedback: Callable[[bytes], None] | None = None
     waits_for_settings: bool = False
     """Whether `connect` succeeds only when the server has responded, which takes one more round trip."""
@@ -41,8 +39,7 @@ class ServerConfig:
     """Limits of one accepted connection. Sizes in bytes, times in seconds.
 
     The server pings a client that was silent for `keepalive`, and drops it if it stays silent for `keepalive_timeout`
-    more (TiKV's defaults). Set `require_alpn` where the listener uses TLS. `max_message_bytes` applies to requests;
-    responses have no limit, as in TiKV.
+    more (TiKV's defaults). `max_message_bytes` applies to requests; responses have no limit, as in TiKV.
     """
 
     http2: Http2Config = dataclasses.field(
@@ -57,4 +54,3 @@ class ServerConfig:
     handshake_timeout: float = 10.0
     keepalive: float = 10.0
     keepalive_timeout: float = 3.0
-    require_alpn: bool = False

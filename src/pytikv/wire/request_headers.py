@@ -6,6 +6,7 @@ import base64
 from collections.abc import Iterable
 from typing import Final
 
+from pytikv._version import __version__
 from pytikv.wire import grpc
 from pytikv.wire.http2.headers import Header, encode_headers
 from pytikv.wire.ways import FORWARDED_HOST, split_way
@@ -22,11 +23,10 @@ class RequestHeaders:
     `address` may be a way through a forwarder (`ways`).
     """
 
-    def __init__(self, address: str, user_agent: str) -> None:
+    def __init__(self, address: str) -> None:
         self.is_secure = False
         self.authorization: Metadata = ()
         self._address, self._forwarder = split_way(address)
-        self._user_agent = user_agent
         self._blocks: dict[bytes, bytes] = {}
 
     def encode(self, path: bytes | str, metadata: Metadata = (), timeout_s: float | None = None) -> bytes:
@@ -52,7 +52,7 @@ class RequestHeaders:
                 (b":authority", _encode_address(self._forwarder or self._address)),
                 (b"te", b"trailers"),
                 (b"content-type", b"application/grpc"),
-                (b"user-agent", self._user_agent.encode()),
+                (b"user-agent", f"pytikv/{__version__}".encode()),
                 (b"grpc-accept-encoding", b"identity,gzip"),
             ]
             if self._forwarder:

@@ -76,8 +76,7 @@ class ServerConnection(ConnectionHandler):
     """Dispatches the gRPC calls of one connection to routes.
 
     Create an instance for each accepted connection, in the listener's event loop.
-    `on_close` is called once, when the connection is gone. `pages` responds to GET and HEAD for a path (with its
-    query).
+    `pages` responds to GET and HEAD for a path (with its query).
     """
 
     def __init__(
@@ -86,7 +85,6 @@ class ServerConnection(ConnectionHandler):
         routes: Mapping[bytes, Route],
         config: ServerConfig | None = None,
         *,
-        on_close: Callable[[ServerConnection], None] | None = None,
         pages: Callable[[bytes], Page] | None = None,
     ) -> None:
         self.rt = rt
@@ -96,7 +94,6 @@ class ServerConnection(ConnectionHandler):
         self.transport: Transport | None = None
         self.peer = ""
         self.buffered_bytes = 0
-        self._on_close = on_close
         self._pages = pages
         self._started = False
         self._blocked = False
@@ -113,13 +110,9 @@ class ServerConnection(ConnectionHandler):
     # --- called by the transport ------------------------------------------------------------------------------------
 
     def connection_made(self, transport: Transport) -> None:
-        """Check the transport and wait for the client's first bytes."""
+        """Wait for the client's first bytes."""
         self.transport = transport
         self.peer = transport.peer_name
-        if self.config.require_alpn and transport.alpn != "h2":
-            _log.info("%s did not select HTTP/2 in the TLS handshake (ALPN h2)", self.peer)
-            transport.abort()
-            return
         self._timer.want(self.rt.now() + self.config.handshake_timeout)
 
     def data_received(self, data: bytes) -> None:
@@ -147,8 +140,6 @@ class ServerConnection(ConnectionHandler):
         self._parked.clear()
         self._end_calls()
         self._check_drained()
-        if self._on_close is not None:
-            self._on_close(self)
 
     def writable(self) -> None:
         """Continue calls that waited for the socket."""
@@ -222,7 +213,7 @@ class ServerConnection(ConnectionHandler):
         if route is None:
             shown = path[:200].decode("ascii", "replace")
             return self._refuse(stream, RpcError(Status.UNIMPLEMENTED, f"unknown method {shown}"))
-        info = CallInfo(path, headers, deadline, self.peer)
+        info = CallInfo(path, headers, deadline)
         call: ServerCall
         if isinstance(route, Unary):
             call = UnaryServerCall(self, stream, info, encoding or b"identity", route.handler)

@@ -41,12 +41,11 @@ _OK_BLOCK: Final = encode_headers(((b"grpc-status", b"0"),))
 
 @dataclasses.dataclass(frozen=True, slots=True)
 class CallInfo:
-    """Facts about a call: the path, the request's headers, the deadline by `rt.now()`, the client's address."""
+    """Facts about a call: the path, the request's headers, and the deadline by `rt.now()`."""
 
     path: bytes
     metadata: list[Header]
     deadline: float | None
-    peer: str
 
 
 class ServerCallOwner(Protocol):

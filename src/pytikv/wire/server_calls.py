@@ -139,11 +139,6 @@ class ServerStream(ServerCall):
         return self.info.metadata
 
     @property
-    def deadline(self) -> float | None:
-        """When the client stops waiting, by `rt.now()`, or None."""
-        return self.info.deadline
-
-    @property
     def waiting_bytes(self) -> int:
         """Bytes that handlers sent on the whole connection and that are not yet written to the socket."""
         return self.owner.engine.queued_bytes + self.owner.engine.unsent_bytes

@@ -700,7 +700,7 @@ def test_the_gc_worker_follows_the_safe_point_of_pd() -> None:
             request.header.cluster_id = kv.pd.cluster_id
             route = routes[b"/pdpb.PD/" + name.encode()]
             assert isinstance(route, Unary)
-            answer = route.handler(request.SerializeToString(), CallInfo(b"", [], None, "test"))
+            answer = route.handler(request.SerializeToString(), CallInfo(b"", [], None))
             data = answer if isinstance(answer, bytes) else await answer
             assert not getattr(pdpb, f"{name}Response").FromString(data).header.HasField("error")
 

@@ -12,30 +12,32 @@ from pytikv.wire.http2 import frames
 from pytikv.wire.http2.frames import ErrorCode, StreamError
 from pytikv.wire.http2.headers import encode_headers
 from pytikv.wire.http2.limits import Http2Config
-from pytikv.wire.http2.streams import TRANSITIONS, IllegalMove, Move, State, Stream
+from pytikv.wire.http2.streams import State
 
 RESPONSE = encode_headers([(b":status", b"200"), (b"content-type", b"application/grpc")])
 TRAILERS = encode_headers([(b"grpc-status", b"0")])
 fixtures = settings(suppress_health_check=[HealthCheck.function_scoped_fixture], max_examples=60, deadline=None)
 
 
-@pytest.mark.parametrize("state", State)
-@pytest.mark.parametrize("move", Move)
-def test_stream_states_follow_the_table(state: State, move: Move, recorder: Any) -> None:
-    stream = Stream(1, recorder(), 0, 0)
-    stream.state = state
-    if (state, move) in TRANSITIONS:
-        stream.move(move)
-        assert stream.state is TRANSITIONS[state, move]
-    else:
-        with pytest.raises(IllegalMove):
-            stream.move(move)
-        assert stream.state is state
-
-
-def test_closed_is_final_and_every_state_is_reachable() -> None:
-    assert not any(state is State.CLOSED for state, _ in TRANSITIONS)
-    assert set(TRANSITIONS.values()) == set(State) - {State.IDLE}
+@pytest.mark.parametrize("is_client_first", [True, False])
+def test_each_end_closes_one_half_of_a_stream(pair: Any, is_client_first: bool) -> None:
+    stream, _ = pair.client.open()
+    pair.run()
+    served, _ = pair.server.requests[-1]
+    pair.server.engine.send_headers(served, RESPONSE)
+    assert stream.state is served.state is State.OPEN
+    sides = [(pair.client.engine, stream), (pair.server.engine, served)]
+    (first, ended), (second, other) = sides if is_client_first else reversed(sides)
+    first.send_data(ended, b"", end_stream=True)
+    pair.run()
+    assert (ended.state, other.state) == (State.HALF_CLOSED_LOCAL, State.HALF_CLOSED_REMOTE)
+    with pytest.raises(StreamError):
+        first.send_data(ended, b"", end_stream=True)
+    second.send_data(other, b"", end_stream=True)
+    pair.run()
+    assert ended.state is other.state is State.CLOSED
+    assert not first.streams
+    assert not second.streams
 
 
 def exchange(pair: Any, body: bytes, answer: bytes, chunk: int = 1 << 30) -> Any:

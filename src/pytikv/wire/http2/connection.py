@@ -21,25 +21,14 @@ Source: RFC 9113 sections 3.4, 5.1, 5.2, 6; CVE-2019-9512 ... 9518, CVE-2023-444
 
 from __future__ import annotations
 
-import struct
 from collections.abc import Callable
 
 from pytikv.wire.http2 import frames
-from pytikv.wire.http2.frames import (
-    HEADER,
-    SETTING,
-    U32,
-    ErrorCode,
-    Flag,
-    FrameType,
-    ProtocolError,
-    Setting,
-    StreamError,
-)
+from pytikv.wire.http2.frames import HEADER, ErrorCode, Flag, FrameType, ProtocolError, Setting, StreamError
 from pytikv.wire.http2.header_input import HeaderInput, check_dependency
 from pytikv.wire.http2.input import ConnectionHandler
 from pytikv.wire.http2.limits import Http2Config
-from pytikv.wire.http2.streams import Move, Stream, StreamSink
+from pytikv.wire.http2.streams import Stream, StreamSink
 
 
 class Connection(HeaderInput):
@@ -87,13 +76,7 @@ class Connection(HeaderInput):
 
     def can_open(self) -> bool:
         """Client: return whether `open_stream` would work now."""
-        return (
-            not self.closed
-            and self.goaway_received is None
-            and self.goaway_sent is None
-            and len(self.streams) < self.max_streams
-            and self.next_id <= frames.MAX_STREAM_ID
-        )
+        return len(self.streams) < self.max_streams and not self.exhausted()
 
     def exhausted(self) -> bool:
         """Client: return whether this connection can never open a stream again."""
@@ -107,7 +90,6 @@ class Connection(HeaderInput):
         stream = Stream(self.next_id, sink, self.peer_stream_window, self.config.stream_window)
         self.next_id += 2
         self.streams[stream.id] = stream
-        stream.move(Move.SEND_HEADERS)
         self._put_headers(stream, block, end_stream)
         return stream
 
@@ -131,7 +113,8 @@ class Connection(HeaderInput):
         try:
             self._receive(data)
         except ProtocolError as error:
-            self._fail(error)
+            self.closed = True
+            self.out.append(frames.goaway_frame(self.highest_id, error.code, error.reason.encode()))
             raise
 
     def _receive(self, data: bytes) -> None:
@@ -182,10 +165,6 @@ class Connection(HeaderInput):
         if size > self.config.max_frame_size:
             raise ProtocolError(ErrorCode.FRAME_SIZE_ERROR, f"a frame of {size} bytes exceeds the limit")
 
-    def _fail(self, error: ProtocolError) -> None:
-        self.closed = True
-        self.out.append(frames.goaway_frame(self.highest_id, error.code, error.reason.encode()))
-
     # --- frames without headers or data -------------------------------------------------------------------------------
 
     def _on_priority(self, payload: bytes, _flags: int, stream_id: int) -> None:
@@ -205,9 +184,8 @@ class Connection(HeaderInput):
         if stream is None:
             self._take_cheap()
             return
-        code = U32.unpack(payload)[0]
-        stream.move(Move.RECV_RESET)
-        self._forget(stream)
+        code = frames.U32.unpack(payload)[0]
+        self._close(stream)
         stream.sink.on_reset(code, code == ErrorCode.REFUSED_STREAM, f"reset by the peer: {ErrorCode.name_of(code)}")
         if not self.client:
             self._take_reset()
@@ -225,7 +203,7 @@ class Connection(HeaderInput):
         if first and self.client:
             # Without this setting the peer has no limit. `assumed_max_streams` applied until now.
             self.max_streams = frames.MAX_STREAM_ID
-        for key, value in SETTING.iter_unpack(payload):
+        for key, value in frames.SETTING.iter_unpack(payload):
             self._apply_setting(key, value)
         self._count_reply()
         self.out.append(frames.SETTINGS_ACK)
@@ -278,7 +256,7 @@ class Connection(HeaderInput):
             raise ProtocolError(ErrorCode.PROTOCOL_ERROR, "GOAWAY on a stream")
         if len(payload) < 8:
             raise ProtocolError(ErrorCode.FRAME_SIZE_ERROR, "GOAWAY with a wrong size")
-        last, code = (int(value) for value in struct.unpack_from(">II", payload))
+        last, code = frames.GOAWAY.unpack_from(payload)
         last &= 0x7FFFFFFF
         if self.goaway_received is not None:
             self._take_cheap()
@@ -286,15 +264,14 @@ class Connection(HeaderInput):
         self.goaway_received = last
         if self.client:
             for stream in [stream for stream in self.streams.values() if stream.id > last]:
-                stream.move(Move.RECV_RESET)
-                self._forget(stream)
+                self._close(stream)
                 stream.sink.on_reset(code, True, "the peer is shutting down and did not process the request")
         self.handler.on_goaway(last, code, payload[8:])
 
     def _on_window_update(self, payload: bytes, _flags: int, stream_id: int) -> None:
         if len(payload) != 4:
             raise ProtocolError(ErrorCode.FRAME_SIZE_ERROR, "WINDOW_UPDATE with a wrong size")
-        increment = U32.unpack(payload)[0] & 0x7FFFFFFF
+        increment = frames.U32.unpack(payload)[0] & 0x7FFFFFFF
         if not stream_id:
             if not increment:
                 raise ProtocolError(ErrorCode.PROTOCOL_ERROR, "WINDOW_UPDATE by zero")

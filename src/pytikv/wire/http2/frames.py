@@ -105,7 +105,7 @@ class StreamError(Http2Error):
 HEADER: Final = struct.Struct(">HBBBI")
 U32: Final = struct.Struct(">I")
 SETTING: Final = struct.Struct(">HI")
-_GOAWAY: Final = struct.Struct(">II")
+GOAWAY: Final = struct.Struct(">II")
 
 
 def frame(kind: int, flags: int, stream_id: int, payload: bytes = b"") -> bytes:
@@ -150,7 +150,7 @@ def ping_frame(opaque: bytes, ack: bool = False) -> bytes:
 
 def goaway_frame(last_stream_id: int, code: int, debug: bytes = b"") -> bytes:
     """Encode a GOAWAY frame: this side did not and will not act on streams above `last_stream_id`."""
-    return frame(FrameType.GOAWAY, 0, 0, _GOAWAY.pack(last_stream_id, code) + debug)
+    return frame(FrameType.GOAWAY, 0, 0, GOAWAY.pack(last_stream_id, code) + debug)
 
 
 def rst_stream_frame(stream_id: int, code: int) -> bytes:

@@ -13,7 +13,7 @@ from pytikv.wire.http2.headers import (
 )
 from pytikv.wire.http2.input import ConnectionHandler, Input
 from pytikv.wire.http2.limits import Http2Config
-from pytikv.wire.http2.streams import MAY_RECEIVE, NO_SINK, Move, Stream
+from pytikv.wire.http2.streams import MAY_RECEIVE, NO_SINK, Stream
 
 
 class HeaderInput(Input):
@@ -94,9 +94,8 @@ class HeaderInput(Input):
         stream = Stream(stream_id, NO_SINK, self.peer_stream_window, self.config.stream_window)
         stream.received_headers = True
         stream.body_left = length
-        stream.move(Move.RECV_HEADERS)
         if end_stream:
-            stream.move(Move.RECV_END)
+            self._received_end(stream)
         self.streams[stream_id] = stream
         stream.sink = self.handler.on_request(stream, headers, end_stream)
 

@@ -123,26 +123,19 @@ def encode_headers(headers: Iterable[Header]) -> bytes:
     return b"".join(parts)
 
 
-def _field_problem(name: bytes, value: bytes) -> str | None:
-    if not name:
-        return "an empty field name"
-    if not _BAD_IN_NAME.isdisjoint(name) or b":" in name:
-        return "a malformed field name"
-    if not _BAD_IN_VALUE.isdisjoint(value):
-        return "a malformed field value"
-    if name in _CONNECTION_FIELDS or (name == b"te" and value != b"trailers"):
-        return "a connection-specific field"
-    return None
-
-
 def plain_fields_problem(headers: Iterable[Header]) -> str | None:
     """Return why trailers, or the fields after the pseudo-header fields, are malformed, or None."""
     for name, value in headers:
         if name[:1] == b":":
             return "a pseudo-header field after a regular one, or in trailers"
-        problem = _field_problem(name, value)
-        if problem:
-            return problem
+        if not name:
+            return "an empty field name"
+        if not _BAD_IN_NAME.isdisjoint(name) or b":" in name:
+            return "a malformed field name"
+        if not _BAD_IN_VALUE.isdisjoint(value):
+            return "a malformed field value"
+        if name in _CONNECTION_FIELDS or (name == b"te" and value != b"trailers"):
+            return "a connection-specific field"
     return None
 
 

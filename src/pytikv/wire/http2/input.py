@@ -12,7 +12,7 @@ from pytikv.wire.http2.frames import ErrorCode, Flag, ProtocolError
 from pytikv.wire.http2.headers import Header
 from pytikv.wire.http2.limits import Bucket, Http2Config
 from pytikv.wire.http2.output import Output
-from pytikv.wire.http2.streams import MAY_RECEIVE, IllegalMove, Move, State, Stream, StreamSink
+from pytikv.wire.http2.streams import MAY_RECEIVE, State, Stream, StreamSink
 
 
 class ConnectionHandler:
@@ -47,7 +47,6 @@ class Input(Output):
         self.settings_seen = False
         self.goaway_sent: int | None = None
         self.goaway_received: int | None = None
-        self.recv_window = config.connection_window
         self.recv_left = config.connection_window
         self.recv_low = config.connection_window // 2
         self._cheap = Bucket(config.cheap_frames_burst, config.cheap_frames_per_second)
@@ -63,22 +62,14 @@ class Input(Output):
             stream.recv_left += stream.consumed
             stream.consumed = 0
 
-    def replenish(self, stream: Stream | None = None) -> None:
-        """Reopen the whole receive window of a stream, or of the connection (None)."""
-        if stream is None:
-            self.out.append(frames.window_update_frame(0, self.recv_window - self.recv_left))
-            self.recv_left = self.recv_window
-        elif stream.state in MAY_RECEIVE:
-            self.out.append(frames.window_update_frame(stream.id, stream.recv_window - stream.recv_left))
-            stream.recv_left = stream.recv_window
-
     def _on_data(self, data: bytes, pos: int, stop: int, flags: int, stream_id: int) -> None:
         size = stop - pos
         self.recv_left -= size
         if self.recv_left <= self.recv_low:
             if self.recv_left < 0:
                 raise ProtocolError(ErrorCode.FLOW_CONTROL_ERROR, "more data than the connection's window allows")
-            self.replenish()
+            self.out.append(frames.window_update_frame(0, self.config.connection_window - self.recv_left))
+            self.recv_left = self.config.connection_window
         if flags & Flag.PADDED:
             if pos >= stop or data[pos] >= size:
                 raise ProtocolError(ErrorCode.PROTOCOL_ERROR, "padding longer than its frame")
@@ -110,7 +101,8 @@ class Input(Output):
                 return False
         if stream.auto_window:
             if stream.recv_left <= stream.recv_low and not end_stream:
-                self.replenish(stream)
+                self.out.append(frames.window_update_frame(stream.id, stream.recv_window - stream.recv_left))
+                stream.recv_left = stream.recv_window
         elif size != payload_size:
             self.consume(stream, size - payload_size)
         return True
@@ -127,12 +119,10 @@ class Input(Output):
         return not self.client and self.goaway_sent is not None and stream_id > self.goaway_sent
 
     def _received_end(self, stream: Stream) -> None:
-        try:
-            stream.move(Move.RECV_END)
-        except IllegalMove as error:
-            raise ProtocolError(ErrorCode.STREAM_CLOSED, f"stream {stream.id}: {error}") from None
-        if stream.state is State.CLOSED:
-            self._forget(stream)
+        if stream.state is State.OPEN:
+            stream.state = State.HALF_CLOSED_REMOTE
+        else:
+            self._close(stream)
 
     # --- rules ------------------------------------------------------------------------------------------------------
 

@@ -14,7 +14,7 @@ from __future__ import annotations
 from pytikv.wire.http2 import frames
 from pytikv.wire.http2.frames import ErrorCode, Flag, FrameType, StreamError
 from pytikv.wire.http2.limits import Http2Config
-from pytikv.wire.http2.streams import MAY_SEND, IllegalMove, Move, State, Stream
+from pytikv.wire.http2.streams import MAY_SEND, State, Stream
 
 
 class Output:
@@ -69,7 +69,7 @@ class Output:
         # A window may be negative after SETTINGS. An empty frame needs none.
         if not stream.queue and (fits or not size):
             if end_stream:
-                self._move(stream, Move.SEND_END)
+                self._sent_end(stream)
             elif not size:
                 return
             stream.send_window -= size
@@ -90,7 +90,7 @@ class Output:
         """End the stream at once with RST_STREAM, without telling its sink. No effect on a closed stream."""
         if stream.state is State.CLOSED:
             return
-        self._move(stream, Move.SEND_RESET)
+        self._close(stream)
         self._put_reset(stream.id, code)
 
     def _check_may_send(self, stream: Stream) -> None:
@@ -99,7 +99,7 @@ class Output:
 
     def _put_headers(self, stream: Stream, block: bytes, end_stream: bool) -> None:
         if end_stream:
-            self._move(stream, Move.SEND_END)
+            self._sent_end(stream)
         if self._block_prefix:
             block = self._block_prefix + block
             self._block_prefix = b""
@@ -114,16 +114,14 @@ class Output:
             del remembered[next(iter(remembered))]
         remembered[stream_id] = None
 
-    def _move(self, stream: Stream, move: Move) -> None:
-        """Apply a state change caused by this side. Forget the stream if that closes it."""
-        try:
-            stream.move(move)
-        except IllegalMove as error:
-            raise StreamError(ErrorCode.STREAM_CLOSED, f"stream {stream.id}: {error}") from None
-        if stream.state is State.CLOSED:
-            self._forget(stream)
+    def _sent_end(self, stream: Stream) -> None:
+        if stream.state is State.OPEN:
+            stream.state = State.HALF_CLOSED_LOCAL
+        else:
+            self._close(stream)
 
-    def _forget(self, stream: Stream) -> None:
+    def _close(self, stream: Stream) -> None:
+        stream.state = State.CLOSED
         self.streams.pop(stream.id, None)
         if self._blocked.pop(stream.id, None) is not None:
             self.queued_bytes -= stream.queued_bytes
@@ -175,6 +173,6 @@ class Output:
         if isinstance(end, bytes):
             self._put_headers(stream, end, True)
         elif end:
-            self._move(stream, Move.SEND_END)
+            self._sent_end(stream)
         if stream.state is not State.CLOSED:
             stream.sink.on_drained()

@@ -1,10 +1,8 @@
-"""An HTTP/2 stream: its state, its windows, its queue, and the table of legal state changes.
+"""An HTTP/2 stream: its state, its windows, and its queue.
 
-`Stream.move` makes every state change and raises IllegalMove for those not in `TRANSITIONS`. The engine turns that into
-a ProtocolError for received frames and a StreamError for frames to send. The reserved states do not exist here, because
-PUSH_PROMISE is refused.
-
-DATA frames change the state only by END_STREAM, so they are checked against `MAY_RECEIVE` and `MAY_SEND`.
+A `Stream` is created with its request's headers, so it is never idle. The reserved states do not exist either, because
+PUSH_PROMISE is refused. Each END_STREAM closes one half of a stream, and a reset closes both. The engine checks frames
+against `MAY_RECEIVE` and `MAY_SEND` before it changes the state.
 
 Source: RFC 9113, section 5.1, figure 2.
 """
@@ -21,46 +19,11 @@ from pytikv.wire.http2.headers import Header
 class State(enum.IntEnum):
     """Stream states. "Local" is this side: HALF_CLOSED_LOCAL has sent END_STREAM and still receives."""
 
-    IDLE = 0
     OPEN = 1
     HALF_CLOSED_LOCAL = 2
     HALF_CLOSED_REMOTE = 3
     CLOSED = 4
 
-
-class Move(enum.IntEnum):
-    """Events that change the state of a stream."""
-
-    SEND_HEADERS = 0
-    SEND_END = 1
-    SEND_RESET = 2
-    RECV_HEADERS = 3
-    RECV_END = 4
-    RECV_RESET = 5
-
-
-class IllegalMove(Exception):
-    """The state does not allow this event."""
-
-
-TRANSITIONS: Final[dict[tuple[State, Move], State]] = {
-    (State.IDLE, Move.SEND_HEADERS): State.OPEN,
-    (State.IDLE, Move.RECV_HEADERS): State.OPEN,
-    (State.OPEN, Move.SEND_HEADERS): State.OPEN,
-    (State.OPEN, Move.SEND_END): State.HALF_CLOSED_LOCAL,
-    (State.OPEN, Move.SEND_RESET): State.CLOSED,
-    (State.OPEN, Move.RECV_HEADERS): State.OPEN,
-    (State.OPEN, Move.RECV_END): State.HALF_CLOSED_REMOTE,
-    (State.OPEN, Move.RECV_RESET): State.CLOSED,
-    (State.HALF_CLOSED_LOCAL, Move.SEND_RESET): State.CLOSED,
-    (State.HALF_CLOSED_LOCAL, Move.RECV_HEADERS): State.HALF_CLOSED_LOCAL,
-    (State.HALF_CLOSED_LOCAL, Move.RECV_END): State.CLOSED,
-    (State.HALF_CLOSED_LOCAL, Move.RECV_RESET): State.CLOSED,
-    (State.HALF_CLOSED_REMOTE, Move.SEND_HEADERS): State.HALF_CLOSED_REMOTE,
-    (State.HALF_CLOSED_REMOTE, Move.SEND_END): State.CLOSED,
-    (State.HALF_CLOSED_REMOTE, Move.SEND_RESET): State.CLOSED,
-    (State.HALF_CLOSED_REMOTE, Move.RECV_RESET): State.CLOSED,
-}
 
 MAY_RECEIVE: Final = frozenset((State.OPEN, State.HALF_CLOSED_LOCAL))
 MAY_SEND: Final = frozenset((State.OPEN, State.HALF_CLOSED_REMOTE))
@@ -121,7 +84,7 @@ class Stream:
     def __init__(self, stream_id: int, sink: StreamSink, send_window: int, recv_window: int) -> None:
         self.id = stream_id
         self.sink = sink
-        self.state = State.IDLE
+        self.state = State.OPEN
         self.send_window = send_window
         self.recv_window = recv_window
         self.recv_left = recv_window
@@ -133,10 +96,3 @@ class Stream:
         self.end_queued: bytes | bool = False
         self.received_headers = False
         self.body_left: int | None = None
-
-    def move(self, move: Move) -> None:
-        """Apply a state change. Raises IllegalMove."""
-        try:
-            self.state = TRANSITIONS[self.state, move]
-        except KeyError:
-            raise IllegalMove(f"{move.name} in state {self.state.name}") from None
