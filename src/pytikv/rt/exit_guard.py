@@ -42,10 +42,6 @@ def _at_exit() -> None:
         time.sleep(0.0005)
 
 
-def _forget_calls() -> None:
-    """The threads of the running calls do not exist in a forked child."""
-    _running.clear()
-
-
 atexit.register(_at_exit)
-in_every_child(_forget_calls)
+# The threads of the running calls do not exist in a forked child.
+in_every_child(_running.clear)

@@ -108,9 +108,5 @@ def _ask(host: str, port: int, lookup: Lookup) -> None:
     lookup.set_result(found)
 
 
-def _forget_look_ups() -> None:
-    """The threads of the running look-ups do not exist in a forked child."""
-    _running.clear()
-
-
-in_every_child(_forget_look_ups)
+# The threads of the running look-ups do not exist in a forked child.
+in_every_child(_running.clear)

@@ -18,6 +18,7 @@ import logging
 import os
 import select
 import socket
+import sys
 import time
 from collections import deque
 from collections.abc import Callable
@@ -41,49 +42,39 @@ _WRITABLE: Final = select.POLLOUT | select.POLLHUP | select.POLLERR
 _FOREVER_S: Final = 1e9
 _ALONE_S: Final = 1.0
 _UNEQUIPPED_S: Final = 0.01
+_ONE: Final = (1).to_bytes(8, sys.byteorder)  # an eventfd adds this to its counter
 
 
 class Waker:
-    """A descriptor that becomes readable when a thread calls `wake`."""
+    """A descriptor that becomes readable when a thread calls `wake`: an eventfd, or a pipe where there is none."""
+
+    _ends: tuple[int, ...] = ()
 
     def __init__(self) -> None:
-        self._sockets: tuple[socket.socket, socket.socket] | None = None
-        if hasattr(os, "eventfd"):
-            self.fd = os.eventfd(0, os.EFD_NONBLOCK | os.EFD_CLOEXEC)
-        else:  # not Linux
-            self._sockets = socket.socketpair()
-            for end in self._sockets:
-                end.setblocking(False)
-            self.fd = self._sockets[0].fileno()
+        self._ends = (os.eventfd(0, os.EFD_CLOEXEC),) if hasattr(os, "eventfd") else os.pipe()
+        for end in self._ends:
+            os.set_blocking(end, False)
+        self.fd = self._ends[0]
 
     def wake(self) -> None:
         """Make the descriptor readable. Thread-safe."""
-        if self._sockets is None:
-            os.eventfd_write(self.fd, 1)
-            return
         try:
-            self._sockets[1].send(b"\0")
+            os.write(self._ends[-1], _ONE)
         except BlockingIOError:
-            # The buffer is already full of wake-ups.
+            # The pipe is already full of wake-ups.
             return
 
     def clear(self) -> None:
         """Make the descriptor unreadable again."""
         try:
-            if self._sockets is None:
-                os.eventfd_read(self.fd)
-            else:
-                self._sockets[0].recv(4096)
+            os.read(self.fd, 256)
         except BlockingIOError:
             return
 
     def __del__(self) -> None:
         # Not earlier: `wake` in another thread could write to a new file with the same descriptor.
-        if self._sockets is not None:
-            for end in self._sockets:
-                end.close()
-        elif hasattr(self, "fd"):
-            os.close(self.fd)
+        for end in self._ends:
+            os.close(end)
 
 
 class Connecting:

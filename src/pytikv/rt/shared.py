@@ -111,11 +111,8 @@ class SharedFuture(Generic[T]):
         return True
 
 
-class _Abandoned:
-    """The result of a load whose leader was lost."""
-
-
-_ABANDONED: Final = _Abandoned()
+_ABANDONED: Final = object()
+"""The result of a load whose leader was lost."""
 
 
 class SingleFlight:
@@ -165,14 +162,11 @@ class SingleFlight:
         try:
             result = await self._rt.with_deadline(factory(), deadline)
             return cast("T", result)
-        except TimeoutError as error:
-            pass_interrupt()
-            # After our deadline, only we have failed. An earlier timeout, such as a connection's, is everybody's error.
-            failure = None if self._rt.now() >= deadline else error
-            raise
         except Exception as error:
             pass_interrupt()
-            failure = error
+            # After our deadline, only we have failed. An earlier timeout, such as a connection's, is everybody's error.
+            if not (isinstance(error, TimeoutError) and self._rt.now() >= deadline):
+                failure = error
             raise
         finally:
             self._remove(key, flight)
@@ -189,12 +183,8 @@ class SingleFlight:
                 del self._flights[key]
 
 
-class _Lead:
-    """Tells a waiter to become leader."""
-
-
-_LEAD: Final = _Lead()
-
+_LEAD: Final = object()
+"""Tells a waiter to become leader."""
 _UNCHOSEN: Final = object()
 """A placeholder for the leader of a busy combiner, who is chosen at the end of the loop's turn."""
 

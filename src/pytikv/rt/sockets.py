@@ -112,11 +112,12 @@ class SocketTransport:
             return
         self._closing = True
         if not self._queue:
-            self._lose_soon(None)
+            self.abort()
 
     def abort(self) -> None:
         """See `Transport.abort`."""
-        self._lose_soon(None)
+        if not self.closed:
+            self._end_soon(lambda: self._lose(None))
 
     def discard(self) -> None:
         """See `Transport.discard`."""
@@ -214,18 +215,15 @@ class SocketTransport:
             self._lose(None)
         elif self._full and self._queued_bytes <= _LOW_WATER_BYTES:
             self._full = False
-            self._call_protocol(self.protocol.writable)
+            try:
+                self.protocol.writable()
+            except Exception as error:
+                pass_interrupt()
+                self._failed(error)
 
     def _plain(self, data: bytes) -> bytes:
         """Decrypt received data."""
         return data
-
-    def _call_protocol(self, callback: Callable[..., None], *args: Any) -> None:
-        try:
-            callback(*args)
-        except Exception as error:
-            pass_interrupt()
-            self._failed(error)
 
     def _failed(self, error: Exception) -> None:
         logger.exception("the protocol of %s raised an exception; closing the connection", self.peer_name)
@@ -243,23 +241,20 @@ class SocketTransport:
 
     def _broken(self, error: OSError) -> None:
         """Sending failed: deliver what the peer sent before (for example GOAWAY), then end the connection."""
-        self._queue.clear()
-        self._closing = True
-        self._interest_changed()
 
         def end() -> None:
             while not self.closed and self.receive():
                 pass
             self._lose(error)
 
-        self._soon(end)
+        self._end_soon(end)
 
-    def _lose_soon(self, error: BaseException | None) -> None:
-        if not self.closed:
-            self._queue.clear()
-            self._closing = True
-            self._interest_changed()
-            self._soon(lambda: self._lose(error))
+    def _end_soon(self, end: Callable[[], None]) -> None:
+        """Send nothing more, and let the loop run `end`."""
+        self._queue.clear()
+        self._closing = True
+        self._interest_changed()
+        self._soon(end)
 
     def _soon(self, callback: Callable[[], None]) -> None:
         if self.owner is None:  # called outside of any loop
