@@ -12,6 +12,7 @@ from itertools import repeat
 from operator import countOf
 from typing import Any, Final
 
+from pytikv.codec.api import prefix_end as prefix_end
 from pytikv.errors import InvalidArgument, WrongType
 from pytikv.types import Timestamp
 
@@ -148,16 +149,6 @@ def check_barrier_name(name: object) -> None:
     # PD before 9.0 makes the name part of a path, and all versions use `gc_worker` for the safe point itself.
     if name.strip("/") in ("", "gc_worker") or {".", ".."} & set(name.split("/")):
         raise InvalidArgument(f"{name!r} is not allowed as the name of a barrier")
-
-
-def prefix_end(prefix: bytes) -> bytes:
-    """Return the end of the range of keys that begin with `prefix`, or `b""` if the range has no limit.
-
-    >>> prefix_end(b"a\\xff")
-    b'b'
-    """
-    stem = prefix.rstrip(b"\xff")
-    return stem[:-1] + bytes((stem[-1] + 1,)) if stem else b""
 
 
 def _kind(value: object) -> str:

@@ -76,6 +76,16 @@ class KeyCodec:
         return memcomparable.decode_border(border) if self.is_memcomparable else border
 
 
+def prefix_end(prefix: bytes) -> bytes:
+    """Return the end of the range of keys that begin with `prefix`, or `b""` if the range has no limit.
+
+    >>> prefix_end(b"a\\xff")
+    b'b'
+    """
+    stem = prefix.rstrip(b"\xff")
+    return stem[:-1] + bytes((stem[-1] + 1,)) if stem else b""
+
+
 def raw_v1() -> KeyCodec:
     """Return the codec for raw keys of API v1 and v1ttl: plain everywhere."""
     return KeyCodec(_V1, NULL_KEYSPACE_ID, b"", b"", False)

@@ -269,24 +269,16 @@ def _split_ids(packed: bytes) -> list[bytes]:
     return idents
 
 
-def find_field(data: bytes, number: int, start: int = 0) -> bytes | None:
+def find_field(data: bytes, number: int) -> bytes | None:
     """Return the last bytes, string or message field with this number in a message, or None. Raises EnvelopeError."""
     wanted = number << 3 | 2
     found: bytes | None = None
-    pos, end = start, len(data)
+    pos, end = 0, len(data)
     while pos < end:
-        # Field 1 is often long or repeated, so it is skipped on a fast path.
-        if data[pos] == 0x0A and wanted != 0x0A and pos + 2 < end:
-            size, more = data[pos + 1], data[pos + 2]
-            if size < 128 or more < 128:
-                pos += 2 + size if size < 128 else 3 + (size & 127 | more << 7)
-                continue
         tag, pos = read_varint(data, pos, end)
         stop = _skip(data, pos, end, tag & 7)
         if tag == wanted:
             size, pos = read_varint(data, pos, end)
             found = data[pos : pos + size]
         pos = stop
-    if pos > end:
-        raise EnvelopeError("a field is truncated")
     return found

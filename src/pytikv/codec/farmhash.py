@@ -99,31 +99,30 @@ def _take_32(data: bytes, at: int, a: int, b: int) -> tuple[int, int]:
     return (a + last) & _MASK, (b + _rotate(a, 44) + start) & _MASK
 
 
-def _longer(data: bytes, size: int) -> int:
-    v0 = v1 = w0 = w1 = 0
-    x = (_SEED * _K2 + _word(data, 0)) & _MASK
-    y = (_SEED * _K1 + 113) & _MASK
-    z = _fold(y * _K2 + 113) * _K2 & _MASK
-    for at in range(0, (size - 1) // 64 * 64, 64):
-        x = _rotate(x + y + v0 + _word(data, at + 8), 37) * _K1
-        y = _rotate(y + v1 + _word(data, at + 48), 42) * _K1
-        x = (x ^ w1) & _MASK
-        y = (y + v0 + _word(data, at + 40)) & _MASK
-        z = _rotate(z + w0, 33) * _K1 & _MASK
-        v0, v1 = _take_32(data, at, v1 * _K1, x + w0)
-        w0, w1 = _take_32(data, at + 32, z + w1, y + _word(data, at + 16))
-        x, z = z, x
-    factor = _K1 + ((z & 0xFF) << 1)
-    at = size - 64
-    w0 += (size - 1) & 63
-    v0 += w0
-    w0 += v0
+def _take_64(data: bytes, at: int, state: tuple[int, ...], factor: int, weight: int) -> tuple[int, ...]:
+    """Mix 64 bytes into the state of a long input."""
+    x, y, z, v0, v1, w0, w1 = state
     x = _rotate(x + y + v0 + _word(data, at + 8), 37) * factor
     y = _rotate(y + v1 + _word(data, at + 48), 42) * factor
-    x = (x ^ w1 * 9) & _MASK
-    y = (y + v0 * 9 + _word(data, at + 40)) & _MASK
+    x = (x ^ w1 * weight) & _MASK
+    y = (y + v0 * weight + _word(data, at + 40)) & _MASK
     z = _rotate(z + w0, 33) * factor & _MASK
     v0, v1 = _take_32(data, at, v1 * factor, x + w0)
     w0, w1 = _take_32(data, at + 32, z + w1, y + _word(data, at + 16))
-    x, z = z, x
+    # x and z change places.
+    return z, y, x, v0, v1, w0, w1
+
+
+def _longer(data: bytes, size: int) -> int:
+    x = (_SEED * _K2 + _word(data, 0)) & _MASK
+    y = (_SEED * _K1 + 113) & _MASK
+    state: tuple[int, ...] = (x, y, _fold(y * _K2 + 113) * _K2 & _MASK, 0, 0, 0, 0)
+    for at in range(0, (size - 1) // 64 * 64, 64):
+        state = _take_64(data, at, state, _K1, 1)
+    x, y, z, v0, v1, w0, w1 = state
+    factor = _K1 + ((z & 0xFF) << 1)
+    w0 += (size - 1) & 63
+    v0 += w0
+    w0 += v0
+    x, y, z, v0, v1, w0, w1 = _take_64(data, size - 64, (x, y, z, v0, v1, w0, w1), factor, 9)
     return _join(_join(v0, w0, factor) + _fold(y) * _K0 + z, _join(v1, w1, factor) + x, factor)

@@ -13,10 +13,11 @@ from pathlib import Path
 
 import pytest
 
+from pytikv.codec.api import prefix_end
 from pytikv.errors import ConfigError, Outcome, StorageError
 from pytikv.server.engine.interface import WriteBatch
 from pytikv.server.engine.memory import MemoryEngine
-from pytikv.server.engine.meta import EngineMeta, check_format, prefix_end, stored_api_version
+from pytikv.server.engine.meta import EngineMeta, check_format, stored_api_version
 from pytikv.server.engine.rocks import RocksEngine
 
 

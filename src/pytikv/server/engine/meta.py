@@ -11,6 +11,7 @@ from collections.abc import Mapping
 from typing import Final
 
 from pytikv._version import __version__
+from pytikv.codec.api import prefix_end
 from pytikv.errors import ConfigError, StorageError
 from pytikv.server.engine.interface import CF_META, Engine, WriteBatch
 
@@ -20,16 +21,6 @@ _API_KEY: Final = b"store/api_version"
 STORE_ID_KEY: Final = b"store/id"
 CLUSTER_ID_KEY: Final = b"store/cluster_id"
 """Only stores of a cluster have this entry."""
-
-
-def prefix_end(prefix: bytes) -> bytes:
-    """Return the smallest key above all keys with this prefix, or `b""` if there is none.
-
-    >>> prefix_end(b"a\\xff")
-    b'b'
-    """
-    stem = prefix.rstrip(b"\xff")
-    return stem[:-1] + bytes([stem[-1] + 1]) if stem else b""
 
 
 class EngineMeta:
