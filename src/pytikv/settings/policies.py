@@ -49,7 +49,18 @@ BACKOFF_KINDS: Final = frozenset(
 """The names of the kinds in `client.connections.backoff`."""
 
 _RATIO: Final = options.number(0.001, 1.0)
+_REQUESTS: Final = options.integer(1, 65_536)
 _MS: Final = options.number(0.1, 3_600_000.0, "a number of milliseconds")
+
+
+def _record_or_number(cls: type, main: str, number: options.Kind, what: str) -> options.Kind:
+    """Return the kind of a policy that can also be given as a number, which sets its field `main`."""
+    record = options.record(cls)
+
+    def read(name: str, value: Any) -> Any:
+        return cls(**{main: number(name, value)}) if _is_number(value) else record(name, value)
+
+    return options.Kind(f"{what}, or {record.allowed}", read, is_table=True)
 
 
 @dataclasses.dataclass(frozen=True, slots=True, kw_only=True)
@@ -106,12 +117,7 @@ class RetryBudgetPolicy(options.Checked):
     requests: they may spend all these retries at once on a store that recovers."""
 
 
-def _read_budget(name: str, value: Any) -> RetryBudgetPolicy | None:
-    return RetryBudgetPolicy(ratio=_RATIO(name, value)) if _is_number(value) else _BUDGET(name, value)
-
-
-_BUDGET: Final = options.record(RetryBudgetPolicy)
-retry_budget_kind: Final = options.Kind(f"a ratio such as 0.1, or {_BUDGET.allowed}", _read_budget, is_table=True)
+retry_budget_kind: Final = _record_or_number(RetryBudgetPolicy, "ratio", _RATIO, "a ratio such as 0.1")
 
 
 @dataclasses.dataclass(frozen=True, slots=True, kw_only=True)
@@ -180,7 +186,7 @@ breaker_kind: Final = options.record(BreakerPolicy)
 class BulkheadPolicy(options.Checked):
     """How many requests may run at one address, and how many may wait."""
 
-    max_in_flight: int = field(default=256, metadata=options.kind(options.integer(1, 65_536)))
+    max_in_flight: int = field(default=256, metadata=options.kind(_REQUESTS))
     """Requests that run at one address."""
 
     max_queue: int = field(default=1024, metadata=options.kind(options.integer(0, 1_000_000)))
@@ -190,28 +196,20 @@ class BulkheadPolicy(options.Checked):
     """Seconds that a request may wait before it raises `Overloaded`. Its deadline may end the wait earlier."""
 
 
-def _read_bulkhead(name: str, value: Any) -> BulkheadPolicy | None:
-    if _is_number(value):
-        return BulkheadPolicy(max_in_flight=options.integer(1, 65_536)(name, value))
-    found: BulkheadPolicy | None = _BULKHEAD(name, value)
-    return found
-
-
-_BULKHEAD: Final = options.record(BulkheadPolicy)
-bulkhead_kind: Final = options.Kind(f"a number of requests, or {_BULKHEAD.allowed}", _read_bulkhead, is_table=True)
+bulkhead_kind: Final = _record_or_number(BulkheadPolicy, "max_in_flight", _REQUESTS, "a number of requests")
 
 
 @dataclasses.dataclass(frozen=True, slots=True, kw_only=True)
 class LimitPolicy(options.Checked):
     """How many requests may run at an address, depending on its latency. They wait as in a bulkhead."""
 
-    initial: int = field(default=32, metadata=options.kind(options.integer(1, 65_536)))
+    initial: int = field(default=32, metadata=options.kind(_REQUESTS))
     """Requests that may run at first."""
 
-    min: int = field(default=1, metadata=options.kind(options.integer(1, 65_536)))
+    min: int = field(default=1, metadata=options.kind(_REQUESTS))
     """Requests that may always run."""
 
-    max: int = field(default=1024, metadata=options.kind(options.integer(1, 65_536)))
+    max: int = field(default=1024, metadata=options.kind(_REQUESTS))
     """Upper limit for running requests. A bulkhead applies in addition."""
 
     tolerance: float = field(default=2.0, metadata=options.kind(options.number(1.0, 100.0)))
