@@ -249,7 +249,7 @@ def test_lines_have_the_ids_of_the_span() -> None:
         logging.getLogger("pytikv").info("inside")
         record = current_record()
         assert record is not None
-        found.append((telemetry.trace_id_of(record), telemetry.span_id_of(record)))
+        found.append(telemetry.ids_of(record))
 
     stream, provider = io.StringIO(), TracerProvider()
     with pytikv.logging.json(stream), tracing.enable(provider):

@@ -218,11 +218,11 @@ def test_the_current_span_takes_precedence_over_the_ambient_trace(spans: Spans) 
         assert ambient.parent is not None
         assert (f"{ambient.context.trace_id:032x}", f"{ambient.parent.span_id:016x}") == (TRACE, SPAN)
         assert (ambient.attributes or {})["tikv.tenant_id"] == "acme"
-        assert telemetry.trace_id_of(record) == TRACE
-        assert telemetry.span_id_of(record) == f"{ambient.context.span_id:016x}"
+        assert telemetry.ids_of(record)[0] == TRACE
+        assert telemetry.ids_of(record)[1] == f"{ambient.context.span_id:016x}"
         with spans.provider.get_tracer("app").start_as_current_span("request") as outer:
             record = spans.call(lambda _: None, "raw_put")
-        assert telemetry.trace_id_of(record) == f"{outer.get_span_context().trace_id:032x}"
+        assert telemetry.ids_of(record)[0] == f"{outer.get_span_context().trace_id:032x}"
         parent = spans.done()["raw_put shop"].parent
         assert parent is not None
         assert parent.span_id == outer.get_span_context().span_id
@@ -232,7 +232,7 @@ def test_an_unsampled_inbound_traceparent_is_respected(spans: Spans) -> None:
     with pytikv.context.from_headers({"traceparent": f"00-{TRACE}-{SPAN}-00"}):
         record = spans.call(lambda _: None)
     assert not spans.done()
-    assert telemetry.trace_id_of(record) == TRACE
+    assert telemetry.ids_of(record)[0] == TRACE
 
 
 def test_a_nested_call_is_a_child_and_stores_get_the_ids(spans: Spans) -> None:
@@ -281,7 +281,7 @@ def test_an_unsampled_span_has_only_ids() -> None:
     with tracing.enable(found.provider):
         record = found.call(lambda record: record.step("rpc", "RawGet", 100.0, 100.1))
     assert not found.exporter.get_finished_spans()
-    assert len(telemetry.trace_id_of(record)) == 32
+    assert len(telemetry.ids_of(record)[0]) == 32
     assert set(record.extra or {}) == {"trace"}
     found.provider.shutdown()
 

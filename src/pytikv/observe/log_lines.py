@@ -37,7 +37,7 @@ from pytikv._interrupts import pass_interrupt
 from pytikv.errors import format_key
 from pytikv.observe.rpc_facts import is_store_rpc, region_of_step
 from pytikv.observe.tables import operation_around, query_facts, table_of
-from pytikv.observe.telemetry import CallRecord, span_id_of, trace_id_of
+from pytikv.observe.telemetry import CallRecord, ids_of
 from pytikv.settings.kinds import is_secret
 
 MAX_LINE: Final = 16 << 10
@@ -200,11 +200,20 @@ def scrub(text: str) -> str:
 # --- facts of calls ---------------------------------------------------------------------------------------------------
 
 
+def call_ids(record: CallRecord) -> dict[str, Any]:
+    """Return the fields of every line that is logged during a call."""
+    trace_id, span_id = ids_of(record)
+    return {
+        "trace_id": trace_id,
+        "span_id": span_id,
+        "tenant": None if record.context is None else record.context.tenant_id,
+    }
+
+
 def call_facts(record: CallRecord) -> dict[str, Any]:
     """Return the fields of a call, for `extra={FACTS: ...}`."""
     noted = record.attributes or {}
-    found: dict[str, Any] = {"trace_id": trace_id_of(record), "span_id": span_id_of(record)}
-    found["tenant"] = record.context.tenant_id if record.context is not None else None
+    found = call_ids(record)
     found["method"] = record.method
     found["table"] = table_of(record) or table_of(operation_around(record) or record)
     found |= query_facts(record)

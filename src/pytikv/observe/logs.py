@@ -24,10 +24,10 @@ from typing import Any, Final, Literal, TextIO
 from pytikv.calls.current import current_context
 from pytikv.errors import ConfigError, TransactionError, WrongType
 from pytikv.observe import telemetry
-from pytikv.observe.log_lines import FACTS, call_facts, error_facts, error_text, line
+from pytikv.observe.log_lines import FACTS, call_facts, call_ids, error_facts, error_text, line
 from pytikv.observe.rate_limit import RateLimit
 from pytikv.observe.tables import table_of
-from pytikv.observe.telemetry import CallRecord, Sink, current_record, span_id_of, trace_id_of
+from pytikv.observe.telemetry import CallRecord, Sink, current_record
 from pytikv.rt.clock import ambient_clock
 
 MAX_ERRORS_PER_SECOND: Final = 10
@@ -51,8 +51,7 @@ def _around() -> dict[str, Any]:
     """Return the ids of the current call, `pytikv.context` or span."""
     record = current_record()
     if record is not None:
-        tenant = record.context.tenant_id if record.context is not None else None
-        return {"trace_id": trace_id_of(record), "span_id": span_id_of(record), "tenant": tenant}
+        return call_ids(record)
     # If the module is not loaded, tracing is off and the module is not needed.
     tracing = sys.modules.get("pytikv.observe.tracing")
     span = tracing.current_ids() if tracing is not None else None

@@ -23,19 +23,6 @@ class AddressStats(NamedTuple):
     """Requests without a response."""
 
 
-class StoreStats(NamedTuple):
-    """A store from the view of one client."""
-
-    store_id: int
-    address: str
-    state: int
-    """As metapb.StoreState: 0 Up, 1 Offline, 2 Tombstone."""
-    failures: int
-    """The number of consecutive failures to reach the store."""
-    is_avoided: bool
-    """Whether other replicas are preferred because the store was unreachable or is slow."""
-
-
 class GuardState(NamedTuple):
     """State of the limits for one address, for metrics and diagnosis."""
 
@@ -68,7 +55,8 @@ class ClusterStats(NamedTuple):
     """Calls that wait for a connection."""
     regions: int = 0
     """Cached regions."""
-    stores: tuple[StoreStats, ...] = ()
+    avoided: tuple[tuple[str, bool], ...] = ()
+    """The address of each store, and whether other replicas are preferred because it was unreachable or is slow."""
     guards: tuple[GuardState, ...] = ()
     retry_tokens: float | None = None
     """What remains of the retry budget, or None if there is no budget."""

@@ -423,17 +423,8 @@ def _notify() -> None:
 # --- trace ids of calls -----------------------------------------------------------------------------------------------
 
 
-def trace_id_of(record: CallRecord) -> str:
-    """Return a call's trace id as 32 hexadecimal digits: that of its span or of the ambient context, or ""."""
-    return _ids_of(record)[0]
-
-
-def span_id_of(record: CallRecord) -> str:
-    """Return a call's span id as 16 hexadecimal digits, by the same rule as `trace_id_of`."""
-    return _ids_of(record)[1]
-
-
-def _ids_of(record: CallRecord) -> tuple[str, str]:
+def ids_of(record: CallRecord) -> tuple[str, str]:
+    """Return a call's hexadecimal trace id and span id: those of its span or of the ambient context, or ""."""
     ids: tuple[str, str] | None = record.extra.get("trace") if record.extra is not None else None
     if ids is not None:  # set by `observe.tracing`
         return ids

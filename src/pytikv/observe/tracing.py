@@ -13,7 +13,7 @@ for OpenTelemetry and `pytikv.context`, so stores receive its ids: in `kvrpcpb.C
 stream, as `traceparent`.
 
 **Cost**: nothing while switched off, and almost nothing until a provider is set. A span that the sampler drops has no
-children, events or attributes, but logs and exemplars still show its ids (`telemetry.trace_id_of`).
+children, events or attributes, but logs and exemplars still show its ids (`telemetry.ids_of`).
 
 A slow or broken exporter does not affect calls: the SDK exports in its own thread, and `telemetry` catches exceptions
 of this sink.

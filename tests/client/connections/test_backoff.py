@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from pytikv.client.connections import backoff
-from pytikv.client.connections.backoff import Backoffer, Jitter
+from pytikv.client.connections.backoff import Backoffer
 from pytikv.errors import (
     ConnectionFailed,
     DeadlineExceeded,
@@ -58,7 +58,7 @@ def test_sleeps_double_up_to_the_cap(fake_rt) -> None:
 
 
 def test_full_jitter(fake_rt) -> None:
-    kind = backoff.BackoffKind("x", 10, 100, Jitter.FULL, TikvError, "x")
+    kind = backoff.BackoffKind("x", 10, 100, "full", TikvError, "x")
     assert all(0 <= kind.sleep_ms(3, fake_rt.rng) <= 80 for _ in range(50))
 
 
@@ -144,11 +144,10 @@ def test_a_store_may_ask_for_more(fake_rt) -> None:
 
 
 def test_a_deadline_before_the_first_wait(fake_rt) -> None:
-    error = Backoffer(fake_rt, fake_rt.now()).exhausted("no answer", outcome=Outcome.UNDETERMINED)
+    error = Backoffer(fake_rt, fake_rt.now()).exhausted("no answer")
     assert isinstance(error, DeadlineExceeded)
     assert isinstance(error, TimeoutError)
     assert "no answer" in str(error)
-    assert error.outcome is Outcome.UNDETERMINED
 
 
 def test_the_last_wait_leaves_time_for_an_attempt(fake_rt) -> None:

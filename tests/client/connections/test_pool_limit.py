@@ -56,7 +56,7 @@ def test_calls_that_need_several_stores_all_end(fakes, limit, is_parallel) -> No
 
         assert max(threads.map(lambda number: rt.run(call(number)), range(24))) <= limit
         assert pool.stats().waiting == 0
-        assert pool.open_connections == sum(one.idle for one in pool.stats().addresses)
+        assert pool.open_connections == sum(one.idle for one in pool.stats().connections)
 
 
 async def waits_for_a_thread(rt, pool, address, over) -> None:

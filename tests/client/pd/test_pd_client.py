@@ -9,6 +9,7 @@ import time
 import pytest
 
 from pytikv.client.connections.pool import PoolSettings
+from pytikv.client.pd.keyspaces import load_keyspace
 from pytikv.errors import ConfigError, ConnectionFailed, DeadlineExceeded, RegionUnavailable
 from pytikv.proto import metapb_pb2 as metapb
 from tests.support.ports import free_port
@@ -113,11 +114,11 @@ def test_keyspaces(fakes, with_pd) -> None:
     cluster = fakes.cluster()
 
     async def main(pd, rt):
-        assert await pd.load_keyspace("app", rt.now() + 5) == 42
+        assert await load_keyspace(pd, "app", rt.now() + 5) == 42
         with pytest.raises(ConfigError, match="'nope'"):
-            await pd.load_keyspace("nope", rt.now() + 5)
+            await load_keyspace(pd, "nope", rt.now() + 5)
         with pytest.raises(ConfigError, match="archived"):
-            await pd.load_keyspace("gone", rt.now() + 5)
+            await load_keyspace(pd, "gone", rt.now() + 5)
 
     with_pd(cluster.endpoints, main)
 

@@ -9,6 +9,7 @@ import pytest
 import pytikv
 from pytikv.client.connections.rpcs import _PD_WRITES
 from pytikv.client.pd import client as pd_client
+from pytikv.client.pd.keyspaces import load_keyspace
 from pytikv.client.pd.members import Answer, Members, Way
 from pytikv.client.pd.stream import PdStream
 from pytikv.client.pd_http import ask_pd
@@ -164,9 +165,9 @@ def test_a_keyspace_comes_from_a_follower_if_the_detour_begins_during_the_call(f
 
     async def main(pd, rt):
         cluster.members[0].stop()
-        assert await pd.load_keyspace("shop", rt.now() + 20) == 7
+        assert await load_keyspace(pd, "shop", rt.now() + 20) == 7
         with pytest.raises(ConnectionFailed, match="knows no keyspace 'other'"):
-            await pd.load_keyspace("other", rt.now() + 20)
+            await load_keyspace(pd, "other", rt.now() + 20)
 
     with_pd(cluster.endpoints, main, forwarding=True)
 

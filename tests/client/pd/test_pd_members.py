@@ -103,9 +103,9 @@ def test_members_are_asked_in_order() -> None:
     members.take(Answer("seed:1", 7, ("a:1", "b:1", "c:1"), "c:1"))
     assert members.candidates() == ["c:1", "a:1", "b:1", "seed:1"]
     members.leader_failed("a:1")
-    assert members.leader == "c:1"
+    assert members.way.leader == "c:1"
     members.leader_failed("c:1")
-    assert members.leader is None
+    assert members.way is None
     assert members.candidates()[0] == "c:1"
 
 
@@ -114,6 +114,6 @@ def test_another_cluster() -> None:
     members.take(Answer("a:1", 7, ("a:1",), "a:1"))
     with pytest.raises(ConfigError, match="belongs to cluster 8"):
         members.take(Answer("b:1", 8, ("b:1",), "b:1"))
-    assert members.leader == "a:1"
+    assert members.way.leader == "a:1"
     with pytest.raises(ConfigError, match="different clusters"):
         Members.check_same([Answer("a:1", 7, (), None), Answer("b:1", 8, (), None)])

@@ -4,7 +4,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from pytikv.client.regions.replica_selector import MAX_ATTEMPTS, Choice, Health, ReplicaSelector, StoreView
+from pytikv.client.regions.replica_selector import MAX_ATTEMPTS, Choice, Health, ReadAs, ReplicaSelector, StoreView
 from pytikv.types import Peer, Region
 
 A, B, C, LEARNER, WITNESS = Peer(1, 1), Peer(2, 2), Peer(3, 3), Peer(4, 4, role=1), Peer(5, 5, is_witness=True)
@@ -29,12 +29,12 @@ def ask(s: ReplicaSelector) -> int | None:
 
 
 def test_leader_is_asked_as_leader() -> None:
-    assert selector().next() == Choice(A, True, False)
+    assert selector().next() == Choice(A)
 
 
 def test_a_leader_asked_before_anything_was_chosen_counts() -> None:
     s = selector()
-    assert s.asked(A) == Choice(A, True, False)
+    s.asked(A)
     assert s.attempts(A) == 1
     s.on_not_leader(A)
     assert ask(s) == 2
@@ -63,7 +63,7 @@ def test_leader_named_by_another() -> None:
     s = selector()
     assert ask(s) == 1
     assert s.on_leader(Peer(3, 3))
-    assert s.next() == Choice(C, True, False)
+    assert s.next() == Choice(C)
     assert not s.on_leader(Peer(9, 9))
 
 
@@ -72,8 +72,7 @@ def test_denial_without_a_name_asks_the_other_voters_once_each() -> None:
     seen = []
     while (choice := s.next()) is not None:
         seen.append(choice.peer.id)
-        assert choice.is_leader
-        assert not choice.is_replica_read
+        assert choice.read_as is ReadAs.LEADER
         s.on_not_leader(choice.peer)
     assert seen == [1, 2, 3]
 
@@ -103,9 +102,9 @@ def test_leader_busy_twice_is_doubted() -> None:
 def test_followers() -> None:
     s = selector("follower")
     first = s.next()
-    assert first == Choice(B, False, True)
+    assert first == Choice(B, ReadAs.REPLICA)
     assert {ask(s), ask(s)} == {3, 1}
-    assert selector("follower", peers=(A,)).next() == Choice(A, True, False)
+    assert selector("follower", peers=(A,)).next() == Choice(A)
     assert ask(selector("follower", peers=(A, LEARNER))) == 4
 
 
@@ -122,10 +121,10 @@ def test_followers_share_the_load() -> None:
 
 
 def test_prefer_leader_avoids_a_slow_leader() -> None:
-    assert selector("prefer_leader").next() == Choice(A, True, False)
+    assert selector("prefer_leader").next() == Choice(A)
     choice = selector("prefer_leader", health={1: Health.SLOW}).next()
     assert choice is not None
-    assert choice.is_replica_read
+    assert choice.read_as is ReadAs.REPLICA
 
 
 def test_labels_decide_among_equals() -> None:
@@ -158,7 +157,7 @@ def test_read_at_leader() -> None:
     s = selector("follower")
     assert ask(s) != 1
     s.read_at_leader()
-    assert s.next() == Choice(A, True, False)
+    assert s.next() == Choice(A)
 
 
 @given(
@@ -182,7 +181,7 @@ def test_selection_always_ends_and_never_asks_an_unfit_replica(
         assert asked[peer.id] <= MAX_ATTEMPTS
         assert not peer.is_witness
         assert health.get(peer.store_id) is not Health.GONE
-        assert not (choice.is_leader and choice.is_replica_read)
+        assert not (peer == s.leader and choice.read_as is ReadAs.REPLICA)
         if event == "refused":
             s.on_refused(peer)
         elif event == "not_leader":

@@ -7,7 +7,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from pytikv.client.resource_control.bucket import Bucket
-from pytikv.client.resource_control.costs import Consumption, Costs, read_of_answer, write_bytes
+from pytikv.client.resource_control.costs import Consumption, cost_after, cost_before, read_of_answer, write_bytes
 from pytikv.client.resource_control.group import REPORT_S, Group
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
 from pytikv.proto import resource_manager_pb2 as rmpb
@@ -16,16 +16,15 @@ from pytikv.proto import resource_manager_pb2 as rmpb
 
 
 def test_a_read_costs_a_base_price_and_its_bytes() -> None:
-    costs = Costs()
-    assert costs.before(None).rru == pytest.approx(0.125 + 0.35)
-    assert costs.after(64 * 1024, 3.0, is_write=False).rru == pytest.approx(2.0)
+    assert cost_before(None).rru == pytest.approx(0.125 + 0.35)
+    assert cost_after(64 * 1024, 3.0, is_write=False).rru == pytest.approx(2.0)
 
 
 def test_a_write_costs_by_bytes_and_replicas() -> None:
-    one = Costs().before(1024)
+    one = cost_before(1024)
     assert one.wru == pytest.approx(1 + 0.7 + 1)
-    assert Costs().before(1024, replicas=3).wru == pytest.approx(3 * one.wru)
-    assert Costs().after(0, 50.0, is_write=True).total == 0
+    assert cost_before(1024, replicas=3).wru == pytest.approx(3 * one.wru)
+    assert cost_after(0, 50.0, is_write=True).total == 0
 
 
 def test_bytes_of_requests_and_responses() -> None:

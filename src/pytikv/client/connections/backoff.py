@@ -28,16 +28,15 @@ Errors name kinds of problems, never keys or values.
 from __future__ import annotations
 
 import copy
-import enum
 import random
-from typing import Final, NamedTuple
+from collections.abc import Mapping
+from typing import Final, Literal, NamedTuple
 
 from pytikv.client.resilience.retry_budget import RetryBudget
 from pytikv.errors import (
     ConnectionFailed,
     DeadlineExceeded,
     KeyLocked,
-    Outcome,
     Overloaded,
     RegionUnavailable,
     ServerError,
@@ -48,14 +47,7 @@ from pytikv.rt.interface import Runtime
 from pytikv.settings.policies import RetryPolicy
 
 _MAX_CAUSES: Final = 3
-
-
-class Jitter(enum.Enum):
-    """How a wait varies: not at all (NONE), by its second half (EQUAL), or completely (FULL)."""
-
-    NONE = "none"
-    EQUAL = "equal"
-    FULL = "full"
+_NO_WAITS: Final[Mapping[BackoffKind, int]] = {}
 
 
 class BackoffKind(NamedTuple):
@@ -64,43 +56,44 @@ class BackoffKind(NamedTuple):
     name: str
     base_ms: float
     cap_ms: float
-    jitter: Jitter
+    jitter: Literal["none", "equal", "full"]
+    """How a wait varies: not at all, by its second half, or completely."""
     error: type[TikvError]
     text: str
 
     def sleep_ms(self, used: int, rng: random.Random) -> float:
         """Return the wait after `used` earlier waits of this kind."""
         planned = min(self.cap_ms, self.base_ms * 2.0 ** min(used, 32))
-        if self.jitter is Jitter.EQUAL:
+        if self.jitter == "equal":
             return planned / 2 + rng.random() * planned / 2
-        return rng.random() * planned if self.jitter is Jitter.FULL else planned
+        return rng.random() * planned if self.jitter == "full" else planned
 
 
-_NO, _EQUAL = Jitter.NONE, Jitter.EQUAL
-
-TIKV_RPC: Final = BackoffKind("tikvRPC", 100, 2000, _EQUAL, ConnectionFailed, "the store could not be reached")
-PD_RPC: Final = BackoffKind("pdRPC", 50, 3000, _EQUAL, ConnectionFailed, "PD could not be reached")
-PD_BUSY: Final = BackoffKind("pdServerBusy", 100, 3000, _EQUAL, Overloaded, "PD refuses more requests")
-PD_NOT_READY: Final = BackoffKind("pdNotReady", 50, 1000, _EQUAL, RegionUnavailable, "PD is not ready")
-REGION_MISS: Final = BackoffKind("regionMiss", 2, 500, _NO, RegionUnavailable, "the region could not be found")
-REGION_SCHEDULING: Final = BackoffKind("regionScheduling", 2, 500, _NO, RegionUnavailable, "the region has no leader")
-SERVER_BUSY: Final = BackoffKind("tikvServerBusy", 100, 10_000, _EQUAL, Overloaded, "the store is busy")
-DISK_FULL: Final = BackoffKind("tikvDiskFull", 500, 5000, _NO, Overloaded, "the store's disk is full")
-RECOVERY_IN_PROGRESS: Final = BackoffKind(
-    "regionRecoveryInProgress", 100, 10_000, _EQUAL, RegionUnavailable, "the region is being recovered"
+TIKV_RPC: Final = BackoffKind("tikvRPC", 100, 2000, "equal", ConnectionFailed, "the store could not be reached")
+PD_RPC: Final = BackoffKind("pdRPC", 50, 3000, "equal", ConnectionFailed, "PD could not be reached")
+PD_BUSY: Final = BackoffKind("pdServerBusy", 100, 3000, "equal", Overloaded, "PD refuses more requests")
+PD_NOT_READY: Final = BackoffKind("pdNotReady", 50, 1000, "equal", RegionUnavailable, "PD is not ready")
+REGION_MISS: Final = BackoffKind("regionMiss", 2, 500, "none", RegionUnavailable, "the region could not be found")
+REGION_SCHEDULING: Final = BackoffKind(
+    "regionScheduling", 2, 500, "none", RegionUnavailable, "the region has no leader"
 )
-IS_WITNESS: Final = BackoffKind("isWitness", 1000, 10_000, _EQUAL, RegionUnavailable, "the peer is a witness")
-STALE_COMMAND: Final = BackoffKind("staleCommand", 2, 1000, _NO, RegionUnavailable, "the command was stale")
+SERVER_BUSY: Final = BackoffKind("tikvServerBusy", 100, 10_000, "equal", Overloaded, "the store is busy")
+DISK_FULL: Final = BackoffKind("tikvDiskFull", 500, 5000, "none", Overloaded, "the store's disk is full")
+RECOVERY_IN_PROGRESS: Final = BackoffKind(
+    "regionRecoveryInProgress", 100, 10_000, "equal", RegionUnavailable, "the region is being recovered"
+)
+IS_WITNESS: Final = BackoffKind("isWitness", 1000, 10_000, "equal", RegionUnavailable, "the peer is a witness")
+STALE_COMMAND: Final = BackoffKind("staleCommand", 2, 1000, "none", RegionUnavailable, "the command was stale")
 MAX_TS_NOT_SYNCED: Final = BackoffKind(
-    "maxTsNotSynced", 2, 500, _NO, RegionUnavailable, "the region has not synced its max_ts"
+    "maxTsNotSynced", 2, 500, "none", RegionUnavailable, "the region has not synced its max_ts"
 )
 REGION_NOT_INITIALIZED: Final = BackoffKind(
-    "regionNotInitialized", 2, 1000, _NO, RegionUnavailable, "the region is not initialised"
+    "regionNotInitialized", 2, 1000, "none", RegionUnavailable, "the region is not initialised"
 )
-TXN_LOCK: Final = BackoffKind("txnLock", 100, 3000, _EQUAL, KeyLocked, "a lock could not be resolved")
-TXN_LOCK_FAST: Final = BackoffKind("txnLockFast", 10, 3000, _EQUAL, KeyLocked, "a lock could not be resolved")
-TXN_NOT_FOUND: Final = BackoffKind("txnNotFound", 2, 500, _NO, KeyLocked, "a lock's transaction was not found")
-COMMIT_TS_LAG: Final = BackoffKind("commitTSLag", 2, 500, _NO, ServerError, "PD's time is behind")
+TXN_LOCK: Final = BackoffKind("txnLock", 100, 3000, "equal", KeyLocked, "a lock could not be resolved")
+TXN_LOCK_FAST: Final = BackoffKind("txnLockFast", 10, 3000, "equal", KeyLocked, "a lock could not be resolved")
+TXN_NOT_FOUND: Final = BackoffKind("txnNotFound", 2, 500, "none", KeyLocked, "a lock's transaction was not found")
+COMMIT_TS_LAG: Final = BackoffKind("commitTSLag", 2, 500, "none", ServerError, "PD's time is behind")
 
 
 _NOT_RETRIES: Final = frozenset((TXN_LOCK, TXN_LOCK_FAST, TXN_NOT_FOUND, COMMIT_TS_LAG))
@@ -129,8 +122,7 @@ class RetryRules:
             return kind
         base_ms = kind.base_ms if other.base_ms is None else other.base_ms
         cap_ms = max(base_ms, kind.cap_ms) if other.cap_ms is None else other.cap_ms
-        jitter = kind.jitter if other.jitter is None else Jitter(other.jitter)
-        return kind._replace(base_ms=base_ms, cap_ms=cap_ms, jitter=jitter)
+        return kind._replace(base_ms=base_ms, cap_ms=cap_ms, jitter=other.jitter or kind.jitter)
 
     def refuses(self, kind: BackoffKind, tries: int, slept_ms: float, now: float, *, is_free: bool = False) -> str:
         """Return why a call may not be retried after `tries` retries, or an empty string.
@@ -167,8 +159,9 @@ class Backoffer:
         self.rules = rules
         self.deadline = deadline
         self.total_slept_s = 0.0
-        self._used: dict[BackoffKind, int] | None = None
-        self._slept_ms: dict[BackoffKind, float] = {}
+        # These two are replaced, never changed, so that forks share them and most calls allocate none.
+        self._used: Mapping[BackoffKind, int] = _NO_WAITS
+        self._slept_ms: Mapping[BackoffKind, float] = _NO_WAITS
         self.causes: tuple[str, ...] = ()
         """The last three causes, oldest first."""
         self._main_cause = ""
@@ -176,7 +169,7 @@ class Backoffer:
 
     def uses(self, kind: BackoffKind) -> int:
         """Return how often there was a wait of `kind`."""
-        return 0 if self._used is None else self._used.get(kind, 0)
+        return self._used.get(kind, 0)
 
     def leave_budget(self) -> None:
         """Take no further retries from the client's budget. The limits of one call still apply."""
@@ -205,10 +198,8 @@ class Backoffer:
         not count in the client's budget.
         """
         self.note(cause)
-        if self._used is None:
-            self._used = {}
-        used = self._used.get(kind, 0)
-        self._used[kind] = used + 1
+        used = self.uses(kind)
+        self._used = {**self._used, kind: used + 1}
         rt = self._rt
         row = kind if self.rules is None else self._allowed(self.rules, kind, is_free)
         seconds = max(row.sleep_ms(used, rt.rng) / 1000, at_least_s)
@@ -222,12 +213,12 @@ class Backoffer:
         if seconds >= left:
             if at_least_s >= left > 0:
                 # The store asked for more time than is left, so the error should name this kind.
-                self._slept_ms.setdefault(kind, 0.0)
+                self._slept_ms = {**self._slept_ms, kind: slept_ms}
                 raise self.exhausted()
             if left * 1000 <= max(row.base_ms, 1.0):
                 raise self.exhausted()
             seconds = left / 2
-        self._slept_ms[kind] = slept_ms + seconds * 1000
+        self._slept_ms = {**self._slept_ms, kind: slept_ms + seconds * 1000}
         self.total_slept_s += seconds
         if kind is self._longest():
             self._main_cause = self.causes[-1]
@@ -235,7 +226,7 @@ class Backoffer:
 
     def _allowed(self, rules: RetryRules, kind: BackoffKind, is_free: bool) -> BackoffKind:
         """Return the row for a kind. Raises its error if the rules allow no further retry."""
-        tries = sum(count for one, count in (self._used or {}).items() if one not in _NOT_RETRIES)
+        tries = sum(count for one, count in self._used.items() if one not in _NOT_RETRIES)
         why = rules.refuses(kind, tries, self._retrying_ms(), self._rt.now(), is_free=is_free)
         if why:
             raise kind.error(f"{kind.text}, and {why}; last causes: {'; '.join(self.causes)}", retryable=True)
@@ -247,7 +238,7 @@ class Backoffer:
     def _retrying_ms(self) -> float:
         return sum(slept_ms for kind, slept_ms in self._slept_ms.items() if kind not in _NOT_RETRIES)
 
-    def exhausted(self, cause: object | None = None, *, outcome: Outcome | None = None) -> TikvError:
+    def exhausted(self, cause: object | None = None) -> TikvError:
         """Return the error that ends the call: that of the kind that waited longest, or DeadlineExceeded."""
         if cause is not None:
             self.note(cause)
@@ -257,22 +248,19 @@ class Backoffer:
             told = (self._main_cause, *told)
         causes = f"; last causes: {'; '.join(told)}" if told else ""
         if not self._slept_ms:
-            return DeadlineExceeded(f"the call timed out{causes}", outcome=outcome)
+            return DeadlineExceeded(f"the call timed out{causes}")
         kind = self._longest()
-        waits = ", ".join(f"{kind.name} {count}x" for kind, count in (self._used or {}).items())
+        waits = ", ".join(f"{kind.name} {count}x" for kind, count in self._used.items())
         text = f"{kind.text}, and the call timed out (waited {self.total_slept_s:.3g} s: {waits}){causes}"
         error = kind.error(text)
         error.retryable = True
-        if outcome is not None:
-            error.outcome = outcome
         return error
 
     def fork(self) -> Backoffer:
         """Return a copy for one parallel part of the call."""
         child = Backoffer(self._rt, self.deadline, self.rules)
         child.total_slept_s = self.total_slept_s
-        if self._used is not None:
-            child._used, child._slept_ms = self._used.copy(), self._slept_ms.copy()
+        child._used, child._slept_ms = self._used, self._slept_ms
         child.causes, child._main_cause = self.causes, self._main_cause
         return child
 

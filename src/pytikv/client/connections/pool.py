@@ -11,7 +11,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Coroutine, Iterable
 from functools import partial
-from typing import Any, Final, NamedTuple
+from typing import Any, Final
 
 from google.protobuf.message import DecodeError
 
@@ -20,7 +20,7 @@ from pytikv.client.connections.leases import LeasedChannels
 from pytikv.client.connections.shared_channels import SharedChannels
 from pytikv.client.connections.tokens import TokenSource
 from pytikv.errors import ConnectionFailed, DeadlineExceeded, Overloaded
-from pytikv.observe.state import AddressStats
+from pytikv.observe.state import AddressStats, ClusterStats
 from pytikv.proto import health_pb2 as health
 from pytikv.rt.interface import Runtime
 from pytikv.rt.tls import TlsContext
@@ -31,15 +31,6 @@ _HEALTH_CHECK: Final = b"/grpc.health.v1.Health/Check"
 
 
 GetChannel = Callable[[str, float], Coroutine[Any, Any, ClientChannel]]
-
-
-class PoolStats(NamedTuple):
-    """State of a pool."""
-
-    addresses: tuple[AddressStats, ...]
-    max_connections: int
-    waiting: int
-    """Calls that wait for a connection."""
 
 
 async def _with_token(tokens: TokenSource, get_channel: GetChannel, address: str, deadline: float) -> ClientChannel:
@@ -146,12 +137,12 @@ class ConnectionPool:
         channels = self._connector.channels_of(self._connector.address(address))
         return any(channel.in_flight and channel.heard_at > max(began, channel.opened_at) for channel in channels)
 
-    def stats(self) -> PoolStats:
-        """Return the number of open connections and of waiting calls."""
+    def stats(self, target: str = "") -> ClusterStats:
+        """Return the pool's part of a client's state: open connections and waiting calls."""
         connector = self._connector
         channels = [(state, connector.channels_of(state)) for state in connector.states()]
         addresses = tuple(self._stats_of(state, every) for state, every in channels if every)
-        return PoolStats(addresses, self._settings.max_connections, len(connector.slots.waiters))
+        return ClusterStats(target, addresses, self._settings.max_connections, len(connector.slots.waiters))
 
     def _stats_of(self, state: Address, every: list[ClientChannel]) -> AddressStats:
         usable = [channel for channel in every if channel.usable]

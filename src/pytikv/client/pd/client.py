@@ -1,4 +1,4 @@
-"""Requests to PD: regions, stores, keyspaces, the cluster id, and (through `tso`) timestamps.
+"""Requests to PD: regions, stores, the cluster id, and (through `tso`) timestamps. See also `keyspaces`.
 
 A `PdClient` finds the leader among the endpoints and the members that they name, and sends unary requests to the
 leader. If a request fails, the client looks for the leader again. The first retry is immediate, because there often is
@@ -43,7 +43,6 @@ from pytikv.client.connections.rpc_errors import lost_write
 from pytikv.client.connections.rpcs import UNVERSIONED_PD_WRITES, is_write_name
 from pytikv.client.connections.shared_loads import SharedLoads
 from pytikv.client.pd.discovery import Round, ask_members
-from pytikv.client.pd.keyspaces import LOAD_KEYSPACE, find_keyspace, usable_id
 from pytikv.client.pd.members import Members, Way
 from pytikv.client.pd.messages import region_from, regions_from_scan, store_from
 from pytikv.client.pd.region_queries import RegionQueries, RegionQuery
@@ -65,6 +64,8 @@ from pytikv.rt.interface import Runtime
 from pytikv.rt.tracebacks import to_keep
 from pytikv.types import Region, Store
 from pytikv.wire.errors import ConnectionLost, RpcError, Status
+
+LOAD_KEYSPACE: Final = "/keyspacepb.Keyspace/LoadKeyspace"
 
 _PD: Final = "/pdpb.PD/"
 _REFRESH_S: Final = 60.0
@@ -311,10 +312,6 @@ class PdClient:
             is_accused = True
             try:
                 answer = await self._ask(way, path, request.SerializeToString(), response, deadline)
-                if is_write_name(method) and header_error(answer.header) is None:
-                    count_writes()
-                self._check(answer, method, way)
-                return answer
             except Refused as error:
                 # If the request has failed before, there is no other leader to try.
                 if failures:
@@ -344,8 +341,11 @@ class PdClient:
                 if accuses_leader(error, rt.now() - self._heard_at):
                     self._members.leader_failed(leader)
                 raise
-            except _NotNow as error:
-                await backoffer.backoff(error.kind, error)
+            else:
+                kind = self._check(answer.header, method, way)
+                if kind is None:
+                    return answer
+                await backoffer.backoff(kind, answer.header.error.message or "the cluster is not bootstrapped")
                 continue
             failures += 1
             if is_accused:
@@ -379,18 +379,20 @@ class PdClient:
         except DecodeError:
             raise ServerError(f"PD's answer to {path.rpartition('/')[2]} is not valid protobuf") from None
 
-    def _check(self, answer: _Response, method: str, way: Way) -> None:
-        self.check_cluster(way.address, answer.header)
-        error = header_error(answer.header)
+    def _check(self, header: pdpb.ResponseHeader, method: str, way: Way) -> BackoffKind | None:
+        """Return how to wait if the leader cannot serve the request yet. Raises the errors that no method expects."""
+        error = header_error(header)
+        if error is None and is_write_name(method):
+            count_writes()
+        self.check_cluster(way.address, header)
         if error is None or error.type in _LEFT_TO_METHODS:
-            return
+            return None
         if way.metadata:
             self._members.leader_failed(way.address)
         kind = reason_to_wait(error)
-        if kind is not None:
-            raise _NotNow(error.message or "the cluster is not bootstrapped", kind)
-        if method != "GetStore":
-            check_header(answer.header, method)
+        if kind is None and method != "GetStore":
+            check_header(header, method)
+        return kind
 
     # --- regions ------------------------------------------------------------------------------------------------------
 
@@ -438,7 +440,7 @@ class PdClient:
 
         return await self.loads.run(("ScanRegions", start_key, end_key, limit), load, deadline)
 
-    # --- stores and keyspaces -----------------------------------------------------------------------------------------
+    # --- stores -------------------------------------------------------------------------------------------------------
 
     async def get_store(self, store_id: int, deadline: float) -> Store | None:
         """Return a store, or None if PD does not know it. A store that has left the cluster has `state` 2."""
@@ -455,9 +457,8 @@ class PdClient:
             return store_from(answer.store) if answer.store.id else None
         if error.type == pdpb.STORE_TOMBSTONE:
             return Store(store_id, "", state=_TOMBSTONE)
-        if "not found" in error.message:
-            return None
-        check_header(answer.header, "GetStore")
+        if "not found" not in error.message:
+            check_header(answer.header, "GetStore")
         return None
 
     async def get_all_stores(self, deadline: float) -> list[Store]:
@@ -470,13 +471,6 @@ class PdClient:
 
         return await self.loads.run("GetAllStores", load, deadline)
 
-    async def load_keyspace(self, name: str, deadline: float, *, needs_timestamps: bool = False) -> int:
-        """Return the id of a keyspace. Raises ConfigError if the keyspace does not exist or is not enabled.
-
-        With `needs_timestamps` also if the keyspace does not use the clock that `tso` reads.
-        """
-        return usable_id(await find_keyspace(self, name, deadline), name, needs_timestamps=needs_timestamps)
-
 
 _LEFT_TO_METHODS: Final = frozenset({pdpb.REGION_NOT_FOUND, pdpb.ENTRY_NOT_FOUND, pdpb.STORE_TOMBSTONE})
 
@@ -488,11 +482,3 @@ def _on_lost_write(method: str, way: Way, error: RpcError) -> None:
     has_response = not (is_timeout or isinstance(error, ConnectionLost))
     if way.metadata and method in UNVERSIONED_PD_WRITES and not has_response:
         raise lost_write(f"{way.address}: {method}: {error}", is_timeout=is_timeout, is_forwarded=True) from None
-
-
-class _NotNow(TikvError):
-    """PD's leader cannot serve the request yet. Internal."""
-
-    def __init__(self, message: str, kind: BackoffKind) -> None:
-        super().__init__(message)
-        self.kind = kind

@@ -3,23 +3,16 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Any, Generic, Protocol, TypeVar
+from typing import Any, Generic, TypeVar
 
 from google.protobuf.message import DecodeError, Message
 
+from pytikv.client.pd.client import PdClient
 from pytikv.proto import etcdserverpb_pb2 as etcd
 from pytikv.proto import keyspacepb_pb2 as keyspacepb
 from pytikv.proto import pdpb_pb2 as pdpb
 
 AnswerT = TypeVar("AnswerT")
-
-
-class _Pd(Protocol):
-    """The part of `PdClient` that is used here."""
-
-    @property
-    def cluster_id(self) -> int: ...
-    async def call(self, path: str, request: Any, response: Callable[[bytes], Any], deadline: float) -> Any: ...
 
 
 class _Request:
@@ -38,20 +31,20 @@ class _Answer(Generic[AnswerT]):
         self.message = message
 
 
-async def call_etcd(pd: _Pd, method: str, request: Message, parse: Callable[[bytes], Any], deadline: float) -> Any:
+async def call_etcd(pd: PdClient, method: str, request: Message, parse: Callable[[bytes], Any], deadline: float) -> Any:
     """Call a method of etcd's KV service, and return the parsed response. Raises like `PdClient`."""
     path = f"/etcdserverpb.KV/{method}"
     answer = await pd.call(path, _Request(request), lambda data: _Answer(parse(data)), deadline)
     return answer.message
 
 
-async def read_range(pd: _Pd, key: str, deadline: float, *, end: str = "") -> Any:
+async def read_range(pd: PdClient, key: str, deadline: float, *, end: str = "") -> Any:
     """Return a list with the pair of `key`, or with the first pair before `end`. It is empty if there is none."""
     request = etcd.RangeRequest(key=key.encode(), range_end=end.encode(), limit=1)
     return (await call_etcd(pd, "Range", request, etcd.RangeResponse.FromString, deadline)).kvs
 
 
-async def stored_keyspace(pd: _Pd, name: str, deadline: float) -> keyspacepb.KeyspaceMeta | None:
+async def stored_keyspace(pd: PdClient, name: str, deadline: float) -> keyspacepb.KeyspaceMeta | None:
     """Return a keyspace as PD has stored it, or None. Source of the keys: pd pkg/utils/keypath."""
     root = f"/pd/{pd.cluster_id}/keyspaces"
     ids = await read_range(pd, f"{root}/id/{name}", deadline)

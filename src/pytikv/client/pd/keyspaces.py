@@ -2,31 +2,19 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
-from typing import Any, Final, Protocol
+from typing import Final
 
+from pytikv.client.pd.client import LOAD_KEYSPACE, PdClient
 from pytikv.client.pd.status import header_error
 from pytikv.errors import ConfigError, ConnectionFailed
 from pytikv.proto import keyspacepb_pb2 as keyspacepb
 
-LOAD_KEYSPACE: Final = "/keyspacepb.Keyspace/LoadKeyspace"
 _TSO_GROUP: Final = "tso_keyspace_group_id"  # in a keyspace's config; pd pkg/keyspace/keyspace.go
 
 
-class _Pd(Protocol):
-    """The part of `PdClient` that is used here."""
-
-    @property
-    def cluster_id(self) -> int: ...
-    @property
-    def detour(self) -> str | None: ...
-    async def call(self, path: str, request: Any, response: Callable[[bytes], Any], deadline: float) -> Any: ...
-
-
-async def find_keyspace(pd: _Pd, name: str, deadline: float) -> keyspacepb.KeyspaceMeta:
+async def _find(pd: PdClient, name: str, deadline: float) -> keyspacepb.KeyspaceMeta:
     """Return a keyspace. Raises like `PdClient`, and ConfigError if the keyspace does not exist."""
     request = keyspacepb.LoadKeyspaceRequest(name=name)
-    answer: keyspacepb.LoadKeyspaceResponse
     try:
         answer = await pd.call(LOAD_KEYSPACE, request, keyspacepb.LoadKeyspaceResponse.FromString, deadline)
     except ConnectionFailed as failure:
@@ -49,11 +37,12 @@ async def find_keyspace(pd: _Pd, name: str, deadline: float) -> keyspacepb.Keysp
     return answer.keyspace
 
 
-def usable_id(keyspace: keyspacepb.KeyspaceMeta, name: str, *, needs_timestamps: bool) -> int:
-    """Return the id of the keyspace `name`. Raises ConfigError if the keyspace is not enabled.
+async def load_keyspace(pd: PdClient, name: str, deadline: float, *, needs_timestamps: bool = False) -> int:
+    """Return the id of a keyspace. Raises ConfigError if the keyspace does not exist or is not enabled.
 
     With `needs_timestamps` also if the keyspace does not use PD's default clock.
     """
+    keyspace = await _find(pd, name, deadline)
     if keyspace.state != keyspacepb.ENABLED:
         state = keyspacepb.KeyspaceState.Name(keyspace.state)
         raise ConfigError(f"keyspace {name!r} is {state.lower()}")

@@ -105,13 +105,7 @@ class Members:
         self.cluster_id = cluster_id
         """0 until the first response."""
         self._searches = 0
-        self._last_leader: str | None = None
-
-    @property
-    def leader(self) -> str | None:
-        """The leader's address, if it is known."""
-        way = self.way
-        return None if way is None else way.leader
+        self._last_leader: tuple[str, ...] = ()  # empty until one is known
 
     def begin_search(self) -> int:
         """Return the `turn` for a search: how many others began since a leader was last found.
@@ -123,9 +117,7 @@ class Members:
 
     def candidates(self, turn: int = 0) -> list[str]:
         """Return the addresses to ask for the leader: the last leader, members, endpoints; rotated by `turn`."""
-        leader = self.leader or self._last_leader
-        first = (leader,) if leader is not None else ()
-        addresses = list(dict.fromkeys((*first, *self.known, *self.endpoints)))
+        addresses = list(dict.fromkeys((*self._last_leader, *self.known, *self.endpoints)))
         turn %= len(addresses)
         return addresses[turn:] + addresses[:turn]
 
@@ -139,7 +131,8 @@ class Members:
         if answer.members:
             self.known = answer.members
         if answer.leader is not None:
-            leader = self._last_leader = answer.leader
+            leader = answer.leader
+            self._last_leader = (leader,)
             self.way = self._through(answer.asked, leader) if leader in avoid else Way(leader, leader)
             self._searches = 0
 

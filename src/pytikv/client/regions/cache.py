@@ -241,7 +241,7 @@ class RegionCache:
 
         `leader_store_id` is the leader's store if `meta.leader` is None.
         """
-        region = self._build(meta, leader_store_id)
+        region = self.build(meta, leader_store_id)
         if region is None:
             return None
         with self._lock:
@@ -316,11 +316,8 @@ class RegionCache:
             self.invalidate(region, now)
         return False
 
-    def apart(self, meta: Region) -> CachedRegion | None:
+    def build(self, meta: Region, leader_store_id: int | None = None) -> CachedRegion | None:
         """Return a region that is not in the cache, or None if it has no peers."""
-        return self._build(meta, None)
-
-    def _build(self, meta: Region, leader_store_id: int | None) -> CachedRegion | None:
         routes = tuple(Route(peer, self._store_of(peer.store_id)) for peer in meta.peers)
         if not routes:
             return None

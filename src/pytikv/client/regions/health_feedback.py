@@ -17,27 +17,16 @@ from google.protobuf.message import DecodeError
 
 from pytikv.client.regions.stores import StoreCache
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
-from pytikv.rt.interface import Runtime
 
 SLOW_SCORE: Final = 80
 AVOIDED_S: Final = 10.0
 
 
-class HealthFeedbacks:
-    """Receives the feedback of all connections, from any thread."""
-
-    def __init__(self, rt: Runtime) -> None:
-        self._rt = rt
-        self.stores: StoreCache | None = None
-        """The store cache. The cache is set later, because it needs the connections; until then feedback is ignored."""
-
-    def take(self, data: bytes) -> None:
-        """Handle a serialized HealthFeedback. Never raises."""
-        if self.stores is None:
-            return
-        try:
-            feedback = kvrpcpb.HealthFeedback.FromString(data)
-        except DecodeError:
-            return
-        if feedback.slow_score >= SLOW_SCORE and self.stores.knows(feedback.store_id):
-            self.stores.mark_slow(feedback.store_id, self._rt.now(), AVOIDED_S)
+def take_feedback(stores: StoreCache, data: bytes, now: float) -> None:
+    """Handle a serialized HealthFeedback, from any thread. Never raises."""
+    try:
+        feedback = kvrpcpb.HealthFeedback.FromString(data)
+    except DecodeError:
+        return
+    if feedback.slow_score >= SLOW_SCORE and stores.knows(feedback.store_id):
+        stores.mark_slow(feedback.store_id, now, AVOIDED_S)

@@ -174,4 +174,4 @@ class RegionLoader:
         """Insert a region into the cache. Return the region if it is too old for the cache."""
         if meta is None or self._regions.insert(meta, self._rt.now()) is not None:
             return None
-        return self._regions.apart(meta)
+        return self._regions.build(meta)

@@ -63,13 +63,19 @@ def is_tiflash(labels: Labels) -> bool:
     return not _TIFLASH.isdisjoint(labels)
 
 
+class ReadAs(enum.Enum):
+    """The role in which a replica is asked. The value is the field of `kvrpcpb.Context` that says so."""
+
+    LEADER = b""
+    REPLICA = b"\x60\x01"  # field 12, replica_read: true
+    STALE = b"\x88\x01\x01"  # field 17, stale_read: true
+
+
 class Choice(NamedTuple):
-    """The replica to ask, and the flags of the request for a replica read or a stale read."""
+    """The replica to ask, and in which role."""
 
     peer: Peer
-    is_leader: bool
-    is_replica_read: bool
-    is_stale_read: bool = False
+    read_as: ReadAs = ReadAs.LEADER
 
 
 @dataclasses.dataclass(slots=True)
@@ -138,10 +144,9 @@ class ReplicaSelector:
         others = self._untried_voters() if self._policy == "leader" else self._readable()
         return any(one.id != peer.id and self._health(one) < Health.UNREACHABLE for one in others)
 
-    def asked(self, peer: Peer) -> Choice:
+    def asked(self, peer: Peer) -> None:
         """Count an attempt at `peer` as the leader that was made without `next`."""
         self._of(peer).attempts += 1
-        return Choice(peer, True, False)
 
     def on_leader(self, leader: Peer) -> bool:
         """Note the leader that a store named.
@@ -197,14 +202,14 @@ class ReplicaSelector:
     def _next_for_leader(self) -> Choice | None:
         leader = self.leader
         if leader is not None and self._can_serve(leader) and self._health(leader) < Health.UNREACHABLE:
-            return Choice(leader, True, False)
+            return Choice(leader)
         # A voter that is not the leader names it. Each is asked once, healthy replicas first.
         others = self._untried_voters()
         if others:
-            return Choice(min(others, key=self._health), True, False)
+            return Choice(min(others, key=self._health))
         # All were asked or seem unreachable; the leader may be back.
         if leader is not None and self._can_serve(leader):
-            return Choice(leader, True, False)
+            return Choice(leader)
         return None
 
     def _untried_voters(self) -> list[Peer]:
@@ -228,10 +233,10 @@ class ReplicaSelector:
 
     def _best(self, peers: list[Peer]) -> Choice:
         peer = min(peers, key=self._rank)
-        is_leader = self.leader is not None and peer.id == self.leader.id
         if self._is_stale_read:
-            return Choice(peer, is_leader, False, True)
-        return Choice(peer, is_leader, not is_leader)
+            return Choice(peer, ReadAs.STALE)
+        is_leader = self.leader is not None and peer.id == self.leader.id
+        return Choice(peer) if is_leader else Choice(peer, ReadAs.REPLICA)
 
     def _rank(self, peer: Peer) -> tuple[float, ...]:
         """Return the sort key of a peer; the smallest is asked first."""

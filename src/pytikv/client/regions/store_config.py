@@ -76,11 +76,7 @@ def agreed_version(found: Storage | None, config: ClientConfig, *, is_raw: bool)
 
 
 class _Found(Exception):
-    """Ends the questions to the other stores."""
-
-    def __init__(self, storage: Storage) -> None:
-        super().__init__()
-        self.storage = storage
+    """Raised with the first `Storage` that a store names, to end the questions to the others."""
 
 
 def _may_tell_later(errors: Sequence[Exception]) -> bool:
@@ -138,7 +134,7 @@ class StoreConfigs:
         try:
             await self._rt.gather(*(ask(turn) for turn in range(len(stores))))
         except _Found as found:
-            return found.storage
+            return Storage(found.args[0])
         errors = [failure.result() for failure in failures]
         if _may_tell_later(errors):
             raise ConnectionFailed(f"no store has named its API version: {errors[-1] if errors else 'PD knows none'}")

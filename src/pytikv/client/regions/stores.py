@@ -37,7 +37,6 @@ from pytikv.client.pd.client import PdClient
 from pytikv.client.regions.replica_selector import Health, StoreView
 from pytikv.client.regions.slowness import Pace
 from pytikv.errors import RegionUnavailable, TikvError
-from pytikv.observe.state import StoreStats
 from pytikv.rt.interface import Runtime
 from pytikv.rt.locks import mutex
 from pytikv.rt.shared import SharedFuture
@@ -163,13 +162,10 @@ class StoreCache:
         """Return all stores in the cache."""
         return list(self._stores.values())
 
-    def stats(self) -> tuple[StoreStats, ...]:
-        """Return the state of each store."""
+    def avoided(self) -> tuple[tuple[str, bool], ...]:
+        """Return the address of each store that has one, and whether the store is avoided."""
         now = self._rt.now()
-        return tuple(
-            StoreStats(store.id, store.address, store.state, store.failures, store.is_avoided(now))
-            for store in self.entries()
-        )
+        return tuple((store.address, store.is_avoided(now)) for store in self.entries() if store.address)
 
     def put(self, meta: Store) -> CachedStore:
         """Update a store from PD's data."""

@@ -11,6 +11,7 @@ import functools
 import logging
 import math
 import weakref
+from collections.abc import Callable
 from contextlib import AbstractContextManager
 from typing import TYPE_CHECKING, Final, Protocol
 
@@ -23,10 +24,11 @@ from pytikv.client.connections.pool import ConnectionPool
 from pytikv.client.connections.redirected import with_addresses
 from pytikv.client.connections.tokens import TokenSource
 from pytikv.client.pd.client import PdClient
+from pytikv.client.pd.keyspaces import load_keyspace
 from pytikv.client.regions.assumed_version import AssumedVersion
 from pytikv.client.regions.cache import RegionCache
 from pytikv.client.regions.features import OLDEST_TESTED, untested_versions
-from pytikv.client.regions.health_feedback import HealthFeedbacks
+from pytikv.client.regions.health_feedback import take_feedback
 from pytikv.client.regions.loader import RegionLoader
 from pytikv.client.regions.refresher import RegionRefresher
 from pytikv.client.regions.store_config import StoreConfigs, agreed_version
@@ -134,15 +136,11 @@ class Cluster:
 
     def stats(self, target: str) -> ClusterStats:
         """Return the present connections, regions and stores. `target` names the cluster."""
-        pool, guards = self.connections.stats(), self.guards
+        guards = self.guards
         budget = None if guards is None else guards.budget
-        return ClusterStats(
-            target,
-            connections=pool.addresses,
-            max_connections=pool.max_connections,
-            waiting=pool.waiting,
+        return self.connections.stats(target)._replace(
             regions=len(self.regions),
-            stores=self.stores.stats(),
+            avoided=self.stores.avoided(),
             guards=() if guards is None else tuple(guards.snapshot()),
             retry_tokens=None if budget is None else budget.tokens,
         )
@@ -168,13 +166,13 @@ class Cluster:
 
 
 def _pool(
-    rt: Runtime, target: Target, config: ClientConfig, tls: TlsContext | None, feedbacks: HealthFeedbacks
+    rt: Runtime, target: Target, config: ClientConfig, tls: TlsContext | None, on_feedback: Callable[[bytes], None]
 ) -> ConnectionPool:
     channel = ChannelConfig(
         max_message_bytes=config.max_message_bytes,
         keepalive=config.keepalive_time,
         keepalive_timeout=config.keepalive_timeout,
-        on_health_feedback=feedbacks.take,
+        on_health_feedback=on_feedback,
         # Behind a proxy, a cut link still accepts connections. A write that is sent into one has an unknown outcome.
         waits_for_settings=config.forwarding,
         # A write is repeated on another way, so no other thread may keep its first copy waiting in a cut link.
@@ -238,7 +236,7 @@ async def connect_cluster(
             return cluster, api.raw_v1() if is_raw else api.txn_v1()
         keyspace_id = api.DEFAULT_KEYSPACE_ID
         if config.keyspace not in (None, "DEFAULT"):
-            keyspace_id = await cluster.pd.load_keyspace(config.keyspace, deadline, needs_timestamps=not is_raw)
+            keyspace_id = await load_keyspace(cluster.pd, config.keyspace, deadline, needs_timestamps=not is_raw)
         return cluster, api.v2(keyspace_id, is_raw=is_raw)
     except BaseException:
         await cluster.close()
@@ -278,8 +276,8 @@ async def open_cluster(rt: Runtime, target: Target, config: ClientConfig) -> Clu
 
 async def _open(rt: Runtime, target: Target, tls: TlsContext | None, config: ClientConfig, deadline: float) -> Cluster:
     rt = with_addresses(rt, config.addresses)
-    feedbacks = HealthFeedbacks(rt)
-    pool = _pool(rt, target, config, tls, feedbacks)
+    # `stores` needs the pool, and exists before the first connection is opened.
+    pool = _pool(rt, target, config, tls, lambda data: take_feedback(stores, data, rt.now()))
     guards = _guards(rt, config)
     rules = RetryRules.of(config.retry, guards.budget if guards is not None else None)
     pd = PdClient(
@@ -292,9 +290,9 @@ async def _open(rt: Runtime, target: Target, tls: TlsContext | None, config: Cli
         guards=guards,
         forwarding=config.forwarding,
     )
+    stores = _stores(rt, config, pd, pool, guards)
     try:
         await pd.connect(deadline)
-        stores = feedbacks.stores = _stores(rt, config, pd, pool, guards)
         for meta in await pd.get_all_stores(deadline):
             stores.put(meta)
     except BaseException:

@@ -13,10 +13,10 @@ Requests contain the cluster id, so that a store of another cluster at the same 
 
 from __future__ import annotations
 
-import enum
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from pytikv.calls.context import CallContext
+from pytikv.client.regions.replica_selector import ReadAs
 from pytikv.codec.api import KeyCodec
 from pytikv.codec.envelope import varint
 from pytikv.codec.hot_raw import context_field
@@ -34,14 +34,6 @@ _ROUNDING_S: Final = 0.001
 PRIORITIES: Final = {"normal": kvrpcpb.Normal, "low": kvrpcpb.Low, "high": kvrpcpb.High}
 _MAX_EXECUTION_MS: Final = b"\x70"  # field 14, varint
 _IS_RETRY: Final = b"\xa0\x01\x01"  # field 20, true
-
-
-class ReadAs(enum.Enum):
-    """The fields of a request for its kind of replica."""
-
-    LEADER = b""
-    REPLICA = b"\x60\x01"  # field 12, replica_read: true
-    STALE = b"\x88\x01\x01"  # field 17, stale_read: true
 
 
 # Each request needs this. Looking up a member of an enum is slow.

@@ -14,9 +14,9 @@ from pytikv.client.connections import rpcs
 from pytikv.client.connections.pool import ConnectionPool
 from pytikv.client.regions import slowness
 from pytikv.client.regions.cache import CachedRegion, Route
-from pytikv.client.regions.replica_selector import is_tiflash
+from pytikv.client.regions.replica_selector import ReadAs, is_tiflash
 from pytikv.client.requests.call import Request
-from pytikv.client.requests.contexts import ContextMaker, ReadAs
+from pytikv.client.requests.contexts import ContextMaker
 from pytikv.errors import ClientClosed, TikvError
 from pytikv.observe.telemetry import forget_record
 from pytikv.rt.interface import Runtime

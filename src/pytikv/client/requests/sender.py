@@ -26,16 +26,16 @@ from typing import Any, Final
 from pytikv._interrupts import is_interrupt
 from pytikv.calls.current import current_context
 from pytikv.client.connections.backoff import Backoffer, RetryRules
-from pytikv.client.connections.middleware import AnyPool
+from pytikv.client.connections.middleware import AnyChannel, AnyPool
 from pytikv.client.connections.rpcs import RAW_COPROCESSOR, Kind, Rpc
 from pytikv.client.regions.cache import CachedRegion, Route
-from pytikv.client.regions.replica_selector import Choice, Health, ReplicaSelector, StoreView, is_tiflash
+from pytikv.client.regions.replica_selector import Choice, Health, ReadAs, ReplicaSelector, StoreView, is_tiflash
 from pytikv.client.regions.stores import CachedStore
 from pytikv.client.requests.attempt_time import LONG_AND_REPEATABLE, attempt_deadline, second_replica_delay_s
 from pytikv.client.requests.background_limits import current_limits
 from pytikv.client.requests.call import Asked, Call, RegionStale, Request, RpcResult, response_in
 from pytikv.client.requests.cluster import Cluster
-from pytikv.client.requests.contexts import NO_EXTRA, ContextMaker, Extra, ReadAs
+from pytikv.client.requests.contexts import NO_EXTRA, ContextMaker, Extra
 from pytikv.client.requests.failures import FailureHandler
 from pytikv.client.requests.read_times import ReadTimes
 from pytikv.client.resilience.admission import StillQueued
@@ -183,7 +183,7 @@ class RequestSender(FailureHandler):
             return None
         if self._rt.now() >= route.store.sound_until and not await self._is_usable(request, choice):
             return None
-        region, read_as, began = request.region, _read_as(choice), self._rt.now()
+        region, read_as, began = request.region, choice.read_as, self._rt.now()
         result = await self._ask(request, route, read_as, is_dedicated)
         data = response_in(request.rpc, result)
         if data is None:
@@ -210,44 +210,45 @@ class RequestSender(FailureHandler):
         send = partial(ask, request, route, read_as, is_dedicated)
         return limits.run(request.region.id, route.store.id, request.call.backoffer, send)
 
-    async def _ask_now(
-        self, request: Request, route: Route, read_as: ReadAs, is_dedicated: bool, is_queueing: bool = False
-    ) -> RpcResult:
-        rpc, call, store, now = request.rpc, request.call, route.store, self._rt.now()
-        deadline = attempt_deadline(request, store.id, now, self._config.rpc_timeout)
-        if deadline <= now:
-            raise call.backoffer.exhausted()
-        is_retry = call.lost > call.explained
-        context = self._contexts.make(
-            request.region.meta, route, deadline - now, request.extra, call.context, read_as, is_retry
-        )
-        data = context + request.body
-        try:
-            if call.prepare is not None:
-                data += await call.prepare(store.id, deadline)
-            way = request.way = store.way
-            if is_dedicated:
-                return await self._ask_alone(request, way, data, deadline)
-            if rpc.slot and not call.needs_own_stream:
-                channel = await self._pool.channel(way, deadline)
-                answer = await channel.batch(rpc.slot, data, deadline)
-            else:
-                # TiKV forwards this RPC only within BatchCommands. A forwarder would run the unary call itself.
-                channel = await self._pool.channel(store.address if rpc is RAW_COPROCESSOR else way, deadline)
-                answer = await _unary(channel, request, data, deadline)
-        except (RpcError, ConnectionFailed) as error:
-            request.waited_s = self._rt.now() - now
-            return to_keep(error)
-        except StillQueued:
-            if is_queueing or self._rt.now() >= call.backoffer.deadline:
+    async def _ask_now(self, request: Request, route: Route, read_as: ReadAs, is_dedicated: bool) -> RpcResult:
+        rpc, call, store = request.rpc, request.call, route.store
+        while True:
+            now = self._rt.now()
+            deadline = attempt_deadline(request, store.id, now, self._config.rpc_timeout)
+            if deadline <= now:
+                raise call.backoffer.exhausted()
+            is_retry = call.lost > call.explained
+            context = self._contexts.make(
+                request.region.meta, route, deadline - now, request.extra, call.context, read_as, is_retry
+            )
+            data = context + request.body
+            try:
+                if call.prepare is not None:
+                    data += await call.prepare(store.id, deadline)
+                way = request.way = store.way
+                if is_dedicated:
+                    return await self._ask_alone(request, way, data, deadline)
+                if rpc.slot and not call.needs_own_stream:
+                    channel = await self._pool.channel(way, deadline)
+                    answer = await channel.batch(rpc.slot, data, deadline)
+                else:
+                    # TiKV forwards this RPC only within BatchCommands. A forwarder would run the unary call itself.
+                    channel = await self._pool.channel(store.address if rpc is RAW_COPROCESSOR else way, deadline)
+                    answer = await _unary(channel, request, data, deadline)
+            except (RpcError, ConnectionFailed) as error:
+                request.waited_s = self._rt.now() - now
+                return to_keep(error)
+            except StillQueued:
+                if self._rt.now() >= call.backoffer.deadline:
+                    raise
+                # Queue again, because `rpc_timeout` limits the store, not the client's queue.
+                continue
+            except self._rt.Cancelled:
+                self.on_given_up(request.region, store)
                 raise
-            return await self._ask_when_free(request, route, read_as, is_dedicated)
-        except self._rt.Cancelled:
-            self.on_given_up(request.region, store)
-            raise
-        if store.failures:
-            self._stores.mark_alive(store.id)
-        return answer
+            if store.failures:
+                self._stores.mark_alive(store.id)
+            return answer
 
     async def _ask_patiently(self, request: Request, route: Route, read_as: ReadAs, is_dedicated: bool) -> RpcResult:
         """Ask the leader, and wait beyond `rpc_timeout` unless PD names another leader or the way has failed."""
@@ -303,15 +304,6 @@ class RequestSender(FailureHandler):
         except TikvError:
             return True
 
-    async def _ask_when_free(self, request: Request, route: Route, read_as: ReadAs, is_dedicated: bool) -> RpcResult:
-        """Queue again and again, because `rpc_timeout` limits the store, not the client's queue."""
-        while True:
-            try:
-                return await self._ask_now(request, route, read_as, is_dedicated, is_queueing=True)
-            except StillQueued:
-                if self._rt.now() >= request.call.backoffer.deadline:
-                    raise
-
     async def _ask_alone(self, request: Request, way: str, data: bytes, deadline: float) -> bytes:
         channel: Any = await self._pool.open_dedicated(way, deadline)  # each kind of pool closes its own kind
         try:
@@ -351,7 +343,7 @@ class RequestSender(FailureHandler):
         def second() -> Coroutine[Any, Any, RpcResult | None] | None:
             nonlocal hedge_began, is_hedged, other
             if (route := request.region.route_to(choice.peer.store_id)) is not None:
-                self._times.on_late(request, route, _read_as(choice))
+                self._times.on_late(request, route, choice.read_as)
             if not hedger.withdraw():
                 return None
             hedge_began, is_hedged = self._rt.now(), True
@@ -432,13 +424,8 @@ class RequestSender(FailureHandler):
         return True
 
 
-def _unary(channel: Any, request: Request, data: bytes, deadline: float) -> Coroutine[Any, Any, bytes]:
+def _unary(channel: AnyChannel, request: Request, data: bytes, deadline: float) -> Coroutine[Any, Any, bytes]:
     call = request.call
-    response: Coroutine[Any, Any, bytes] = channel.unary(
+    return channel.unary(
         request.rpc.path, data, deadline=deadline, metadata=call.metadata, max_bytes=call.max_response_bytes
     )
-    return response
-
-
-def _read_as(choice: Choice) -> ReadAs:
-    return ReadAs.REPLICA if choice.is_replica_read else ReadAs.STALE if choice.is_stale_read else ReadAs.LEADER

@@ -159,11 +159,7 @@ class Breaker:
 
     def _check_rates(self, now: float) -> None:
         policy = self._policy
-        calls = failed = slow = 0
-        for bucket in self._ring:
-            calls += bucket[0]
-            failed += bucket[1]
-            slow += bucket[2]
+        calls, failed, slow, _ = map(sum, zip(*self._ring, strict=True))
         if calls < policy.min_calls:
             return
         if failed >= policy.error_rate * calls:

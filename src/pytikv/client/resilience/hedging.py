@@ -22,6 +22,7 @@ from __future__ import annotations
 
 import contextlib
 import math
+from collections import deque
 from collections.abc import Callable, Coroutine
 from typing import Any, Final, TypeVar
 
@@ -49,15 +50,12 @@ class Percentile:
         self.value: float | None = None
         """The percentile, or None while there are too few values."""
         self._share = share
-        self._samples: list[float] = []
+        self._samples: deque[float] = deque(maxlen=_SAMPLES)
         self._count = 0
 
     def add(self, sample: float) -> None:
         """Add a value."""
-        if len(self._samples) < _SAMPLES:
-            self._samples.append(sample)
-        else:
-            self._samples[self._count % _SAMPLES] = sample
+        self._samples.append(sample)
         self._count += 1
         if self._count % _LEARN_EVERY == 0 and self._count >= _MIN_SAMPLES:
             ordered = sorted(self._samples)

@@ -31,7 +31,7 @@ from pytikv.calls.interceptors import Proceed, RpcInfo
 from pytikv.client.connections.pool import ConnectionPool
 from pytikv.client.pd.client import PdClient
 from pytikv.client.pd.stream import PdStream
-from pytikv.client.resource_control.costs import Consumption, Costs, read_of_answer, write_bytes
+from pytikv.client.resource_control.costs import Consumption, cost_after, cost_before, read_of_answer, write_bytes
 from pytikv.client.resource_control.group import Group
 from pytikv.codec.api import NULL_KEYSPACE_ID
 from pytikv.codec.envelope import varint
@@ -67,7 +67,6 @@ class ResourceControl:
         self._pool = pool
         self._source = source
         self._replicas_of = replicas_of
-        self._costs = Costs()
         self._stream = PdStream(rt, pool, source, _SERVICE + b"AcquireTokenBuckets", is_forwarded=False)
         self._lock = mutex()
         self._groups: dict[str, Group] = {}
@@ -87,18 +86,18 @@ class ResourceControl:
 
     async def __call__(self, rpc: RpcInfo, proceed: Proceed) -> bytes:
         """Send a request within the limits of its resource group."""
-        head, context, body = _split(rpc.request)
+        context, body = _split(rpc.request)
         said = kvrpcpb.Context.FromString(context)
-        name = said.resource_control_context.resource_group_name if head else ""
+        name = said.resource_control_context.resource_group_name
         group = await self._group(name, said.keyspace_id, rpc.deadline) if name and not self._is_closed else None
         if group is None:
             return await proceed(rpc)
         written = write_bytes(rpc.name, rpc.request) if rpc.is_write else None
-        cost = self._costs.before(written, self._replicas_of(rpc.region_id))
+        cost = cost_before(written, self._replicas_of(rpc.region_id))
         await self._admit(name, group, cost, rpc)
         answer = await proceed(rpc.with_request(self._add_control(name, group, rpc.address, context, body)))
         read, cpu_ms = read_of_answer(rpc.name, answer)
-        beyond = self._costs.after(read, cpu_ms, is_write=rpc.is_write)
+        beyond = cost_after(read, cpu_ms, is_write=rpc.is_write)
         with self._lock:
             group.bucket.spend(self._rt.now(), beyond.total)
             group.consumed.add(beyond)
@@ -275,9 +274,9 @@ def _unusable(name: str, why: str) -> ConfigError:
     return ConfigError(f"resource group {name!r}: {why}; create it, or change the option resource_group")
 
 
-def _split(request: bytes) -> tuple[bool, bytes, bytes]:
-    """Split a request into its context, which comes first, and the rest. The flag is False if there is no context."""
+def _split(request: bytes) -> tuple[bytes, bytes]:
+    """Split a request into its context, which comes first, and the rest. A missing context is empty."""
     if not request or request[0] != 0x0A:
-        return False, b"", request
+        return b"", request
     size, at = read_length(request, 1)
-    return True, request[at : at + size], request[at + size :]
+    return request[at : at + size], request[at + size :]

@@ -18,6 +18,11 @@ from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
 from pytikv.proto import resource_manager_pb2 as rmpb
 
 _BATCH_PROPORTION: Final = 0.7  # average share of one request in the base cost of its batch
+_READ_RU: Final = 1 / 8 + 1 / 2 * _BATCH_PROPORTION
+_WRITE_RU: Final = 1.0 + 1.0 * _BATCH_PROPORTION
+_READ_BYTE_RU: Final = 1 / (64 * 1024)
+_WRITTEN_BYTE_RU: Final = 1 / 1024
+_CPU_MS_RU: Final = 1 / 3
 
 
 @dataclasses.dataclass(slots=True)
@@ -62,30 +67,19 @@ class Consumption:
 _NAMES: Final = tuple(field.name for field in dataclasses.fields(Consumption))
 
 
-@dataclasses.dataclass(frozen=True, slots=True)
-class Costs:
-    """Prices in request units."""
+def cost_before(written_bytes: int | None, replicas: int = 1) -> Consumption:
+    """Return the cost that is known before a request is sent. `written_bytes` is None for reads."""
+    if written_bytes is None:
+        return Consumption(rru=_READ_RU, reads=1)
+    each = _WRITE_RU + _WRITTEN_BYTE_RU * written_bytes
+    return Consumption(wru=each * max(replicas, 1), write_bytes=written_bytes, writes=1)
 
-    read_base: float = 1 / 8
-    read_per_batch: float = 1 / 2
-    read_byte: float = 1 / (64 * 1024)
-    write_base: float = 1.0
-    write_per_batch: float = 1.0
-    write_byte: float = 1 / 1024
-    cpu_ms: float = 1 / 3
 
-    def before(self, written_bytes: int | None, replicas: int = 1) -> Consumption:
-        """Return the cost that is known before a request is sent. `written_bytes` is None for reads."""
-        if written_bytes is None:
-            return Consumption(rru=self.read_base + self.read_per_batch * _BATCH_PROPORTION, reads=1)
-        each = self.write_base + self.write_per_batch * _BATCH_PROPORTION + self.write_byte * written_bytes
-        return Consumption(wru=each * max(replicas, 1), write_bytes=written_bytes, writes=1)
-
-    def after(self, read_bytes: int, cpu_ms: float, *, is_write: bool) -> Consumption:
-        """Return the additional cost after the response. The store's CPU time counts for reads only."""
-        if is_write:
-            cpu_ms = 0.0
-        return Consumption(rru=self.read_byte * read_bytes + self.cpu_ms * cpu_ms, read_bytes=read_bytes, cpu_ms=cpu_ms)
+def cost_after(read_bytes: int, cpu_ms: float, *, is_write: bool) -> Consumption:
+    """Return the additional cost after the response. The store's CPU time counts for reads only."""
+    if is_write:
+        cpu_ms = 0.0
+    return Consumption(rru=_READ_BYTE_RU * read_bytes + _CPU_MS_RU * cpu_ms, read_bytes=read_bytes, cpu_ms=cpu_ms)
 
 
 def write_bytes(name: str, request: bytes) -> int:

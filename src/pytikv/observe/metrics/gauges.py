@@ -94,9 +94,8 @@ def values_of(in_flight: int, looks: Iterable[ClusterStats]) -> Values:
             add(STORE_IN_FLIGHT, one.in_flight, one.address)
             add(POOL, one.in_use, one.address, "in_use")
             add(POOL, one.idle, one.address, "idle")
-        for store in cluster.stores:
-            if store.address:
-                add(STORE_AVOIDED, store.is_avoided, store.address)
+        for address, is_avoided in cluster.avoided:
+            add(STORE_AVOIDED, is_avoided, address)
         for guard in cluster.guards:
             add(BREAKER, _BREAKER[guard.breaker], guard.address)
             add(QUEUE, guard.queued, guard.address)

@@ -26,7 +26,7 @@ from pytikv.observe.metrics.families import MAX_TABLES, OTHER_TABLES, Families
 from pytikv.observe.metrics.gauges import SharedGauges, families_of_state
 from pytikv.observe.metrics.histogram import FULL, Cell, SharedCell
 from pytikv.observe.tables import METHOD_PREFIX
-from pytikv.observe.telemetry import CallRecord, Sink, Step, trace_id_of
+from pytikv.observe.telemetry import CallRecord, Sink, Step, ids_of
 from pytikv.rt.forks import in_every_child, notice_fork
 
 _CONFLICTS: Final = frozenset(
@@ -229,7 +229,7 @@ def _hits(steps: Iterable[Step]) -> int:
 
 
 def _mark(cell: Cell | SharedCell, seconds: float, record: CallRecord) -> None:
-    trace_id = trace_id_of(record)
+    trace_id, _ = ids_of(record)
     if trace_id:
         cell.mark(seconds, trace_id)
 

@@ -13,6 +13,7 @@ from typing import Any, Final, NamedTuple
 from pytikv.client.base import client_config
 from pytikv.client.keyspaces import keyspaces_of
 from pytikv.client.kubernetes import plain_target
+from pytikv.client.pd.keyspaces import load_keyspace
 from pytikv.client.pd_http import ask_pd
 from pytikv.client.regions.store_config import agreed_version
 from pytikv.client.requests.cluster import Cluster, open_cluster
@@ -128,7 +129,7 @@ async def _keyspaces(pd: _Pd, only: str) -> dict[str, int]:
     storage = await pd.cluster.store_configs.find_version(pd.deadline)
     version = agreed_version(storage, pd.config, is_raw=True)
     if only:
-        return {only: await pd.cluster.pd.load_keyspace(only, pd.deadline)}
+        return {only: await load_keyspace(pd.cluster.pd, only, pd.deadline)}
     if version == 1:
         return {}
     found = {"DEFAULT": 0}
