@@ -43,6 +43,10 @@ def test_escaped_line_ends_and_tabs_belong_to_the_cell() -> None:
     assert list(csv.reader(lines, delimiter="\t")) == [[], ["1", "Rome\nItaly\tEU", r"\N"], ["2", "x", "y"]]
 
 
+def test_an_escaped_tab_at_the_end_of_a_record_adds_no_cell() -> None:
+    assert list(csv.reader(csv_lines(["1\tRome\\\t\n"]), delimiter="\t")) == [["1", "Rome\t"]]
+
+
 def read(path: Path, text: str, delimiter: str | None = None, **options: Any) -> tuple[str, list[str]]:
     path.write_text(text, newline="")
     notes: list[str] = []

@@ -29,7 +29,8 @@ _ALL_QUOTED: Final = re.compile(r'"[^\t]*"(?:\t"[^\t]*")+\s*')
 _PAIR: Final = re.compile(r"\\(.?)", re.DOTALL)
 _ESCAPES: Final = {"b": "\b", "f": "\f", "n": "\n", "r": "\r", "t": "\t", "v": "\v", "0": "\0"}
 _ESCAPED: Final = frozenset((*_ESCAPES, "\\", "N", "\t", "\r", "\n"))
-_CELL: Final = re.compile(r"([^\t\\]*(?:\\.[^\t\\]*)*)(?:\t|$)", re.DOTALL)
+_CELL: Final = re.compile(r"\t([^\t\\]*(?:\\.[^\t\\]*)*)(\\?)", re.DOTALL)
+"""A cell with the tab before it. The last one of a file may end in a lone backslash."""
 _UNCLEAR: Final = re.compile(r'"|\\(?!N[\t\r\n])|(?:^|\t)(?:NULL)?(?:[\t\r\n]|$)')
 """Marks lines that CSV would read differently."""
 _DOUBT: Final = "line {} is read as CSV, without unescaping: if this is the text dump of a database, pass format='dump'"
@@ -150,15 +151,13 @@ def csv_lines(lines: Iterable[str]) -> Iterator[str]:
 
 
 def _as_csv(record: str) -> str:
-    cells, at = [], 0
-    while at <= len(record):
-        match = _CELL.match(record, at)
-        if match is None:  # a lone backslash at the end
-            cells.append(_quoted(record[at:]))
-            break
-        cells.append(match[1] if match[1] == r"\N" else _quoted(_PAIR.sub(_unescaped, match[1])))
-        at = match.end() + (match.end() == len(record) and not match[0].endswith("\t"))
-    return "\t".join(cells)
+    return "\t".join([_csv_cell(text, lone) for text, lone in _CELL.findall("\t" + record)])
+
+
+def _csv_cell(text: str, lone_backslash: str) -> str:
+    if lone_backslash:
+        return _quoted(text + lone_backslash)
+    return text if text == r"\N" else _quoted(_PAIR.sub(_unescaped, text))
 
 
 def _unescaped(match: re.Match[str]) -> str:
