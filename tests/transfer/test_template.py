@@ -10,10 +10,10 @@ from hypothesis import strategies as st
 
 from pytikv.errors import InvalidArgument
 from pytikv.transfer.template import (
+    DECODERS,
+    ENCODERS,
     ENCODINGS,
     compile_spec,
-    decode_text,
-    encode_bytes,
     json_object,
     spec_columns,
 )
@@ -66,8 +66,8 @@ def test_whole_row_is_the_json_of_the_row(row: dict[str, str]) -> None:
 @pytest.mark.parametrize("encoding", [name for name in ENCODINGS if name != "text"])
 @given(data=st.binary(max_size=64))
 def test_encodings_round_trip(encoding: str, data: bytes) -> None:
-    assert decode_text(encoding)(encode_bytes(encoding)(data)) == data
+    assert DECODERS[encoding](ENCODERS[encoding](data)) == data
 
 
 def test_text_encoding_keeps_undecodable_bytes_of_the_file() -> None:
-    assert decode_text("text")(b"\xffa".decode("utf-8", "surrogateescape")) == b"\xffa"
+    assert DECODERS["text"](b"\xffa".decode("utf-8", "surrogateescape")) == b"\xffa"

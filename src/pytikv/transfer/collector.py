@@ -18,10 +18,8 @@ _THRESHOLDS: Final = (50_000, 20, 10)
 def fewer_collections() -> Iterator[None]:
     """Raise the thresholds of the cycle collector within the block, unless it is off."""
     before = gc.get_threshold()
-    if before[0] == 0 or not gc.isenabled():
-        yield
-        return
-    gc.set_threshold(*_THRESHOLDS)
+    if before[0] and gc.isenabled():
+        gc.set_threshold(*_THRESHOLDS)
     try:
         yield
     finally:

@@ -17,11 +17,11 @@ import sys
 import zipfile
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from pathlib import Path
-from typing import BinaryIO, cast
+from typing import Any, BinaryIO, cast
 
 from pytikv.errors import InvalidArgument
 from pytikv.transfer.csv_writer import CsvWriter
-from pytikv.transfer.template import encode_bytes
+from pytikv.transfer.template import ENCODERS
 
 Pair = tuple[bytes, bytes]
 
@@ -42,12 +42,12 @@ def dump(
     stays as it was.
     """
     count = 0
-    with _target(name) as out, _text(out, compress=name.lower().endswith(".gz")) as text:
+    with _text(name) as text:
         line = _json_line
         if format == "csv":
             line = (csv or CsvWriter()).line
             text.write(line(("key", "value")))
-        for count, cells in enumerate(_encoded(pairs, encode_bytes(encoding)), 1):
+        for count, cells in enumerate(_encoded(pairs, ENCODERS[encoding]), 1):
             text.write(line(cells))
             if progress is not None and count % 1000 == 0:
                 progress(count)
@@ -67,28 +67,17 @@ def _json_line(cells: Sequence[str | None]) -> str:
 
 
 @contextlib.contextmanager
-def _text(out: BinaryIO, *, compress: bool) -> Iterator[io.TextIOBase]:
-    data: BinaryIO = gzip.GzipFile(fileobj=out, mode="wb") if compress else out  # type: ignore[assignment]  # GzipFile has the methods of BinaryIO
-    text = io.TextIOWrapper(data, encoding="utf-8", newline="", write_through=False)
-    try:
-        yield text
-        text.flush()
-    finally:
-        text.detach()
-        if compress:
-            data.close()
-
-
-@contextlib.contextmanager
-def _target(name: str) -> Iterator[BinaryIO]:
-    if name == "-":
-        yield sys.stdout.buffer
-        sys.stdout.buffer.flush()
-        return
+def _text(name: str) -> Iterator[io.TextIOBase]:
+    """Open the target of a dump. Standard output stays open afterwards."""
     if names_folder(name):
         raise InvalidArgument(f"{name} names a folder: name a file, or - for standard output")
-    with exported_file(Path(name)) as out:
-        yield out
+    with contextlib.ExitStack() as stack:
+        out: Any = sys.stdout.buffer if name == "-" else stack.enter_context(exported_file(Path(name)))
+        if name.lower().endswith(".gz"):
+            out = stack.enter_context(gzip.GzipFile(fileobj=out, mode="wb"))
+        text = io.TextIOWrapper(out, encoding="utf-8", newline="")
+        stack.callback(text.detach)  # this flushes it
+        yield text
 
 
 def names_folder(name: str) -> bool:

@@ -154,7 +154,7 @@ class Loader:
             self._wait_for_room(batch)
             if self._ended():
                 return
-            self._pending.append((batch, pool.submit(self._write, batch)))
+            self._pending.append((batch, pool.submit(self._write, batch.pairs, batch.lines)))
 
     def _batches(self, rows: Iterator[Row | BadRow]) -> Iterator[_Batch]:
         options, report = self._options, self._report
@@ -186,30 +186,23 @@ class Loader:
             self._report.too_many_bad = True
         return self._report.too_many_bad
 
-    def _write(self, batch: _Batch) -> BadRows:
+    def _write(self, pairs: Mapping[bytes, bytes], lines: Mapping[bytes, int]) -> BadRows:
         """Write a batch, in a worker thread. Return the rows that the store refuses as invalid."""
-        if not batch.pairs:
+        if not pairs:
             return []
         try:
-            self._put_batch(batch.pairs)
+            self._put_batch(pairs)
         except BatchError as error:
             refused = {key: why for key, why in error.failed.items() if isinstance(why, InvalidArgument)}
             if len(refused) < len(error.failed):
                 raise
-            return [BadRow(batch.lines[key], str(why)) for key, why in refused.items()]
-        except InvalidArgument:
-            return self._write_one_by_one(batch)
+            return [BadRow(lines[key], str(why)) for key, why in refused.items()]
+        except InvalidArgument as error:
+            if len(pairs) == 1:
+                return [BadRow(lines[key], str(error)) for key in pairs]
+            # The batch was refused as a whole, before anything was sent, so each row is tried on its own.
+            return [row for key, value in pairs.items() for row in self._write({key: value}, lines)]
         return []
-
-    def _write_one_by_one(self, batch: _Batch) -> BadRows:
-        """Find the invalid rows of a batch that was refused as a whole, before anything was sent."""
-        bad: BadRows = []
-        for key, value in batch.pairs.items():
-            try:
-                self._put_batch({key: value})
-            except InvalidArgument as error:
-                bad.append(BadRow(batch.lines[key], str(error)))
-        return bad
 
     # --- accounting ---------------------------------------------------------------------------------------------------
 

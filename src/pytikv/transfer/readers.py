@@ -25,7 +25,7 @@ from pytikv.transfer.csv_rows import BadRow, CsvRecords, Note, Piece, allow_larg
 from pytikv.transfer.json_rows import compact_json, explained, json_text, plain_member, read_json, read_objects
 from pytikv.transfer.lines import first_lines
 from pytikv.transfer.opening import Source, guess_format, open_source
-from pytikv.transfer.template import compile_spec, decode_text, json_object, spec_columns
+from pytikv.transfer.template import DECODERS, compile_spec, json_object, spec_columns
 from pytikv.transfer.workbooks import Sheet
 
 __all__ = ["BadRow", "Row", "RowSource", "Source", "guess_format", "open_source", "read_rows", "sheet_rows"]
@@ -218,7 +218,7 @@ def _csv_rows(
     # This is no generator itself, so that a missing column is refused at once.
     key_of = compile_spec(source.key, head.columns, null)
     value_of = json_object(head.names, null) if source.whole_row else compile_spec(source.value, head.columns, null)
-    decode = decode_text(source.text_encoding)
+    decode = DECODERS[source.text_encoding]
 
     def rows() -> Iterator[Row | BadRow]:
         for piece in _empty_cells(source, note).watched(head, pieces):
@@ -255,7 +255,7 @@ def _noting_headers(head: Head, pieces: Iterable[Piece | BadRow], note: Note) ->
 
 
 def _json_rows(text: TextIO, source: RowSource, note: Note) -> Iterator[Row | BadRow]:
-    decode = decode_text(source.text_encoding)
+    decode = DECODERS[source.text_encoding]
     empty = _empty_cells(source, note)
     key_of = _member_spec(source.key, nested=False)
     value_of = _member_spec(source.value, nested=True)

@@ -109,23 +109,19 @@ def json_object(columns: Sequence[str], null: str | None = None) -> Callable[[Fi
     return text_of
 
 
-def decode_text(encoding: str) -> Callable[[str], bytes]:
-    """Return the function that converts text of a file to bytes. It raises ValueError for invalid text."""
-    decoders: dict[str, Callable[[str], bytes]] = {
-        "text": lambda text: text.encode("utf-8", "surrogateescape"),
-        "escaped": unescape,
-        "hex": bytes.fromhex,
-        "base64": lambda text: base64.b64decode(text, validate=True),
-    }
-    return decoders[encoding]
+DECODERS: dict[str, Callable[[str], bytes]] = {
+    "text": lambda text: text.encode("utf-8", "surrogateescape"),
+    "escaped": unescape,
+    "hex": bytes.fromhex,
+    "base64": lambda text: base64.b64decode(text, validate=True),
+}
+"""The functions that convert text of a file to bytes, by encoding. They raise ValueError for invalid text."""
 
 
-def encode_bytes(encoding: str) -> Callable[[bytes], str]:
-    """Return the function that converts bytes to text of a file. ``text`` may raise UnicodeDecodeError."""
-    encoders: dict[str, Callable[[bytes], str]] = {
-        "text": lambda data: data.decode("utf-8"),
-        "escaped": escape,
-        "hex": bytes.hex,
-        "base64": lambda data: base64.b64encode(data).decode("ascii"),
-    }
-    return encoders[encoding]
+ENCODERS: dict[str, Callable[[bytes], str]] = {
+    "text": lambda data: data.decode("utf-8"),
+    "escaped": escape,
+    "hex": bytes.hex,
+    "base64": lambda data: base64.b64encode(data).decode("ascii"),
+}
+"""The reverse of `DECODERS`. ``text`` may raise UnicodeDecodeError."""

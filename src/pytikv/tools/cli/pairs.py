@@ -10,7 +10,7 @@ from pytikv.tools.cli import output
 from pytikv.tools.cli.failures import USAGE, Failure
 from pytikv.tools.cli.options import DEFAULT_URL, EncodingOption, JsonOption, RawOption, UrlOption
 from pytikv.transfer.escape import escape, unescape
-from pytikv.transfer.template import encode_bytes
+from pytikv.transfer.template import ENCODERS
 
 if TYPE_CHECKING:
     from pytikv import RawClient, Snapshot
@@ -34,7 +34,7 @@ class PairFlags:
     def text(self, data: bytes) -> str:
         """Format a key, or a value that is not raw."""
         try:
-            return encode_bytes(self.encoding)(data)
+            return ENCODERS[self.encoding](data)
         except UnicodeDecodeError:
             raise Failure(
                 f"{escape(data)[:80]} is not UTF-8 text", advice="use --encoding escaped, hex or base64"

@@ -25,7 +25,8 @@ def find(file: BinaryIO, sheet: Any) -> Found:
     codes = code_styles(formats, [int.from_bytes(body[2:4], "little") for kind, body in head if kind == _STYLE])
     for kind, body in head:
         if kind == _BOUND_SHEET and _text(body[7:]) == sheet.name:
-            yield from _of_sheet(stream, int.from_bytes(body[:4], "little"), codes)
+            cells = _cells(stream, int.from_bytes(body[:4], "little"), codes)
+            yield from ((row, column, held) for row, column, held in cells if held)
 
 
 def check_extents(file: BinaryIO) -> None:
@@ -34,15 +35,8 @@ def check_extents(file: BinaryIO) -> None:
     stream = _workbook_stream(file.read())
     for kind, body in _records(stream, 0):
         if kind == _BOUND_SHEET:
-            check_extent(_text(body[7:]), _filled(stream, int.from_bytes(body[:4], "little")))
-
-
-def _filled(stream: bytes, start: int) -> Iterator[tuple[int, int]]:
-    for kind, body in _records(stream, start):
-        count = 1 if kind in (_BOOL_ERR, _LABEL, _SHARED_LABEL) else len(_cell_numbers(kind, body))
-        for at in range(count):
-            row, column = struct.unpack_from("<HH", body)
-            yield row, column + at
+            cells = _cells(stream, int.from_bytes(body[:4], "little"), {})
+            check_extent(_text(body[7:]), ((row, column) for row, column, _ in cells))
 
 
 def _text(data: bytes) -> str:
@@ -50,26 +44,27 @@ def _text(data: bytes) -> str:
     return data[1:].decode("utf-16-le" if data and data[0] & 1 else "latin-1", "replace")
 
 
-def _of_sheet(stream: bytes, start: int, codes: Mapping[int, CodeFormat]) -> Found:
+def _cells(stream: bytes, start: int, codes: Mapping[int, CodeFormat]) -> Found:
+    """Yield all filled cells of a sheet. Those that need no correction have None."""
     for kind, body in _records(stream, start):
-        is_failed_formula = kind == _FORMULA and body[6] == 2 and body[12:14] == b"\xff\xff"
-        if is_failed_formula or (kind == _BOOL_ERR and body[7]):
+        for at, held in enumerate(_corrections(kind, body, codes)):
             row, column = struct.unpack_from("<HH", body)
-            yield row, column, error(ERRORS.get(body[8 if is_failed_formula else 6]))
-        for at, (style, number) in enumerate(_cell_numbers(kind, body)):
-            if held := of_number(number, codes.get(style)):
-                row, column = struct.unpack_from("<HH", body)
-                yield row, column + at, held
+            yield row, column + at, held
 
 
-def _cell_numbers(kind: int, body: bytes) -> Sequence[tuple[int, float]]:
-    """Return the style and the number of each cell in a record. A formula with a non-numeric result gives NaN."""
+def _corrections(kind: int, body: bytes, codes: Mapping[int, CodeFormat]) -> list[object]:
+    """Return the correction of each cell in a record, or None. A formula with a non-numeric result has NaN."""
+    if kind == _FORMULA and body[6] == 2 and body[12:14] == b"\xff\xff":
+        return [error(ERRORS.get(body[8]))]
+    if kind == _BOOL_ERR and body[7]:
+        return [error(ERRORS.get(body[6]))]
     if kind in (_NUMBER, _FORMULA):
-        return [struct.unpack_from("<Hd", body, 4)]
+        style, number = struct.unpack_from("<Hd", body, 4)
+        return [of_number(number, codes.get(style))]
     if kind in (_RK, _MUL_RK):
         cells = (struct.unpack_from("<Hi", body, at) for at in range(4, len(body) - 5, 6))
-        return [(style, rk_number(bits)) for style, bits in cells]
-    return ()
+        return [of_number(rk_number(bits), codes.get(style)) for style, bits in cells]
+    return [None] if kind in (_BOOL_ERR, _LABEL, _SHARED_LABEL) else []
 
 
 def _records(stream: bytes, at: int) -> Iterator[tuple[int, bytes]]:
