@@ -8,8 +8,8 @@ from typing import Any
 
 import pytest
 
+from pytikv.model.files.column_forms import ColumnForm
 from pytikv.model.files.notations import (
-    ColumnForm,
     Form,
     date_order,
     decimal_mark,
@@ -88,10 +88,10 @@ def test_refused_forms(read: Any, text: str, words: str) -> None:
 
 
 def form_of(*texts: str, has_dates: bool = False) -> Form:
-    column = ColumnForm(has_dates=has_dates)
+    column = ColumnForm("x", has_dates=has_dates)
     for text in texts:
         column.look([text])
-    together = ColumnForm(has_dates=has_dates)
+    together = ColumnForm("x", has_dates=has_dates)
     together.look(texts)
     assert together.form() == column.form()
     return column.form()
@@ -121,7 +121,7 @@ def test_an_ambiguous_column_is_refused(texts: tuple[str, ...], has_dates: bool,
 
 
 def outcome_of(pieces):
-    column = ColumnForm(has_dates=False)
+    column = ColumnForm("x", has_dates=False)
     for piece in pieces:
         column.look(piece)
     try:

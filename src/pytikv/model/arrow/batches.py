@@ -51,11 +51,8 @@ class BatchPages:
         self._check = check
         self._limit = query.limit
         self._pages = RowPages(txn, format.rows, plan, query._replace(fields=format.columns.read_fields))
-        self._source = page_source(self._pages, "arrow", self._next_batch)
-
-    async def next_batch(self) -> Any:
-        """Return the next batch, which is never empty, or None at the end."""
-        return await self._source()
+        self.next_batch = page_source(self._pages, "arrow", self._next_batch)
+        """Returns the next batch, which is never empty, or None at the end."""
 
     async def _next_batch(self) -> Any:
         decoder, pages = self._format.json_pages, self._pages

@@ -20,7 +20,6 @@ from pytikv.model.errors import RowError, explained, shown
 from pytikv.model.files.text_rows import AS_JSON, EXTRAS, TextRows
 from pytikv.model.files.typed_cells import allows_none, null_is_none
 from pytikv.model.records.classes import Records
-from pytikv.model.records.pydantic_values import model_form
 from pytikv.model.storage.layout import given_key
 
 _MISFITS: Final = (pa.ArrowException, ValueError, TypeError, OverflowError, AttributeError)
@@ -99,11 +98,11 @@ class Columns:
         cls: Any = self._records.cls
         if self._records.kind == "protobuf":
             return message_shape(cls.DESCRIPTOR.fields_by_name[name])
-        is_model = self._records.kind == "pydantic"
+        model = self._records.model
         # The validator of a field with its own serializer takes only the serialized form.
-        if is_model and name in model_form(cls, False).encoded:
+        if model and name in model.encoded:
             return None
-        notes = cls.model_fields[name].metadata if is_model else ()
+        notes = cls.model_fields[name].metadata if model else ()
         return hint_shape(self._records.fields[name].hint, notes, (cls,), self._usual)
 
     def _arrow_field(self, column: Column) -> Any:

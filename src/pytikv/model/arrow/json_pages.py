@@ -20,11 +20,11 @@ import pyarrow.compute as _compute
 import pyarrow.json as arrow_json
 
 from pytikv.model.arrow.columns import Column, Columns
-from pytikv.model.arrow.shapes import INSTANT, choices_of, scalar_shape
+from pytikv.model.arrow.shapes import INSTANT, scalar_shape, stored_choices
 from pytikv.model.files.typed_cells import allows_none
 from pytikv.model.records.classes import Records
 from pytikv.model.records.framing import CODECS
-from pytikv.model.records.hints import arms, member_hints
+from pytikv.model.records.hints import arms_but_none, member_hints
 from pytikv.model.records.scalars import SCALARS
 from pytikv.model.rows.by_key import Rows
 
@@ -146,7 +146,7 @@ def _may_refuse(records: Records[Any], is_whole: bool) -> bool:
 def _member(rows: Rows[Any], column: Column) -> _Member | None:
     records = rows.records
     field = records.fields[column.field]
-    found = [arm for arm in arms(field.hint) if arm is not type(None)]
+    found = arms_but_none(field.hint)
     if column.shape is None or len(found) != 1 or _is_annotated(field.hint):
         return None
     reading = _reading(found[0], column.shape.type)
@@ -168,7 +168,7 @@ def _reading(arm: Any, kind: Any) -> tuple[Any, Callable[[Any], Any]] | None:
     """Return the type in which to parse the values of a class, and the function that checks and converts them."""
     if arm in _NATIVE and not pa.types.is_decimal(kind):
         return kind, _valid
-    if (choices := choices_of(arm)) is not None:
+    if choices := stored_choices(arm):
         if any(type(one) is int and abs(one) >= 2**63 for one in choices):
             return None
         known = pa.array(choices, kind)

@@ -9,7 +9,6 @@ from __future__ import annotations
 import collections.abc
 import datetime
 import decimal
-import enum
 import re
 import typing
 from collections.abc import Callable, Iterable, Mapping, Sequence
@@ -18,8 +17,18 @@ from typing import Any, Final, NamedTuple
 import msgspec
 import pyarrow as pa
 
-from pytikv.model.records.fields import is_repeated
-from pytikv.model.records.hints import arms, class_of, is_model, is_record, member_hints
+from pytikv.model.records.fields import is_repeated, protobuf_class
+from pytikv.model.records.hints import (
+    arms,
+    arms_but_none,
+    choices_of,
+    class_of,
+    is_model,
+    is_record,
+    member_hints,
+    notes_of,
+    stored_value,
+)
 from pytikv.model.records.pydantic_values import model_form
 from pytikv.model.records.scalars import DECIMAL_DIGITS, PYDANTIC_TYPES, SCALARS
 
@@ -67,7 +76,7 @@ _TYPES: Final = {scalar.cls: arrow_type(scalar.arrow) for scalar in SCALARS}
 def scalar_shape(cls: Any, kind: Any) -> Shape | None:
     """Return the shape that stores the values of a class in an Arrow type, or None if that type would change them."""
     if cls is datetime.datetime and pa.types.is_timestamp(kind) and kind.unit in ("us", "ns"):
-        return Shape(kind, _instant if kind.tz else _local_time, cls)
+        return Shape(kind, _instant if kind.tz else _without_zone(cls, "it has a time zone"), cls)
     if (cls is int and pa.types.is_integer(kind)) or (cls in (int, decimal.Decimal) and pa.types.is_decimal(kind)):
         return Shape(kind, _decimal if cls is decimal.Decimal else _checked(int), cls, cls is int)
     if _TYPES.get(cls) != kind:
@@ -75,7 +84,7 @@ def scalar_shape(cls: Any, kind: Any) -> Shape | None:
     if kind == pa.string() and cls is not str:
         return Shape(kind, str, cls)
     if cls is datetime.time:
-        return Shape(kind, _time_of_day, cls)
+        return Shape(kind, _without_zone(cls, "Arrow's times of day have no time zone"), cls)
     return Shape(kind, _float if cls is float else _checked(cls), cls, True)
 
 
@@ -113,31 +122,18 @@ def _instant(value: Any) -> Any:
     return value if value.tzinfo is datetime.UTC else value.astimezone(datetime.UTC)
 
 
-def _local_time(value: Any) -> Any:
-    _require(value, datetime.datetime)
-    if value.tzinfo is not None:
-        raise ValueError("it has a time zone")
-    return value
+def _without_zone(cls: type, reason: str) -> Callable[[Any], Any]:
+    def convert(value: Any) -> Any:
+        if _require(value, cls).tzinfo is not None:
+            raise ValueError(reason)
+        return value
+
+    return convert
 
 
-def _time_of_day(value: Any) -> Any:
-    _require(value, datetime.time)
-    if value.tzinfo is not None:
-        raise ValueError("Arrow's times of day have no time zone")
-    return value
-
-
-def choices_of(arm: Any) -> list[Any] | None:
-    """Return the stored values of an enum or a Literal, or None for other types."""
-    if typing.get_origin(arm) is typing.Literal:
-        return [_value_of(one) for one in typing.get_args(arm) if one is not None]
-    if isinstance(arm, type) and issubclass(arm, enum.Enum):
-        return list(map(_value_of, arm))
-    return None
-
-
-def _value_of(value: Any) -> Any:
-    return value.value if isinstance(value, enum.Enum) else value
+def stored_choices(arm: Any) -> list[Any]:
+    """Return the stored values of an enum or a Literal. Empty for other types."""
+    return [stored_value(one) for one in choices_of(arm) if one is not None]
 
 
 def _choice_shape(choices: Sequence[Any]) -> Shape | None:
@@ -146,7 +142,7 @@ def _choice_shape(choices: Sequence[Any]) -> Shape | None:
         return None
     (cls,) = classes
     check = _checked(cls)
-    return Shape(_TYPES[cls], lambda value: check(_value_of(value)))
+    return Shape(_TYPES[cls], lambda value: check(stored_value(value)))
 
 
 # --- type hints -------------------------------------------------------------------------------------------------------
@@ -158,19 +154,19 @@ def hint_shape(hint: Any, notes: Sequence[Any], within: tuple[Any, ...], usual: 
     `notes`: the constraints of a pydantic field. `within`: the enclosing types, since Arrow has no recursive ones.
     `usual`: other Arrow types for the values of some classes, unless their constraints choose one.
     """
-    found = [arm for arm in arms(hint) if arm is not type(None)]
+    found = arms_but_none(hint)
     if found in ([int, float], [float, int]):
         found = [float]
     if len(found) != 1 or found[0] in within:
         return None
     arm, within = found[0], (*within, found[0])
-    if (choices := choices_of(arm)) is not None:
+    if choices := stored_choices(arm):
         return _choice_shape(choices)
     cls = class_of(arm)
     if cls is not None and cls.__module__ == "pydantic.types":
         cls = PYDANTIC_TYPES.get(cls.__name__)
     if cls in _TYPES:
-        declared = _declared_type(cls, [arm, *notes, *_annotations(hint)])
+        declared = _declared_type(cls, [arm, *notes, *notes_of(hint)])
         return scalar_shape(cls, usual.get(cls, _TYPES[cls]) if declared is None else declared)
     if is_record(cls):
         return _record_shape(arm, within, usual)
@@ -182,11 +178,6 @@ def hint_shape(hint: Any, notes: Sequence[Any], within: tuple[Any, ...], usual: 
     if is_map and type(None) not in arms(parts[0]):
         return _map_shape(*shapes)
     return None
-
-
-def _annotations(hint: Any) -> list[Any]:
-    """Return the metadata of `Annotated`, also within a union."""
-    return [*getattr(hint, "__metadata__", ()), *(one for part in typing.get_args(hint) for one in _annotations(part))]
 
 
 def _declared_type(cls: Any, notes: Sequence[Any]) -> Any:
@@ -265,8 +256,7 @@ def message_shape(field: Any, within: tuple[Any, ...] = ()) -> Shape | None:
 
 
 def _scalar_of(field: Any) -> Shape | None:
-    classes = {field.CPPTYPE_STRING: bytes if field.type == field.TYPE_BYTES else str, field.CPPTYPE_BOOL: bool}
-    cls = (classes | {field.CPPTYPE_DOUBLE: float, field.CPPTYPE_FLOAT: float}).get(field.cpp_type, int)
+    cls = protobuf_class(field)
     return scalar_shape(cls, pa.uint64() if field.cpp_type == field.CPPTYPE_UINT64 else _TYPES[cls])
 
 

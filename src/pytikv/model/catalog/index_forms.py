@@ -21,7 +21,7 @@ from pytikv.model.description.stored_form import part_texts, parts_of, without_e
 from pytikv.model.errors import SchemaError
 from pytikv.model.records.classes import Records
 from pytikv.model.records.fields import classes_of, is_flat
-from pytikv.model.records.hints import arms, class_of
+from pytikv.model.records.hints import arms_but_none, class_of
 from pytikv.model.records.renames import names_for
 from pytikv.model.records.scalars import SCALARS
 from pytikv.model.storage.table_schema import IndexSchema, Part, TableSchema
@@ -75,9 +75,7 @@ def _element_classes(schema: TableSchema, each: str | None, records: Records[Any
     if field is None:
         return [object]
     classes: list[type] = []
-    for arm in arms(field.hint):
-        if arm is type(None):
-            continue
+    for arm in arms_but_none(field.hint):
         hints = [hint for hint in typing.get_args(arm) if hint is not ...]
         unknown = Any if issubclass(class_of(arm) or list, Iterable) else arm
         # The elements of a dict are its keys.

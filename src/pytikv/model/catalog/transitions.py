@@ -65,7 +65,8 @@ class Transitions:
                         row = await self._first_row(txn)
                     result = await edit(txn, row)
                     if is_written := row.encode() != before:
-                        await self._write(txn, row)
+                        await refuse_followed(txn, self._declaration.schema.name, self._key)
+                        await txn.put(self._key, row.encode())
                 return result
             except (WriteConflict, TransactionAborted, CommitUndetermined):
                 if attempt == _ATTEMPTS:
@@ -73,10 +74,6 @@ class Transitions:
             finally:
                 if is_written or attempt > 1:
                     self._leases.revoke()
-
-    async def _write(self, txn: AsyncTransaction, row: CatalogRow) -> None:
-        await refuse_followed(txn, self._declaration.schema.name, self._key)
-        await txn.put(self._key, row.encode())
 
     async def _first_row(self, txn: AsyncTransaction) -> CatalogRow:
         """Return the row for a table that has none. Nothing needs to wait, because every writer creates it first."""

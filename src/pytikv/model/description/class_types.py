@@ -34,7 +34,7 @@ from pytikv.model.description.fingerprints import fingerprint, is_library
 from pytikv.model.description.stored_form import object_schema
 from pytikv.model.description.value import FieldDescription
 from pytikv.model.records.fields import ClassView, Field, classes_of, view_of
-from pytikv.model.records.hints import arms, class_of, is_model
+from pytikv.model.records.hints import arms, class_of, is_model, stored_value
 from pytikv.model.records.plain import Plain, has_nan
 from pytikv.model.records.pydantic_values import model_form
 from pytikv.model.records.scalars import scalar_of
@@ -224,7 +224,7 @@ class _ClassTypes:
 
     def _choice(self, values: abc.Sequence[Any], within: _Within) -> Schema:
         """Describe the values of an Enum or a Literal. Those that JSON has no type for are described by their class."""
-        plain = [value.value if isinstance(value, enum.Enum) else value for value in values]
+        plain = list(map(stored_value, values))
         listed = [value for value in plain if type(value) in (bool, int, float, str) and not has_nan(value)]
         unlisted = [value for value in plain if not any(value is one for one in listed)]
         found = [self._schema(type(value), within) for value in unlisted]

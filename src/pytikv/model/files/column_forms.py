@@ -6,16 +6,74 @@ load stops as soon as a column shows that this was wrong.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Sequence
-from typing import Any, TypeVar
+import re
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from typing import Any, Final
 
 from pytikv.model.files.columns import Pieces, UnclearColumn
-from pytikv.model.files.notations import ColumnForm, Form
+from pytikv.model.files.notations import ANY_FORM, WHICH_MARK, WHICH_ORDER, Form, marks_of, orders_of
 from pytikv.model.files.text_values import has_dates, has_numbers
 from pytikv.model.records.classes import Records
 from pytikv.transfer.csv_rows import BadRow, Note
 
-T = TypeVar("T")
+_DAY_OR_MONTH_FIRST: Final = re.compile(r"\n\s*\d\d?[./-]")
+_THREE_DIGITS: Final = re.compile(r"\.[^\n]{3}\n")
+_TWO_POINTS: Final = re.compile(r"\.[^.\n]*\.")
+
+
+class ColumnForm:
+    """Detects the format of a column: call `look` for all values, then `form`."""
+
+    def __init__(self, name: str, *, has_dates: bool) -> None:
+        self.name = name
+        self._left: set[str] | None = None
+        self._doubtful = ""
+        self._clear: dict[str, str] = {}  # an example of each format
+        self.has_dates = has_dates
+        self.pointed = ""
+        """A value such as `1.250`. Its point is taken for a decimal mark, unless the column has a decimal comma."""
+
+    def look(self, texts: Sequence[str]) -> None:
+        """Take some values into account."""
+        joined = "\n" + "\n".join(texts) + "\n"
+        if self.has_dates:
+            if _DAY_OR_MONTH_FIRST.search(joined):
+                self._look_at_each(texts, orders_of)
+        # Once a number has shown the decimal point, only those that allow a decimal comma are worth the time.
+        elif "." not in self._clear or "," in joined or _THREE_DIGITS.search(joined) or _TWO_POINTS.search(joined):
+            self._look_at_each([text for text in texts if "," in text or "." in text], marks_of)
+
+    def _look_at_each(self, texts: Iterable[str], readings: Callable[[str], Iterable[str]]) -> None:
+        for text in texts:
+            found = set(readings(text))
+            if len(found) > 1 and not self._doubtful and (self.has_dates or "," in text):
+                self._doubtful = text.strip()
+            if len(found) > 1 and not self.has_dates and "." in text:
+                self.pointed = self.pointed or text.strip()
+            if len(found) == 1:
+                self._clear.setdefault(next(iter(found)), text.strip())
+            if found:
+                self._left = found if self._left is None else self._left & found
+
+    def check_stream(self) -> None:
+        """Raise UnclearColumn if a value that is read by itself has another meaning in this column."""
+        if self.pointed and "," in self._clear:
+            comma = self._clear[","]
+            raise UnclearColumn(f"column {self.name!r} contains {self.pointed!r} and {comma!r}: {WHICH_MARK}")
+
+    def form(self) -> Form:
+        """Return the format that fits all values. Raises UnclearColumn if there is none, or more than one."""
+        left = self._left
+        if left is None or (len(left) > 1 and not self._doubtful):
+            return ANY_FORM
+        which = WHICH_ORDER if self.has_dates else WHICH_MARK
+        if not left:
+            examples = " and ".join(map(repr, self._clear.values()))
+            raise UnclearColumn(f"column {self.name!r} mixes two formats, as in {examples}: {which}")
+        if len(left) > 1:
+            raise UnclearColumn(f"column {self.name!r} contains {self._doubtful!r}, which is ambiguous: {which}")
+        (one,) = left
+        return Form(order=one) if self.has_dates else Form(decimal=one)  # type: ignore[arg-type]  # `one` is of the kind that `has_dates` says
 
 
 class ColumnForms:
@@ -24,35 +82,35 @@ class ColumnForms:
     def __init__(self, records: Records[Any], columns: Sequence[str], given: Form) -> None:
         self.given = dict.fromkeys(columns, given)
         self._zone = given.zone
-        self._looks: list[tuple[int, str, ColumnForm]] = []
+        self._looks: list[tuple[int, ColumnForm]] = []
         for at, name in enumerate(columns):
             field = records.fields.get(name)
             if field and ((has_dates(field) and not given.order) or (has_numbers(field) and not given.decimal)):
-                self._looks.append((at, name, ColumnForm(has_dates=has_dates(field))))
+                self._looks.append((at, ColumnForm(name, has_dates=has_dates(field))))
 
     def of_file(self, pieces: Pieces, note: Note) -> dict[str, Form]:
         """Return the format of each column. The rows are read only if a format must be detected."""
         for piece in pieces if self._looks else ():
             if isinstance(piece, BadRow):
                 continue
-            for at, _, look in self._looks:
+            for at, look in self._looks:
                 look.look([cells[at] for cells in piece[1] if isinstance(cells[at], str)])
-        found = {name: _named(name, look.form)._replace(zone=self._zone) for _, name, look in self._looks}
+        found = {look.name: look.form()._replace(zone=self._zone) for _, look in self._looks}
         marks = {form.decimal for form in found.values() if form.decimal}
-        for _, name, look in self._looks:
-            if marks != {"."} and look.pointed and found[name].decimal is None:
+        for _, look in self._looks:
+            if marks != {"."} and look.pointed and found[look.name].decimal is None:
                 note(
-                    f"column {name!r} contains {look.pointed!r}, whose point is read as a decimal mark: "
+                    f"column {look.name!r} contains {look.pointed!r}, whose point is read as a decimal mark: "
                     "it may separate thousands, so pass decimal='point' or decimal='comma'"
                 )
         return self.given | found
 
     def check(self, cells: Sequence[str]) -> None:
         """Raise UnclearColumn if this row of a stream and an earlier one disagree on the decimal mark."""
-        for at, name, look in self._looks:
+        for at, look in self._looks:
             if not look.has_dates and ("." in cells[at] or "," in cells[at]):
                 look.look([cells[at]])
-                _named(name, look.check_stream)
+                look.check_stream()
 
     def checked(self, pieces: Pieces) -> Iterator[Any]:
         """Yield the pieces of a stream, each after its `check`."""
@@ -60,10 +118,3 @@ class ColumnForms:
             for cells in () if isinstance(piece, BadRow) else piece[1]:
                 self.check(cells)
             yield piece
-
-
-def _named(name: str, call: Callable[[], T]) -> T:
-    try:
-        return call()
-    except ValueError as error:
-        raise UnclearColumn(f"column {name!r} {error}") from None

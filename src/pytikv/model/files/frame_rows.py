@@ -11,21 +11,18 @@ from typing import Any
 from pytikv.errors import InvalidArgument
 from pytikv.model.files.arrow_input import Frame, open_parquet
 from pytikv.model.files.columns import Numbered, RowReader, read_by_pieces
-from pytikv.model.files.notations import Form
 from pytikv.model.files.parquet_folders import ParquetFile, Partitions
 from pytikv.model.files.text_rows import AS_JSON, TextRows
 from pytikv.model.files.typed_cells import typed_reader
-from pytikv.transfer.csv_rows import BadRow, Note
+from pytikv.transfer.csv_rows import FILE_NULLS, BadRow, Note
 
 
 class FrameRows:
-    """Reads frames for one class. `has_null_text`: the caller has named a text that means None."""
+    """Reads frames for one class."""
 
-    def __init__(self, texts: TextRows[Any], form: Form, note: Note, *, has_null_text: bool) -> None:
+    def __init__(self, texts: TextRows[Any], note: Note) -> None:
         self.texts = texts
         self.note = note
-        self._form = form
-        self._has_null_text = has_null_text
         self.reader = functools.cache(self._new_reader)
 
     def _new_reader(self, names: tuple[str, ...], constants: tuple[str, ...]) -> RowReader[Any]:
@@ -41,9 +38,10 @@ class FrameRows:
                 f"table {table!r} needs the column {missing[0]!r}, but the columns are {', '.join(columns)}"
             )
         # Programs write the names of folders, always with a decimal point.
-        of_folders = dict.fromkeys(columns[len(names) :], self._form._replace(decimal="."))
-        forms = dict.fromkeys(columns, self._form) | of_folders
-        return typed_reader(texts, columns, forms, None, has_null_texts=self._has_null_text)
+        of_folders = dict.fromkeys(columns[len(names) :], texts.given._replace(decimal="."))
+        forms = dict.fromkeys(columns, texts.given) | of_folders
+        # Frames have nulls of their own, so a text means None only if the caller has named it.
+        return typed_reader(texts, columns, forms, None, has_null_texts=texts.nulls is not FILE_NULLS)
 
     def rows(self, frame: Frame, constants: Mapping[str, Any]) -> Iterator[Numbered | BadRow]:
         """Return the records of a frame, numbered from 1. `constants`: further columns with one value in all rows."""
@@ -88,12 +86,17 @@ class ParquetRows:
     def _check(self) -> None:
         first_with: dict[frozenset[str], str] = {}
         for file in self._files:
-            with open_parquet(str(file.path)) as frame, self._naming(file):
-                self._total += frame.rows or 0
+            with open_parquet(str(file.path)) as frame:
                 constants, _ = self._partitions(file, frame)
+            try:
                 self._frames.reader(tuple(frame.names), tuple(constants))
-                if frame.rows:
-                    first_with.setdefault(frozenset(self._wanted.columns_of([*frame.names, *constants])), file.name)
+            except InvalidArgument as error:
+                if len(self._files) == 1:
+                    raise
+                raise InvalidArgument(f"{file.name}: {error}") from None
+            if frame.rows:
+                self._total += frame.rows
+                first_with.setdefault(frozenset(self._wanted.columns_of([*frame.names, *constants])), file.name)
             for name, text in constants.items():
                 if name not in file.partitions:
                     self._frames.note(f"column {name!r} is {text!r} in all rows, from the name of their folder")
@@ -103,15 +106,6 @@ class ParquetRows:
         for column in filter(given.__contains__, self._wanted.known):
             if lacking := [name for columns, name in first_with.items() if column not in columns]:
                 self._frames.note(f"column {column!r} gets its default in files that lack it, such as {lacking[0]}")
-
-    @contextlib.contextmanager
-    def _naming(self, file: ParquetFile) -> Iterator[None]:
-        try:
-            yield
-        except InvalidArgument as error:
-            if len(self._files) == 1:
-                raise
-            raise InvalidArgument(f"{file.name}: {error}") from None
 
     def _partitions(self, file: ParquetFile, frame: Frame) -> tuple[Partitions, Partitions]:
         """Return the columns that only the folders have, and by field those that the file has too."""

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import datetime
 import decimal
+import functools
 import json
 import math
 import re
@@ -19,7 +20,6 @@ from pytikv.model.errors import RowError
 from pytikv.model.files.notations import Form, orders_of
 from pytikv.model.files.text_rows import AS_JSON, EXTRAS, TextRows, has_decimals
 from pytikv.model.files.text_values import has_dates, has_numbers
-from pytikv.model.records.classes import Records
 from pytikv.model.records.hints import aliases_of
 from pytikv.transfer.csv_head import match_names
 from pytikv.transfer.csv_rows import Note, QuotedText
@@ -41,19 +41,13 @@ class ObjectReader(Generic[R]):
     """
 
     def __init__(
-        self,
-        texts: TextRows[R],
-        records: Records[R],
-        note: Note,
-        forms: Callable[[str], Mapping[str, Form]] = lambda text: {},
+        self, texts: TextRows[R], note: Note, forms: Callable[[str], Mapping[str, Form]] = lambda _: {}
     ) -> None:
         import msgspec
 
-        from pytikv.model.records.pydantic_values import model_form
-
         self._texts = texts
-        self._records = records
-        self._note = note
+        self._records = records = texts.records
+        self._note_once = functools.cache(note)
         self._forms = forms
         self._aliases = aliases_of(records.cls)
         self._known = frozenset((*records.fields, *self._aliases))
@@ -70,8 +64,7 @@ class ObjectReader(Generic[R]):
         # pydantic reads the text 20260325 as seconds since 1970.
         dated = {*self._dates, *(alias for alias, name in self._aliases.items() if name in self._dates)}
         self._misread_dates = dated if is_model else set()
-        self._takes_any_member = records.has_extras or (is_model and model_form(records.cls, False).may_reshape)
-        self._unread: set[str] = set()
+        self._takes_any_member = records.has_extras or (records.model is not None and records.model.may_reshape)
         self._given: set[str] = set()
         self._plain: dict[tuple[str, ...], tuple[str, ...] | None] = {}
         """Combinations of names that match the class, each with the names that its decoder needs instead."""
@@ -136,9 +129,8 @@ class ObjectReader(Generic[R]):
         columns = match_names(names, tuple(records.fields))
         self._given.update(self.fields_of(names))
         for name, column in zip(names, columns, strict=True):
-            if column not in self._known and name not in self._unread and not self._takes_any_member:
-                self._unread.add(name)
-                self._note(f"{name!r} is not a field of table {records.table!r} and is ignored")
+            if column not in self._known and not self._takes_any_member:
+                self._note_once(f"{name!r} is not a field of table {records.table!r} and is ignored")
         if columns != names or self._needs_members:
             return False
         if self._known.isdisjoint(names):

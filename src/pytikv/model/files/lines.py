@@ -22,7 +22,7 @@ class Lines:
         self.format = format
         self.csv = csv
         self._texts = texts = TextRows(records, null=null)
-        self._read_object = ObjectReader(texts, records, lambda note: None)
+        self._read_object = ObjectReader(texts, lambda note: None)
         self._read_cells = texts.columns(texts.header).one
         self._read_back = ReadBack(records, key, format)
 

@@ -19,6 +19,7 @@ from pytikv.model.records.hints import (
     is_pydantic_dataclass,
     member_hints,
     reachable,
+    wire_names_of,
 )
 
 
@@ -68,18 +69,12 @@ def _hints_of(arm: Any, name: str) -> Sequence[Any]:
 
 def renamer(hint: Any) -> Callable[[str], str] | None:
     """Return a function that renames the members in the JSON of a type, or None if no struct needs it."""
-    names = {name for arm in reachable(hint) for name in _stored_names(arm)}
+    names = {name for arm in reachable(hint) for name in wire_names_of(class_of(arm))}
     if not names:
         return None
     # Most files have the stored names, and a search is much quicker than a walk.
     pattern = re.compile(f'"(?:{"|".join(names)})"')
     return lambda text: _renamed([hint], text.strip().encode()).decode() if pattern.search(text) else text
-
-
-def _stored_names(arm: Any) -> dict[str, str]:
-    cls = class_of(arm)
-    pairs = zip(getattr(cls, "__struct_fields__", ()), getattr(cls, "__struct_encode_fields__", ()), strict=True)
-    return {name: stored for name, stored in pairs if name != stored}
 
 
 def _renamed(hints: Sequence[Any], whole: bytes) -> bytes:
@@ -108,7 +103,7 @@ def _renamed(hints: Sequence[Any], whole: bytes) -> bytes:
 
 def _place(arm: Any, name: str, members: Mapping[str, Any]) -> tuple[str, Any] | None:
     """Return the stored name and the type of a member, if one alternative has it."""
-    cls, hints, stored = class_of(arm), member_hints(arm), _stored_names(arm)
+    cls, hints, stored = class_of(arm), member_hints(arm), wire_names_of(class_of(arm))
     config = getattr(cls, "__struct_config__", None)
     if config is not None and config.tag_field in members and not _has_tag(members[config.tag_field], config.tag):
         return None

@@ -1,7 +1,7 @@
-"""Parse numbers, dates and booleans as people and other programs write them, and detect the format of a column.
+"""Parse numbers, dates and booleans as people and other programs write them.
 
-`1.234` and `03/04/2026` are ambiguous. `ColumnForm` looks at all values of a column and finds the one format that fits
-them all, or reports that it is ambiguous. No I/O. Invalid text raises ValueError, which names the accepted formats.
+`1.234` and `03/04/2026` are ambiguous. `column_forms` looks at all values of a column and finds the one format that
+fits them all, or reports that it is ambiguous. No I/O. Invalid text raises ValueError that names the accepted formats.
 """
 
 from __future__ import annotations
@@ -10,7 +10,6 @@ import datetime
 import re
 import unicodedata
 import zoneinfo
-from collections.abc import Callable, Iterable, Sequence
 from typing import Final, Literal, NamedTuple
 
 Mark = Literal[".", ","]
@@ -66,7 +65,7 @@ _NEGATIVE: Final = re.compile(r"\((\d[^()+-]*)\)|(\d[^()+-]*)-")
 _CUT: Final = re.compile(r"[+-]?\d([.,]\d+)?[eE]\+?\d+")
 
 
-_WHICH_MARK: Final = "the separator may mean thousands or a fraction: pass decimal='point' or decimal='comma'"
+WHICH_MARK: Final = "the separator may mean thousands or a fraction: pass decimal='point' or decimal='comma'"
 _NUMBER_FORMS: Final = {
     None: "write a number as 1234.5 or 1,234.5",
     ".": "write a number as 1234.5 or 1,234.5",
@@ -102,7 +101,7 @@ def read_number(text: str, form: Form = ANY_FORM) -> str:
     marks = marks_of(text)
     mark = form.decimal or (marks.pop() if len(marks) == 1 else None)
     if mark is None and marks:
-        raise ValueError(_WHICH_MARK)
+        raise ValueError(WHICH_MARK)
     if mark is None or (form.decimal and mark not in marks):
         if form.decimal == "," and not marks:
             return text  # an exponent, or not a number
@@ -122,7 +121,7 @@ def read_int(text: str, form: Form = ANY_FORM) -> int:
     if _CUT.fullmatch(text.strip()):
         return _with_all_digits(text.strip())
     if form.decimal is None and _THOUSANDS.fullmatch(text.strip()):
-        raise ValueError(_WHICH_MARK)
+        raise ValueError(WHICH_MARK)
     whole, _, fraction = read_number(text, form).partition(".")
     if fraction.strip("0"):
         raise ValueError("it is not a whole number")
@@ -151,7 +150,7 @@ def read_float(text: str, form: Form = ANY_FORM) -> float:
     try:
         return float(read_number(text, form))
     except ValueError as error:
-        if str(error) == _WHICH_MARK:
+        if str(error) == WHICH_MARK:
             raise
         raise ValueError(_NUMBER_FORMS[form.decimal]) from None
 
@@ -171,12 +170,12 @@ _TIME: Final = re.compile(r"(\d{1,2}):(\d\d)(?::(\d\d)(?:\.(\d{1,6}))?)?\s*([AaP
 _FRACTION_WITHOUT_SECONDS: Final = re.compile(r"[T ]\d\d(?::?\d\d)?[.,]\d")
 _DAY_WITH_OFFSET: Final = re.compile(r"-\d\d-\d\d[+-](?!00:00)\d\d:\d\d$", re.MULTILINE)
 _DATE_FORMS: Final = "write a date as 2026-03-25, 20260325, 25.03.2026 or 25/03/2026"
-_WHICH_ORDER: Final = "day and month may be in either order: pass date_format='DD/MM/YYYY' or 'MM/DD/YYYY'"
+WHICH_ORDER: Final = "day and month may be in either order: pass date_format='DD/MM/YYYY' or 'MM/DD/YYYY'"
 
 
 def for_one_value(message: str) -> str:
     """Return an error's message for a value that is not in a file, so that no option can settle its format."""
-    advice = {_WHICH_ORDER: "write the date as 2026-03-25", _WHICH_MARK: "write the number as 1234 or 1234.5"}
+    advice = {WHICH_ORDER: "write the date as 2026-03-25", WHICH_MARK: "write the number as 1234 or 1234.5"}
     if message in advice:
         return f"{message.partition(':')[0]}: {advice[message]}"
     return message
@@ -268,7 +267,7 @@ def _date_of(match: re.Match[str], form: Form) -> datetime.date:
     if order is None and first == second:
         order = "dmy"
     if order is None:
-        raise ValueError(_WHICH_ORDER)
+        raise ValueError(WHICH_ORDER)
     day, month = (first, second) if order == "dmy" else (second, first)
     return datetime.date(int(last), int(month), int(day))
 
@@ -321,63 +320,3 @@ def time_zone(text: str) -> datetime.tzinfo:
         return zoneinfo.ZoneInfo(text)
     except (ValueError, KeyError, OSError):
         raise ValueError(f"write the time zone as Europe/Berlin or +01:00, not {text!r}") from None
-
-
-# --- columns ----------------------------------------------------------------------------------------------------------
-
-
-_DAY_OR_MONTH_FIRST: Final = re.compile(r"\n\s*\d\d?[./-]")
-_THREE_DIGITS: Final = re.compile(r"\.[^\n]{3}\n")
-_TWO_POINTS: Final = re.compile(r"\.[^.\n]*\.")
-
-
-class ColumnForm:
-    """Detects the format of a column: call `look` for all values, then `form`."""
-
-    def __init__(self, *, has_dates: bool) -> None:
-        self._left: set[str] | None = None
-        self._doubtful = ""
-        self._clear: dict[str, str] = {}  # an example of each format
-        self.has_dates = has_dates
-        self.pointed = ""
-        """A value such as `1.250`. Its point is taken for a decimal mark, unless the column has a decimal comma."""
-
-    def look(self, texts: Sequence[str]) -> None:
-        """Take some values into account."""
-        joined = "\n" + "\n".join(texts) + "\n"
-        if self.has_dates:
-            if _DAY_OR_MONTH_FIRST.search(joined):
-                self._look_at_each(texts, orders_of)
-        # Once a number has shown the decimal point, only those that allow a decimal comma are worth the time.
-        elif "." not in self._clear or "," in joined or _THREE_DIGITS.search(joined) or _TWO_POINTS.search(joined):
-            self._look_at_each([text for text in texts if "," in text or "." in text], marks_of)
-
-    def _look_at_each(self, texts: Iterable[str], readings: Callable[[str], Iterable[str]]) -> None:
-        for text in texts:
-            found = set(readings(text))
-            if len(found) > 1 and not self._doubtful and (self.has_dates or "," in text):
-                self._doubtful = text.strip()
-            if len(found) > 1 and not self.has_dates and "." in text:
-                self.pointed = self.pointed or text.strip()
-            if len(found) == 1:
-                self._clear.setdefault(next(iter(found)), text.strip())
-            if found:
-                self._left = found if self._left is None else self._left & found
-
-    def check_stream(self) -> None:
-        """Raise ValueError if a value that is read by itself has another meaning in this column."""
-        if self.pointed and "," in self._clear:
-            raise ValueError(f"contains {self.pointed!r} and {self._clear[',']!r}: {_WHICH_MARK}")
-
-    def form(self) -> Form:
-        """Return the format that fits all values. Raises ValueError if there is none, or more than one."""
-        left = self._left
-        if left is None or (len(left) > 1 and not self._doubtful):
-            return ANY_FORM
-        which = _WHICH_ORDER if self.has_dates else _WHICH_MARK
-        if not left:
-            raise ValueError(f"mixes two formats, as in {' and '.join(map(repr, self._clear.values()))}: {which}")
-        if len(left) > 1:
-            raise ValueError(f"contains {self._doubtful!r}, which is ambiguous: {which}")
-        (one,) = left
-        return Form(order=one) if self.has_dates else Form(decimal=one)  # type: ignore[arg-type]  # `one` is of the kind that `has_dates` says

@@ -15,7 +15,7 @@ class Release:
     """The release that loads rows.
 
     `oldest` is the lowest version that needs no upgrade. `key` has the fields of the key, and `revision` names the
-    field that the table sets itself.
+    field that the table sets itself. `note` may get the same remark many times.
     """
 
     records: Records[Any]
@@ -26,7 +26,6 @@ class Release:
     revision: str | None
 
     def __post_init__(self) -> None:
-        self._ignored: set[str] = set()
         self.names = frozenset((VERSION, BODY, *self.renamed))
         """The members that `members` acts on."""
 
@@ -63,9 +62,3 @@ class Release:
         missing = [repr(name) for name, one in fields if name not in known and one.is_argument and not one.is_required]
         if missing:
             self.note(f"the source lacks {', '.join(missing)}: defaults are written, also over stored values")
-
-    def ignore(self, name: str) -> None:
-        """Report a member that is no field, once."""
-        if name not in self._ignored:
-            self._ignored.add(name)
-            self.note(f"{name!r} is not a field of table {self.records.table!r} and is ignored")

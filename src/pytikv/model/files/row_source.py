@@ -22,7 +22,6 @@ from pytikv.model.files.releases import Release
 from pytikv.model.files.text_rows import TextRows
 from pytikv.model.files.text_values import has_dates
 from pytikv.model.files.typed_cells import allows_none, typed_reader
-from pytikv.model.records.classes import Records
 from pytikv.model.records.hints import reachable
 from pytikv.transfer.checkpoint import Checkpoint
 from pytikv.transfer.csv_head import Head
@@ -77,11 +76,12 @@ def row_source(release: Release, rows: Any, reading: Reading) -> RowStream:
     for name, field in records.fields.items() if reading.time_zone else ():
         if not has_dates(field) and datetime.datetime in reachable(field.hint):
             note(f"the time zone is not added to the times within field {name!r}: write them with an offset")
-    if isinstance(rows, (str, Path)):
-        return _file_source(_text_rows(records, reading, release), str(rows), reading, note)
-    if is_frame(rows):
-        texts = _text_rows(records, reading, release)
-        return RowStream("a data frame", lambda: _opened_frame(texts, rows, reading, note))
+    is_name = isinstance(rows, (str, Path))
+    if is_name or is_frame(rows):
+        texts = TextRows(records, null=reading.null, form=_given_form(reading), release=release)
+        if is_name:
+            return _file_source(texts, str(rows), reading, note)
+        return RowStream("a data frame", lambda: _opened_frame(texts, rows, note))
     if not isinstance(rows, Iterable):
         raise WrongType(f"rows must be an iterable, a data frame or the name of a file, not {type(rows).__name__}")
     return RowStream("an iterable", lambda: contextlib.nullcontext(_iterated(rows, release)))
@@ -97,17 +97,12 @@ def _file_source(texts: TextRows[Any], name: str, reading: Reading, note: Note) 
         files = parquet_files(name)
         # A checkpoint counts rows, so it must not outlive a change of the folder.
         place = f"{place} (files {fingerprint(files)})" if is_folder else place
-        return RowStream(place, functools.partial(_opened_parquet, texts, name, files, reading, note), name)
+        return RowStream(place, functools.partial(_opened_parquet, texts, name, files, note), name)
     for column in texts.wanted.columns_of(list(partitions_above(name)) if name != "-" else []):
         if column in texts.fields:
             note(f"the folder {column}=... is ignored: only Parquet files get columns from the names of folders")
     opened = functools.partial(_opened_file, texts, name, format, reading, note)
     return RowStream(place if reading.sheet is None else f"sheet {reading.sheet!r} of {place}", opened, name)
-
-
-def _text_rows(records: Records[Any], reading: Reading, release: Release | None) -> TextRows[Any]:
-    # Numbers in JSON have a decimal point, whatever `decimal` says.
-    return TextRows(records, null=reading.null, form=_given_form(reading)._replace(decimal=None), release=release)
 
 
 @contextlib.contextmanager
@@ -121,29 +116,23 @@ def _opened_file(texts: TextRows[Any], name: str, format: str, reading: Reading,
             if format in ("csv", "dump"):
                 read = _csv_rows(texts, source, reading, note)
             else:
-                read = _json_rows(texts, source, _given_form(reading), note)
+                read = _json_rows(texts, source, note)
             yield OpenedRows(read, source.size_bytes, source.position)
 
 
 @contextlib.contextmanager
-def _opened_frame(texts: TextRows[Any], rows: Any, reading: Reading, note: Note) -> Iterator[OpenedRows]:
+def _opened_frame(texts: TextRows[Any], rows: Any, note: Note) -> Iterator[OpenedRows]:
     with open_frame(rows) as frame:
-        read = _frame_rows(texts, reading, note).rows(frame, {})
+        read = FrameRows(texts, note).rows(frame, {})
         texts.note_missing(texts.wanted.columns_of(frame.names))
         yield OpenedRows(read, None, lambda: 0)
 
 
 @contextlib.contextmanager
-def _opened_parquet(
-    texts: TextRows[Any], name: str, files: Sequence[ParquetFile], reading: Reading, note: Note
-) -> Iterator[OpenedRows]:
-    source = ParquetRows(_frame_rows(texts, reading, note), files, partitions_above(name))
+def _opened_parquet(texts: TextRows[Any], name: str, files: Sequence[ParquetFile], note: Note) -> Iterator[OpenedRows]:
+    source = ParquetRows(FrameRows(texts, note), files, partitions_above(name))
     with contextlib.closing(source.rows()) as rows:
         yield OpenedRows(rows, source.size_bytes, source.position)
-
-
-def _frame_rows(texts: TextRows[Any], reading: Reading, note: Note) -> FrameRows:
-    return FrameRows(texts, _given_form(reading), note, has_null_text=reading.null is not None)
 
 
 def _given_form(reading: Reading) -> Form:
@@ -164,13 +153,13 @@ def _csv_rows(texts: TextRows[Any], source: Source, reading: Reading, note: Note
 
     source = read_dump(source, note, reading.delimiter, null=reading.null, is_dump=reading.format == "dump")
     if source.null is not None:
-        reading = reading._replace(delimiter="\t", null=source.null)
-        texts = _text_rows(texts.records, reading, texts.release)
+        reading = reading._replace(delimiter="\t")
+        texts = TextRows(texts.records, null=source.null, form=texts.given, release=texts.release)
     head, pieces = opened(source, note)
     texts.note_ignored(head.columns, note)
     texts.note_missing(head.columns)
     records = _empty_keys(texts, note).watched(head, pieces)
-    detector = ColumnForms(texts.records, head.columns, _given_form(reading))
+    detector = ColumnForms(texts.records, head.columns, texts.given)
     if source.again is None:
         return read_by_pieces(detector.checked(records), texts.columns(head.columns, detector.given, note))
     with contextlib.closing(source.again()) as again:
@@ -185,17 +174,17 @@ def _empty_keys(texts: TextRows[Any], note: Note) -> EmptyCells:
 
 def _sheet_rows(texts: TextRows[Any], name: str, format: str, reading: Reading, note: Note) -> OpenedRows:
     sheet = read_sheet(name, format, texts.wanted, note, sheet=reading.sheet, columns=reading.columns)
-    columns, given = sheet.head.columns, _given_form(reading)
+    columns = sheet.head.columns
     texts.note_ignored(columns, note)
     texts.note_missing(columns)
-    forms = ColumnForms(texts.records, columns, given).of_file(sheet.pieces(), note)
+    forms = ColumnForms(texts.records, columns, texts.given).of_file(sheet.pieces(), note)
     reader = typed_reader(texts, columns, forms, note, has_null_texts=True)
     pieces = _empty_keys(texts, note).watched(sheet.head, sheet.pieces())
     return OpenedRows(read_by_pieces(pieces, reader), sheet.size_bytes, sheet.position)
 
 
-def _json_rows(texts: TextRows[Any], source: Source, given: Form, note: Note) -> Iterator[Numbered | BadRow]:
-    detector = ColumnForms(texts.records, texts.fields, given)
+def _json_rows(texts: TextRows[Any], source: Source, note: Note) -> Iterator[Numbered | BadRow]:
+    detector = ColumnForms(texts.records, texts.fields, texts.given)
 
     @functools.cache
     def of_file() -> dict[str, Form]:
@@ -210,7 +199,7 @@ def _json_rows(texts: TextRows[Any], source: Source, given: Form, note: Note) ->
         detector.check(reader.texts_in(text))
         return detector.given
 
-    reader = ObjectReader(texts, texts.records, note, forms)
+    reader = ObjectReader(texts, note, forms)
     yield from read_each(read_objects(source.text), reader)
     reader.note_missing()
 

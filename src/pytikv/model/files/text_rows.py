@@ -64,7 +64,7 @@ class TextRows(Generic[R]):
     """Converts the records of one class. Thread-safe, except for the readers of a file.
 
     `null` is the text for None. By default an empty cell, `NULL` and `\\N` are read as None, and None is written empty.
-    `form` is the format of numbers and dates, unless `columns` gets another one. A load passes its `release`.
+    `form` is the format of numbers and dates that the caller has `given`, if any. A load passes its `release`.
     """
 
     def __init__(
@@ -73,28 +73,29 @@ class TextRows(Generic[R]):
         require_msgspec("files of rows")
         import msgspec
 
-        from pytikv.model.records.plain import Plain, to_plain
-        from pytikv.model.records.pydantic_values import model_form
+        from pytikv.model.records.plain import Plain
 
         self.records = records
         self.null = null or ""
         self.nulls = null_texts(null)
         self.fields = tuple(records.fields)
-        self.form = form
+        self.given = form
+        # Numbers in JSON have a decimal point, whatever the caller has said about texts.
+        self.form = form._replace(decimal=None)
         self.release = release
         self._plain = Plain("json", records.cls)
         self.raw_members = msgspec.json.Decoder(dict[str, msgspec.Raw]).decode
         self._unset, self._encode_error = msgspec.UNSET, msgspec.EncodeError
-        self._model = model_form(records.cls, False) if records.kind == "pydantic" else None
-        self._to_plain = to_plain
+        self._model = records.model
         self._is_misread = self._model is not None and bool(self._model.revivers(True))
-        self._may_have_nan = any(class_of(arm) in (float, None) for arm in reachable(records.cls))
+        may_have_nan = any(class_of(arm) in (float, None) for arm in reachable(records.cls))
+        self._encoded = self._plain.encode_with_nan if may_have_nan else self._plain.encode_unsorted
         self.ambiguous = frozenset(filter(self._is_ambiguous, self.fields))
         """The fields whose cells are written as JSON."""
         names = [name + AS_JSON if name in self.ambiguous else name for name in self.fields]
         self.header = (*names, EXTRAS + AS_JSON) if records.has_extras else tuple(names)
         self.renamers = {name: found for name, field in records.fields.items() if (found := renamer(field.hint))}
-        self._any_form = {name: self.cells(name, form) for name in self.fields}
+        self._any_form = {name: self.cells(name, self.form) for name in self.fields}
         self._from_json = self._object_reader()
 
     def _is_ambiguous(self, name: str) -> bool:
@@ -247,7 +248,7 @@ class TextRows(Generic[R]):
         for stored, raw in (self.release.members(members) if self.release else members).items():
             name, text = by_stored_name.get(stored, stored), bytes(raw).decode()
             if self.release and name not in records.fields and not records.has_extras:
-                self.release.ignore(name)
+                self.release.note(f"{name!r} is not a field of table {records.table!r} and is ignored")
             try:
                 if name in records.fields or takes_any:
                     values[name] = self._json_readers.get(name, json.loads)(text)
@@ -350,7 +351,7 @@ class TextRows(Generic[R]):
 
             found = json_format.MessageToDict(record, preserving_proto_field_name=True)  # type: ignore[arg-type]  # this record is a message
             return json.dumps(found or self._first_default(record), ensure_ascii=False).encode()
-        reshaped = self._model.reshaped(record, self._to_plain) if self._model is not None else None
+        reshaped = self._model.reshaped(record) if self._model is not None else None
         if reshaped is None:
             return self._by_field(record)
         return self._encoded(reshaped)
@@ -371,16 +372,10 @@ class TextRows(Generic[R]):
                 return {name: "" if value == b"" else value}
         return {}
 
-    def _encoded(self, value: Any) -> bytes:
-        line = self._plain.encode_unsorted(value)
-        if self._may_have_nan and b"null" in line:
-            return self._plain.with_nan(value, line)
-        return line
-
     def json_of(self, value: Any) -> str:
         """Return any value as JSON. Raises ValueError or TypeError."""
         try:
-            return self._plain.with_nan(value, self._plain.encode_unsorted(value)).decode()
+            return self._plain.encode_with_nan(value).decode()
         except self._encode_error as error:
             raise ValueError(str(error)) from None
 

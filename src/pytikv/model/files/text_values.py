@@ -38,7 +38,7 @@ from pytikv.model.files.notations import (
     read_time,
 )
 from pytikv.model.records.fields import Field
-from pytikv.model.records.hints import arms, class_of, is_record
+from pytikv.model.records.hints import arms_but_none, class_of, is_record
 from pytikv.model.records.scalars import BY_CLASS, SCALARS
 from pytikv.transfer.csv_rows import FILE_NULLS
 
@@ -79,7 +79,7 @@ def _value_class(field: Field) -> type | None:
     if classes == {float, int}:
         return float
     # The two classes of `IPvAnyAddress` and its kin have texts that cannot be confused.
-    declared = [arm for arm in arms(field.hint) if arm is not type(None)]
+    declared = arms_but_none(field.hint)
     if len(declared) == 1 and classes and all(cls.__module__ == "ipaddress" for cls in classes):
         return class_of(declared[0])
     return classes.pop() if len(classes) == 1 else None
@@ -118,7 +118,7 @@ def has_texts(field: Field) -> bool:
 
 def is_ambiguous(field: Field) -> bool:
     """Tell whether the text of a cell does not show which value a field has, as `5` for the type `int | str`."""
-    declared = [arm for arm in arms(field.hint) if arm is not type(None)]
+    declared = arms_but_none(field.hint)
     if field.classes is None:
         return not all(class_of(arm) is dict for arm in declared)
     cls = _value_class(field)
@@ -130,12 +130,10 @@ def is_ambiguous(field: Field) -> bool:
 
 
 def plain_reader(field: Field, form: Form) -> Reader | None:
-    """Return a function that converts a text to the field's value, or None if the field has no single plain class."""
+    """Return a function that converts a text to the field's value. None: it is a str, or has no single plain class."""
     cls = _value_class(field)
     if cls is None:
         return None
-    if cls is str:
-        return str
     if issubclass(cls, enum.Enum):
         return _enum_reader(cls)
     read = _READERS.get(cls)
@@ -185,11 +183,9 @@ _COLUMN_READERS: Final[dict[type | None, ColumnReader]] = {
 
 def _enum_reader(cls: type[enum.Enum]) -> Reader:
     exact = {str(member.value): member for member in cls}
-    loose: dict[str, enum.Enum] = {}
-    for member in cls:
-        loose.setdefault(member.name.casefold(), member)
-    for text, member in exact.items():
-        loose[text.casefold()] = member
+    # In any case, a value comes before a name, and the first name before a later one.
+    loose = {member.name.casefold(): member for member in reversed(cls)}
+    loose |= {text.casefold(): member for text, member in exact.items()}
 
     def read(text: str) -> enum.Enum:
         found = exact[text] if text in exact else loose.get(text.strip().casefold())
@@ -219,7 +215,7 @@ def message_reader(cls: Any, field: Field, form: Form) -> Reader:
     described = cls.DESCRIPTOR.fields_by_name[field.name]
     # Repeated fields and messages have no classes.
     if field.classes is None:
-        return lambda text: message_part(cls, field.name, _as_json(cls, field.name, text, form))
+        return lambda text: message_part(cls, field.name, _as_json(described.message_type, text, form))
     if described.enum_type is not None:
         numbers = {value.name.casefold(): value.number for value in described.enum_type.values}
         return lambda text: _message_enum(numbers, text)
@@ -241,10 +237,14 @@ def is_wrapper(cls: Any, name: str) -> bool:
     return message is not None and message.full_name.startswith("google.protobuf.") and message.name.endswith("Value")
 
 
-def _as_json(cls: Any, name: str, text: str, form: Form) -> str:
+def _as_json(message: Any, text: str, form: Form) -> str:
+    """Return the text of a cell as JSON. `message` is the descriptor of the field's values, or None."""
     if text.lstrip()[:1] in ("[", "{", '"'):
         return text
-    return json.dumps(_moment(cls, name, text, form))
+    if message is not None and message.full_name == "google.protobuf.Timestamp":
+        moment = read_datetime(text, form)
+        text = in_zone(moment, datetime.UTC).isoformat()
+    return json.dumps(text)
 
 
 def message_part(cls: Any, name: str, whole: str) -> Any:
@@ -255,12 +255,3 @@ def message_part(cls: Any, name: str, whole: str) -> Any:
         return getattr(json_format.Parse(f'{{"{name}": {whole}}}', cls()), name)
     except json_format.ParseError as error:
         raise ValueError(f"write it as JSON: {error}") from None
-
-
-def _moment(cls: Any, name: str, text: str, form: Form) -> str:
-    """Return a timestamp in protobuf's JSON format, and any other text unchanged."""
-    message = cls.DESCRIPTOR.fields_by_name[name].message_type
-    if message is None or message.full_name != "google.protobuf.Timestamp":
-        return text
-    found = read_datetime(text, form)
-    return (found if found.tzinfo else found.replace(tzinfo=datetime.UTC)).isoformat()

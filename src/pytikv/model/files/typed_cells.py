@@ -123,13 +123,9 @@ class _TypedCells:
     def many(self, values: Sequence[Any], /) -> Sequence[Any]:
         if self._as_they_are.issuperset(map(type, values)):
             return values
-        default = self._field.default
-        found = list(map(self.one, values))
-        if default is None and any(value is DEFAULT for value in found):
-            raise LookupError
-        if default is None:
-            return found
-        return [default() if value is DEFAULT else value for value in found]
+        # Columns are read only for arguments of the constructor, and `one` refuses a null if that has no default.
+        default: Any = self._field.default
+        return [default() if value is DEFAULT else value for value in map(self.one, values)]
 
     def one(self, value: Any, /) -> Any:
         if type(value) in self._as_they_are:

@@ -6,7 +6,7 @@ import contextlib
 import functools
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from typing import Any, Final, Generic, TypeVar, cast
+from typing import TYPE_CHECKING, Any, Final, Generic, TypeVar, cast
 
 from google.protobuf.message import DecodeError, EncodeError, Message
 
@@ -16,6 +16,9 @@ from pytikv.model.records.fields import Field
 from pytikv.model.records.hints import is_pydantic_dataclass, member_hints
 from pytikv.model.records.nested_defaults import storing_defaults
 from pytikv.model.records.renames import resolved, stored_renames, with_old_names
+
+if TYPE_CHECKING:
+    from pytikv.model.records.pydantic_values import ModelForm
 
 R = TypeVar("R")
 
@@ -94,9 +97,7 @@ class _MapBody(Body[R]):
 
         from pytikv.model.records.merging import Merger
         from pytikv.model.records.plain import Plain
-        from pytikv.model.records.pydantic_dataclasses import maker_of
 
-        self._maker_of = maker_of
         self._plain = plain = Plain(codec, records.cls)
         self._merger = Merger(plain.library, records.cls, runs_code=records.runs_code)
         self._records = records
@@ -108,49 +109,47 @@ class _MapBody(Body[R]):
         self._encode, self._join = storing_defaults(records.cls, plain.encode), plain.encode_unsorted
         self._raw: Callable[[bytes], dict[str, Any]] = plain.decoder(dict[str, msgspec.Raw])
         self._wire_names = records.wire_names
-        self._encoded_fields = frozenset[str]()
-        self._read_column: Callable[[str, list[Any]], list[Any]] | None = None
-        self._reshaped: Callable[[Any], dict[str, Any] | None] | None = None
+        self._model = model = records.model
+        self._may_reshape = model is not None and model.may_reshape
         self._stored_names = {self._wire_names.get(name, name): name for name in records.fields}
         try:
-            self._typed, self._field_decoders = (
-                self._model_decoders() if records.kind == "pydantic" else self._decoders()
-            )
+            self._typed, self._field_decoders = self._decoders() if model is None else self._model_decoders(model)
         except TypeError as error:
             raise SchemaError(
                 f"table {records.table!r}: the codec {codec} cannot store {records.cls.__name__}: {error}"
             ) from error
         self.typed = self._typed
         arguments = [field for field in records.fields.values() if field.is_argument]
-        self._is_native = records.kind != "pydantic" and len(arguments) == len(member_hints(records.cls))
+        self._is_native = model is None and len(arguments) == len(member_hints(records.cls))
         if self._is_native:
             self.encode_whole = storing_defaults(records.cls, plain.encode_quickly)
 
     def _decoders(self) -> _Decoders:
+        from pytikv.model.records.pydantic_dataclasses import maker_of
+
         decoder, cls = self._plain.stored_decoder, self._records.cls
         of_fields = {name: decoder(field.hint) for name, field in self._records.fields.items()}
-        if is_pydantic_dataclass(cls):
-            return functools.partial(self._validated, decoder(Any)), of_fields
-        return decoder(cls), of_fields
+        if not is_pydantic_dataclass(cls):
+            return decoder(cls), of_fields
+        untyped = decoder(Any)
 
-    def _validated(self, untyped: Callable[[bytes], Any], body: bytes) -> R:
-        """Decode a pydantic dataclass; see `pydantic_dataclasses`."""
-        values = {}
-        for name, raw in self._raw(body).items():
-            try:
-                values[name] = self._field_decoders.get(name, untyped)(raw)
-            except ValueError:
-                # A validator may convert an older form of the value. Otherwise pydantic reports it.
-                values[name] = untyped(raw)
-        return cast("R", self._maker_of(self._records.cls).restore(values))
+        def validated(body: bytes) -> Any:
+            values = {}
+            for name, raw in self._raw(body).items():
+                try:
+                    values[name] = of_fields.get(name, untyped)(raw)
+                except ValueError:
+                    # A validator may convert an older form of the value. Otherwise pydantic reports it.
+                    values[name] = untyped(raw)
+            return maker_of(cls).restore(values)
 
-    def _model_decoders(self) -> _Decoders:
-        from pytikv.model.records.plain import to_plain
-        from pytikv.model.records.pydantic_values import model_form
+        return validated, of_fields
 
+    def _model_decoders(self, form: ModelForm) -> _Decoders:
         cls: Any = self._records.cls
-        form, decode, is_json = model_form(cls, False), self._plain.stored_decoder(Any, cls), self._plain.is_json
+        decode, is_json = self._plain.stored_decoder(Any, cls), self._plain.is_json
         of_fields = {name: self._plain.stored_decoder(Any, one.hint) for name, one in self._records.fields.items()}
+        is_misread = bool(form.revivers(is_json))
 
         def field(name: str, raw: bytes) -> Any:
             return form.read_field(name, of_fields[name](raw), is_json=is_json)
@@ -159,21 +158,13 @@ class _MapBody(Body[R]):
             found = form.revived(decode(body), is_json) if is_misread else decode(body)
             return form.validate(found, strict=False, by_name=True, by_alias=False)
 
-        self._encoded_fields = form.encoded
-        self._read_column = functools.partial(form.read_column, is_json=is_json)
-        if form.may_reshape:
-            self._reshaped = functools.partial(form.reshaped, to_plain=to_plain)
-        elif not cls.__pydantic_root_model__:
-            self.encode_whole = lambda record: self._encode(form.dump(record, to_plain))
-        is_misread = bool(form.revivers(is_json))
+        if not form.may_reshape and not cls.__pydantic_root_model__:
+            self.encode_whole = lambda record: self._encode(form.dump(record))
         return whole, {name: functools.partial(field, name) for name in self._records.fields}
 
     def unreadable_field(self, body: bytes) -> str:
-        if self._records.kind == "pydantic":
-            from pytikv.model.records.pydantic_values import model_form
-
-            found = self._plain.decoder(Any)(body)
-            return model_form(self._records.cls, False).refusing_field(found, self._plain.is_json)
+        if self._model is not None:
+            return self._model.refusing_field(self._plain.decoder(Any)(body), self._plain.is_json)
         for name in self._records.fields:
             try:
                 self._fields_one_by_one([body], {}, (name,))
@@ -197,8 +188,7 @@ class _MapBody(Body[R]):
         if known := self._parts.get((names, needed)):
             return known
         # The hints do not say that a field may be unset, because msgspec does not check defaults.
-        declared, is_model = self._records.fields, self._records.kind == "pydantic"
-        hints = {name: Any if is_model else declared[name].hint for name in names}
+        hints = {name: Any if self._model else self._records.fields[name].hint for name in names}
         fields = [(name, hint) if name in needed else (name, hint, self._unset) for name, hint in hints.items()]
         part = self._defstruct("Part", fields, rename=self._wire_names, kw_only=True)
         decode: Callable[[bytes], Any] = self._plain.stored_decoder(part, self._records.cls)
@@ -208,15 +198,15 @@ class _MapBody(Body[R]):
         return decode
 
     def encode(self, record: Any, names: Iterable[str] | None, is_group: bool) -> bytes:
-        records = self._records
+        records, model = self._records, self._model
         try:
             if names is None and self._is_native and type(record) is records.cls:
                 return self._encode(record)
             names = records.fields if names is None else tuple(names)
-            if self._reshaped and len(names) == len(records.fields) and (form := self._reshaped(record)):
+            if model and model.may_reshape and len(names) == len(records.fields) and (form := model.reshaped(record)):
                 return self._encode(form)
             chosen = records.values(record, names)
-            if records.kind != "pydantic":
+            if model is None:
                 wire = self._wire_names
                 chosen = {wire.get(name, name): value for name, value in chosen.items() if value is not self._unset}
             elif records.has_extras and not is_group:
@@ -233,7 +223,7 @@ class _MapBody(Body[R]):
         try:
             return cast("R", self._typed(whole))
         except ValueError:
-            if self._records.has_extras or self._reshaped:
+            if self._records.has_extras or self._may_reshape:
                 raise
         # Perhaps the class forbids unknown fields, and one was removed.
         known = {name: raw for name, raw in self._raw(whole).items() if self.present_name(name) in self._records.fields}
@@ -285,8 +275,8 @@ class _MapBody(Body[R]):
         return merged
 
     def decode_fields(self, bodies: list[bytes], renamed: Mapping[str, str], names: Iterable[str]) -> dict[str, Any]:
-        if len(bodies) == 1 and not renamed and self._records.kind != "pydantic":
-            names = tuple(names)
+        model, names = self._model, tuple(names)
+        if len(bodies) == 1 and not renamed and model is None:
             try:
                 part = self._asdict(self._part_decoder(names, ())(bodies[0]))
             except REFUSALS:
@@ -295,7 +285,7 @@ class _MapBody(Body[R]):
                 if self._unset not in part.values():
                     return part
                 return {name: value for name, value in part.items() if value is not self._unset}
-        elif self._reshaped or (self._encoded_fields and not self._encoded_fields.isdisjoint(names := tuple(names))):
+        elif model and (model.may_reshape or (model.encoded and not model.encoded.isdisjoint(names))):
             # The validators of these fields may need the others.
             with contextlib.suppress(*REFUSALS, LookupError):
                 record: Any = self.decode(bodies, renamed)
@@ -304,9 +294,10 @@ class _MapBody(Body[R]):
 
     def decode_parts(self, bodies: Sequence[bytes], names: _Names, needed: _Names) -> list[dict[str, Any]] | None:
         parts = list(map(self._asdict, map(self._part_decoder(names, needed), bodies)))
-        if self._read_column is not None:
+        if self._model is not None:
             for name in dict.fromkeys(needed):
-                for part, value in zip(parts, self._read_column(name, [part[name] for part in parts]), strict=True):
+                column = self._model.read_column(name, [part[name] for part in parts], is_json=self._plain.is_json)
+                for part, value in zip(parts, column, strict=True):
                     part[name] = value
         return parts
 

@@ -21,14 +21,17 @@ import operator
 import re
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from typing import Any, Final, Generic, TypeVar
+from typing import TYPE_CHECKING, Any, Final, Generic, TypeVar
 
 from pytikv.errors import ConfigError
 from pytikv.model.errors import RowError, shown
 from pytikv.model.records.fields import ClassView, Field, is_flat, property_of
-from pytikv.model.records.hints import aliases_of, arms, class_of, member_hints, per_class
+from pytikv.model.records.hints import aliases_of, arms, class_of, member_hints, per_class, wire_names_of
 from pytikv.model.records.known import has_plain_defaults, runs_code
 from pytikv.model.records.values import Subject, ValueType, fits, names_of
+
+if TYPE_CHECKING:
+    from pytikv.model.records.pydantic_values import ModelForm
 
 R = TypeVar("R")
 
@@ -38,6 +41,8 @@ class Records(ABC, Generic[R]):
 
     kind: str
     default_codec = "json"
+    model: ModelForm | None = None
+    """The stored form of a pydantic model. None for the other kinds."""
     has_extras = False
     """Whether records may have fields that the class does not declare."""
     checks_itself = False
@@ -53,8 +58,7 @@ class Records(ABC, Generic[R]):
         self.cls: type[R] = cls
         self.table = table
         self.fields = {field.name: field for field in fields}
-        stored = getattr(cls, "__struct_encode_fields__", ())
-        self.wire_names = {name: wire for name, wire in zip(self.fields, stored, strict=False) if name != wire}
+        self.wire_names = wire_names_of(cls)
         """The stored names of the fields that a msgspec struct renames."""
         self._properties: dict[str, tuple[Field, Callable[[Any], Any]]] = {}  # filled by `part`
         self._types: dict[str, ValueType] = {}

@@ -162,7 +162,7 @@ class RowCodec(Framing[R]):
 
     def _may_reject_stored_form(self, name: str, value: object) -> bool:
         """Tell whether a validator of a field, or without `name` of the model, got a value in another form."""
-        if self._records.kind != "pydantic" or not self._records.runs_code:
+        if self._records.model is None or not self._records.runs_code:
             return False
         if name:
             return type(value) not in (str, int, float, bool, type(None))

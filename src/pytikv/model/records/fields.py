@@ -97,7 +97,7 @@ def view_of(hint: Any) -> ClassView | None:
         cls.model_rebuild(raise_errors=False)
 
     fields = {name: Field(name, one, classes_of(one)) for name, one in member_hints(hint).items()}
-    return ClassView(kind, cls, tuple(_WITH_DEFAULTS[kind](cls, fields)))
+    return ClassView(kind, cls, tuple(_with_defaults(kind, cls, fields)))
 
 
 def property_of(cls: type, name: Any) -> tuple[Field, Callable[[Any], Any]] | None:
@@ -152,28 +152,20 @@ def _dataclass_fields(cls: Any, fields: Mapping[str, Field]) -> list[Field]:
     return found
 
 
-def _struct_fields(cls: Any, fields: Mapping[str, Field]) -> list[Field]:
-    import msgspec
+def _with_defaults(kind: str, cls: Any, fields: Mapping[str, Field]) -> list[Field]:
+    """Return the stored fields of a class, each with the default that its library knows."""
+    if kind == "dataclass":
+        return _dataclass_fields(cls, fields)
+    if kind == "pydantic":
+        return [_with_pydantic_default(fields[name], info) for name, info in cls.model_fields.items()]
+    if kind == "struct":
+        import msgspec
 
-    declared = msgspec.structs.fields(cls)
-    return [_with_default(fields[one.name], one.default, one.default_factory, msgspec.NODEFAULT) for one in declared]
-
-
-def _model_fields(cls: Any, fields: Mapping[str, Field]) -> list[Field]:
-    return [_with_pydantic_default(fields[name], info) for name, info in cls.model_fields.items()]
-
-
-def _tuple_fields(cls: Any, fields: Mapping[str, Field]) -> list[Field]:
-    return [_with_default(field, cls._field_defaults.get(name, ...), ..., ...) for name, field in fields.items()]
-
-
-_WITH_DEFAULTS: Final[Mapping[str, Callable[[Any, Mapping[str, Field]], list[Field]]]] = {
-    "dataclass": _dataclass_fields,
-    "struct": _struct_fields,
-    "pydantic": _model_fields,
-    "named tuple": _tuple_fields,
-    "typed dict": lambda cls, fields: list(fields.values()),
-}
+        own = msgspec.structs.fields(cls)
+        return [_with_default(fields[one.name], one.default, one.default_factory, msgspec.NODEFAULT) for one in own]
+    # A named tuple may have defaults, and a typed dict has none.
+    defaults = getattr(cls, "_field_defaults", {})
+    return [_with_default(field, defaults.get(name, ...), ..., ...) for name, field in fields.items()]
 
 
 # --- classes of values ------------------------------------------------------------------------------------------------

@@ -7,7 +7,7 @@ import enum
 import inspect
 import types
 import typing
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from typing import Any, Final, TypeVar
 
 T = TypeVar("T")
@@ -61,6 +61,36 @@ def arms(hint: Any, wrappers: tuple[Any, ...] = _WRAPPERS) -> list[Any]:
     if hint is None:
         return [type(None)]
     return [hint]
+
+
+def arms_but_none(hint: Any) -> list[Any]:
+    """Like `arms`, without None."""
+    return [arm for arm in arms(hint) if arm is not type(None)]
+
+
+def notes_of(hint: Any) -> Iterator[Any]:
+    """Yield the metadata of each `Annotated` in a type and its arguments, the outer ones first."""
+    origin = typing.get_origin(hint)
+    if origin is typing.Annotated:
+        yield from hint.__metadata__
+        yield from notes_of(hint.__origin__)
+    elif origin is not typing.Literal:
+        for part in typing.get_args(hint):
+            yield from notes_of(part)
+
+
+def choices_of(arm: Any) -> Sequence[Any]:
+    """Return the values of a literal or the members of an enum. Empty for other types."""
+    if typing.get_origin(arm) is typing.Literal:
+        return typing.get_args(arm)
+    if is_a(arm, enum.Enum):
+        return list(arm)
+    return ()
+
+
+def stored_value(choice: Any) -> Any:
+    """Return the value of an enum's member, and anything else as it is."""
+    return choice.value if isinstance(choice, enum.Enum) else choice
 
 
 def class_of(arm: Any) -> type | None:
@@ -147,34 +177,39 @@ def stored_hints(arm: Any) -> dict[str, Any]:
     return dict(zip(names, hints.values(), strict=True))
 
 
+def wire_names_of(cls: Any) -> dict[str, str]:
+    """Return the fields that a msgspec struct renames, each with its stored name. Empty for other classes."""
+    pairs = zip(getattr(cls, "__struct_fields__", ()), getattr(cls, "__struct_encode_fields__", ()), strict=True)
+    return {name: stored for name, stored in pairs if name != stored}
+
+
 def aliases_of(cls: Any) -> dict[str, str]:
     """Return the other names of a record's fields, each with its field: pydantic's aliases, msgspec's stored names."""
-    pairs = list(zip(getattr(cls, "__struct_encode_fields__", ()), getattr(cls, "__struct_fields__", ()), strict=True))
-    if is_model(cls):
-        for name, info in cls.model_fields.items():
-            pairs += [(alias, name) for alias in getattr(info.validation_alias, "choices", [info.validation_alias])]
-    return {alias: name for alias, name in pairs if isinstance(alias, str) and alias != name}
+    pairs = _validation_aliases(cls) if is_model(cls) else wire_names_of(cls).items()
+    return {alias: name for name, alias in pairs if isinstance(alias, str) and alias != name}
+
+
+def _validation_aliases(model: Any) -> Iterator[tuple[str, Any]]:
+    """Yield each field of a pydantic model with each of its aliases, which is a text, a path or None."""
+    for name, info in model.model_fields.items():
+        for alias in getattr(info.validation_alias, "choices", [info.validation_alias]):
+            yield name, alias
 
 
 def input_names(model: Any) -> dict[str, str]:
     """Return the keys that a pydantic model reads in a dict, each with its field. The start of a path has none."""
-    names: dict[str, str] = {}
-    for info in model.model_fields.values():
-        for alias in getattr(info.validation_alias, "choices", [info.validation_alias]):
-            names |= dict.fromkeys(getattr(alias, "path", [])[:1], "")
-    return names | {name: name for name in model.model_fields} | aliases_of(model)
+    starts = {alias.path[0]: "" for _, alias in _validation_aliases(model) if hasattr(alias, "path")}
+    return starts | {name: name for name in model.model_fields} | aliases_of(model)
 
 
 @per_class
 def accepts_aliases(cls: Any) -> bool:
     """Tell whether input for a pydantic model may use aliases: not if an alias within it is also a field's name."""
     for model in filter(is_model, map(class_of, reachable(cls))):
-        fields = typing.cast("Any", model).model_fields
-        for name, info in fields.items():
-            for alias in getattr(info.validation_alias, "choices", [info.validation_alias]):
-                first = getattr(alias, "path", [alias])[0]
-                if first in fields and alias != name:
-                    return False
+        for name, alias in _validation_aliases(model):
+            first = getattr(alias, "path", [alias])[0]
+            if first in member_hints(model) and alias != name:
+                return False
     return True
 
 

@@ -75,13 +75,12 @@ class _Pydantic(RemadeRecords[R]):
     checks_itself = True
 
     def __init__(self, view: ClassView, table: str, codec: str) -> None:
-        from pytikv.model.records.plain import Plain, to_plain
+        from pytikv.model.records.plain import Plain
         from pytikv.model.records.pydantic_values import model_form
 
         super().__init__(view, table)
         cls = self.cls
-        self._form = model_form(cls, False)
-        self._to_plain = to_plain
+        self.model = self._form = model_form(cls, False)
         self._plain = Plain(codec, cls)
         self._decode = self._plain.stored_decoder(Any, cls)
         self._without_records = {name for name, field in self.fields.items() if not has_records(field.hint)}
@@ -101,7 +100,7 @@ class _Pydantic(RemadeRecords[R]):
         return is_ordinary
 
     def values(self, record: Any, names: Iterable[str]) -> dict[str, Any]:
-        return self._form.values(record, names, self._to_plain)
+        return self._form.values(record, names)
 
     def extras(self, record: Any) -> Mapping[str, Any]:
         return getattr(record, "__pydantic_extra__", None) or {}

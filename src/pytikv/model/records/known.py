@@ -17,7 +17,7 @@ from collections.abc import Iterable, Iterator
 from typing import Any, Final
 
 from pytikv.model.records.fields import ClassView, kind_of, view_of
-from pytikv.model.records.hints import class_of, is_pydantic_dataclass, is_record, member_hints, reachable
+from pytikv.model.records.hints import class_of, is_pydantic_dataclass, is_record, member_hints, notes_of, reachable
 from pytikv.model.records.pydantic_schemas import nodes_of
 from pytikv.model.records.scalars import BY_CLASS
 
@@ -153,17 +153,7 @@ def _has_known_hints(view: ClassView) -> bool:
     if view.kind == "pydantic":
         # Its core schema shows what the annotations do.
         return True
-    return all(_is_known_note(note) for hint in member_hints(view.cls).values() for note in _notes(hint))
-
-
-def _notes(hint: Any) -> Iterator[Any]:
-    origin = typing.get_origin(hint)
-    if origin is typing.Annotated:
-        yield from hint.__metadata__
-        yield from _notes(hint.__origin__)
-    elif origin is not typing.Literal:
-        for part in typing.get_args(hint):
-            yield from _notes(part)
+    return all(_is_known_note(note) for hint in member_hints(view.cls).values() for note in notes_of(hint))
 
 
 def _is_known_note(note: Any) -> bool:
@@ -177,15 +167,11 @@ def _is_known_record(cls: Any) -> bool:
     if type(cls).__name__ not in _METACLASSES or is_pydantic_dataclass(cls):
         return False
     own = [base for base in cls.__mro__ if f"{base.__module__}.{base.__name__}" not in _BASES]
-    if not all(map(_has_known_methods, own)):
+    if any(is_read_method(base, name) for base in own for name in vars(base)):
         return False
     if kind_of(cls) == "pydantic":
         return _is_known_model(cls, own)
     return not any(_is_descriptor(cls, name) for name in member_hints(cls))
-
-
-def _has_known_methods(cls: type) -> bool:
-    return not any(is_read_method(cls, name) for name in vars(cls))
 
 
 def is_read_method(cls: type, name: str) -> bool:

@@ -48,7 +48,7 @@ def to_plain(value: Any) -> Any:
     """Return a value that msgspec cannot encode as one that it can. Raises TypeError."""
     kind: type = type(value)
     if is_model(kind):
-        return model_form(kind, True).dump(value, to_plain)
+        return model_form(kind, True).dump(value)
     if value is None or isinstance(value, (bool, tuple, frozenset)):
         raise TypeError(f"values of type {kind.__name__} cannot be the keys of a map")
     if isinstance(value, _TEXTS):
@@ -97,9 +97,10 @@ class Plain:
     def _encode_slowly(self, value: Any) -> bytes:
         return self.encode_unsorted(_rebuilt(value, self.encode_unsorted, float))
 
-    def with_nan(self, value: Any, encoded: bytes) -> bytes:
-        """Correct the JSON of a value: NaN and infinite numbers are not null, but texts as in protobuf's JSON."""
-        if not has_nan(value):
+    def encode_with_nan(self, value: Any) -> bytes:
+        """Return JSON in which NaN and infinite numbers are not null, but texts as in protobuf's JSON."""
+        encoded = self.encode_unsorted(value)
+        if b"null" not in encoded or not has_nan(value):
             return encoded
         return self.encode_unsorted(_rebuilt(value, None, lambda number: _NAN_TEXTS.get(str(number), number)))
 

@@ -16,7 +16,18 @@ from typing import Any
 
 import msgspec
 
-from pytikv.model.records.hints import arms, class_of, init_aliases, is_a, is_model, member_hints, reachable
+from pytikv.model.records.hints import (
+    arms,
+    arms_but_none,
+    choices_of,
+    class_of,
+    init_aliases,
+    is_a,
+    is_model,
+    member_hints,
+    reachable,
+    stored_value,
+)
 from pytikv.model.records.scalars import bytes_of_text
 
 Convert = Callable[[Any], Any]
@@ -28,7 +39,7 @@ def reviver(hint: Any, is_json: bool, of_model: OfModel) -> Convert | None:
     """Return a function that prepares a decoded value for validation. None: values of this type need none."""
     if not any(_is_misread(arm, is_json) for arm in reachable(hint)):
         return None
-    choices = [arm for arm in arms(hint) if arm is not type(None)]
+    choices = arms_but_none(hint)
     # The functions are made at the first call, because a type may contain itself.
     made = functools.cache(lambda at: _arm_reviver(choices[at], is_json, of_model))
 
@@ -61,30 +72,15 @@ def _as_own_text(cls: Any, found: Any) -> Any:
         return found  # the class takes other arguments, so the field's validator must make it
 
 
-def _choices(arm: Any) -> Collection[Any]:
-    """Return the values of a literal or an enum."""
-    if typing.get_origin(arm) is typing.Literal:
-        return typing.get_args(arm)
-    if is_a(arm, enum.Enum):
-        return list(arm)
-    return ()
-
-
-def _stored(choice: Any) -> Any:
-    if isinstance(choice, enum.Enum):
-        return choice.value
-    return choice
-
-
 def _disguised(arm: Any, is_json: bool) -> list[tuple[Any, Any]]:
     """Return (decoded value, member) for each member of an enum whose value changes when it is stored."""
     library: Any = msgspec.json if is_json else msgspec.msgpack
     pairs = []
-    for member in _choices(arm):
+    for member in choices_of(arm):
         with contextlib.suppress(TypeError, OverflowError, msgspec.MsgspecError):  # `put` refuses such a member
             pairs.append((library.decode(library.encode(member)), member))
     # A member whose own value is that form comes first.
-    values = [_stored(member) for _, member in pairs]
+    values = [stored_value(member) for _, member in pairs]
     return [(form, member) for form, member in pairs if form not in values]
 
 
@@ -94,20 +90,21 @@ def _as_member(pairs: list[tuple[Any, Any]], found: Any) -> Any:
 
 def _is_misread(arm: Any, is_json: bool) -> bool:
     if typing.get_origin(arm) is typing.Literal:
-        return any(choice != _stored(choice) for choice in typing.get_args(arm))
+        return any(choice != stored_value(choice) for choice in typing.get_args(arm))
     if is_json and is_a(arm, Mapping) and typing.get_args(arm):
         return bool(_numbered_keys(typing.get_args(arm)[0]))
     return (is_json and _is_bytes(arm)) or _is_own_text(arm) or bool(_disguised(arm, is_json) or init_aliases(arm))
 
 
 def _numbered_keys(hint: Any) -> dict[str, Any]:
-    return {str(_stored(one)): one for arm in arms(hint) for one in _choices(arm) if isinstance(_stored(one), int)}
+    choices = [one for arm in arms(hint) for one in choices_of(arm)]
+    return {str(stored_value(one)): one for one in choices if isinstance(stored_value(one), int)}
 
 
 def _arm_reviver(arm: Any, is_json: bool, of_model: OfModel) -> Convert:
     cls, args = class_of(arm), typing.get_args(arm)
     if typing.get_origin(arm) is typing.Literal:
-        return lambda found: next((one for one in args if _stored(one) == found), found)
+        return lambda found: next((one for one in args if stored_value(one) == found), found)
     if is_a(arm, enum.Enum):
         return functools.partial(_as_member, _disguised(arm, is_json))
     if _is_bytes(arm) and is_json:
@@ -175,9 +172,9 @@ def _best_arm(choices: list[Any], found: Any) -> int | None:
 
 
 def _likeness(arm: Any, found: Any) -> float:
-    if _choices(arm):
+    if choices_of(arm):
         # A listed value is the strongest sign.
-        return 3 * (found in map(_stored, _choices(arm)))
+        return 3 * (found in map(stored_value, choices_of(arm)))
     if isinstance(found, str):
         if class_of(arm) in (str, None) or _is_own_text(arm):
             return 2

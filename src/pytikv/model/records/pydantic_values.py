@@ -41,12 +41,15 @@ class ModelForm:
     """Converts the fields of one model. `is_nested`: the model is the value of a field, not a table's class."""
 
     def __init__(self, cls: Any, is_nested: bool) -> None:
+        from pytikv.model.records.plain import to_plain  # it dumps nested models, so its module imports this one
+
         if not cls.__pydantic_complete__:
             cls.model_rebuild(raise_errors=False)  # it names a class that was defined after it
         self._cls = cls
         self.validate = _validator_of(cls)
         """`model_validate`, with the options `strict`, `by_name` and `by_alias`."""
         self._is_nested = is_nested
+        self._decoded = functools.partial(msgspec.to_builtins, enc_hook=to_plain)
         self._hints = member_hints(cls)
         self._schemas = field_schemas(cls)
         self._traits = {
@@ -73,18 +76,18 @@ class ModelForm:
 
     # --- writing ------------------------------------------------------------------------------------------------------
 
-    def dump(self, record: Any, to_plain: Convert) -> Any:
-        """Return the stored form of a whole model. `to_plain` converts the values that msgspec cannot encode."""
+    def dump(self, record: Any) -> Any:
+        """Return the stored form of a whole model."""
         if self._is_usual and not record.__pydantic_extra__ and record.__dict__.keys() == self._hints.keys():
             return record.__dict__
-        values = self.values(record, self._hints, to_plain)
+        values = self.values(record, self._hints)
         if self._cls.__pydantic_root_model__:
             return values["root"]
         if record.__pydantic_extra__:
             return {**record.__pydantic_extra__, **values}
         return values
 
-    def reshaped(self, record: Any, to_plain: Convert) -> dict[str, Any] | None:
+    def reshaped(self, record: Any) -> dict[str, Any] | None:
         """Return what the model's serializer writes, if that has a shape of its own and is read back as the record."""
         if not self.may_reshape or not isinstance(record, self._cls):
             return None
@@ -92,7 +95,7 @@ class ModelForm:
             form: dict[str, Any] = record.model_dump(round_trip=True, by_alias=False, warnings=False)
             if form.keys() <= self._hints.keys() or form.keys() >= self._hints.keys():
                 return None
-            found = self.revived(msgspec.to_builtins(form, enc_hook=to_plain), True)
+            found = self.revived(self._decoded(form), True)
             if is_kept(record, self.validate(found, **BY_NAME)):
                 return form
             return None
@@ -100,7 +103,7 @@ class ModelForm:
             pass_interrupt()
             return None
 
-    def values(self, record: Any, names: Iterable[str], to_plain: Convert) -> dict[str, Any]:
+    def values(self, record: Any, names: Iterable[str]) -> dict[str, Any]:
         """Return the stored forms of some fields. `record` may be any object that has them."""
         held = record.__dict__
         try:
@@ -110,10 +113,10 @@ class ModelForm:
             values = {name: getattr(record, name) for name in names}
         if self.encoded:
             for name in self.encoded & values.keys():
-                values[name] = self._chosen(record, name, to_plain)
+                values[name] = self._chosen(record, name)
         return values
 
-    def _chosen(self, record: Any, name: str, to_plain: Convert) -> Any:
+    def _chosen(self, record: Any, name: str) -> Any:
         """Return the first form of an encoded field that is read back as the field's value."""
         value = record.__dict__[name]
         model = record
@@ -121,46 +124,46 @@ class ModelForm:
         if not isinstance(record, self._cls):
             model = self._cls.model_construct(**vars(record))
         for form in self._serialized(model, name, "python"):
-            if self._reads_alone(form, name, value, to_plain, is_exact):
+            if self._reads_alone(form, name, value, is_exact):
                 return form
-            if self._reads_alone(form, name, value, to_plain) or self._reads_in_record(form, name, model, to_plain):
-                return self._more_exact(form, name, model, to_plain)
-        if self._reads_alone(value, name, value, to_plain):
+            if self._reads_alone(form, name, value) or self._reads_in_record(form, name, model):
+                return self._more_exact(form, name, model)
+        if self._reads_alone(value, name, value):
             return value
         for form in self._serialized(model, name, "json"):
-            if self._reads_alone(form, name, value, to_plain):
+            if self._reads_alone(form, name, value):
                 return form
         return value  # the check of the whole record decides
 
-    def _more_exact(self, form: Any, name: str, model: Any, to_plain: Convert) -> Any:
+    def _more_exact(self, form: Any, name: str, model: Any) -> Any:
         """Return the result of a field's serializer, or the value itself if only that is read back exactly."""
         value = model.__dict__[name]
-        if not self._reads_alone(value, name, value, to_plain, is_exact):
+        if not self._reads_alone(value, name, value, is_exact):
             return form
         if not self._traits[name].has_validator and not self._cls.__pydantic_decorators__.model_validators:
             return value
         # A validator may restore what the serializer drops, or accept only the serializer's result.
         for one in (form, value):
-            if self._reads_in_record(one, name, model, to_plain, is_exact):
+            if self._reads_in_record(one, name, model, is_exact):
                 return one
         return form
 
-    def _reads_alone(self, form: Any, name: str, value: Any, to_plain: Convert, same: _Same = is_kept) -> bool:
+    def _reads_alone(self, form: Any, name: str, value: Any, same: _Same = is_kept) -> bool:
         try:
-            found = msgspec.to_builtins(form, enc_hook=to_plain)
+            found = self._decoded(form)
             return same(value, self.read_field(name, found, is_json=True), self._hints[name])
         except Exception:  # validators may raise anything for a form that they do not expect
             pass_interrupt()
             return False
 
-    def _reads_in_record(self, form: Any, name: str, model: Any, to_plain: Convert, same: _Same = is_kept) -> bool:
+    def _reads_in_record(self, form: Any, name: str, model: Any, same: _Same = is_kept) -> bool:
         """Tell whether a form of a field is read as its value, if validators can see the other fields."""
         forms = {one: model.__dict__[one] for one in self._hints if one in model.__dict__}
         for one in self.encoded - {name}:
             forms.update((one, other) for other in self._serialized(model, one, "python"))
         forms[name] = form
         try:
-            found = self.revived(msgspec.to_builtins(forms, enc_hook=to_plain), True)
+            found = self.revived(self._decoded(forms), True)
             back = self.validate(found, **BY_NAME)
             return same(model.__dict__[name], back.__dict__[name], self._hints[name])
         except Exception:  # as above

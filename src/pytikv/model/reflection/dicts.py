@@ -132,13 +132,11 @@ def _of_value(value: Any) -> Any:
     return list(map(_of_value, value))
 
 
-def dict_codec(description: Description, records: DictRecords, body: DictBody) -> RowCodec[Row]:
-    """Return the codec that decodes the rows of a description."""
-    return RowCodec(
-        records,
-        description.codec,
-        version=description.version,
-        renamed=None if description.codec == "protobuf" else description.renamed,
-        plain=description.keys == "text",
-        body=body,
-    )
+class DictCodec(RowCodec[Row]):
+    """Decodes the rows of a description."""
+
+    def __init__(self, description: Description, records: DictRecords) -> None:
+        self.dicts = DictBody(description, records)
+        codec, is_plain = description.codec, description.keys == "text"
+        renamed = None if codec == "protobuf" else description.renamed
+        super().__init__(records, codec, version=description.version, renamed=renamed, plain=is_plain, body=self.dicts)

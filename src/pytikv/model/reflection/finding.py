@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import dataclasses
 from collections.abc import Sequence
 from typing import Any, Final
@@ -20,7 +21,7 @@ from pytikv.model.description.value import Description, FieldDescription
 from pytikv.model.errors import RowError, SchemaError
 from pytikv.model.records.framing import BODY, codec_of
 from pytikv.model.records.scalars import BY_CLASS, SCALARS
-from pytikv.model.reflection.dicts import DictBody, DictRecords, Row, dict_codec
+from pytikv.model.reflection.dicts import DictCodec, DictRecords, Row
 from pytikv.model.reflection.rows import Reflection, key_shape
 from pytikv.model.schema.footprint import Place
 from pytikv.model.storage.table_schema import Part, check_name
@@ -172,13 +173,11 @@ def _codec(values: Sequence[bytes], *, is_text: bool) -> str:
 
 
 def _decoded(description: Description, values: Sequence[bytes]) -> list[Row]:
-    records = DictRecords(description, has_extras=True)
-    codec, rows = dict_codec(description, records, DictBody(description, records)), []
+    codec = DictCodec(description, DictRecords(description, has_extras=True))
+    rows = []
     for value in values:
-        try:
+        with contextlib.suppress(RowError):  # reading the row reports it
             rows.append(codec.decode([value]))
-        except RowError:
-            continue  # reading the row reports it
     return rows
 
 

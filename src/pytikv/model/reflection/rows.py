@@ -15,9 +15,8 @@ from pytikv.model.catalog.row import CatalogRow
 from pytikv.model.catalog.table_catalog import Catalog
 from pytikv.model.description.value import Description
 from pytikv.model.errors import RowError, SchemaError, read_only
-from pytikv.model.records.codecs import RowCodec
 from pytikv.model.records.framing import VERSION
-from pytikv.model.reflection.dicts import DictBody, DictRecords, Row, dict_codec
+from pytikv.model.reflection.dicts import DictCodec, DictRecords, Row
 from pytikv.model.rows.by_key import Rows
 from pytikv.model.rows.expiring import ExpiringRows
 from pytikv.model.storage.layout import Layout
@@ -50,11 +49,10 @@ def reflected_rows(reflection: Reflection) -> Rows[Row]:
     may_wait = waits_below > catalog.oldest_version(max(catalog.since.values(), default=0))
     records = DictRecords(description, has_extras=description.has_extras or may_wait or has_others or bool(missing))
     records.plain_cells = frozenset(name for name, classes in seen.items() if _is_of_one_kind(classes))
-    body = DictBody(description, records)
-    codec, schema = dict_codec(description, records, body), _schema(reflection, records)
+    codec, schema = DictCodec(description, records), _schema(reflection, records)
     layout = (TextLayout if schema.is_text else Layout)(schema, records, codec)
     rows = (_Rows if schema.expires is None else _ExpiringRows)(schema, records, codec, layout)
-    rows.stored = _StoredDicts(layout, records, codec, body, range(waits_below, description.version + 1))
+    rows.stored = _StoredDicts(layout, records, codec, range(waits_below, description.version + 1))
     rows.catalog = _Catalog(rows.catalog, rows.stored, reflection)
     # A row is judged as a whole, because its version decides how its fields are read.
     rows.has_exact_fields = False
@@ -111,11 +109,9 @@ def _always(row: Row) -> bool:
 class _StoredDicts(StoredRows[Row]):
     """`current` has the versions of the rows that the description describes."""
 
-    def __init__(
-        self, layout: Layout, records: DictRecords, codec: RowCodec[Row], body: DictBody, current: range
-    ) -> None:
+    def __init__(self, layout: Layout, records: DictRecords, codec: DictCodec, current: range) -> None:
         super().__init__(layout, records, codec, None)
-        self._body = body
+        self._body = codec.dicts
         self._current = current
 
     def record(self, row_key: bytes, values: Sequence[bytes]) -> Row:

@@ -141,24 +141,21 @@ def hint_of(schema: Schema) -> Any:
 
 
 def _hint(schema: Schema) -> Any:
-    generic: Any
     if "anyOf" in schema:
         hints = list(map(_hint, schema["anyOf"]))
         return Any if Any in hints else functools.reduce(operator.or_, hints)
     if "enum" in schema:
-        generic = Literal
+        generic: Any = Literal
         classes = list(dict.fromkeys(map(type, schema["enum"])))
         return generic[tuple(schema["enum"])] if {*classes} <= {int, str} else functools.reduce(operator.or_, classes)
     if "prefixItems" in schema:
-        generic = tuple
-        return generic[tuple(map(_hint, schema["prefixItems"]))]
+        return types.GenericAlias(tuple, tuple(map(_hint, schema["prefixItems"])))
     if schema.get("type") == "array":
         item = _hint(schema.get("items", {}))
         generic = set if schema.get("uniqueItems") else tuple if schema.get("x-tuple") else list
         return types.GenericAlias(generic, (item, ...) if generic is tuple else item)
     if "$ref" in schema or schema.get("type") == "object":
-        generic = dict
         keys = _hint(schema["x-keys"]) if "x-keys" in schema else str
-        return generic[keys, _hint(schema.get("additionalProperties", {}))]
+        return types.GenericAlias(dict, (keys, _hint(schema.get("additionalProperties", {}))))
     scalar = scalar_in(schema)
     return scalar.cls if scalar else type(None) if schema.get("type") == "null" else Any

@@ -52,7 +52,7 @@ def _record(table: Table[Any], row: str) -> Any:
     def refuse_unknown(note: str) -> None:
         raise Failure(note.removesuffix(" and is ignored"), advice="nothing was written", code=USAGE)
 
-    reader = ObjectReader(texts_of(table), table.rows.records, refuse_unknown)
+    reader = ObjectReader(texts_of(table), refuse_unknown)
     try:
         record = reader(row)
     except InvalidArgument as error:
