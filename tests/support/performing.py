@@ -5,7 +5,6 @@ from __future__ import annotations
 from pytikv.errors import StorageError
 from pytikv.server.services.kv_service import KvService
 from pytikv.server.services.results import Blocking, Durable, Waits
-from pytikv.server.storage.txn_storage import Done
 
 
 def perform(service: KvService, rpc: str, request: bytes) -> bytes:
@@ -28,8 +27,6 @@ def perform(service: KvService, rpc: str, request: bytes) -> bytes:
 
 
 def _expire(request: Waits) -> bytes | Durable:
-    answers: list[Done] = []
-    request.waiting.on_done(answers.append)
-    if not answers:
+    if not request.waiting.answer.done():
         request.waiting.expire()
-    return request.finish(answers[0])
+    return request.finish(request.waiting.answer.result())

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import itertools
 import threading
+from collections.abc import Callable
 from typing import Any
 
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
@@ -107,19 +108,23 @@ class Txns:
         return [(lock.key, lock.lock_version) for lock in answer.locks]
 
 
+def on_done(waiting: Waiting, callback: Callable[[Done], object]) -> None:
+    """Call `callback` with the response, in the thread that gives it; at once if it exists."""
+
+    def tell() -> None:
+        callback(waiting.answer.result())
+
+    if not waiting.answer.add_waker(tell):
+        tell()
+
+
 def answer_of(outcome: Done | Waiting) -> Any:
     """Wait for the response in this thread, up to the store's timeout, and return it."""
     if isinstance(outcome, Done):
         return outcome.response
-    answers: list[Done] = []
     told = threading.Event()
-
-    def tell(done: Done) -> None:
-        answers.append(done)
-        told.set()
-
-    outcome.on_done(tell)
+    on_done(outcome, lambda done: told.set())
     if not told.wait(outcome.deadline_s):
         outcome.expire()
         assert told.wait(10)
-    return answers[0].response
+    return outcome.answer.result().response

@@ -201,8 +201,7 @@ class Node(RoutedFake):
         return answer
 
     async def _wait(self, waiting: Waiting) -> Any:
-        answer: SharedFuture[Any] = SharedFuture()
-        waiting.on_done(answer.set_result)
+        answer = waiting.answer
         try:
             return await self.rt.wait(answer, self.rt.now() + waiting.deadline_s)
         except TimeoutError:

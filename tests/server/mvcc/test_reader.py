@@ -176,7 +176,7 @@ def test_writer_collects_changes(engine: Engine) -> None:
     txn.put_lock(K, lock, is_new=True)
     assert txn.pending_lock(K) == (True, lock)
     assert txn.pending_lock(J) == (False, None)
-    assert txn.unlock(K, lock, commit_ts=9) == ReleasedLock(K, 7, 9, True)
+    txn.unlock(K, lock, commit_ts=9)
     assert txn.pending_lock(K) == (True, None)
     assert txn.released == [ReleasedLock(K, 7, 9, True)]
     assert txn.new_locks == [K]

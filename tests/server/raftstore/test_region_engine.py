@@ -33,6 +33,7 @@ from pytikv.server.storage.txn_waits import Done, Waiting
 from pytikv.testing.sim import World
 from pytikv.tools.simulation.cluster_simulation import run_cluster_raw
 from pytikv.types import LOGICAL_BITS, CompareAndSwap
+from tests.support.txn_client import on_done
 
 FORCE_LOCK = kvrpcpb.PessimisticLockWakeUpMode.WakeUpModeForceLock
 
@@ -125,7 +126,7 @@ def test_a_waiting_lock_request_goes_on_when_the_release_is_applied() -> None:
     waiting = leader.lock(b"a", second)
     assert isinstance(waiting, Waiting)
     answers: list[Done] = []
-    waiting.on_done(answers.append)
+    on_done(waiting, answers.append)
     release = kvrpcpb.PessimisticRollbackRequest(keys=[b"a"], start_version=first, for_update_ts=first)
     leader.txn.execute("KVPessimisticRollback", release)
     assert not answers

@@ -14,6 +14,7 @@ from pytikv.codec import memcomparable
 from pytikv.errors import ConfigError, InvalidArgument, Outcome, UnsupportedByServer
 from pytikv.server.engine.interface import Engine
 from pytikv.server.engine.memory import MemoryEngine
+from pytikv.server.mvcc.keys import data_key
 from pytikv.server.storage.api_version import ApiVersion, check_raw_keys, check_raw_ranges
 from pytikv.server.storage.crc64 import crc64
 from pytikv.server.storage.errors import (
@@ -28,7 +29,6 @@ from pytikv.server.storage.errors import (
     TtlNotEnabled,
 )
 from pytikv.server.storage.raw import RawStorage, open_raw
-from pytikv.server.storage.raw_codec import v2_data_key
 from pytikv.types import KeyRange
 
 V1, V1TTL, V2 = ApiVersion.V1, ApiVersion.V1TTL, ApiVersion.V2
@@ -255,7 +255,7 @@ def test_cleanup_keeps_what_is_above_the_safe_point() -> None:
 
 def test_cleanup_keeps_transactional_values(engine: Engine) -> None:
     raw = opened(engine, V2)
-    theirs = [(v2_data_key(b"x\0\0\0k", ts), b"value of a transaction") for ts in (9, 5)]
+    theirs = [(data_key(memcomparable.encode(b"x\0\0\0k"), ts), b"value of a transaction") for ts in (9, 5)]
     for key, value in theirs:
         engine.put("default", key, value)
     raw.put(b"rk", b"1")

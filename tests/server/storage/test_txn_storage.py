@@ -24,6 +24,7 @@ from tests.support.txn_client import (
     LOCK,
     Txns,
     answer_of,
+    on_done,
 )
 
 encode = memcomparable.encode
@@ -177,8 +178,8 @@ def test_a_waiter_in_normal_mode_gets_a_conflict(txns: Txns) -> None:
     first = waits(txns.lock(one, b"a"))
     assert (first.deadline_s, second.deadline_s) == (1.0, 0.3)
     told: list[str] = []
-    first.on_done(lambda done: told.append("first"))
-    second.on_done(lambda done: told.append("second"))
+    on_done(first, lambda done: told.append("first"))
+    on_done(second, lambda done: told.append("second"))
     txns.pessimistic_rollback(holder, [b"a"], holder)
     assert told == ["first", "second"], "without timers, all are woken at once, the oldest first"
     conflict = answer_of(first).errors[0].conflict
@@ -195,7 +196,7 @@ def test_timers_delay_the_wake_up_of_the_others(txns: Txns) -> None:
     txns.locked(holder, b"a")
     first, second = waits(txns.lock(one, b"a")), waits(txns.lock(two, b"a"))
     told: list[str] = []
-    second.on_done(lambda done: told.append("second"))
+    on_done(second, lambda done: told.append("second"))
     txns.pessimistic_rollback(holder, [b"a"], holder)
     assert answer_of(first).errors
     assert told == []
@@ -224,7 +225,7 @@ def test_a_cancelled_waiter_gets_no_response(txns: Txns) -> None:
     txns.locked(holder, b"a")
     waiting = waits(txns.lock(one, b"a"))
     told: list[Done] = []
-    waiting.on_done(told.append)
+    on_done(waiting, told.append)
     waiting.cancel()
     txns.pessimistic_rollback(holder, [b"a"], holder)
     assert told == []
@@ -274,7 +275,7 @@ def test_hundreds_of_waiters_do_not_overflow_the_stack(txns: Txns) -> None:
     for _ in range(count):
         start_ts = txns.ts()
         txns.call("KvCleanup", kvrpcpb.CleanupRequest(key=b"a", start_version=start_ts))
-        waits(txns.lock(start_ts, b"a", wake_up_mode=FORCE_LOCK)).on_done(lambda done: answers.append(done.response))
+        on_done(waits(txns.lock(start_ts, b"a", wake_up_mode=FORCE_LOCK)), lambda done: answers.append(done.response))
     txns.pessimistic_rollback(holder, [b"a"], holder)
     assert len(answers) == count
     assert all("RolledBack" in answer.errors[0].abort for answer in answers)

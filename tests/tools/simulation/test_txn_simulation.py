@@ -15,12 +15,11 @@ from pytikv.client.txn.locks import resolver as lock_resolver
 from pytikv.client.txn.writes import committer, prewrite
 from pytikv.errors import CommitUndetermined, TransactionAborted
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
-from pytikv.server.mvcc import gc, point_getter, records, scanner
+from pytikv.server.mvcc import gc, keys, point_getter, records, scanner
 from pytikv.server.storage import txn_reads
 from pytikv.server.storage.actions import (
     acquire_pessimistic_lock,
     check_secondary_locks,
-    check_txn_status,
     prewrite_checks,
     rollback,
 )
@@ -107,10 +106,12 @@ def locking_read_of_the_snapshot(patch: pytest.MonkeyPatch) -> None:
 
 
 def garbage_collected_too_far(patch: pytest.MonkeyPatch) -> None:
-    def is_garbage(self: Any, commit_ts: int, write: Any) -> bool:
-        return bool(commit_ts <= self._safe_point)
+    def collect(versions: Any, safe_point: int, batch: Any, *, is_whole: bool) -> None:
+        for stored, _ in versions:
+            if keys.split_data_key(stored)[1] <= safe_point:
+                batch.delete("write", stored)
 
-    patch.setattr(gc._Key, "is_garbage", is_garbage)
+    patch.setattr(gc, "_collect", collect)
 
 
 def committed_primary_rolled_back(patch: pytest.MonkeyPatch) -> None:
@@ -166,7 +167,7 @@ def no_protected_rollback(patch: pytest.MonkeyPatch) -> None:
     def put(txn: Any, key: bytes, overlapped: Any, *, protected: bool) -> None:
         honest(txn, key, overlapped, protected=False)
 
-    for module in (rollback, check_secondary_locks, check_txn_status):
+    for module in (rollback, check_secondary_locks):
         patch.setattr(module, "put_rollback", put)
 
 

@@ -17,7 +17,7 @@ from __future__ import annotations
 import dataclasses
 import enum
 from collections.abc import Sequence
-from typing import ClassVar
+from typing import ClassVar, dataclass_transform
 
 from pytikv.proto import deadlock_pb2 as deadlock
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
@@ -35,19 +35,13 @@ def _other(text: str) -> str:
 def _value(name: str, value: object) -> str:
     if isinstance(value, bytes):
         return _bytes(value)
+    if isinstance(value, bool):
+        return str(value).lower()
     return f"TimeStamp({value})" if name.endswith("_ts") else str(value)
 
 
 class MvccError(Exception):
-    """Base class. Unless a subclass sets a better field, the client gets the text as `abort` and gives up.
-
-    Subclasses are dataclasses. `_message` is the format of `str(error)`.
-    """
-
-    _message: ClassVar[str] = ""
-
-    def __str__(self) -> str:
-        return self._message.format_map(vars(self)) if self._message else super().__str__()
+    """Base class. Unless a subclass sets a better field, the client gets the text as `abort` and gives up."""
 
     def key_error(self) -> kvrpcpb.KeyError:
         """Return the error for the client."""
@@ -63,6 +57,22 @@ class MvccError(Exception):
     def _inner(self) -> str:
         return _other(str(self))
 
+
+@dataclass_transform(eq_default=False)
+class _Struct(MvccError):
+    """An error with fields: each subclass is a dataclass. `_message` is the format of `str(error)`."""
+
+    _message: ClassVar[str]
+
+    def __init_subclass__(cls) -> None:
+        dataclasses.dataclass(eq=False)(cls)
+
+    def __str__(self) -> str:
+        return self._message.format_map(vars(self))
+
+    def _inner(self) -> str:
+        return self._struct()
+
     def _struct(self, **others: str) -> str:
         """Return Rust's debug form of a struct with this error's fields. `others` replaces or adds some."""
         texts = {name: _value(name, value) for name, value in vars(self).items()} | others
@@ -77,8 +87,7 @@ class InvalidCommandError(MvccError):
         return self._inner()
 
 
-@dataclasses.dataclass(eq=False)
-class InvalidTxnTsoError(MvccError):
+class InvalidTxnTsoError(_Struct):
     """The commit timestamp is not above the start timestamp."""
 
     _message = "commit_ts {commit_ts} is not above start_ts {start_ts}"
@@ -89,8 +98,7 @@ class InvalidTxnTsoError(MvccError):
         return self._struct()
 
 
-@dataclasses.dataclass(eq=False)
-class KeyIsLocked(MvccError):
+class KeyIsLocked(_Struct):
     """Another transaction has locked the key. `lock_info` has all that a client needs to resolve the lock."""
 
     _message = "key is locked by the transaction {lock_info.lock_version}"
@@ -104,8 +112,7 @@ class KeyIsLocked(MvccError):
         return f"KeyIsLocked(primary_lock: {_bytes(info.primary_lock)} lock_version: {info.lock_version})"
 
 
-@dataclasses.dataclass(eq=False)
-class WriteConflictError(MvccError):
+class WriteConflictError(_Struct):
     """Another transaction has written the key since, or this transaction was rolled back there."""
 
     _message = "write conflict of {start_ts} with {conflict_start_ts}, committed at {conflict_commit_ts}"
@@ -131,8 +138,7 @@ class WriteConflictError(MvccError):
         return self._struct(reason=kvrpcpb.WriteConflict.Reason.Name(self.reason))
 
 
-@dataclasses.dataclass(eq=False)
-class AlreadyExistError(MvccError):
+class AlreadyExistError(_Struct):
     """An insert found an existing value, written by the transaction that started at `existing_start_ts`."""
 
     _message = "the key exists, written by the transaction {existing_start_ts}"
@@ -143,8 +149,7 @@ class AlreadyExistError(MvccError):
         return kvrpcpb.KeyError(already_exist=kvrpcpb.AlreadyExist(key=self.key))
 
 
-@dataclasses.dataclass(eq=False)
-class CommitTsExpiredError(MvccError):
+class CommitTsExpiredError(_Struct):
     """A commit below the lock's min_commit_ts. A reader relies on this transaction committing later."""
 
     _message = "commit_ts {attempted_commit_ts} is below min_commit_ts {min_commit_ts}"
@@ -157,8 +162,7 @@ class CommitTsExpiredError(MvccError):
         return kvrpcpb.KeyError(commit_ts_expired=kvrpcpb.CommitTsExpired(**vars(self)))
 
 
-@dataclasses.dataclass(eq=False)
-class TxnLockNotFoundError(MvccError):
+class TxnLockNotFoundError(_Struct):
     """A commit found neither the transaction's lock nor its commit, so the transaction was rolled back."""
 
     _message = "the lock of the transaction {start_ts} does not exist"
@@ -174,8 +178,7 @@ class TxnLockNotFoundError(MvccError):
         return self._struct(mvcc_info="None")
 
 
-@dataclasses.dataclass(eq=False)
-class TxnNotFoundError(MvccError):
+class TxnNotFoundError(_Struct):
     """The primary key has no trace of the transaction, or for a heartbeat no lock."""
 
     _message = "the key has no trace of the transaction {start_ts}"
@@ -186,8 +189,7 @@ class TxnNotFoundError(MvccError):
         return kvrpcpb.KeyError(txn_not_found=kvrpcpb.TxnNotFound(**vars(self)))
 
 
-@dataclasses.dataclass(eq=False)
-class AssertionFailedError(MvccError):
+class AssertionFailedError(_Struct):
     """The key's previous version is not what the client asserted: its index and its data disagree.
 
     Both timestamps are 0 if there is no version.
@@ -204,8 +206,7 @@ class AssertionFailedError(MvccError):
         return kvrpcpb.KeyError(assertion_failed=kvrpcpb.AssertionFailed(**vars(self)))
 
 
-@dataclasses.dataclass(eq=False)
-class PrimaryMismatchError(MvccError):
+class PrimaryMismatchError(_Struct):
     """The status of a transaction was requested at a key that is not its primary.
 
     The lock names the right primary key.
@@ -218,8 +219,7 @@ class PrimaryMismatchError(MvccError):
         return kvrpcpb.KeyError(primary_mismatch=kvrpcpb.PrimaryMismatch(lock_info=self.lock_info))
 
 
-@dataclasses.dataclass(eq=False)
-class DeadlockError(MvccError):
+class DeadlockError(_Struct):
     """Waiting would close a cycle. `wait_chain` has all its edges, the closing one last.
 
     `lock_ts` and `lock_key`: the lock that the victim wanted.
@@ -235,8 +235,7 @@ class DeadlockError(MvccError):
         return kvrpcpb.KeyError(deadlock=kvrpcpb.Deadlock(**vars(self)))
 
 
-@dataclasses.dataclass(eq=False)
-class CommittedError(MvccError):
+class CommittedError(_Struct):
     """A rollback of a committed transaction."""
 
     _message = "the transaction {start_ts} has been committed at {commit_ts}"
@@ -244,23 +243,16 @@ class CommittedError(MvccError):
     commit_ts: int
     key: bytes
 
-    def _inner(self) -> str:
-        return self._struct()
 
-
-@dataclasses.dataclass(eq=False)
-class PessimisticLockRolledBackError(MvccError):
+class PessimisticLockRolledBackError(_Struct):
     """A pessimistic lock for a transaction that was rolled back on this key."""
 
     _message = "the transaction {start_ts} has been rolled back"
     start_ts: int
     key: bytes
 
-    def _inner(self) -> str:
-        return self._struct()
 
-
-class LockLost(enum.Enum):
+class LockLost(enum.StrEnum):
     """Why a pessimistic lock counts as lost. The values are TiKV's names."""
 
     LOCK_TS_MISMATCH = "LockTsMismatch"
@@ -269,21 +261,16 @@ class LockLost(enum.Enum):
     NON_LOCK_KEY_CONFLICT = "NonLockKeyConflict"
 
 
-@dataclasses.dataclass(eq=False)
-class PessimisticLockNotFoundError(MvccError):
+class PessimisticLockNotFoundError(_Struct):
     """A prewrite needs a pessimistic lock that is gone, and the data may have changed since."""
 
-    _message = "the pessimistic lock of the transaction {start_ts} is gone: {reason.value}"
+    _message = "the pessimistic lock of the transaction {start_ts} is gone: {reason}"
     start_ts: int
     key: bytes
     reason: LockLost
 
-    def _inner(self) -> str:
-        return self._struct(reason=self.reason.value)
 
-
-@dataclasses.dataclass(eq=False)
-class LockTypeNotMatchError(MvccError):
+class LockTypeNotMatchError(_Struct):
     """An optimistic prewrite of a key with the transaction's own pessimistic lock (`pessimistic`), or the reverse."""
 
     _message = "the transaction {start_ts} has a lock of another type on the key"
@@ -291,24 +278,16 @@ class LockTypeNotMatchError(MvccError):
     key: bytes
     pessimistic: bool
 
-    def _inner(self) -> str:
-        return self._struct(pessimistic=str(self.pessimistic).lower())
 
-
-@dataclasses.dataclass(eq=False)
-class LockIfExistsFailedError(MvccError):
+class LockIfExistsFailedError(_Struct):
     """lock_only_if_exists without return_values. The client could not know whether it has the lock."""
 
     _message = "lock_only_if_exists needs return_values"
     start_ts: int
     key: bytes
 
-    def _inner(self) -> str:
-        return self._struct()
 
-
-@dataclasses.dataclass(eq=False)
-class GenerationOutOfOrderError(MvccError):
+class GenerationOutOfOrderError(_Struct):
     """A flush older than the last one of the same key. The server ignores the mutation; no client sees this error."""
 
     _message = "generation {generation} is older than {lock_generation}"

@@ -16,33 +16,13 @@ Source: TiKV src/storage/txn/actions/gc.rs, src/server/gc_worker/gc_worker.rs.
 
 from __future__ import annotations
 
+import itertools
+from collections.abc import Iterable
+
 from pytikv.errors import StorageError
 from pytikv.server.engine.interface import CF_DEFAULT, CF_WRITE, Reader, WriteBatch
 from pytikv.server.mvcc.keys import TS_BYTES, data_key, split_data_key
-from pytikv.server.mvcc.records import Write, WriteType, decode_write
-
-
-class _Key:
-    """The state of collecting one key."""
-
-    __slots__ = ("_change_met", "_safe_point", "delete")
-
-    def __init__(self, safe_point: int) -> None:
-        self._safe_point = safe_point
-        self._change_met = False
-        self.delete: tuple[int, Write] | None = None
-        """A DELETE to remove after all older versions."""
-
-    def is_garbage(self, commit_ts: int, write: Write) -> bool:
-        """Process the next older record. Return whether it can be removed at once."""
-        if commit_ts > self._safe_point:
-            return False
-        if self._change_met or write.write_type in (WriteType.LOCK, WriteType.ROLLBACK):
-            return True
-        self._change_met = True
-        if write.write_type is WriteType.DELETE:
-            self.delete = commit_ts, write
-        return False
+from pytikv.server.mvcc.records import WriteType, decode_write
 
 
 def gc_step(
@@ -56,55 +36,37 @@ def gc_step(
     """
     if limit < 2:
         raise ValueError("the limit must be at least 2, or a step might make no progress")
-    walk = _Walk(safe_point)
-    for number, (stored, record) in enumerate(reader.scan(CF_WRITE, start, end)):
-        if number == limit:
-            return walk.batch, walk.resume_at(stored)
-        walk.take(stored, record)
-    walk.finish_key()
-    return walk.batch, None
-
-
-class _Walk:
-    """The progress of one step."""
-
-    def __init__(self, safe_point: int) -> None:
-        self._safe_point = safe_point
-        self.batch = WriteBatch()
-        self._at = b""
-        self._key: _Key | None = None  # None: nothing more of the key can be removed
-
-    def take(self, stored: bytes, record: bytes) -> None:
+    records = reader.scan(CF_WRITE, start, end)
+    checked = list(itertools.islice(records, limit))
+    following, _ = next(records, (b"", b""))
+    batch = WriteBatch()
+    for key, versions in itertools.groupby(checked, lambda pair: pair[0][:-TS_BYTES]):
+        is_whole = not key or key != following[:-TS_BYTES]
         try:
-            key, commit_ts = split_data_key(stored)
-            if key != self._at:
-                self.finish_key()
-                self._at, self._key = key, _Key(self._safe_point)
-            if self._key is not None:
-                write = decode_write(record)
-                if self._key.is_garbage(commit_ts, write):
-                    self._remove(commit_ts, write)
+            _collect(versions, safe_point, batch, is_whole=is_whole)
+            # The next step must start at the safe point again, to find the key's newest change.
+            resume_at = min(following, data_key(key, safe_point))
         except StorageError:
-            self._key = None
+            resume_at = data_key(key, 0) + b"\x00"
+        if not is_whole:
+            return batch, resume_at
+    return batch, following or None
 
-    def finish_key(self) -> None:
-        if self._key is not None and self._key.delete is not None:
-            self._remove(*self._key.delete)
-        self._key = None
 
-    def resume_at(self, stored: bytes) -> bytes:
-        """Return the start of the next step. `stored` is the first record that this step did not check.
-
-        Inside a key, the next step must start at the safe point again, to find the key's newest change.
-        """
-        if stored[:-TS_BYTES] != self._at:
-            self.finish_key()
-            return stored
-        if self._key is None:
-            return self._at + b"\xff" * TS_BYTES + b"\x00"
-        return min(stored, data_key(self._at, self._safe_point))
-
-    def _remove(self, commit_ts: int, write: Write) -> None:
-        self.batch.delete(CF_WRITE, data_key(self._at, commit_ts))
+def _collect(versions: Iterable[tuple[bytes, bytes]], safe_point: int, batch: WriteBatch, *, is_whole: bool) -> None:
+    """Add the garbage of one key to `batch`. `is_whole`: the oldest record is among `versions`. Raises StorageError."""
+    newest: WriteType | None = None  # of the changes at or below the safe point
+    newest_at = b""
+    for stored, record in versions:
+        key, commit_ts = split_data_key(stored)
+        write = decode_write(record)
+        if commit_ts > safe_point:
+            continue
+        if newest is None and write.write_type in (WriteType.PUT, WriteType.DELETE):
+            newest, newest_at = write.write_type, stored
+            continue
+        batch.delete(CF_WRITE, stored)
         if write.write_type is WriteType.PUT and write.short_value is None:
-            self.batch.delete(CF_DEFAULT, data_key(self._at, write.start_ts))
+            batch.delete(CF_DEFAULT, data_key(key, write.start_ts))
+    if newest is WriteType.DELETE and is_whole:
+        batch.delete(CF_WRITE, newest_at)

@@ -13,6 +13,8 @@ Source: TiKV src/storage/mvcc/reader/scanner/{forward,backward}.rs, src/storage/
 
 from __future__ import annotations
 
+import dataclasses
+import heapq
 import math
 import operator
 from collections.abc import Iterator
@@ -44,32 +46,23 @@ class Entry(NamedTuple):
     """Set if a lock blocks the key."""
 
 
+@dataclasses.dataclass(eq=False)
 class Scanner:
     """Scans `[start, end)` (encoded keys) of a snapshot at one timestamp. Not thread-safe."""
 
-    def __init__(
-        self,
-        snapshot: Snapshot,
-        start: bytes,
-        end: bytes,
-        ts: int,
-        rules: ReadRules = SNAPSHOT,
-        *,
-        key_only: bool = False,
-        reverse: bool = False,
-        max_bytes: float = math.inf,
-    ) -> None:
-        """The scan raises ScanTooLarge instead of loading another value after `max_bytes` of long values."""
-        self._bytes_left = max_bytes
-        self._snapshot = snapshot
-        self._reader = MvccReader(snapshot)
-        self._start = start
-        self._end = end
-        self._ts = ts
-        self._ts_suffix = encode_ts(ts)
-        self._rules = rules
-        self._key_only = key_only
-        self._reverse = reverse
+    snapshot: Snapshot
+    start: bytes
+    end: bytes
+    ts: int
+    rules: ReadRules = SNAPSHOT
+    key_only: bool = False
+    reverse: bool = False
+    max_bytes: float = math.inf
+    """How many more bytes of long values may be loaded. After that, the next one raises ScanTooLarge."""
+
+    def __post_init__(self) -> None:
+        self._reader = MvccReader(self.snapshot)
+        self._ts_suffix = encode_ts(self.ts)
 
     def scan(self, limit: int, sample_step: int = 0) -> list[Entry]:
         """Return up to `limit` entries. With `sample_step`, return only every n-th readable key.
@@ -96,7 +89,7 @@ class Scanner:
         None: there is a lock among them, so `scan` is needed. Raises like `scan`.
         """
         lock = next(self._locks(), None)
-        is_before = operator.gt if self._reverse else operator.lt
+        is_before = operator.gt if self.reverse else operator.lt
         keys: list[bytes] = []
         values: list[bytes] = []
         for key, suffix, record in self._versions():
@@ -116,46 +109,38 @@ class Scanner:
         else:
             if lock is not None:
                 return None
-        return keys, [] if self._key_only else values
+        return keys, [] if self.key_only else values
 
     def entries(self) -> Iterator[Entry]:
         """Iterate over all entries. Raises like `scan`."""
-        locks = self._locks()
-        lock = next(locks, None)
-        is_before = operator.gt if self._reverse else operator.lt
-        for key, suffix, record in self._versions():
-            while lock is not None and is_before(lock[0], key):
-                yield from self._from_lock(*lock) or ()
-                lock = next(locks, None)
-            if lock is not None and lock[0] == key:
-                from_lock = self._from_lock(*lock)
-                lock = next(locks, None)
-                if from_lock is not None:
-                    yield from from_lock
-                    continue
-            entry = self._entry(key, suffix, record)
-            if entry is not None:
-                yield entry
-        while lock is not None:
-            yield from self._from_lock(*lock) or ()
-            lock = next(locks, None)
+        locks = ((key, b"", data) for key, data in self._locks())
+        replaced: bytes | None = None
+        # The merge is stable, so a lock, which has no suffix, comes before the version of its key.
+        for key, suffix, data in heapq.merge(locks, self._versions(), key=operator.itemgetter(0), reverse=self.reverse):
+            if suffix:
+                entry = None if key == replaced else self._entry(key, suffix, data)
+                if entry is not None:
+                    yield entry
+            elif (from_lock := self._from_lock(key, data)) is not None:
+                replaced = key
+                yield from from_lock
 
     # --- locks --------------------------------------------------------------------------------------------------------
 
     def _locks(self) -> Iterator[tuple[bytes, bytes]]:
-        if not self._rules.respects_locks:
+        if not self.rules.respects_locks:
             return iter(())
-        return self._snapshot.scan(CF_LOCK, self._start, self._end, reverse=self._reverse)
+        return self.snapshot.scan(CF_LOCK, self.start, self.end, reverse=self.reverse)
 
     def _from_lock(self, key: bytes, data: bytes) -> tuple[Entry, ...] | None:
         """Return the entries that replace a locked key's version, or None if the lock does not block."""
         lock = self._reader.decode_lock(key, data)
         try:
-            check_ts_conflict(lock, key, self._ts, self._rules)
+            check_ts_conflict(lock, key, self.ts, self.rules)
         except (KeyIsLocked, WriteConflictError) as error:
-            if lock.start_ts in self._rules.committed_locks:
+            if lock.start_ts in self.rules.committed_locks:
                 value = self._reader.locked_value(key, lock)
-                return () if value is None else (Entry(key, b"" if self._key_only else value),)
+                return () if value is None else (Entry(key, b"" if self.key_only else value),)
             if not isinstance(error, KeyIsLocked):
                 raise
             return (Entry(key, b"", error),)
@@ -166,30 +151,30 @@ class Scanner:
     def _entry(self, key: bytes, suffix: bytes, record: bytes) -> Entry | None:
         value = short_put_value(record)
         if value is not None:
-            return Entry(key, b"" if self._key_only else value)
+            return Entry(key, b"" if self.key_only else value)
         if not record:
-            raise newer_version(key, self._ts, TS_MAX - int.from_bytes(suffix, "big"))
+            raise newer_version(key, self.ts, TS_MAX - int.from_bytes(suffix, "big"))
         write = self._decode(key, suffix, record)
-        if write.is_fenced_at(self._ts):
+        if write.is_fenced_at(self.ts):
             return None
-        if self._key_only:
+        if self.key_only:
             return Entry(key, b"")
-        if self._bytes_left < 0:
+        if self.max_bytes < 0:
             raise ScanTooLarge
         value = self._reader.load_value(key, write)
-        self._bytes_left -= len(value)
+        self.max_bytes -= len(value)
         return Entry(key, value)
 
     def _decode(self, key: bytes, suffix: bytes, record: bytes) -> Write:
         return self._reader.decode_write(key, TS_MAX - int.from_bytes(suffix, "big"), record)
 
     def _versions(self) -> Iterator[_Found]:
-        return self._downwards() if self._reverse else self._upwards(self._start, self._end)
+        return self._downwards() if self.reverse else self._upwards(self.start, self.end)
 
     def _upwards(self, start: bytes, end: bytes) -> Iterator[_Found]:
         at, walked, is_done = b"", 0, False  # the current key, its records so far, and whether its result is known
         while True:
-            for stored, record in self._snapshot.scan(CF_WRITE, start, end):
+            for stored, record in self.snapshot.scan(CF_WRITE, start, end):
                 key = stored[:-TS_BYTES]
                 if key != at:
                     at, walked, is_done = key, 0, False
@@ -201,7 +186,7 @@ class Scanner:
                     break
                 suffix = stored[-TS_BYTES:]
                 if suffix < self._ts_suffix:  # too new
-                    if self._rules.rejects_newer_versions:
+                    if self.rules.rejects_newer_versions:
                         yield key, suffix, b""
                         return
                     if walked < SEEK_BOUND:
@@ -233,11 +218,11 @@ class Scanner:
         return data_key(key, write.last_change_ts)
 
     def _downwards(self) -> Iterator[_Found]:
-        end = self._end
+        end = self.end
         at, walked, is_done = b"", 0, False
         best: _Found | None = None  # the newest change of the current key so far that is not too new
         while True:
-            for stored, record in self._snapshot.scan(CF_WRITE, self._start, end, reverse=True):
+            for stored, record in self.snapshot.scan(CF_WRITE, self.start, end, reverse=True):
                 key = stored[:-TS_BYTES]
                 if key != at:
                     if best is not None:
@@ -246,7 +231,7 @@ class Scanner:
                 walked += 1
                 suffix = stored[-TS_BYTES:]
                 if not is_done and suffix < self._ts_suffix:
-                    if self._rules.rejects_newer_versions:
+                    if self.rules.rejects_newer_versions:
                         yield key, suffix, b""
                         return
                     if best is not None:
@@ -273,4 +258,4 @@ class Scanner:
             end = at
 
     def _newest_wanted(self, key: bytes) -> bytes:
-        return key if self._rules.rejects_newer_versions else key + self._ts_suffix
+        return key if self.rules.rejects_newer_versions else key + self._ts_suffix

@@ -60,13 +60,11 @@ class MvccTxn:
         self.batch.put(CF_LOCK, key, lock.encode())
         self._pending[key] = lock
 
-    def unlock(self, key: bytes, lock: Lock, *, commit_ts: int = 0) -> ReleasedLock:
+    def unlock(self, key: bytes, lock: Lock, *, commit_ts: int = 0) -> None:
         """Remove the lock record of `key`. `commit_ts`: set if the lock was committed."""
         self.batch.delete(CF_LOCK, key)
         self._pending[key] = None
-        released = ReleasedLock(key, lock.start_ts, commit_ts, lock.is_pessimistic_txn)
-        self.released.append(released)
-        return released
+        self.released.append(ReleasedLock(key, lock.start_ts, commit_ts, lock.is_pessimistic_txn))
 
     def pending_lock(self, key: bytes) -> tuple[bool, Lock | None]:
         """Return whether this command changes the lock of `key`, and its new lock (None: removed)."""

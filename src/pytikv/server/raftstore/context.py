@@ -14,6 +14,7 @@ from pytikv.server.engine.interface import CommandEngine, Engine
 from pytikv.server.metrics.store import StoreMetrics
 from pytikv.server.regions import RegionEntry, RegionError, RegionTable
 from pytikv.server.storage.api_version import ApiVersion
+from pytikv.server.storage.txn_runner import CallLater
 from pytikv.server.store import Clocks, Store, make_store
 from pytikv.types import LOGICAL_BITS
 
@@ -95,15 +96,12 @@ class TimestampPool:
                 await self._get()
 
 
+@dataclasses.dataclass(slots=True)
 class Timers:
     """The timers for lock waits in all regions; see `TxnRunner.use_timers`."""
 
-    def __init__(self) -> None:
-        self.call_later: Callable[[float, Callable[[], None]], object] = lambda seconds, callback: callback()
-
-    def use_timers(self, call_later: Callable[[float, Callable[[], None]], object]) -> None:
-        """Use the timer of the store's event loop."""
-        self.call_later = call_later
+    call_later: CallLater = lambda seconds, callback: callback()
+    """The store's service replaces this with the timer of its event loop."""
 
 
 @dataclasses.dataclass(slots=True)

@@ -22,7 +22,7 @@ from pytikv.rt.interface import Runtime
 from pytikv.server.mvcc.errors import DeadlockError
 from pytikv.server.raftstore.store import RaftStore
 from pytikv.server.raftstore.transport import Transport
-from pytikv.server.services.lock_waits import LockWaits, TakesTimers
+from pytikv.server.services.lock_waits import LockWaits
 from pytikv.server.services.requests import decode
 from pytikv.server.storage.deadlock import Detector
 from pytikv.server.storage.lock_waiting import MAX_WAIT_S, Deadlocked, WaiterState
@@ -178,8 +178,8 @@ def _end_with(waiting: Waiting, deadlock: DeadlockError) -> None:
 class ClusterWaits(LockWaits):
     """Lock waits that take part in the deadlock detection of the cluster."""
 
-    def __init__(self, rt: Runtime, timers: TakesTimers, deadlocks: Deadlocks) -> None:
-        super().__init__(rt, timers)
+    def __init__(self, rt: Runtime, deadlocks: Deadlocks) -> None:
+        super().__init__(rt)
         self._deadlocks = deadlocks
 
     async def finish(self, waiting: Waiting) -> Done:

@@ -38,7 +38,8 @@ class ClusterOnLoop(ServiceOnLoop[Pending]):
     def __init__(
         self, context: StoreContext, service: ClusterService, leaders: Leaders, admin: Admin, deadlocks: Deadlocks
     ) -> None:
-        super().__init__(context.rt, service, service.gate, ClusterWaits(context.rt, context.timers, deadlocks))
+        super().__init__(context.rt, service, service.gate, ClusterWaits(context.rt, deadlocks))
+        context.timers.call_later = self.waits.call_later
         self._cluster, self._leaders, self._admin = service, leaders, admin
         self._followers = Followers(admin.raft, leaders, service)
         self._local_gate = service.local_gate(context.rt)

@@ -8,12 +8,11 @@ are dropped.
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Final, Protocol
+from typing import Final
 
 from pytikv._interrupts import pass_interrupt
 from pytikv.rt.interface import Runtime
 from pytikv.rt.shared import SharedFuture
-from pytikv.server.storage.txn_runner import CallLater
 from pytikv.server.storage.txn_waits import Done, Waiting
 
 _RESUMING_S: Final = 10.0
@@ -25,38 +24,27 @@ async def answer_of(rt: Runtime, waiting: Waiting, deadline: float) -> Done:
 
     This may take longer if the request is being resumed at that moment. Cancelling the caller cancels the request.
     """
-    answer: SharedFuture[Done] = SharedFuture()
-    waiting.on_done(answer.set_result)
     try:
         try:
-            return await rt.wait(answer, deadline)
+            return await rt.wait(waiting.answer, deadline)
         except TimeoutError:
             pass_interrupt()
             waiting.expire()
-            return await rt.wait(answer, rt.now() + _RESUMING_S)
+            return await rt.wait(waiting.answer, rt.now() + _RESUMING_S)
     except BaseException:
         waiting.cancel()
         raise
 
 
-class TakesTimers(Protocol):
-    """The part of `TxnStorage` that is used here."""
-
-    def use_timers(self, call_later: CallLater) -> None:
-        """See `TxnRunner.use_timers`."""
-        ...
-
-
 class LockWaits:
-    """The lock waits of one store on one event loop."""
+    """The lock waits of one store on one event loop. Its owner gives `call_later` to `TxnRunner.use_timers`."""
 
-    def __init__(self, rt: Runtime, txn: TakesTimers) -> None:
+    def __init__(self, rt: Runtime) -> None:
         self._rt = rt
         self._waiting = 0
         self._is_running = False
         self._later: list[tuple[float, Callable[[], None]]] = []
         self._wake: SharedFuture[None] = SharedFuture()
-        txn.use_timers(self.call_later)
 
     async def finish(self, waiting: Waiting) -> Done:
         """Wait for the response to a request. Cancelling the caller cancels the request."""

@@ -117,7 +117,8 @@ class AsyncKvService(ServiceOnLoop[Unfinished]):
 
     def __init__(self, rt: Runtime, service: KvService) -> None:
         gate = DurableGate(rt, service.store.engine, service.durable, service.metrics)
-        super().__init__(rt, service, gate, LockWaits(rt, service.store.txn))
+        super().__init__(rt, service, gate, LockWaits(rt))
+        service.store.txn.use_timers(self.waits.call_later)
         self._execute = service.execute
 
     def handle(self, rpc: str, request: bytes) -> bytes | Awaitable[bytes]:

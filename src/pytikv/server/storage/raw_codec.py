@@ -7,7 +7,7 @@
 | V2 | memcomparable key, complement of the causal timestamp as u64 big-endian | value, [expiry as u64], flags |
 
 V2's flags: bit 0, there is an expiry; bit 1, the key is deleted. Newer versions of a V2 key sort first. Readers ignore
-expired entries, which are removed later.
+expired entries, which are removed later. A V2 key has the form of a transaction's, see `mvcc.keys`.
 
 Source: TiKV components/api_version/src/api_v1ttl.rs, api_v2.rs.
 """
@@ -16,8 +16,7 @@ from __future__ import annotations
 
 from typing import Final, NamedTuple
 
-from pytikv.codec import memcomparable
-from pytikv.errors import StorageError, format_key
+from pytikv.errors import StorageError
 
 _MAX: Final = 0xFFFFFFFFFFFFFFFF
 _HAS_EXPIRY: Final = 1
@@ -68,19 +67,3 @@ def decode_v2(stored: bytes) -> RawValue:
     if len(stored) < 9:
         raise StorageError("damaged raw value: too short for its TTL")
     return RawValue(stored[:-9], int.from_bytes(stored[-9:-1], "big"), bool(flags & _IS_DELETED))
-
-
-def v2_data_key(key: bytes, ts: int) -> bytes:
-    """Return the stored key of the version with the causal timestamp `ts`."""
-    return memcomparable.encode(key) + (_MAX - ts).to_bytes(8, "big")
-
-
-def v2_user_key(encoded: bytes) -> bytes:
-    """Return the wire key of a stored key without its timestamp. Raises StorageError."""
-    try:
-        key, rest = memcomparable.decode(encoded)
-        if not rest:
-            return key
-    except ValueError:
-        pass
-    raise StorageError(f"damaged raw key: {format_key(encoded)}")

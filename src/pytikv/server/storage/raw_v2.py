@@ -3,16 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
-from typing import Final
 
 from pytikv.codec import memcomparable
 from pytikv.server.engine.interface import CF_DEFAULT, WriteBatch
+from pytikv.server.mvcc.keys import data_key, encode_ts, wire_key, wire_keys
 from pytikv.server.storage.api_version import ApiVersion
 from pytikv.server.storage.errors import CfDeprecated
-from pytikv.server.storage.raw_codec import TOMBSTONE, decode_v2, encode_v2, expire_second, v2_data_key, v2_user_key
+from pytikv.server.storage.raw_codec import TOMBSTONE, decode_v2, encode_v2, expire_second
 from pytikv.server.storage.raw_commands import RawStorage, seconds_left
-
-_MAX: Final = 0xFFFFFFFFFFFFFFFF
 
 
 class RawStorageV2(RawStorage):
@@ -74,12 +72,12 @@ class RawStorageV2(RawStorage):
         return encode_v2(value, expire_second(ttl_s, int(self._now_s())) if ttl_s else 0)
 
     def _data_key(self, key: bytes) -> bytes:
-        return v2_data_key(key, self._causal_ts())
+        return data_key(memcomparable.encode(key), self._causal_ts())
 
     def _entries(self, pairs: Sequence[tuple[bytes, bytes]], ttls_s: Sequence[int]) -> list[tuple[bytes, bytes]]:
         """See `RawStorage`. All pairs get one timestamp, so that the last pair of a key counts."""
         encode, encode_key = self._encode, memcomparable.encode
-        version = (_MAX - self._causal_ts()).to_bytes(8, "big")
+        version = encode_ts(self._causal_ts())
         if any(ttls_s):
             return [
                 (encode_key(key) + version, encode(value, ttl_s))
@@ -105,8 +103,8 @@ class RawStorageV2(RawStorage):
         pairs = self.engine.scan(family, *bounds, reverse=reverse)
         seen = None
         # Upwards, the newest version of a key comes first.
-        for data_key, stored in _newest_from_below(pairs) if reverse else pairs:
-            encoded = data_key[:-8]
+        for stored_key, stored in _newest_from_below(pairs) if reverse else pairs:
+            encoded = stored_key[:-8]
             if encoded != seen:
                 seen = encoded
                 value = stored[:-1] if stored[-1:] == b"\x00" else self._decode(stored)
@@ -114,10 +112,10 @@ class RawStorageV2(RawStorage):
                     yield encoded, b"" if key_only else value
 
     def _wire_key(self, key: bytes) -> bytes:
-        return v2_user_key(key)
+        return wire_key(key)
 
     def _wire_keys(self, keys: list[bytes]) -> list[bytes]:
-        return memcomparable.decode_all(keys) or [v2_user_key(key) for key in keys]
+        return wire_keys(keys)
 
     def _garbage(
         self, entries: Sequence[tuple[bytes, bytes]], safe_point: int
@@ -131,19 +129,19 @@ class RawStorageV2(RawStorage):
         garbage: list[bytes] = []
         replaced = b""  # the key whose remaining versions are invisible
         newest: tuple[bytes, ...] = ()  # the stored key of its newest version, if that can be removed too
-        safe_suffix = (_MAX - safe_point).to_bytes(8, "big")
-        for data_key, stored in entries:
-            encoded = data_key[:-8]
+        safe_suffix = encode_ts(safe_point)
+        for stored_key, stored in entries:
+            encoded = stored_key[:-8]
             if encoded == replaced:
-                garbage.append(data_key)
+                garbage.append(stored_key)
                 continue
             if newest:
                 garbage += newest
                 newest = ()
-            if data_key[-8:] >= safe_suffix:
+            if stored_key[-8:] >= safe_suffix:
                 replaced = encoded
                 if stored[-1:] != b"\x00" and self._decode(stored) is None:
-                    newest = (data_key,)
+                    newest = (stored_key,)
         return garbage, newest
 
 

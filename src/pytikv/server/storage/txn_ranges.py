@@ -24,14 +24,13 @@ from pytikv.server.mvcc.errors import MvccError
 from pytikv.server.mvcc.reader import MvccReader
 from pytikv.server.mvcc.records import Lock, LockType
 from pytikv.server.storage.actions.pessimistic_rollback import pessimistic_rollback_all, scan_pessimistic_locks
-from pytikv.server.storage.actions.resolve_lock import resolve_locks, scan_locks_to_resolve
+from pytikv.server.storage.actions.resolve_lock import STEP_LOCKS, resolve_locks, scan_locks_to_resolve
 from pytikv.server.storage.errors import FatalRequest
 from pytikv.server.storage.txn_runner import TxnRunner
 from pytikv.server.storage.txn_waits import Done
 from pytikv.server.storage.txn_writes import Work
 from pytikv.types import KeyRange
 
-_STEP_LOCKS: Final = 256
 _PESSIMISTIC: Final = bytes((LockType.PESSIMISTIC,))
 """The first byte of a pessimistic lock's record."""
 
@@ -54,7 +53,7 @@ class TxnRanges:
         ticket = 0
         while start is not None:
             reader = MvccReader(self._runner.engine)
-            found, start = scan_locks_to_resolve(reader, statuses, start, within.end_key, _STEP_LOCKS)
+            found, start = scan_locks_to_resolve(reader, statuses, start, within.end_key, STEP_LOCKS)
             if not found:
                 continue
             try:
@@ -74,7 +73,7 @@ class TxnRanges:
         ticket = 0
         while start is not None:
             reader = MvccReader(self._runner.engine)
-            keys, start = scan_pessimistic_locks(reader, start_ts, for_update_ts, start, within.end_key, _STEP_LOCKS)
+            keys, start = scan_pessimistic_locks(reader, start_ts, for_update_ts, start, within.end_key, STEP_LOCKS)
             if keys:
                 step = functools.partial(_drop, keys=keys, for_update_ts=for_update_ts)
                 _, step_ticket = self._runner.run(keys, start_ts, step)

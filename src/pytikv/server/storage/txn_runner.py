@@ -19,9 +19,9 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Sequence
 from functools import partial
-from typing import Final, Protocol, TypeVar
+from typing import TYPE_CHECKING, Final, TypeVar
 
-from pytikv.server.engine.interface import CF_WRITE, CommandEngine, Modify, WriteBatch
+from pytikv.server.engine.interface import CF_WRITE, CommandEngine, WriteBatch
 from pytikv.server.mvcc.keys import wire_key
 from pytikv.server.mvcc.reader import MvccReader
 from pytikv.server.mvcc.records import Lock, LockType
@@ -36,30 +36,12 @@ from pytikv.server.storage.request_cost import RequestCost
 from pytikv.server.storage.txn_status import TxnStatusCache
 from pytikv.server.storage.txn_writes import Work
 
+if TYPE_CHECKING:
+    from pytikv.server.feed.hub import Tap
+
 T = TypeVar("T")
 _MANY_KEYS: Final = 8
 CallLater = Callable[[float, Callable[[], None]], object]
-
-
-class WaiterOwner(Protocol):
-    """The owner of a waiter in the lock wait queues."""
-
-    def carry_out(self, effect: Effect) -> list[Effect]:
-        """Apply `effect` to the waiter. Return further effects."""
-        ...
-
-
-class WriteTap(Protocol):
-    """Tells the watchers of changes about writes; see `feed.hub.Tap`."""
-
-    def wrote(self, ticket: int, modifies: Sequence[Modify]) -> None:
-        """Report a write that readers can see."""
-
-    def collects(self, safe_point: int) -> None:
-        """Report that garbage collection is about to remove versions."""
-
-    def end(self) -> None:
-        """End all subscriptions, because they may have missed a write."""
 
 
 class TxnRunner:
@@ -73,7 +55,7 @@ class TxnRunner:
         self.latches = Latches()
         self.queues = LockWaitQueues(wake_up_delay_s=0.0)
         self.statuses = TxnStatusCache()
-        self.tap: WriteTap | None = None
+        self.tap: Tap | None = None
         """Set while somebody watches. A `RegionEngine` has none, because its writes are only proposals."""
         self._call_later: CallLater | None = None
 
@@ -230,11 +212,9 @@ class TxnRunner:
 
     def _carry_out(self, effect: Effect) -> None:
         if isinstance(effect, Delay):
-            self._wake_later(effect)
+            assert self._call_later is not None, "queues without timers do not delay"
+            key, number, after_s = effect
+            self._call_later(after_s, lambda: self.carry_out(self.queues.wake_delayed(key, number)))
         else:
-            owner: WaiterOwner = effect.waiter.owner
-            self.carry_out(owner.carry_out(effect))
-
-    def _wake_later(self, delay: Delay) -> None:
-        assert self._call_later is not None, "queues without timers do not delay"
-        self._call_later(delay.after_s, lambda: self.carry_out(self.queues.wake_delayed(delay.key, delay.number)))
+            # The owner is a `txn_waits.Waiting`.
+            self.carry_out(effect.waiter.owner.carry_out(effect))

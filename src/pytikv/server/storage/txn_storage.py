@@ -84,11 +84,11 @@ class TxnStorage:
             "KvScanLock": lambda request, within, _: Done(reads.kv_scan_lock(request, within)),
             "MvccGetByKey": lambda request, *_: Done(reads.mvcc_get_by_key(request)),
             "MvccGetByStartTs": lambda request, within, _: Done(reads.mvcc_get_by_start_ts(request, within)),
-            "KvPessimisticLock": self._pessimistic_lock,
+            "KvPessimisticLock": lambda request, _, cost: self._pessimistic_lock(request, cost),
             "KvDeleteRange": lambda request, *_: ranges.delete_range(request),
             "UnsafeDestroyRange": lambda request, *_: ranges.unsafe_destroy_range(request),
-            "BroadcastTxnStatus": self._broadcast_txn_status,
-            "GetLockWaitInfo": self._get_lock_wait_info,
+            "BroadcastTxnStatus": lambda request, *_: self._broadcast_txn_status(request),
+            "GetLockWaitInfo": lambda *_: Done(kvrpcpb.GetLockWaitInfoResponse(entries=self.runner.queues.waits())),
         }
         for name, command in WRITES.items():
             commands[name] = self._writing(command)
@@ -184,23 +184,14 @@ class TxnStorage:
 
         return execute
 
-    def _pessimistic_lock(
-        self, request: kvrpcpb.PessimisticLockRequest, within: KeyRange, cost: RequestCost | None
-    ) -> Done | Waiting:
+    def _pessimistic_lock(self, request: kvrpcpb.PessimisticLockRequest, cost: RequestCost | None) -> Done | Waiting:
         check_keys([_encode(mutation.key) for mutation in request.mutations])
         return acquire_pessimistic_lock(self.runner, request, cost)
 
-    def _broadcast_txn_status(
-        self, request: kvrpcpb.BroadcastTxnStatusRequest, within: KeyRange, cost: RequestCost | None
-    ) -> Done:
+    def _broadcast_txn_status(self, request: kvrpcpb.BroadcastTxnStatusRequest) -> Done:
         for status in request.txn_status:
             self.runner.statuses.update(status)
         return Done(kvrpcpb.BroadcastTxnStatusResponse())
-
-    def _get_lock_wait_info(
-        self, request: kvrpcpb.GetLockWaitInfoRequest, within: KeyRange, cost: RequestCost | None
-    ) -> Done:
-        return Done(kvrpcpb.GetLockWaitInfoResponse(entries=self.runner.queues.waits()))
 
 
 def _by_keys_or_by_scan(by_keys: _Execute, by_scan: Callable[[Any, KeyRange], Done]) -> _Execute:

@@ -13,7 +13,6 @@ src/storage/lock_manager/lock_wait_context.rs.
 from __future__ import annotations
 
 import dataclasses
-from collections.abc import Callable
 from typing import Final
 
 from google.protobuf.message import Message
@@ -21,7 +20,7 @@ from google.protobuf.message import Message
 from pytikv.codec import memcomparable
 from pytikv.errors import DeadlineExceeded, TikvError
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
-from pytikv.rt.locks import mutex
+from pytikv.rt.shared import SharedFuture
 from pytikv.server.mvcc.errors import KeyIsLocked, MvccError, WriteConflictError
 from pytikv.server.mvcc.keys import wire_key
 from pytikv.server.storage.actions.acquire_pessimistic_lock import (
@@ -61,21 +60,9 @@ class Waiting:
         self.runner = runner
         self._request = request
         self.waiter = waiter
-        self._mutex = mutex()
-        self._done: Done | None = None
-        self._callback: Callable[[Done], object] | None = None
+        self.answer: SharedFuture[Done] = SharedFuture()
+        """The response. Any thread may set it."""
         self._is_cancelled = False
-
-    def on_done(self, callback: Callable[[Done], object]) -> None:
-        """Call `callback` with the response, from any thread; at once if the response exists.
-
-        Only one callback is possible.
-        """
-        with self._mutex:
-            self._callback = callback
-            done = self._done
-        if done is not None:
-            callback(done)
 
     def expire(self) -> None:
         """End the wait, because the deadline has passed.
@@ -91,20 +78,14 @@ class Waiting:
 
         The request takes no lock from now on, but may have taken a lock just before.
         """
-        with self._mutex:
-            self._callback = None
-            self._is_cancelled = True
+        self._is_cancelled = True
         self.runner.queues.expire(self.waiter, self.runner.now_s())
 
-    def carry_out(self, effect: Effect) -> list[Effect]:
-        """See `txn_runner.WaiterOwner`."""
-        request = self._request
+    def carry_out(self, effect: Woken | Resumed | Deadlocked | Expired) -> list[Effect]:
+        """Apply an effect of the lock wait queues to this request. Return further effects."""
         if isinstance(effect, Resumed):
             return self._resume()
-        if isinstance(effect, Woken):
-            self._answer(Done(request.failure(request.conflict(effect, self.waiter.wire_key))))
-        elif isinstance(effect, Deadlocked | Expired):
-            self._answer(Done(request.cannot_wait(effect)))
+        self.answer.set_result(Done(self._request.ended(effect)))
         return []
 
     def _resume(self) -> list[Effect]:
@@ -118,32 +99,26 @@ class Waiting:
             return []
         except (MvccError, TikvError) as error:
             self.runner.queues.finish(waiter)
-            self._answer(Done(request.failure(error)))
+            self.answer.set_result(Done(request.failure(error)))
             return self.runner.queues.wake_next(waiter.key)
         if response is not None:
-            self._answer(Done(response, ticket))
+            self.answer.set_result(Done(response, ticket))
         return []
 
     def _retry(self, work: Work) -> Message | None:
         if self._is_cancelled:
             raise DeadlineExceeded("the lock request was cancelled")
         request = self._request
-        found = lock_all(work.txn, work.reader, [request.wanted(self.waiter.key)], request.params)
+        # A request in force-lock mode has only one key.
+        found = lock_all(work.txn, work.reader, request.keys, request.params)
         if found.blocked is not None:
             queues = self.runner.queues
             ended = queues.push(self.waiter, found.blocked.error.lock_info, self.runner.now_s())
-            return None if ended is None else request.cannot_wait(ended)
+            return None if ended is None else request.ended(ended)
         self.runner.queues.finish(self.waiter)
         if found.shrinking is not None:
             return request.failure(found.shrinking)
         return request.success(found.keys)
-
-    def _answer(self, done: Done) -> None:
-        with self._mutex:
-            self._done = done
-            callback = self._callback
-        if callback is not None:
-            callback(done)
 
 
 class _LockRequest:
@@ -165,10 +140,6 @@ class _LockRequest:
             self.is_forced,
         )
         self.keys = [_key_to_lock(mutation) for mutation in request.mutations]
-
-    def wanted(self, key: bytes) -> KeyToLock:
-        """Return the parameters for one key."""
-        return next(wanted for wanted in self.keys if wanted.key == key)
 
     def waiter(self, blocked: Blocked) -> Waiter:
         """Create a waiter for a locked key."""
@@ -203,18 +174,15 @@ class _LockRequest:
             response.results.add(type=_FAILED)
         return response
 
-    def cannot_wait(self, effect: Deadlocked | Expired) -> kvrpcpb.PessimisticLockResponse:
+    def ended(self, effect: Woken | Deadlocked | Expired) -> kvrpcpb.PessimisticLockResponse:
         """Return the response to a request that must not wait, or no longer."""
         if isinstance(effect, Expired):
             return self.failure(KeyIsLocked(effect.lock))
-        return self.failure(effect.deadlock)
-
-    def conflict(self, woken: Woken, key: bytes) -> WriteConflictError:
-        """Return the conflict for a waiter that is woken in normal mode."""
-        params = self.params
-        return WriteConflictError(
-            params.start_ts, woken.conflict_start_ts, woken.conflict_commit_ts, key, params.primary, _PESSIMISTIC_RETRY
-        )
+        if isinstance(effect, Deadlocked):
+            return self.failure(effect.deadlock)
+        waiter, start_ts, commit_ts = effect
+        key, primary = waiter.wire_key, self.params.primary
+        return self.failure(WriteConflictError(waiter.start_ts, start_ts, commit_ts, key, primary, _PESSIMISTIC_RETRY))
 
 
 def _refusal(error: MvccError) -> kvrpcpb.PessimisticLockResponse:
@@ -262,4 +230,4 @@ def _lock(runner: TxnRunner, request: _LockRequest, work: Work) -> Message | Wai
     waiter = request.waiter(found.blocked)
     waiting = waiter.owner = Waiting(runner, request, waiter, limit_s)
     ended = runner.queues.push(waiter, found.blocked.error.lock_info, runner.now_s())
-    return waiting if ended is None else request.cannot_wait(ended)
+    return waiting if ended is None else request.ended(ended)

@@ -38,7 +38,7 @@ from pytikv.server.mvcc.reader import MvccReader
 from pytikv.server.mvcc.records import Lock, LockType, WriteType, decode_lock, decode_write
 from pytikv.server.storage.actions.acquire_pessimistic_lock import KeyToLock, PessimisticLockParameters
 from pytikv.server.storage.actions.check_secondary_locks import check_secondary_locks
-from pytikv.server.storage.actions.check_txn_status import StatusKind, StatusQuery, check_txn_status
+from pytikv.server.storage.actions.check_txn_status import StatusQuery, check_txn_status
 from pytikv.server.storage.actions.cleanup import rollback_all
 from pytikv.server.storage.actions.commands import lock_all, prewrite_all
 from pytikv.server.storage.actions.commit import commit_all
@@ -397,15 +397,14 @@ class Transactions(RuleBasedStateMachine):
         except TxnNotFoundError:
             assert not txn.commit_ts
             return False
-        if status.kind is StatusKind.COMMITTED:
+        if status.commit_ts:
             assert status.commit_ts == txn.commit_ts
             self._end(txn, [key], status.commit_ts)
-        elif status.kind is StatusKind.UNCOMMITTED:
-            assert status.lock is not None
+        elif status.lock is not None:
             if status.lock.use_async_commit and expired:
                 return self._resolve_async(txn, status.lock)
-            return status.min_commit_ts_pushed and not status.lock.is_pessimistic_lock
-        elif status.kind in (StatusKind.PESSIMISTIC_ROLLBACK, StatusKind.LOCK_NOT_EXIST_DO_NOTHING):
+            return status.action == kvrpcpb.MinCommitTSPushed and not status.lock.is_pessimistic_lock
+        elif status.action in (kvrpcpb.TTLExpirePessimisticRollback, kvrpcpb.LockNotExistDoNothing):
             self.store.run(txn.start_ts, lambda tx, rd: pessimistic_rollback_all(tx, rd, [key], TS_MAX))
         else:
             self.model.kill(txn)
@@ -438,9 +437,9 @@ class Transactions(RuleBasedStateMachine):
     def _resolve_fallen_back(self, txn: Txn) -> bool:
         query = StatusQuery(0, self.now, True, force_sync_commit=True, verify_is_primary=True)
         status = self.store.run(txn.start_ts, lambda tx, rd: check_txn_status(tx, rd, txn.primary, query))
-        if status.kind is StatusKind.UNCOMMITTED:
+        if status.lock is not None:
             return False
-        if status.kind is StatusKind.COMMITTED:
+        if status.commit_ts:
             assert status.commit_ts == txn.commit_ts
         else:
             self.model.kill(txn)

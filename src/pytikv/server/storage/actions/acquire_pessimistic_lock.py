@@ -14,7 +14,7 @@ The caller may ask for the previous value or whether a value exists, or may requ
 `reads_data`.
 
 *Shared locks* are members of a container on the key, one for each transaction. An exclusive request marks the container
-(`shrink_only`), so that no more members can join, and waits until all members are gone.
+(`shrink_only`, in `lock_all`), so that no more members can join, and waits until all members are gone.
 
 Sources: TiKV src/storage/txn/actions/acquire_pessimistic_lock.rs, src/storage/types.rs (PessimisticLockKeyResult).
 """
@@ -88,14 +88,6 @@ class LockedKey:
         return result
 
 
-class NotInShrinkMode(Exception):
-    """An exclusive request found shared locks that others may still join. `lock_all` marks them."""
-
-    def __init__(self, container: Lock) -> None:
-        super().__init__("the key has shared locks that others may join")
-        self.container = container
-
-
 def reads_data(params: PessimisticLockParameters, key: KeyToLock) -> bool:
     """Return whether locking `key` also reads at for_update_ts. max_ts must then be raised to for_update_ts first."""
     return key.should_not_exist or params.return_values or params.check_existence
@@ -104,15 +96,13 @@ def reads_data(params: PessimisticLockParameters, key: KeyToLock) -> bool:
 def acquire_pessimistic_lock(
     txn: MvccTxn, reader: MvccReader, wanted: KeyToLock, params: PessimisticLockParameters
 ) -> LockedKey:
-    """Lock one key. Raises MvccError (KeyIsLocked: wait) or NotInShrinkMode, without changes in `txn`."""
+    """Lock one key. Raises MvccError (KeyIsLocked: wait), without changes in `txn`."""
     if params.lock_only_if_exists and not params.return_values:
         raise LockIfExistsFailedError(params.start_ts, wire_key(wanted.key))
     lock = reader.load_lock(wanted.key)
     if lock is None:
         return _lock_free_key(txn, reader, wanted, params, None)
     if not wanted.is_shared:
-        if lock.is_shared and not lock.shrink_only:
-            raise NotInShrinkMode(lock)
         if lock.is_shared or lock.start_ts != params.start_ts:
             raise KeyIsLocked(lock.info(wire_key(wanted.key)))
         return _lock_own_key(txn, reader, wanted, params, lock)
@@ -151,7 +141,7 @@ def _lock_free_key(
                 raise _conflict(params, wanted.key, newest)
             conflict_ts = newest[0]
         _check_not_rolled_back(reader, wanted.key, params, newest)
-        _check_not_exists(reader, wanted, params, newest, in_conflict=conflict_ts > 0)
+        _check_not_exists(reader, wanted, params, newest)
         last_change = next_last_change(reader, wanted.key, newest, params.start_ts)
         if params.return_values or params.check_existence or conflict_ts:
             value = _previous_value(reader, wanted.key, params, newest, load=params.return_values or conflict_ts > 0)
@@ -185,12 +175,7 @@ def _check_not_rolled_back(
 
 
 def _check_not_exists(
-    reader: MvccReader,
-    wanted: KeyToLock,
-    params: PessimisticLockParameters,
-    newest: tuple[int, Write],
-    *,
-    in_conflict: bool,
+    reader: MvccReader, wanted: KeyToLock, params: PessimisticLockParameters, newest: tuple[int, Write]
 ) -> None:
     """Raise an error if a key exists that must not.
 
@@ -199,7 +184,7 @@ def _check_not_exists(
     try:
         check_data_constraint(reader, wanted.key, newest, params.start_ts, should_not_exist=wanted.should_not_exist)
     except AlreadyExistError:
-        if in_conflict:
+        if newest[0] > params.for_update_ts:
             raise _conflict(params, wanted.key, newest) from None
         raise
 
@@ -234,8 +219,7 @@ def _lock_own_key(
     if load or params.check_existence or wanted.should_not_exist:
         found = reader.get_write(wanted.key, for_update_ts, params.start_ts)
         if found is not None:
-            in_conflict = found[0] > params.for_update_ts
-            _check_not_exists(reader, wanted, params, found, in_conflict=in_conflict)
+            _check_not_exists(reader, wanted, params, found)
             value = reader.load_value(wanted.key, found[1]) if load else b""
     if for_update_ts > lock.for_update_ts:
         updated = _new_lock(params, for_update_ts, (lock.last_change_ts, lock.versions_to_last_change))

@@ -23,8 +23,6 @@ Sources: TiKV src/storage/txn/actions/check_txn_status.rs, src/storage/txn/comma
 from __future__ import annotations
 
 import dataclasses
-import enum
-from typing import Final
 
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
 from pytikv.server.mvcc.errors import PrimaryMismatchError, TxnNotFoundError
@@ -33,50 +31,19 @@ from pytikv.server.mvcc.reader import CommitKind, CommitRecord, MvccReader
 from pytikv.server.mvcc.records import Lock
 from pytikv.server.mvcc.txn import MvccTxn
 from pytikv.server.storage.actions.common import is_expired, is_primary
-from pytikv.server.storage.actions.rollback import collapse_prev_rollback, put_rollback, rollback_lock
-
-
-class StatusKind(enum.Enum):
-    """The status of a transaction."""
-
-    UNCOMMITTED = "its lock is alive"
-    COMMITTED = "committed"
-    ROLLED_BACK = "was rolled back before"
-    TTL_EXPIRE = "rolled back now: expired"
-    PESSIMISTIC_ROLLBACK = "its pessimistic lock was dropped now: expired"
-    LOCK_NOT_EXIST = "rolled back now: no trace of it"
-    LOCK_NOT_EXIST_DO_NOTHING = "no trace of it, nothing done"
-
-
-_ACTIONS: Final = {
-    StatusKind.TTL_EXPIRE: kvrpcpb.Action.TTLExpireRollback,
-    StatusKind.PESSIMISTIC_ROLLBACK: kvrpcpb.Action.TTLExpirePessimisticRollback,
-    StatusKind.LOCK_NOT_EXIST: kvrpcpb.Action.LockNotExistRollback,
-    StatusKind.LOCK_NOT_EXIST_DO_NOTHING: kvrpcpb.Action.LockNotExistDoNothing,
-}
+from pytikv.server.storage.actions.rollback import prevent_commit, rollback_lock
 
 
 @dataclasses.dataclass(frozen=True, slots=True)
 class TxnStatus:
-    """The response to a status query."""
+    """The response to a status query. Without a commit_ts and a lock, `action` tells what has happened."""
 
-    kind: StatusKind
+    action: kvrpcpb.Action = kvrpcpb.Action.NoAction
+    """What the query did. MinCommitTSPushed: the caller may ignore the lock, even if nothing had to be raised."""
     commit_ts: int = 0
-    """Set if COMMITTED."""
+    """Set if the transaction is committed."""
     lock: Lock | None = None
-    """Set if UNCOMMITTED: the current lock."""
-    min_commit_ts_pushed: bool = False
-    """Set if UNCOMMITTED and the caller may ignore the lock, even if min_commit_ts was already high enough."""
-
-    @property
-    def action(self) -> kvrpcpb.Action:
-        """The action that the client is told."""
-        if self.min_commit_ts_pushed:
-            return kvrpcpb.Action.MinCommitTSPushed
-        return _ACTIONS.get(self.kind, kvrpcpb.Action.NoAction)
-
-
-_ROLLED_BACK: Final = TxnStatus(StatusKind.ROLLED_BACK)
+    """Set if the transaction is alive: its current lock."""
 
 
 @dataclasses.dataclass(frozen=True, slots=True)
@@ -99,14 +66,6 @@ class StatusQuery:
         return max([ts for ts in (lock_ts, self.current_ts, self.caller_start_ts) if ts != TS_MAX], default=0)
 
 
-class MissingLockAction(enum.Enum):
-    """What to do with a transaction that left no trace."""
-
-    ROLLBACK = "rollback"
-    PROTECTED_ROLLBACK = "protected rollback"
-    RETURN_ERROR = "return error"
-
-
 def check_txn_status(txn: MvccTxn, reader: MvccReader, key: bytes, query: StatusQuery) -> TxnStatus:
     """Return the status of the transaction `txn.start_ts` by its primary `key`. Roll the transaction back if necessary.
 
@@ -118,22 +77,18 @@ def check_txn_status(txn: MvccTxn, reader: MvccReader, key: bytes, query: Status
         raise PrimaryMismatchError(lock.info(wire_key(key)))
     if lock is not None and lock.start_ts == txn.start_ts:
         return _lock_exists(txn, reader, key, lock, query)
-    return check_txn_status_missing_lock(txn, reader, key, lock, _missing(query), query.resolving_pessimistic_lock)
-
-
-def _missing(query: StatusQuery) -> MissingLockAction:
-    return MissingLockAction.PROTECTED_ROLLBACK if query.rollback_if_not_exist else MissingLockAction.RETURN_ERROR
+    return _missing_lock(txn, reader, key, lock, query)
 
 
 def _lock_exists(txn: MvccTxn, reader: MvccReader, key: bytes, lock: Lock, query: StatusQuery) -> TxnStatus:
     if query.verify_is_primary and not is_primary(key, lock.primary):
         if query.resolving_pessimistic_lock or not lock.is_pessimistic_lock:
             raise PrimaryMismatchError(lock.info(wire_key(key)))
-        status = check_txn_status_missing_lock(txn, reader, key, None, _missing(query), resolving_pessimistic=False)
+        status = _missing_lock(txn, reader, key, None, query)
         txn.unlock(key, lock)
         return status
     if lock.use_async_commit and not query.force_sync_commit:
-        return TxnStatus(StatusKind.UNCOMMITTED, lock=lock)
+        return TxnStatus(lock=lock)
     if lock.is_pessimistic_lock and lock.is_locked_with_conflict:
         final = _final_status(reader.txn_commit_record(key, txn.start_ts))
         if final is not None:
@@ -142,9 +97,9 @@ def _lock_exists(txn: MvccTxn, reader: MvccReader, key: bytes, lock: Lock, query
     if is_expired(lock, query.current_ts):
         if lock.is_pessimistic_lock and query.resolving_pessimistic_lock:
             txn.unlock(key, lock)
-            return TxnStatus(StatusKind.PESSIMISTIC_ROLLBACK)
+            return TxnStatus(kvrpcpb.Action.TTLExpirePessimisticRollback)
         rollback_lock(txn, reader, key, lock, collapse=True)
-        return TxnStatus(StatusKind.TTL_EXPIRE)
+        return TxnStatus(kvrpcpb.Action.TTLExpireRollback)
     return _alive(txn, key, lock, query)
 
 
@@ -158,41 +113,26 @@ def _alive(txn: MvccTxn, key: bytes, lock: Lock, query: StatusQuery) -> TxnStatu
         lock = dataclasses.replace(lock, min_commit_ts=max(caller + 1, query.current_ts))
         txn.put_lock(key, lock, is_new=False)
     # Readers of the latest version ignore the primary's lock if it is not committed, so nothing needs to be raised.
-    pushed = caller == TS_MAX or 0 < caller < lock.min_commit_ts
-    return TxnStatus(StatusKind.UNCOMMITTED, lock=lock, min_commit_ts_pushed=pushed)
+    if caller == TS_MAX or 0 < caller < lock.min_commit_ts:
+        return TxnStatus(kvrpcpb.Action.MinCommitTSPushed, lock=lock)
+    return TxnStatus(lock=lock)
 
 
 def _final_status(record: CommitRecord) -> TxnStatus | None:
     if record.kind is CommitKind.COMMITTED:
-        return TxnStatus(StatusKind.COMMITTED, commit_ts=record.commit_ts)
-    return _ROLLED_BACK if record.is_rollback else None
+        return TxnStatus(commit_ts=record.commit_ts)
+    return TxnStatus() if record.is_rollback else None
 
 
-def check_txn_status_missing_lock(
-    txn: MvccTxn,
-    reader: MvccReader,
-    key: bytes,
-    mismatch_lock: Lock | None,
-    action: MissingLockAction,
-    resolving_pessimistic: bool,
-) -> TxnStatus:
-    """Return the status of a transaction without a lock on `key`.
-
-    If the transaction left no trace, prevent its commit as `action` says.
-    `mismatch_lock`: another transaction's lock on the key. Raises TxnNotFoundError for RETURN_ERROR.
-    """
+def _missing_lock(txn: MvccTxn, reader: MvccReader, key: bytes, other: Lock | None, query: StatusQuery) -> TxnStatus:
+    """Return the status of a transaction without a lock on `key`. `other`: another transaction's lock on the key."""
     record = reader.txn_commit_record(key, txn.start_ts)
     final = _final_status(record)
     if final is not None:
         return final
-    if action is MissingLockAction.RETURN_ERROR:
+    if not query.rollback_if_not_exist:
         raise TxnNotFoundError(txn.start_ts, wire_key(key))
-    if resolving_pessimistic:
-        return TxnStatus(StatusKind.LOCK_NOT_EXIST_DO_NOTHING)
-    protected = action is MissingLockAction.PROTECTED_ROLLBACK
-    if not protected:
-        collapse_prev_rollback(txn, reader, key)
-    if mismatch_lock is not None and record.overlapped is None:
-        txn.mark_rollback_on_mismatching_lock(key, mismatch_lock, is_protected=protected)
-    put_rollback(txn, key, record.overlapped, protected=protected)
-    return TxnStatus(StatusKind.LOCK_NOT_EXIST)
+    if query.resolving_pessimistic_lock:
+        return TxnStatus(kvrpcpb.Action.LockNotExistDoNothing)
+    prevent_commit(txn, key, record.overlapped, other, protected=True)
+    return TxnStatus(kvrpcpb.Action.LockNotExistRollback)

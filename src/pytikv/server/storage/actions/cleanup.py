@@ -12,11 +12,10 @@ from collections.abc import Iterable
 
 from pytikv.server.mvcc.errors import CommittedError, KeyIsLocked
 from pytikv.server.mvcc.keys import wire_key
-from pytikv.server.mvcc.reader import MvccReader
+from pytikv.server.mvcc.reader import CommitKind, MvccReader
 from pytikv.server.mvcc.txn import MvccTxn
-from pytikv.server.storage.actions.check_txn_status import MissingLockAction, StatusKind, check_txn_status_missing_lock
 from pytikv.server.storage.actions.common import is_expired, lock_of, present_lock
-from pytikv.server.storage.actions.rollback import rollback_lock
+from pytikv.server.storage.actions.rollback import collapse_prev_rollback, prevent_commit, rollback_lock
 
 
 def rollback_all(txn: MvccTxn, reader: MvccReader, keys: Iterable[bytes]) -> None:
@@ -38,7 +37,10 @@ def cleanup(txn: MvccTxn, reader: MvccReader, key: bytes, current_ts: int, *, pr
             raise KeyIsLocked((container or lock).info(wire_key(key)))
         rollback_lock(txn, reader, key, lock, container, collapse=not protect_rollback)
         return
-    action = MissingLockAction.PROTECTED_ROLLBACK if protect_rollback else MissingLockAction.ROLLBACK
-    status = check_txn_status_missing_lock(txn, reader, key, lock, action, resolving_pessimistic=False)
-    if status.kind is StatusKind.COMMITTED:
-        raise CommittedError(txn.start_ts, status.commit_ts, wire_key(key))
+    record = reader.txn_commit_record(key, txn.start_ts)
+    if record.kind is CommitKind.COMMITTED:
+        raise CommittedError(txn.start_ts, record.commit_ts, wire_key(key))
+    if record.kind is CommitKind.NONE:
+        if not protect_rollback:
+            collapse_prev_rollback(txn, reader, key)
+        prevent_commit(txn, key, record.overlapped, lock, protected=protect_rollback)

@@ -22,6 +22,7 @@ from collections.abc import Sequence
 from typing import Final
 
 from pytikv.codec import memcomparable
+from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
 from pytikv.server.mvcc.errors import (
     AssertionFailedError,
     GenerationOutOfOrderError,
@@ -30,14 +31,11 @@ from pytikv.server.mvcc.errors import (
     PessimisticLockNotFoundError,
     WriteConflictError,
 )
-from pytikv.server.mvcc.keys import wire_key
 from pytikv.server.mvcc.reader import MvccReader
-from pytikv.server.mvcc.records import Lock
 from pytikv.server.mvcc.txn import MvccTxn
 from pytikv.server.storage.actions.acquire_pessimistic_lock import (
     KeyToLock,
     LockedKey,
-    NotInShrinkMode,
     PessimisticLockParameters,
     acquire_pessimistic_lock,
 )
@@ -46,6 +44,7 @@ from pytikv.server.storage.actions.common import committed_at
 from pytikv.server.storage.actions.model import CommitKind, Mutation, Publish, TransactionProperties
 from pytikv.server.storage.actions.plain import prewrite_plainly
 from pytikv.server.storage.actions.prewrite import prewrite
+from pytikv.server.storage.actions.prewrite_checks import Prewriting
 
 _SORTED_MUTATIONS: Final = 13
 """Prewrites of so many mutations report the conflict with the smallest key."""
@@ -84,9 +83,7 @@ def prewrite_all(
             return PrewriteResult([], min_commit_ts)
     if len(mutations) >= _SORTED_MUTATIONS and not (props.is_pessimistic or props.skip_constraint_check):
         mutations = sorted(mutations, key=lambda mutation: mutation.key)
-    run = _Prewrite(txn, reader, props, secondaries, publish)
-    run.add_all(mutations)
-    return run.result()
+    return _Prewrite(txn, reader, props, secondaries, publish).run(mutations)
 
 
 def flush_all(
@@ -108,35 +105,27 @@ def flush_all(
         min_commit_ts=props.start_ts + 1,
         skip_constraint_check=False,
     )
-    run = _Prewrite(txn, reader, flushed, None, lambda _, lock: lock.min_commit_ts, generation)
-    run.add_all(mutations)
-    return run.result()
+    return _Prewrite(txn, reader, flushed, None, lambda _, lock: lock.min_commit_ts, generation).run(mutations)
 
 
+@dataclasses.dataclass(eq=False)
 class _Prewrite:
     """The state of one request."""
 
-    def __init__(
-        self,
-        txn: MvccTxn,
-        reader: MvccReader,
-        props: TransactionProperties,
-        secondaries: tuple[bytes, ...] | None,
-        publish: Publish,
-        generation: int = 0,
-    ) -> None:
-        self._txn = txn
-        self._reader = reader
-        self._props = props
-        self._primary_key = memcomparable.encode(props.primary) if secondaries else b""
-        self._secondaries = secondaries
-        self._publish = publish
-        self._generation = generation
+    txn: MvccTxn
+    reader: MvccReader
+    props: TransactionProperties
+    secondaries: tuple[bytes, ...] | None
+    publish: Publish
+    generation: int = 0
+
+    def __post_init__(self) -> None:
+        self._primary_key = memcomparable.encode(self.props.primary) if self.secondaries else b""
         self._locks: list[KeyIsLocked] = []
         self._min_commit_ts = 0
         self._committed_ts = 0
 
-    def add_all(self, mutations: Sequence[Mutation]) -> None:
+    def run(self, mutations: Sequence[Mutation]) -> PrewriteResult:
         """Prewrite the mutations in order, until one shows that the transaction is already committed."""
         wrong_assertion: AssertionFailedError | None = None
         for mutation in mutations:
@@ -145,18 +134,18 @@ class _Prewrite:
             except AssertionFailedError as error:
                 wrong_assertion = wrong_assertion or error
             if self._committed_ts:
-                return
+                return self._result()
         if wrong_assertion is not None:
             raise wrong_assertion
+        return self._result()
 
     def _add(self, mutation: Mutation) -> None:
-        secondaries = self._secondaries
+        secondaries = self.secondaries
         if secondaries and mutation.key != self._primary_key:
             secondaries = _UNUSED
+        work = Prewriting(self.reader, self.props, mutation, self.generation)
         try:
-            min_commit_ts = prewrite(
-                self._txn, self._reader, self._props, mutation, secondaries, self._publish, self._generation
-            )
+            min_commit_ts = prewrite(self.txn, work, secondaries, self.publish)
         except KeyIsLocked as error:
             if not self._is_committed(mutation.key):
                 # The traceback references this object, and would form a cycle.
@@ -170,7 +159,7 @@ class _Prewrite:
         except GenerationOutOfOrderError:
             return
         else:
-            if self._props.computes_commit_ts:
+            if self.props.computes_commit_ts:
                 self._note_min_commit_ts(mutation.key, min_commit_ts)
 
     def _note_min_commit_ts(self, key: bytes, min_commit_ts: int | None) -> None:
@@ -180,32 +169,32 @@ class _Prewrite:
             self._fall_back()
 
     def _fall_back(self) -> None:
-        self._props = dataclasses.replace(self._props, commit_kind=CommitKind.TWO_PC)
-        self._secondaries = None
+        self.props = dataclasses.replace(self.props, commit_kind=CommitKind.TWO_PC)
+        self.secondaries = None
         self._min_commit_ts = 0
-        fallback_1pc_locks(self._txn)
+        fallback_1pc_locks(self.txn)
 
     def _is_committed(self, key: bytes) -> bool:
         """Return whether the transaction was already committed, so that this request is a repetition.
 
         If garbage collection has removed the record, the result is False, and the error stays.
         """
-        self._committed_ts = committed_at(self._reader, key, self._props.start_ts)
+        self._committed_ts = committed_at(self.reader, key, self.props.start_ts)
         return self._committed_ts != 0
 
-    def result(self) -> PrewriteResult:
+    def _result(self) -> PrewriteResult:
         """Return the result. Leaves in the MvccTxn what must be written."""
-        one_pc = self._props.commit_kind is CommitKind.ONE_PC
+        one_pc = self.props.commit_kind is CommitKind.ONE_PC
         if self._committed_ts:
             self._locks, self._min_commit_ts = [], self._committed_ts
         if self._committed_ts or self._locks:
-            self._txn.clear()
+            self.txn.clear()
         answer = PrewriteResult(self._locks)
-        if self._secondaries is not None:
+        if self.secondaries is not None:
             answer.min_commit_ts = self._min_commit_ts
         if one_pc and not self._locks:
             answer.one_pc_commit_ts = self._min_commit_ts
-            one_pc_commit(self._txn, self._min_commit_ts)
+            one_pc_commit(self.txn, self._min_commit_ts)
         return answer
 
 
@@ -246,14 +235,17 @@ def lock_all(txn: MvccTxn, reader: MvccReader, keys: Sequence[KeyToLock], params
         except KeyIsLocked as error:
             txn.clear()
             # The traceback leads to the caller, who keeps the error, so it would form a reference cycle.
-            return LockAll(blocked=Blocked(wanted, error.with_traceback(None)))
-        except NotInShrinkMode as found:
-            return LockAll(shrinking=_shrink(txn, wanted.key, found.container))
+            error.__traceback__ = None
+            if error.lock_info.lock_type == kvrpcpb.Op.SharedLock and _shrink(txn, reader, wanted.key):
+                return LockAll(shrinking=error)
+            return LockAll(blocked=Blocked(wanted, error))
     return LockAll(locked)
 
 
-def _shrink(txn: MvccTxn, key: bytes, container: Lock) -> KeyIsLocked:
-    txn.clear()
-    marked = dataclasses.replace(container, shrink_only=True)
-    txn.put_lock(key, marked, is_new=False)
-    return KeyIsLocked(marked.info(wire_key(key)))
+def _shrink(txn: MvccTxn, reader: MvccReader, key: bytes) -> bool:
+    """Mark the shared locks of `key`, so that no others can join. Return False if they have that mark already."""
+    container = reader.load_lock(key)
+    if container is None or container.shrink_only:
+        return False
+    txn.put_lock(key, dataclasses.replace(container, shrink_only=True), is_new=False)
+    return True

@@ -24,8 +24,7 @@ Source: TiKV src/storage/txn/actions/prewrite.rs.
 from __future__ import annotations
 
 import dataclasses
-import enum
-from typing import Final, NamedTuple
+from typing import Final
 
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
 from pytikv.server.mvcc.errors import (
@@ -60,24 +59,6 @@ _EXIST: Final = kvrpcpb.Assertion.Exist
 _DATA: Final = (WriteType.PUT, WriteType.DELETE)
 
 
-class Held(enum.Enum):
-    """The transaction's own lock on the key."""
-
-    NOTHING = "nothing"
-    PESSIMISTIC = "a pessimistic lock"
-    PREWRITTEN = "a prewritten lock"
-
-
-class LockStatus(NamedTuple):
-    """The own lock. `ts`: for_update_ts of a pessimistic lock, min_commit_ts of an async commit's lock, otherwise 0."""
-
-    held: Held
-    ts: int = 0
-
-
-FREE: Final = LockStatus(Held.NOTHING)
-
-
 @dataclasses.dataclass(slots=True)
 class Prewriting:
     """One mutation being prewritten: its input, and the data for its new lock."""
@@ -85,8 +66,12 @@ class Prewriting:
     reader: MvccReader
     props: TransactionProperties
     mutation: Mutation
-    lock_ttl_ms: int
-    min_commit_ts: int
+    generation: int
+    """That of the flush, or 0 for an ordinary prewrite."""
+    held: Lock | None = None
+    """The transaction's own pessimistic lock on the key."""
+    prewritten: Lock | None = None
+    """The transaction's own lock from an earlier prewrite or flush."""
     last_change: tuple[int, int] = UNKNOWN
 
     @property
@@ -103,8 +88,8 @@ class Prewriting:
 
     # --- the lock -----------------------------------------------------------------------------------------------------
 
-    def check_lock(self, lock: Lock, generation: int) -> LockStatus:
-        """Check an existing lock. `generation`: that of the flush, or 0 for an ordinary prewrite."""
+    def check_lock(self, lock: Lock) -> None:
+        """Check an existing lock, and note it as `held` or `prewritten`."""
         props, mutation = self.props, self.mutation
         if lock.start_ts != props.start_ts:
             if mutation.pessimistic_action == DO_PESSIMISTIC_CHECK:
@@ -112,22 +97,21 @@ class Prewriting:
             raise self._locked(lock)
         self.last_change = (lock.last_change_ts, lock.versions_to_last_change)
         if lock.is_pessimistic_lock:
-            return self._check_own_pessimistic_lock(lock)
-        if 0 < generation <= lock.generation:
-            raise GenerationOutOfOrderError(generation, lock.generation)
-        if lock.generation and mutation.should_not_exist and lock.lock_type is LockType.PUT:
+            self._check_own_pessimistic_lock(lock)
+        elif 0 < self.generation <= lock.generation:
+            raise GenerationOutOfOrderError(self.generation, lock.generation)
+        elif lock.generation and mutation.should_not_exist and lock.lock_type is LockType.PUT:
             raise AlreadyExistError(wire_key(mutation.key), lock.start_ts)
-        return LockStatus(Held.PREWRITTEN, lock.min_commit_ts if lock.use_async_commit else 0)
+        else:
+            self.prewritten = lock
 
-    def _check_own_pessimistic_lock(self, lock: Lock) -> LockStatus:
+    def _check_own_pessimistic_lock(self, lock: Lock) -> None:
         if not self.props.is_pessimistic:
             raise LockTypeNotMatchError(self.props.start_ts, wire_key(self.mutation.key), pessimistic=True)
         expected = self.mutation.expected_for_update_ts
         if expected is not None and lock.for_update_ts != expected:
             raise self.lost(LockLost.LOCK_FOR_UPDATE_TS_MISMATCH)
-        self.lock_ttl_ms = max(self.lock_ttl_ms, lock.ttl_ms)
-        self.min_commit_ts = max(self.min_commit_ts, lock.min_commit_ts)
-        return LockStatus(Held.PESSIMISTIC, lock.for_update_ts)
+        self.held = lock
 
     def _locked(self, lock: Lock) -> KeyIsLocked:
         info = lock.info(wire_key(self.mutation.key))

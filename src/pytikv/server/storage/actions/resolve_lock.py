@@ -23,7 +23,7 @@ from pytikv.server.mvcc.txn import MvccTxn
 from pytikv.server.storage.actions.cleanup import cleanup, rollback_all
 from pytikv.server.storage.actions.commit import commit, commit_keys
 
-RESOLVE_LOCK_BATCH_SIZE: Final = 256
+STEP_LOCKS: Final = 256
 """The number of locks that one step looks for."""
 TXN_WRITE_SIZE_MAX_BYTES: Final = 32 << 10
 """A step ends early when its changes reach this size."""
@@ -41,7 +41,7 @@ def resolve_lock_lite(txn: MvccTxn, reader: MvccReader, keys: Iterable[bytes], c
 
 
 def scan_locks_to_resolve(
-    reader: MvccReader, txn_status: Mapping[int, int], start: bytes, end: bytes, limit: int = RESOLVE_LOCK_BATCH_SIZE
+    reader: MvccReader, txn_status: Mapping[int, int], start: bytes, end: bytes, limit: int = STEP_LOCKS
 ) -> tuple[list[tuple[bytes, Lock]], bytes | None]:
     """Return about `limit` locks in `[start, end)` that belong to the transactions, and where to continue (None: end).
 

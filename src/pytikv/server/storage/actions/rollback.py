@@ -33,6 +33,15 @@ def put_rollback(txn: MvccTxn, key: bytes, overlapped: OverlappedWrite | None, *
         txn.put_write(key, txn.start_ts, dataclasses.replace(write, has_overlapped_rollback=True, gc_fence=gc_fence))
 
 
+def prevent_commit(
+    txn: MvccTxn, key: bytes, overlapped: OverlappedWrite | None, other: Lock | None, *, protected: bool
+) -> None:
+    """Roll back a transaction that left no trace on `key`. `other`: another transaction's lock on the key."""
+    if other is not None and overlapped is None:
+        txn.mark_rollback_on_mismatching_lock(key, other, is_protected=protected)
+    put_rollback(txn, key, overlapped, protected=protected)
+
+
 def collapse_prev_rollback(txn: MvccTxn, reader: MvccReader, key: bytes) -> None:
     """Remove the rollback record just below start_ts, unless it is protected."""
     found = reader.seek_write(key, txn.start_ts)
