@@ -88,8 +88,8 @@ def probe(engine: RocksEngine, version: ApiVersion, keys: list[bytes]) -> None:
     head = kvrpcpb.RawGetRequest(context=context).SerializeToString() + b"\x12\x14"
     show(
         "service",
-        lambda key: service.execute("RawGet", head + key),
-        lambda key: service.execute("RawPut", head + key + b"\x1a\x40" + value),
+        lambda key: service.handlers["RawGet"](head + key),
+        lambda key: service.handlers["RawPut"](head + key + b"\x1a\x40" + value),
     )
     show(
         "protobuf",

@@ -31,6 +31,7 @@ from pytikv.server.store_server import StoreServer
 from pytikv.wire.channel import ClientChannel
 from pytikv.wire.errors import RpcError, Status
 from pytikv.wire.server import CallInfo, Unary
+from tests.support.performing import handle
 
 TSO = "/pdpb.PD/Tso"
 TIMEOUT_S = 10.0
@@ -80,7 +81,7 @@ class InProcess:
         self._service = AsyncKvService(rt, KvService(store))
 
     async def store(self, rpc: str, request: bytes, *, unary: bool) -> bytes:
-        answer = self._service.handle(rpc, request)
+        answer = handle(self._service, rpc, request)
         return answer if isinstance(answer, bytes) else await answer
 
     async def pd(self, path: str, request: bytes) -> bytes:

@@ -13,7 +13,7 @@ from typing import Any, Final, TypeVar
 from google.protobuf.message import Message
 
 from pytikv.codec.address import split_address
-from pytikv.errors import ConfigError, ConnectionFailed, StorageError
+from pytikv.errors import ConfigError, ConnectionFailed, StorageError, TikvError
 from pytikv.proto import metapb_pb2 as metapb
 from pytikv.proto import pdpb_pb2 as pdpb
 from pytikv.rt.interface import Runtime
@@ -24,6 +24,8 @@ from pytikv.wire.channel import ClientChannel
 from pytikv.wire.errors import RpcError, Status
 
 R = TypeVar("R", bound=Message)
+CALL_ERRORS: Final = (RpcError, TikvError, OSError)
+"""What a call to PD or to another store may raise. OSError includes TimeoutError."""
 _CALL_S: Final = 3.0
 _TRIES: Final = 2
 _RETRY_S: Final = 0.05

@@ -21,7 +21,7 @@ from pytikv.server.pd.coordinator import Coordinator
 from pytikv.server.pd.scheduling.orders import Order, Step
 from pytikv.server.pd.state.regions import RegionInfo
 from pytikv.server.raft.messages import NO_ID
-from pytikv.server.raftstore import refusals
+from pytikv.server.raftstore import on_loop
 from pytikv.server.raftstore.leaders import Leaders
 from pytikv.server.raftstore.peer import Peer
 from pytikv.server.raftstore.serving import Serving
@@ -75,7 +75,7 @@ def test_compare_and_swaps_at_the_same_time(tmp_path: Path) -> None:
 def test_each_raw_read_asks_one_follower_and_at_most_the_leader(tmp_path, monkeypatch, is_served) -> None:
     monkeypatch.setattr("pytikv.client.regions.slowness.is_suspicious", lambda pace: False)
     if not is_served:
-        monkeypatch.setattr("pytikv.server.raftstore.followers._READS", {})
+        monkeypatch.setattr("pytikv.server.raftstore.on_loop._READS", {})
     asked = []
 
     async def note(rpc, proceed):
@@ -119,18 +119,18 @@ def test_followers_respond_to_stale_reads_by_themselves(tmp_path: Path, monkeypa
 
             refused: list[tuple[Peer, int]] = []
             monkeypatch.setattr(Leaders, "reading", unreachable)
-            monkeypatch.setattr(refusals, "data_is_not_ready", lambda *peer: refused.append(peer) or not_ready(*peer))
+            monkeypatch.setattr(on_loop, "data_is_not_ready", lambda *told: refused.append(told) or not_ready(*told))
             # Clients may ask one follower or both.
             for _ in range(12):
                 assert await stale(past).get(b"a") == b"1"
             assert len(refused) < 12
-            assert all(peer.safe_ts < past for peer, _ in refused)
+            assert all(safe_ts < past for _, _, safe_ts, _ in refused)
             refused.clear()
             now = await db.current_timestamp()
             assert await stale(now).get(b"a") == b"1", "the leader answers what the follower cannot"
             assert refused
 
-    not_ready = refusals.data_is_not_ready
+    not_ready = on_loop.data_is_not_ready
     run(test, tmp_path)
 
 

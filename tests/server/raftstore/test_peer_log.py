@@ -16,7 +16,6 @@ from pytikv.server.raftstore.entries import (
     decode_conf_change,
     decode_split,
     decode_writes,
-    encode_conf_change,
     encode_split,
     encode_writes,
     is_split,
@@ -46,7 +45,7 @@ def test_splits_and_changes_of_members() -> None:
     assert is_split(encode_split([REGION]))
     assert decode_split(encode_split([REGION])) == [REGION]
     change = pdpb.ChangePeer(peer=REGION.peers[1], change_type=eraftpb.AddLearnerNode)
-    step, peer = decode_conf_change(encode_conf_change(change))
+    step, peer = decode_conf_change(change.SerializeToString())
     assert (step.kind, step.member, peer) == (ConfChangeKind.ADD_LEARNER, 9, REGION.peers[1])
 
 

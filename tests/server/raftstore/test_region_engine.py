@@ -239,7 +239,7 @@ def test_a_leader_serves_again_when_its_earlier_writes_are_applied() -> None:
     work()
     assert peer.can_serve()
     serving: Any = SimpleNamespace(stop=lambda: None, lost=lambda ticket: None, applied=lambda ticket: None)
-    peer.serve(serving)
+    peer.serving = serving
     peer.write(1, [("put", "default", b"a", b"1")])
     peer.propose_written()
     peer.stop_serving()

@@ -17,6 +17,7 @@ from pytikv.server.services.tikv import AsyncKvService
 from pytikv.server.services.txn import DETAILS
 from pytikv.server.storage.request_cost import DeadlineExceeded, RequestCost
 from tests.server.services.test_txn_service import Kv, ask, in_world
+from tests.support.performing import execute, handle
 
 MS = 1_000_000  # nanoseconds
 SLOT_GET = 1
@@ -262,9 +263,9 @@ def test_a_call_cancelled_before_its_turn_is_not_executed() -> None:
         rt.blocking_max_s = 10.0
         many = {b"%04d" % i: b"v" for i in range(1100)}
         request = kv.message("KvPrewrite", **kv.prewrite_fields(kv.ts(), many)).SerializeToString()
-        assert isinstance(kv.service.execute("KvPrewrite", request), Blocking)
+        assert isinstance(execute(kv.service, "KvPrewrite", request), Blocking)
         with pytest.raises(TimeoutError):  # like the server after grpc-timeout
-            await rt.with_deadline(on_loop.handle("KvPrewrite", request), rt.now() + 0.001)
+            await rt.with_deadline(handle(on_loop, "KvPrewrite", request), rt.now() + 0.001)
         await rt.sleep(30)
         assert kv.engine.approximate_keys("lock") == 0
 
@@ -273,7 +274,7 @@ def test_a_call_cancelled_before_its_turn_is_not_executed() -> None:
 
 def test_an_unfinished_response_cannot_be_sent() -> None:
     kv = Kv()
-    body = kv.service.execute("KvScanLock", kv.message("KvScanLock").SerializeToString())
+    body = execute(kv.service, "KvScanLock", kv.message("KvScanLock").SerializeToString())
     assert isinstance(body, Blocking)
     data = body.run()
     assert isinstance(data, bytes)

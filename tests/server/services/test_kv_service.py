@@ -38,7 +38,7 @@ from pytikv.server.storage.raw import open_raw
 from pytikv.server.store import Store, open_store
 from pytikv.testing.sim import World
 from pytikv.wire.errors import RpcError, Status
-from tests.support.performing import perform
+from tests.support.performing import execute, handle, perform
 
 
 def new_store(engine: Engine | None = None, version: ApiVersion = ApiVersion.V1) -> Store:
@@ -324,20 +324,20 @@ def test_reads_wait_until_the_writes_they_saw_are_durable() -> None:
     store = new_store()
     service = KvService(store)
     for _ in range(2):
-        written = service.execute("RawPut", put(store, b"k", b"v"))
+        written = execute(service, "RawPut", put(store, b"k", b"v"))
         assert isinstance(written, Durable)
-        seen = service.execute("RawGet", get(store, b"k"))
+        seen = execute(service, "RawGet", get(store, b"k"))
         assert seen == Durable(b"\x1a\x01v", written.ticket)
-        assert service.execute("RawGet", get(store, b"other")) == b"\x20\x01"
+        assert execute(service, "RawGet", get(store, b"other")) == b"\x20\x01"
         scan = kvrpcpb.RawScanRequest(context=context_for(store), limit=5).SerializeToString()
-        assert isinstance(service.execute("RawScan", scan), Durable)
+        assert isinstance(execute(service, "RawScan", scan), Durable)
         store.engine.flush()
         service.durable(store.engine.durable_ticket)
-        assert service.execute("RawGet", get(store, b"k")) == b"\x1a\x01v"
-        assert isinstance(service.execute("RawScan", scan), bytes)
+        assert execute(service, "RawGet", get(store, b"k")) == b"\x1a\x01v"
+        assert isinstance(execute(service, "RawScan", scan), bytes)
     cleared = kvrpcpb.RawDeleteRangeRequest(context=context_for(store), start_key=b"a", end_key=b"z")
-    assert isinstance(service.execute("RawDeleteRange", cleared.SerializeToString()), Durable)
-    assert isinstance(service.execute("RawGet", get(store, b"k")), Durable)
+    assert isinstance(execute(service, "RawDeleteRange", cleared.SerializeToString()), Durable)
+    assert isinstance(execute(service, "RawGet", get(store, b"k")), Durable)
 
 
 class FailingEngine(MemoryEngine):
@@ -488,13 +488,13 @@ def test_handle_responds_to_reads_at_once_and_writes_when_durable() -> None:
     async def body(rt: AioRuntime) -> None:
         store = new_store()
         service = AsyncKvService(rt, KvService(store))
-        assert service.handle("RawGet", get(store, b"k")) == b"\x20\x01"
-        answers = [service.handle("RawPut", put(store, b"%d" % i, b"v")) for i in range(10)]
+        assert handle(service, "RawGet", get(store, b"k")) == b"\x20\x01"
+        answers = [handle(service, "RawPut", put(store, b"%d" % i, b"v")) for i in range(10)]
         assert not any(isinstance(answer, bytes) for answer in answers)
         assert await asyncio.gather(*answers) == [b""] * 10  # type: ignore[arg-type]
-        assert service.handle("RawGet", get(store, b"3")) == b"\x1a\x01v"
+        assert handle(service, "RawGet", get(store, b"3")) == b"\x1a\x01v"
         paths = tikv_routes(rt, service.service)
         assert {b"/tikvpb.Tikv/BatchCommands", b"/tikvpb.Tikv/RawGet", b"/tikvpb.Tikv/SplitRegion"} <= set(paths)
-        assert isinstance(service.service.execute("GetStoreSafeTS", b""), Blocking)
+        assert isinstance(execute(service.service, "GetStoreSafeTS", b""), Blocking)
 
     on_loop(body)

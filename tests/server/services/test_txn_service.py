@@ -31,7 +31,7 @@ from pytikv.server.storage.api_version import ApiVersion
 from pytikv.server.store import Store, open_store
 from pytikv.testing.sim import World
 from pytikv.wire.server import CallInfo, Unary
-from tests.support.performing import perform
+from tests.support.performing import execute, handle, perform
 from tests.support.txn_client import DO_CHECK, FORCE_LOCK, PESSIMISTIC_LOCK, PUT
 
 encode = memcomparable.encode
@@ -78,7 +78,7 @@ class Kv:
         return getattr(kvrpcpb, f"{name}Request")(context=context, **fields)
 
     def execute(self, rpc: str, route: bytes = b"", **fields: Any) -> Any:
-        return self.service.execute(rpc, self.message(rpc, route, **fields).SerializeToString())
+        return execute(self.service, rpc, self.message(rpc, route, **fields).SerializeToString())
 
     def call(self, rpc: str, route: bytes = b"", **fields: Any) -> Any:
         """Call an RPC and wait, without an event loop."""
@@ -353,7 +353,7 @@ def in_world(body: Callable[[Runtime, Kv, AsyncKvService], Awaitable[None]], **o
 
 
 async def ask(on_loop: AsyncKvService, kv: Kv, rpc: str, **fields: Any) -> Any:
-    answer = on_loop.handle(rpc, kv.message(rpc, **fields).SerializeToString())
+    answer = handle(on_loop, rpc, kv.message(rpc, **fields).SerializeToString())
     data = answer if isinstance(answer, bytes) else await answer
     name = rpc.removeprefix("Kv").removeprefix("KV")
     return getattr(kvrpcpb, f"{name}Response").FromString(data)
@@ -544,7 +544,7 @@ def test_a_write_whose_keys_are_latched_runs_later() -> None:
         ]
         cancelled = kv.message("KvPrewrite", **kv.prewrite_fields(kv.ts(), {b"c": b"1"})).SerializeToString()
         with pytest.raises(TimeoutError):
-            await rt.with_deadline(on_loop.handle("KvPrewrite", cancelled), rt.now() + 0.1)
+            await rt.with_deadline(handle(on_loop, "KvPrewrite", cancelled), rt.now() + 0.1)
         hold.release()
         await rt.sleep(0.1)
         assert sorted(len(task.result().errors) for task in queued) == [0, 1]
@@ -559,7 +559,7 @@ def test_a_long_write_whose_keys_are_latched_runs_in_another_thread() -> None:
         values = {b"%04d" % i: b"v" for i in range(1100)}
         hold = kv.store.txn.runner.latches.take([encode(b"0500")])
         request = kv.message("KvPrewrite", **kv.prewrite_fields(kv.ts(), values)).SerializeToString()
-        outcome = kv.service.execute("KvPrewrite", request)
+        outcome = execute(kv.service, "KvPrewrite", request)
         assert isinstance(outcome, Blocking)
         queued = outcome.run()
         assert isinstance(queued, Queued)

@@ -54,8 +54,8 @@ class KeyCheck:
         """Pessimistic transactions that have prewritten the key, perhaps after their rollback."""
         self._needs_value: dict[int, str] = {}
         """Transactions that need a long value, and the description of their record or lock."""
-        self._claims: list[tuple[int, int, int]] = []
-        """(commit_ts, last_change_ts, versions) of newer records whose last change was not reached yet."""
+        self._claims: list[tuple[int, int]] = []
+        """(commit_ts, last_change_ts) of newer records whose last change was not reached yet."""
 
     def _damage(self, text: str) -> None:
         self._report(Grade.DAMAGE, text)
@@ -78,10 +78,12 @@ class KeyCheck:
                 self._may_be_late.add(lock.start_ts)
         if not lock.start_ts:
             self._damage("a lock has no start_ts")
-        if lock.lock_type is LockType.PUT:
-            if lock.short_value is None:
-                self._needs_value[lock.start_ts] = what
-        elif lock.short_value is not None:
+        self._check_value(what, lock, is_put=lock.lock_type is LockType.PUT)
+
+    def _check_value(self, what: str, record: Lock | Write, *, is_put: bool) -> None:
+        if is_put and record.short_value is None:
+            self._needs_value[record.start_ts] = what
+        elif not is_put and record.short_value is not None:
             self._damage(f"{what} has a value")
 
     def _against_lock(self, commit_ts: int, write: Write) -> None:
@@ -122,11 +124,7 @@ class KeyCheck:
     def _commit(self, what: str, commit_ts: int, write: Write) -> None:
         if commit_ts <= write.start_ts:
             self._damage(f"{what} is not above its start_ts {write.start_ts}")
-        if write.write_type is WriteType.PUT:
-            if write.short_value is None:
-                self._needs_value[write.start_ts] = what
-        elif write.short_value is not None:
-            self._damage(f"{what} has a value")
+        self._check_value(what, write, is_put=write.write_type is WriteType.PUT)
         if write.has_overlapped_rollback and commit_ts in self._seen and commit_ts not in self._may_be_late:
             self._damage(f"transaction {commit_ts} has {self._seen[commit_ts]} and a rollback noted in {what}")
         if write.gc_fence is not None and (not write.has_overlapped_rollback or 0 < write.gc_fence <= commit_ts):
@@ -136,9 +134,9 @@ class KeyCheck:
     def _last_change(self, commit_ts: int, write: Write) -> None:
         if write.write_type not in _CHANGES:
             if write.versions_to_last_change:
-                self._claims.append((commit_ts, write.last_change_ts, write.versions_to_last_change))
+                self._claims.append((commit_ts, write.last_change_ts))
             return
-        for claimant, change_ts, _ in self._claims:
+        for claimant, change_ts in self._claims:
             if change_ts == 0:
                 if write.write_type is WriteType.PUT:
                     self._damage(f"the record at {claimant} claims that no value precedes it, but {commit_ts} has one")

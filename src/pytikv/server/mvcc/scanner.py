@@ -70,7 +70,7 @@ class Scanner:
         Raises WriteConflictError (RCCheckTS), or StorageError for damaged data.
         """
         found: list[Entry] = []
-        if limit <= 0:
+        if limit <= 0 or (self.end and self.start >= self.end):
             return found
         readable = 0
         for entry in self.entries():

@@ -12,9 +12,12 @@ Source: etcd-io/raft log.go, log_unstable.go.
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import Protocol
+from typing import TYPE_CHECKING
 
-from pytikv.server.raft.messages import ConfState, Entry, EntryKind, HardState, Snapshot, limit_entries
+from pytikv.server.raft.messages import Entry, EntryKind, Snapshot, limit_entries
+
+if TYPE_CHECKING:
+    from pytikv.server.raft.memory_log import MemoryLog
 
 
 class RaftError(Exception):
@@ -25,40 +28,12 @@ class Compacted(Exception):
     """The entry was removed from the log; a snapshot covers it."""
 
 
-class LogStorage(Protocol):
-    """The storage as a member reads it. The application writes to the storage while handling a `Ready`."""
-
-    def initial_state(self) -> tuple[HardState, ConfState]:
-        """Return the last stored state."""
-        ...
-
-    def first_index(self) -> int:
-        """Return the index of the first entry that `entries` can return."""
-        ...
-
-    def last_index(self) -> int:
-        """Return the index of the last entry, or `first_index() - 1` if the log is empty."""
-        ...
-
-    def term(self, index: int) -> int:
-        """Return the term of an entry from `first_index() - 1` to `last_index()`. Raises Compacted before."""
-        ...
-
-    def entries(self, low: int, high: int, max_size: int) -> Sequence[Entry]:
-        """Return the entries in `[low, high)` that fit in `max_size` bytes, but at least one. Raises Compacted."""
-        ...
-
-    def snapshot(self) -> Snapshot | None:
-        """Return a snapshot to send, or None if it is not ready; the member asks again later."""
-        ...
-
-
 class RaftLog:
     """A member's stored and unstored entries, with its committed and applied indexes."""
 
     __slots__ = ("applied", "committed", "max_applied_size", "offset", "storage", "unstable", "waiting_snapshot")
 
-    def __init__(self, storage: LogStorage, max_applied_size: int) -> None:
+    def __init__(self, storage: MemoryLog, max_applied_size: int) -> None:
         self.storage = storage
         self.max_applied_size = max_applied_size
         self.committed = self.applied = storage.first_index() - 1

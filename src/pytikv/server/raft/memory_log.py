@@ -1,4 +1,6 @@
-"""An in-memory log storage for scripts, simulations and tests.
+"""The stored log of a member, in memory. A store adds the disk in a subclass, `raftstore.peer_log.PeerLog`.
+
+The member only reads the storage. The application writes to it while handling a `Ready`.
 
 Source: etcd-io/raft storage.go (MemoryStorage).
 """
@@ -12,7 +14,7 @@ from pytikv.server.raft.messages import ConfState, Entry, HardState, Snapshot, l
 
 
 class MemoryLog:
-    """A `log.LogStorage`. `base` is the index and term of the entry just before the first stored entry."""
+    """A member's storage. `base` is the index and term of the entry just before the first stored entry."""
 
     def __init__(self, snapshot: Snapshot | None = None) -> None:
         self.hard_state = HardState()
@@ -29,11 +31,11 @@ class MemoryLog:
         return self.base[0] + 1
 
     def last_index(self) -> int:
-        """Return the index of the last entry."""
+        """Return the index of the last entry, or `first_index() - 1` if the log is empty."""
         return self.base[0] + len(self.log)
 
     def term(self, index: int) -> int:
-        """Return the term of an entry."""
+        """Return the term of an entry from `first_index() - 1` to `last_index()`. Raises Compacted before."""
         place = index - self.base[0]
         if place <= 0:
             if place < 0:
@@ -42,14 +44,14 @@ class MemoryLog:
         return self.log[place - 1].term
 
     def entries(self, low: int, high: int, max_size: int) -> Sequence[Entry]:
-        """Return the entries in `[low, high)`."""
+        """Return the entries in `[low, high)` that fit in `max_size` bytes, but at least one. Raises Compacted."""
         first = self.first_index()
         if low < first:
             raise Compacted
         return limit_entries(self.log[low - first : high - first], max_size)
 
     def snapshot(self) -> Snapshot | None:
-        """Return the latest snapshot."""
+        """Return a snapshot to send, or None if it is not ready; the member asks again later."""
         return self.saved_snapshot if self.saved_snapshot.index else None
 
     def append(self, entries: Sequence[Entry]) -> None:

@@ -20,7 +20,8 @@ import dataclasses
 from collections.abc import Callable, Sequence
 
 from pytikv.server.raft import election
-from pytikv.server.raft.log import LogStorage, RaftError
+from pytikv.server.raft.log import RaftError
+from pytikv.server.raft.memory_log import MemoryLog
 from pytikv.server.raft.messages import (
     NO_ID,
     ConfChange,
@@ -77,7 +78,7 @@ class RaftNode:
     """One member of one group. Not thread-safe."""
 
     def __init__(
-        self, id: int, storage: LogStorage, settings: Settings, randbelow: Callable[[int], int], *, applied: int = 0
+        self, id: int, storage: MemoryLog, settings: Settings, randbelow: Callable[[int], int], *, applied: int = 0
     ) -> None:
         """Continue from the state in `storage`. `randbelow(n)` returns a random number below n."""
         self.raft = new_raft(id, storage, settings, randbelow, applied=applied)

@@ -13,8 +13,9 @@ import dataclasses
 import enum
 from collections.abc import Callable
 
-from pytikv.server.raft.log import LogStorage, RaftError, RaftLog
+from pytikv.server.raft.log import RaftError, RaftLog
 from pytikv.server.raft.members import Members
+from pytikv.server.raft.memory_log import MemoryLog
 from pytikv.server.raft.messages import NO_ID, NO_LIMIT, HardState, Message, MessageKind, ReadState
 from pytikv.server.raft.progress import Inflights
 
@@ -111,7 +112,7 @@ class Raft:
 
 
 def new_raft(
-    id: int, storage: LogStorage, settings: Settings, randbelow: Callable[[int], int], *, applied: int = 0
+    id: int, storage: MemoryLog, settings: Settings, randbelow: Callable[[int], int], *, applied: int = 0
 ) -> Raft:
     """Return a follower with the state in `storage`. Entries up to `applied` are not applied again."""
     if id == NO_ID:

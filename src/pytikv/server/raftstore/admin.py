@@ -9,7 +9,6 @@ from collections.abc import Callable, Sequence
 from typing import Final
 
 from pytikv.proto import eraftpb_pb2 as eraftpb
-from pytikv.proto import errorpb_pb2 as errorpb
 from pytikv.proto import metapb_pb2 as metapb
 from pytikv.proto import pdpb_pb2 as pdpb
 from pytikv.rt.interface import Future, Runtime
@@ -17,12 +16,10 @@ from pytikv.server.pd_client import PdClient
 from pytikv.server.raftstore.peer import Peer
 from pytikv.server.raftstore.store import RaftStore
 from pytikv.server.regions import RegionEntry, RegionError, split_borders, split_parts
+from pytikv.server.services.errors import stale_command
 
 _PATIENCE_S: Final = 5.0
-
-
-def _changed() -> RegionError:
-    return RegionError(errorpb.Error(message="the region has changed", stale_command=errorpb.StaleCommand()))
+_CHANGED: Final = "the region has changed"
 
 
 class Admin:
@@ -40,14 +37,14 @@ class Admin:
         """
         # The region may not list this store any more.
         if peer.is_closed:
-            raise _changed()
+            raise RegionError(stale_command(_CHANGED))
         region = peer.region
         borders = split_borders(RegionEntry(region, self.raft.store_id), keys)
         ids = await self._pd.ask_batch_split(region, len(borders))
         parts = split_parts(region, borders, [(each.new_region_id, each.new_peer_ids) for each in ids])
         if peer.region is region and await self._propose(peer, lambda tell: peer.propose_split(parts, tell), deadline):
             return parts
-        raise _changed()
+        raise RegionError(stale_command(_CHANGED))
 
     async def _propose(self, peer: Peer, propose: Callable[[Callable[[bool], None]], None], deadline: float) -> bool:
         told: Future[bool] = self._rt.create_future()

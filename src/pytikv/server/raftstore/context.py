@@ -12,6 +12,7 @@ from pytikv.rt.interface import Runtime
 from pytikv.rt.shared import SharedFuture
 from pytikv.server.engine.interface import CommandEngine, Engine
 from pytikv.server.metrics.store import StoreMetrics
+from pytikv.server.raftstore.refusals import server_is_busy
 from pytikv.server.regions import RegionEntry, RegionError, RegionTable
 from pytikv.server.storage.api_version import ApiVersion
 from pytikv.server.storage.txn_runner import CallLater
@@ -84,9 +85,7 @@ class TimestampPool:
         if self._last - self._next < _BLOCK // 2 and self._flight is None:
             self._rt.spawn(self._refill(), name="timestamps")
         if self._next > self._last:
-            error = errorpb.Error(message="PD has not sent timestamps for a while")
-            error.server_is_busy.reason = error.message
-            raise RegionError(error)
+            raise RegionError(server_is_busy("PD has not sent timestamps for a while"))
         self._next += 1
         return self._next - 1
 

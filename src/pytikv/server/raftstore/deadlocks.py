@@ -16,10 +16,10 @@ from collections import deque
 from collections.abc import Awaitable, Callable
 from typing import Final
 
-from pytikv.errors import TikvError
 from pytikv.proto import deadlock_pb2 as deadlockpb
 from pytikv.rt.interface import Runtime
 from pytikv.server.mvcc.errors import DeadlockError
+from pytikv.server.pd_client import CALL_ERRORS
 from pytikv.server.raftstore.store import RaftStore
 from pytikv.server.raftstore.transport import Transport
 from pytikv.server.services.lock_waits import LockWaits
@@ -120,7 +120,7 @@ class Deadlocks:
                 self._flush(self._stream)
                 while (data := await self._stream.recv(None)) is not None:
                     self._found(deadlockpb.DeadlockResponse.FromString(data))
-            except (RpcError, TikvError, OSError, TimeoutError) as error:
+            except CALL_ERRORS as error:
                 _log.debug("no connection to the deadlock detector: %s", error)
                 await self._rt.sleep(_RETRY_S)
             finally:

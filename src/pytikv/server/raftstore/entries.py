@@ -2,7 +2,7 @@
 
 * *Writes*: changes to the data. One entry can have the writes of several commands.
 * *Splits*: the parts of a split region, from left to right, with their new epochs.
-* *Configuration changes*: a peer that is added, removed or changed.
+* *Configuration changes*: a peer that is added, removed or changed, as a `pdpb.ChangePeer`.
 
 An empty entry has no effect. A new leader begins with such an entry.
 """
@@ -69,11 +69,6 @@ def is_split(data: bytes) -> bool:
 def decode_split(data: bytes) -> list[metapb.Region]:
     """Decode the parts of a split region."""
     return list(pdpb.ReportBatchSplitRequest.FromString(data[1:]).regions)
-
-
-def encode_conf_change(change: pdpb.ChangePeer) -> bytes:
-    """Encode a configuration change."""
-    return change.SerializeToString()
 
 
 def decode_conf_change(data: bytes) -> tuple[ConfChange, metapb.Peer]:

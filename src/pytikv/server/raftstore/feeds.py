@@ -14,16 +14,16 @@ from collections import defaultdict
 from collections.abc import Sequence
 from typing import Final
 
-from pytikv.errors import StorageError, TikvError
+from pytikv.errors import StorageError
 from pytikv.rt.interface import Runtime
 from pytikv.server.feed import errors
 from pytikv.server.feed.hub import FeedHub, Tapped
 from pytikv.server.feed.subscription import Subscription
+from pytikv.server.pd_client import CALL_ERRORS
 from pytikv.server.raftstore.context import StoreContext
 from pytikv.server.raftstore.leaders import Leaders
 from pytikv.server.raftstore.peer import Peer
 from pytikv.server.raftstore.store import RaftStore
-from pytikv.wire.errors import RpcError
 
 _PATIENCE_S: Final = 3.0
 
@@ -76,7 +76,7 @@ class RaftSource:
     async def _resolve(self, subscriptions: list[Subscription]) -> None:
         try:
             ts = await self._context.clock.fresh(self._rt.now() + _PATIENCE_S)
-        except (RpcError, TikvError, OSError, TimeoutError):
+        except CALL_ERRORS:
             self._resolving.difference_update(subscriptions)
             return
         by_region: defaultdict[int, list[Subscription]] = defaultdict(list)

@@ -9,14 +9,13 @@ from __future__ import annotations
 import dataclasses
 import logging
 
-from pytikv.errors import TikvError
 from pytikv.rt.interface import Runtime
 from pytikv.server.engine.interface import Engine
+from pytikv.server.pd_client import CALL_ERRORS
 from pytikv.server.raftstore.admin import Admin
 from pytikv.server.raftstore.peer import Peer
 from pytikv.server.regions import RegionError
 from pytikv.server.splits import WATCH_SHARE, Measurement, SplitLimits
-from pytikv.wire.errors import RpcError
 
 _PATIENCE_S = 10.0
 _UNSURE_S = 30.0
@@ -68,6 +67,6 @@ class Growth:
         try:
             parts = await self._admin.split(peer, cuts, self._rt.now() + _PATIENCE_S)
             _log.info("region %d has grown and was split in %d", peer.region_id, len(parts))
-        except (RegionError, RpcError, TikvError, OSError, TimeoutError) as error:
+        except (RegionError, *CALL_ERRORS) as error:
             peer.log.size.is_unsure = True
             _log.info("region %d has grown and was not split: %s", peer.region_id, error)

@@ -14,18 +14,18 @@ from collections import OrderedDict
 from collections.abc import Callable, Sequence
 from typing import Final
 
-from pytikv.errors import Outcome, StorageError, TikvError
+from pytikv.errors import Outcome, StorageError
 from pytikv.proto import metapb_pb2 as metapb
 from pytikv.rt.interface import Future, Runtime
 from pytikv.rt.shared import SharedFuture
 from pytikv.server.engine.interface import Modify
 from pytikv.server.mvcc.keys import TS_MAX
+from pytikv.server.pd_client import CALL_ERRORS
 from pytikv.server.raftstore.context import StoreContext
 from pytikv.server.raftstore.peer import Peer
 from pytikv.server.raftstore.serving import Serving
 from pytikv.server.raftstore.store import RaftStore
 from pytikv.server.regions import MAX_NEIGHBOURS
-from pytikv.wire.errors import RpcError
 
 _ANSWER_S: Final = 1.0
 """How long a request may wait for the leader or for PD."""
@@ -180,7 +180,7 @@ class Leaders:
         """Raise max_ts above all reads and writes of earlier leaders. Return False if PD does not respond."""
         try:
             max_ts = await self._context.clock.fresh(self._rt.now() + _ANSWER_S)
-        except (TimeoutError, RpcError, TikvError, OSError):
+        except CALL_ERRORS:
             return False
         serving.service.store.txn.concurrency.update_max_ts(max_ts)
         serving.is_synced = True
@@ -204,7 +204,7 @@ class Leaders:
 
     async def _begin(self, peer: Peer) -> None:
         if peer.can_serve():
-            peer.serve(Serving(self._context, peer.region, peer.node.raft.term, peer.write, self._neighbours))
+            peer.serving = Serving(self._context, peer.region, peer.node.raft.term, peer.write, self._neighbours)
         else:
             self._raft.wake(peer)
             await self._rt.sleep(_LOOK_S)

@@ -1,35 +1,49 @@
 """Finishes the requests that `ClusterService` could not serve in one step.
 
-They wait for a lease or for a timestamp from PD, go to `followers`, or split a region through its log. A read that
-takes long, in another thread or waiting for a lock, gets its result only if its `Serving` has not ended meanwhile;
-otherwise the client must retry.
+They wait for a lease or for a timestamp from PD, or split a region through its log. A follower serves reads if the
+client allows that, and otherwise names the leader. A read that takes long, in another thread or waiting for a lock,
+gets its result only if its `Serving` has not ended meanwhile; otherwise the client must retry.
 """
 
 from __future__ import annotations
 
-from typing import Final
+from typing import Any, Final
 
-from pytikv.errors import TikvError
+from google.protobuf.message import Message
+
 from pytikv.proto import errorpb_pb2 as errorpb
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
+from pytikv.server.pd_client import CALL_ERRORS
 from pytikv.server.raftstore import refusals
 from pytikv.server.raftstore.admin import Admin
 from pytikv.server.raftstore.context import StoreContext
 from pytikv.server.raftstore.deadlocks import ClusterWaits, Deadlocks
-from pytikv.server.raftstore.followers import Followers
 from pytikv.server.raftstore.leaders import Leaders
 from pytikv.server.raftstore.peer import Peer
 from pytikv.server.raftstore.resolved import store_safe_ts
 from pytikv.server.raftstore.service import ClusterService, Later, Long, Pending
-from pytikv.server.regions import RegionError
+from pytikv.server.regions import RegionError, check_peer, check_store
+from pytikv.server.services.durable import DurableGate
+from pytikv.server.services.errors import data_is_not_ready, stale_command
 from pytikv.server.services.kv_service import split_keys, split_response
 from pytikv.server.services.requests import decode
 from pytikv.server.services.results import Durable, Result
 from pytikv.server.services.tikv import ServiceOnLoop
 from pytikv.server.store import Store
-from pytikv.wire.errors import RpcError
 
 _PATIENCE_S: Final = 3.0
+_READS: Final[dict[str, type[Message]]] = {
+    "KvGet": kvrpcpb.GetRequest,
+    "KvBatchGet": kvrpcpb.BatchGetRequest,
+    "KvScan": kvrpcpb.ScanRequest,
+    "RawGet": kvrpcpb.RawGetRequest,
+    "RawBatchGet": kvrpcpb.RawBatchGetRequest,
+    "RawScan": kvrpcpb.RawScanRequest,
+    "RawBatchScan": kvrpcpb.RawBatchScanRequest,
+    "RawGetKeyTTL": kvrpcpb.RawGetKeyTTLRequest,
+    "RawChecksum": kvrpcpb.RawChecksumRequest,
+}
+"""Requests that followers can serve."""
 
 
 class ClusterOnLoop(ServiceOnLoop[Pending]):
@@ -41,8 +55,8 @@ class ClusterOnLoop(ServiceOnLoop[Pending]):
         super().__init__(context.rt, service, service.gate, ClusterWaits(context.rt, deadlocks))
         context.timers.call_later = self.waits.call_later
         self._cluster, self._leaders, self._admin = service, leaders, admin
-        self._followers = Followers(admin.raft, leaders, service)
-        self._local_gate = service.local_gate(context.rt)
+        self._local_gate = DurableGate(context.rt, context.engine, service.local.durable, service.local.metrics)
+        """For writes that go to the store's engine directly."""
 
     async def complete(self, outcome: Pending) -> bytes | Durable:
         """Wait until a region can be served, or until a long request has ended."""
@@ -59,7 +73,7 @@ class ClusterOnLoop(ServiceOnLoop[Pending]):
             return self._cluster.committed(begun.serving, result)
         # The leader changed during the read, so the result may be wrong.
         if begun.serving.is_over:
-            return self._cluster.refused(begun.rpc, refusals.stale_command("the region's leader has changed"))
+            return self._cluster.refused(begun.rpc, stale_command("the region's leader has changed"))
         return result
 
     async def _serve_late(self, later: Later) -> Result | Long:
@@ -77,15 +91,55 @@ class ClusterOnLoop(ServiceOnLoop[Pending]):
                 busy = refusals.server_is_busy("the region's leader is not confirmed by a majority")
                 return self._cluster.refused(later.rpc, busy)
             if serving is None:
-                return await self._followers.serve(peer, later, deadline)
+                return await self._serve_as_follower(peer, later, deadline)
             if later.rpc == "SplitRegion":
                 return await self._split_region(peer, serving.service.store, later.request, deadline)
             if serving.is_synced or not wants_sync:
                 return self._cluster.decide(peer, serving, later.rpc, later.request, later.arrived)
             if not await self._leaders.sync_max_ts(serving):
                 if not _is_two_phase(later):
-                    return self._cluster.refused(later.rpc, refusals.max_timestamp_not_synced(peer))
+                    return self._cluster.refused(later.rpc, refusals.max_timestamp_not_synced(peer.region_id))
                 wants_sync = False
+
+    async def _serve_as_follower(self, peer: Peer, later: Later, deadline: float) -> Result | Long:
+        """Read at this follower, or return a region error."""
+        request_type = _READS.get(later.rpc)
+        request: Any = None if request_type is None else decode(request_type, later.request)
+        version = getattr(request, "version", 0)
+        if request is None or not (request.context.replica_read or request.context.stale_read):
+            return self._cluster.refused(later.rpc, self._not_served(peer, later))
+        try:
+            if request.context.stale_read:
+                reading = await self._leaders.stale_reading(peer, version)
+            else:
+                reading = await self._leaders.reading(peer, version, deadline)
+        except TimeoutError:
+            if later.region_id not in self._admin.raft.peers:
+                return self._cluster.without_region(later)
+            if request.context.stale_read:
+                error = data_is_not_ready(peer.region_id, peer.meta.id, peer.safe_ts, version)
+            else:
+                error = refusals.server_is_busy("the region's leader did not answer a follower")
+            return self._cluster.refused(later.rpc, error)
+        return self._cluster.decide(peer, reading, later.rpc, later.request, later.arrived)
+
+    def _not_served(self, peer: Peer, later: Later) -> errorpb.Error:
+        """Return the region error for a request that only the leader serves.
+
+        If the request is for another store, that store's address has changed. The client would not notice from a
+        not_leader.
+        """
+        # The context is field 1 of every request, so any request type decodes it.
+        context = decode(kvrpcpb.GetLockWaitInfoRequest, later.request).context
+        try:
+            # SplitRegion names no peer.
+            if later.rpc != "SplitRegion":
+                check_store(context, self._admin.raft.store_id)
+                check_peer(context, peer.meta.id)
+        except RegionError as refusal:
+            return refusal.error
+        self._admin.raft.check_leader(peer)
+        return refusals.not_leader(peer.region_id, None if peer.is_leader else peer.leader())
 
     async def _split_region(self, peer: Peer, store: Store, data: bytes, deadline: float) -> bytes:
         request = decode(kvrpcpb.SplitRegionRequest, data)
@@ -93,9 +147,9 @@ class ClusterOnLoop(ServiceOnLoop[Pending]):
             store.regions.check_epoch(store.regions.entries[0], request.context)
             return split_response(await self._admin.split(peer, split_keys(request, store.api_version), deadline))
         except RegionError as error:
-            return refusals.serialized(error.error)
-        except (TikvError, RpcError, OSError, TimeoutError) as error:
-            return refusals.serialized(errorpb.Error(message=f"the region was not split: {error}"))
+            return self._cluster.refused("SplitRegion", error.error)
+        except CALL_ERRORS as error:
+            return self._cluster.refused("SplitRegion", errorpb.Error(message=f"the region was not split: {error}"))
 
 
 def _is_two_phase(later: Later) -> bool:

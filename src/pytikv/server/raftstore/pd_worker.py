@@ -13,12 +13,11 @@ import logging
 from collections.abc import Callable, Sequence
 from typing import Final
 
-from pytikv.errors import TikvError
 from pytikv.proto import eraftpb_pb2 as eraftpb
 from pytikv.proto import metapb_pb2 as metapb
 from pytikv.proto import pdpb_pb2 as pdpb
 from pytikv.rt.interface import Runtime
-from pytikv.server.pd_client import PdClient, PdRefusal
+from pytikv.server.pd_client import CALL_ERRORS, PdClient, PdRefusal
 from pytikv.server.raft.progress import ProgressState
 from pytikv.server.raftstore.admin import Admin
 from pytikv.server.raftstore.peer import Peer
@@ -86,7 +85,7 @@ class PdWorker:
                 _log.error("the store leaves the cluster: %s", refusal)
                 self._raft.on_failure()
                 return
-            except (RpcError, TikvError, OSError, TimeoutError) as error:
+            except CALL_ERRORS as error:
                 _log.debug("could not report the regions to PD: %s", error)
                 await self._rt.sleep(_RETRY_S)
 
@@ -184,7 +183,7 @@ class PdWorker:
                 self._admin.transfer_leader(peer, order.transfer_leader.peer.id)
             elif order.HasField("split_region"):
                 await self._admin.split(peer, order.split_region.keys, self._rt.now() + _ALL_S)
-        except (RegionError, RpcError, TikvError, OSError, TimeoutError) as error:
+        except (RegionError, *CALL_ERRORS) as error:
             _log.info("region %d: could not execute PD's order: %s", peer.region_id, error)
 
 

@@ -11,6 +11,7 @@ from __future__ import annotations
 import dataclasses
 from collections import deque
 from collections.abc import Callable, Sequence
+from functools import partial
 
 from pytikv.proto import metapb_pb2 as metapb
 from pytikv.proto import pdpb_pb2 as pdpb
@@ -26,7 +27,6 @@ from pytikv.server.raftstore.entries import (
     decode_conf_change,
     decode_split,
     decode_writes,
-    encode_conf_change,
     encode_split,
     encode_writes,
     is_split,
@@ -73,6 +73,7 @@ class Peer:
         self._engine = engine
         self.node = RaftNode(meta.id, log, settings, randbelow, applied=log.applied if log.base[0] else 0)
         self.serving: Serving | None = None
+        """Only create and set this while `can_serve` is true."""
         self.reading: Serving | None = None
         """For reads at a follower; see `Leaders.reading`."""
         self.tap: Tap | None = None
@@ -145,13 +146,6 @@ class Peer:
             self.is_leader and not self.is_closed and raft.transferee == NO_ID and self.log.applied >= self.barrier > 0
         )
 
-    def serve(self, serving: Serving) -> None:
-        """Start to serve.
-
-        `serving` must have been created after `can_serve` became true, and `can_serve` must still be true.
-        """
-        self.serving = serving
-
     def hand_over(self, to: int) -> None:
         """Start to transfer the leadership to a member."""
         self.propose_written()
@@ -167,10 +161,11 @@ class Peer:
         serving, self.serving = self.serving, None
         if serving is not None:
             serving.stop()
-            written = self._take_written()
             # These writes are based on a state that the next leader may not have.
-            if written:
-                serving.lost(written[-1][0])
+            if self._written:
+                last_ticket, _ = self._written[-1]
+                self._written.clear()
+                serving.lost(last_ticket)
             # The next `Serving` must see everything that this one has proposed.
             if self.barrier:
                 self.barrier = self.node.raft.log.last_index()
@@ -192,25 +187,16 @@ class Peer:
 
     # --- proposing ----------------------------------------------------------------------------------------------------
 
-    def _take_written(self) -> list[tuple[int, Sequence[Modify]]]:
-        # Other threads may add writes meanwhile.
-        return [self._written.popleft() for _ in range(len(self._written))]
-
     def propose_written(self) -> None:
         """Propose the collected writes in as few entries as possible."""
-        written = self._take_written()
-        at = 0
-        while at < len(written):
-            size, end = 0, at
-            while end < len(written) and (end == at or size < _MAX_ENTRY_BYTES):
-                size += sum([len(key) + len(value) for _, _, key, value in written[end][1]])
-                end += 1
-            group = written[at:end]
+        while self._written:
+            group, size = [], 0
+            while self._written and size < _MAX_ENTRY_BYTES:
+                group.append(self._written.popleft())
+                size += sum([len(key) + len(value) for _, _, key, value in group[-1][1]])
             data = encode_writes([modify for _, modifies in group for modify in modifies])
-            if not self._propose(lambda data=data: self.node.propose(data), writes=group):  # type: ignore[misc]  # mypy cannot infer a lambda with a default
+            if not self._propose(partial(self.node.propose, data), writes=group):
                 self.stop_serving()
-                return
-            at = end
 
     def _propose(
         self,
@@ -220,17 +206,15 @@ class Peer:
         tell: Callable[[bool], None] | None = None,
     ) -> bool:
         raft = self.node.raft
+        proposal = Proposal(raft.term, raft.log.last_index() + 1, self.serving, writes, tell)
         try:
             if not self.is_leader:
                 raise ProposalDropped
             propose()
         except ProposalDropped:
-            if self.serving is not None and writes:
-                self.serving.lost(writes[-1][0])
-            if tell is not None:
-                tell(False)
+            proposal.fail(Serving.lost)
             return False
-        self._proposals.append(Proposal(raft.term, raft.log.last_index(), self.serving, writes, tell))
+        self._proposals.append(proposal)
         return True
 
     def propose_split(self, parts: Sequence[metapb.Region], tell: Callable[[bool], None]) -> None:
@@ -239,7 +223,7 @@ class Peer:
 
     def propose_conf_change(self, change: pdpb.ChangePeer, tell: Callable[[bool], None]) -> None:
         """Propose a configuration change. Otherwise like `propose_split`."""
-        self._propose_change(lambda: self.node.propose_conf_change(encode_conf_change(change)), tell)
+        self._propose_change(lambda: self.node.propose_conf_change(change.SerializeToString()), tell)
 
     def _propose_change(self, propose: Callable[[], None], tell: Callable[[bool], None]) -> None:
         if not self.can_serve():

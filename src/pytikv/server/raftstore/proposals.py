@@ -25,6 +25,13 @@ class Proposal:
     writes: Sequence[tuple[int, Sequence[Modify]]] = ()
     tell: Callable[[bool], None] | None = None
 
+    def fail(self, report: Callable[[Serving, int], None]) -> None:
+        """Tell those who wait that the proposal will not be applied here. `report`: `Serving.lost` or `forget`."""
+        if self.serving is not None and self.writes:
+            report(self.serving, self.writes[-1][0])
+        if self.tell is not None:
+            self.tell(False)
+
 
 class Proposals(deque[Proposal]):
     """The proposals of one replica, in the order of the log."""
@@ -38,7 +45,7 @@ class Proposals(deque[Proposal]):
             proposal = self.popleft()
             if (proposal.index, proposal.term) == (entry.index, entry.term):
                 return proposal
-            _fail(proposal, Serving.lost)
+            proposal.fail(Serving.lost)
         return None
 
     def settle(self, entry: Entry, *, is_done: bool = True) -> None:
@@ -50,11 +57,4 @@ class Proposals(deque[Proposal]):
     def forget(self, last_index: int | None = None) -> None:
         """Give up the proposals up to an index, or all. Their outcome stays unknown."""
         while self and (last_index is None or self[0].index <= last_index):
-            _fail(self.popleft(), Serving.forget)
-
-
-def _fail(proposal: Proposal, report: Callable[[Serving, int], None]) -> None:
-    if proposal.serving is not None and proposal.writes:
-        report(proposal.serving, proposal.writes[-1][0])
-    if proposal.tell is not None:
-        proposal.tell(False)
+            self.popleft().fail(Serving.forget)

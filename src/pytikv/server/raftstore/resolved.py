@@ -13,17 +13,15 @@ import logging
 from collections.abc import Sequence
 from typing import Final
 
-from pytikv.errors import TikvError
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
 from pytikv.rt.interface import Runtime
-from pytikv.server.pd_client import PdClient
+from pytikv.server.pd_client import CALL_ERRORS, PdClient
 from pytikv.server.raftstore.leaders import Leaders
 from pytikv.server.raftstore.store import RaftStore
 from pytikv.server.regions import overlaps
 from pytikv.server.services.requests import decode, encode
 from pytikv.server.storage.txn_storage import TxnStorage
 from pytikv.types import KeyRange
-from pytikv.wire.errors import RpcError
 
 _EVERY_S: Final = 1.0
 _LONGEST_S: Final = 20.0
@@ -55,7 +53,7 @@ async def report_resolved_ts(rt: Runtime, pd: PdClient, raft: RaftStore, local: 
                 pause_s = min(max(_EVERY_S, _REST * (rt.now() - began)), _LONGEST_S)
                 if not raft.is_stopping:
                     await pd.report_min_resolved_ts(raft.store_id, resolved_ts)
-        except (RpcError, TikvError, OSError, TimeoutError) as error:
+        except CALL_ERRORS as error:
             _log.debug("could not report the resolved timestamp to PD: %s", error)
 
 

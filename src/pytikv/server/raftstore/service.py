@@ -10,18 +10,17 @@ import dataclasses
 from collections.abc import Callable
 from typing import Final
 
-from pytikv.errors import StorageError
+from pytikv.codec.envelope import EnvelopeError, read_varint
+from pytikv.proto import errorpb_pb2 as errorpb
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
-from pytikv.rt.interface import Runtime
 from pytikv.server.raftstore import refusals
 from pytikv.server.raftstore.commit_gate import CommitGate
 from pytikv.server.raftstore.leaders import Leaders
 from pytikv.server.raftstore.peer import Peer
-from pytikv.server.raftstore.serving import ProposalLost, Serving
+from pytikv.server.raftstore.serving import Serving
 from pytikv.server.raftstore.store import RaftStore
 from pytikv.server.raftstore.transport import Faults
-from pytikv.server.services.durable import DurableGate
-from pytikv.server.services.errors import not_durable_body
+from pytikv.server.services.errors import region_error_body
 from pytikv.server.services.interface import Gate
 from pytikv.server.services.kv_service import KvService
 from pytikv.server.services.requests import decode, encode
@@ -71,8 +70,8 @@ class ClusterService:
     def __init__(self, raft: RaftStore, leaders: Leaders, local: KvService, faults: Faults) -> None:
         """`local` uses the store's engine directly, for requests without a region."""
         self._faults = faults
-        self._raft, self._leaders, self._local = raft, leaders, local
-        self.clock, self.metrics, self.answer_metrics = local.clock, local.metrics, local.answer_metrics
+        self._raft, self._leaders, self.local = raft, leaders, local
+        self.clock, self.answer_metrics = local.clock, local.answer_metrics
         self.gate = CommitGate()
         self.need_sync = {"KvPrewrite", *(_RAW_VERSIONS if local.store.api_version is ApiVersion.V2 else ())}
         """The RPCs before which a `Serving` is synced."""
@@ -118,7 +117,7 @@ class ClusterService:
         """BroadcastTxnStatus: each `Serving` has its own cache."""
         for serving in self._servings():
             serving.service.handlers["BroadcastTxnStatus"](data)
-        return self._local.handlers["BroadcastTxnStatus"](data)
+        return self.local.handlers["BroadcastTxnStatus"](data)
 
     def _get_lock_wait_info(self, data: bytes) -> bytes:
         """GetLockWaitInfo: the waits in all regions that this store leads."""
@@ -128,30 +127,20 @@ class ClusterService:
 
     def without_region(self, later: Later) -> Result:
         """Refuse a request for a region that has no replica here. The store's own table of regions is empty."""
-        self._local.clock.arrived = later.arrived
-        return self._local.handlers[later.rpc](later.request)
+        self.local.clock.arrived = later.arrived
+        return self.local.handlers[later.rpc](later.request)
 
-    def refused(self, rpc: str, error: bytes) -> bytes:
-        """Return the response for a region error from `refusals`. It is open, see `services.exec_details`."""
-        return error + DETAILS.get(rpc, b"")
+    def refused(self, rpc: str, error: errorpb.Error) -> bytes:
+        """Return the response for a region error. It is open, see `services.exec_details`."""
+        return region_error_body(error) + DETAILS.get(rpc, b"")
 
     def committed(self, source: Gate, answer: Durable) -> Durable:
         """Return a response that waits until `source` has committed its write."""
         return Durable(answer.body, self.gate.note(source, answer.ticket))
 
-    def local_gate(self, rt: Runtime) -> DurableGate:
-        """Return the gate for writes that go to the store's engine directly."""
-        return DurableGate(rt, self._local.store.engine, self._local.durable, self.metrics)
-
     def health_feedback(self) -> kvrpcpb.HealthFeedback:
         """Return the store's next report of its health."""
-        return self._local.health_feedback()
-
-    def not_durable(self, error: StorageError) -> bytes:
-        """Return the response for a write that was not committed."""
-        if isinstance(error, ProposalLost):
-            return refusals.stale_command(str(error))
-        return not_durable_body(error)
+        return self.local.health_feedback()
 
 
 def _region_id(data: bytes) -> int:
@@ -162,13 +151,7 @@ def _region_id(data: bytes) -> int:
     try:
         at = 2 if data[1] < 128 else 3 if data[2] < 128 else 4
         if data[0] == 0x0A and data[at] == 0x08:
-            number = shift = 0
-            while True:
-                at += 1
-                number |= (data[at] & 127) << shift
-                if data[at] < 128:
-                    return number
-                shift += 7
-    except IndexError:
+            return read_varint(data, at + 1, len(data))[0]
+    except (IndexError, EnvelopeError):
         pass
     return 0

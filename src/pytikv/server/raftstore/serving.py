@@ -15,24 +15,18 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Callable, Iterable, Sequence
 
-from pytikv.errors import Outcome, StorageError
+from pytikv.errors import StorageError
 from pytikv.proto import metapb_pb2 as metapb
 from pytikv.rt.shared import SharedFuture
 from pytikv.server.engine.interface import Modify
 from pytikv.server.raftstore.context import StoreContext
 from pytikv.server.raftstore.region_engine import RegionEngine
 from pytikv.server.regions import RegionTable
+from pytikv.server.services.errors import ProposalLost
 from pytikv.server.services.interface import Tell
 from pytikv.server.services.kv_service import KvService
 from pytikv.server.storage.concurrency import InvalidMaxTsUpdate
 from pytikv.server.storage.latches import KeysBusy
-
-
-class ProposalLost(StorageError):
-    """The leadership ended before a write was applied. The next leader may still commit the write, as in TiKV."""
-
-    def __init__(self) -> None:
-        super().__init__("the leadership ended before the write was applied", outcome=Outcome.UNDETERMINED)
 
 
 class Serving:

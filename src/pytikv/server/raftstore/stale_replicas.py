@@ -12,13 +12,11 @@ from __future__ import annotations
 import logging
 from typing import Final
 
-from pytikv.errors import TikvError
 from pytikv.proto import metapb_pb2 as metapb
 from pytikv.rt.interface import Runtime
-from pytikv.server.pd_client import PdClient
+from pytikv.server.pd_client import CALL_ERRORS, PdClient
 from pytikv.server.raftstore.peer import Peer
 from pytikv.server.raftstore.store import RaftStore
-from pytikv.wire.errors import RpcError
 
 _EVERY_S: Final = 20.0
 _RETRY_S: Final = 1.0
@@ -39,7 +37,7 @@ async def remove_stale_replicas(rt: Runtime, pd: PdClient, raft: RaftStore) -> N
             try:
                 await _compare(pd, raft)
                 due = rt.now() + _EVERY_S
-            except (RpcError, TikvError, OSError, TimeoutError) as error:
+            except CALL_ERRORS as error:
                 _log.debug("could not compare the replicas with PD's regions: %s", error)
         await rt.sleep(_RETRY_S)
 

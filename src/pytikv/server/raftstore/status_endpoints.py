@@ -33,7 +33,7 @@ def store_pages(
             return pages(request) if request.method in ("GET", "HEAD") else text_response("path not found", 404)
         if request.method == "POST":
             try:
-                faults.replace(*_read(request.body))
+                _replace(faults, request.body)
             except ValueError as error:
                 return text_response(str(error), 400)
         elif request.method != "GET":
@@ -48,8 +48,8 @@ def _shown(faults: Faults) -> dict[str, object]:
     return {"isolate": isolated, "latency_ms": round(faults.delay_s * 1000), "disk_full": faults.is_disk_full}
 
 
-def _read(body: bytes) -> tuple[frozenset[int] | None, float, bool]:
-    """Return the stores to disconnect (None: all), the delay, and whether the disk is full. Raises ValueError."""
+def _replace(faults: Faults, body: bytes) -> None:
+    """Replace all faults with those of a request. Raises ValueError, without changes."""
     wanted = json.loads(body or b"{}")
     if not isinstance(wanted, dict) or wanted.keys() - _NAMES:
         raise ValueError(f"the body must be a JSON object with some of {', '.join(sorted(_NAMES))}")
@@ -61,5 +61,5 @@ def _read(body: bytes) -> tuple[frozenset[int] | None, float, bool]:
         raise ValueError(f"latency_ms must be a number from 0 to {_MAX_LATENCY_MS}")
     if not isinstance(disk_full, bool):
         raise ValueError("disk_full must be true or false")
-    cut = None if isolate == "all" else frozenset(isolate)
-    return cut, latency_ms / 1000, disk_full
+    faults.cut = None if isolate == "all" else frozenset(isolate)
+    faults.delay_s, faults.is_disk_full = latency_ms / 1000, disk_full

@@ -16,12 +16,13 @@ from collections.abc import Callable, Coroutine
 from typing import Any, Final
 
 from pytikv.codec.address import split_address
-from pytikv.errors import StorageError, TikvError
+from pytikv.errors import StorageError
 from pytikv.proto import eraftpb_pb2 as eraftpb
 from pytikv.proto import raft_serverpb_pb2 as raft_serverpb
 from pytikv.proto import tikvpb_pb2 as tikvpb
 from pytikv.rt.interface import Runtime
 from pytikv.rt.tls import TlsContext
+from pytikv.server.pd_client import CALL_ERRORS
 from pytikv.server.raftstore.snapshots import Arrival
 from pytikv.server.raftstore.store import RaftStore
 from pytikv.server.services.requests import decode
@@ -48,10 +49,6 @@ class Faults:
     """Delay of every message, in seconds."""
     is_disk_full: bool = False
     """Whether client writes are refused as if the disk were full."""
-
-    def replace(self, cut: frozenset[int] | None, delay_s: float, is_disk_full: bool) -> None:
-        """Replace the state."""
-        self.cut, self.delay_s, self.is_disk_full = cut, delay_s, is_disk_full
 
     def cuts(self, store_id: int) -> bool:
         """Return whether messages to and from a store are blocked."""
@@ -81,7 +78,9 @@ class _Link:
     def _flush(self) -> None:
         self._is_flushing = False
         if self._send is None:
-            self._connect()
+            if not self._is_connecting and not self._transport.is_closed:
+                self._is_connecting = True
+                self._rt.spawn(self._open(), name="raft link")
             return
         queue, self._queue = self._queue, []
         try:
@@ -93,16 +92,11 @@ class _Link:
         self.close()
         self._transport.receiver.report_unreachable(self._store_id)
 
-    def _connect(self) -> None:
-        if not self._is_connecting and not self._transport.is_closed:
-            self._is_connecting = True
-            self._rt.spawn(self._open(), name="raft link")
-
     async def _open(self) -> None:
         try:
             channel = await self._transport.dial(self._store_id)
             stream = channel.stream(_BATCH_RAFT, deadline=None)
-        except (RpcError, TikvError, OSError, TimeoutError) as error:
+        except CALL_ERRORS as error:
             _log.debug("store %d cannot be reached: %s", self._store_id, error)
             self._queue.clear()
             self._transport.receiver.report_unreachable(self._store_id)
@@ -202,7 +196,7 @@ class Transport:
                     await self.rt.sleep(0)
             stream.end()
             has_failed = await stream.recv(deadline) is None
-        except (RpcError, TikvError, OSError, TimeoutError) as error:
+        except CALL_ERRORS as error:
             _log.info("a snapshot of region %d did not reach store %d: %s", message.region_id, store_id, error)
         finally:
             if channel is not None:

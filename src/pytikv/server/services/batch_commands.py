@@ -18,19 +18,22 @@ from __future__ import annotations
 import logging
 from collections import deque
 from collections.abc import Callable, Iterable
-from typing import Final, Generic, TypeVar
+from typing import TYPE_CHECKING, Final, Generic, TypeVar
 
 from pytikv.codec import envelope
 from pytikv.codec.envelope import Command
 from pytikv.errors import StorageError
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
 from pytikv.proto import tikvpb_pb2 as tikvpb
-from pytikv.server.services.interface import OnLoop
+from pytikv.server.services.errors import not_durable_body
 from pytikv.server.services.requests import decode, encode
 from pytikv.server.services.response_metrics import Answer
 from pytikv.server.services.results import Blocking, Durable
 from pytikv.wire.errors import RpcError, Status
 from pytikv.wire.server import ServerStream, StreamHandler
+
+if TYPE_CHECKING:
+    from pytikv.server.services.tikv import ServiceOnLoop
 
 _log = logging.getLogger("pytikv.server")
 _EMPTY_SLOT: Final = 255
@@ -50,7 +53,7 @@ U = TypeVar("U")
 class BatchCommands(StreamHandler, Generic[U]):
     """The handler of one BatchCommands stream."""
 
-    def __init__(self, service: OnLoop[U], stream: ServerStream) -> None:
+    def __init__(self, service: ServiceOnLoop[U], stream: ServerStream) -> None:
         self._rt = service.rt
         self._on_loop = service
         self._service = service.service
@@ -154,7 +157,7 @@ class BatchCommands(StreamHandler, Generic[U]):
             if error is None:
                 self._send_late(self._answer_metrics.finish_together(answers, arrived))
             else:
-                body = self._service.not_durable(error)
+                body = not_durable_body(error)
                 self._send_late(envelope.encode((slot, body, ident) for slot, _, ident in answers))
 
         self._gate.when_durable(ticket, on_durable)

@@ -32,6 +32,13 @@ _PAIRS: Final = ("pairs", "kvs")
 logger: Final = logging.getLogger("pytikv")
 
 
+class ProposalLost(StorageError):
+    """The leadership ended before a write was applied. The next leader may still commit the write, as in TiKV."""
+
+    def __init__(self) -> None:
+        super().__init__("the leadership ended before the write was applied", outcome=Outcome.UNDETERMINED)
+
+
 def refusal_body(response: Any, error: Refusal, region_id: int) -> bytes:
     """Fill the empty `response` with `error` and serialize it.
 
@@ -69,33 +76,45 @@ def region_error_of(error: Refusal, region_id: int) -> errorpb.Error | None:
     """Return the region error for `error`, or None if it is reported as a text."""
     if isinstance(error, RegionError):
         return error.error
-    answer = errorpb.Error(message=str(error))
+    text = str(error)
     if isinstance(error, InvalidMaxTsUpdate):
-        return answer
+        return errorpb.Error(message=text)
     if isinstance(error, DeadlineExceeded):
-        answer.server_is_busy.reason = DEADLINE_REASON
-        return answer
+        return errorpb.Error(message=text, server_is_busy=errorpb.ServerIsBusy(reason=DEADLINE_REASON))
     if isinstance(error, RaftEntryTooLarge):
-        answer.raft_entry_too_large.region_id = region_id
-        answer.raft_entry_too_large.entry_size = error.entry_size_bytes
-        return answer
+        too_large = errorpb.RaftEntryTooLarge(region_id=region_id, entry_size=error.entry_size_bytes)
+        return errorpb.Error(message=text, raft_entry_too_large=too_large)
     if isinstance(error, StorageError):
         if error.outcome is Outcome.UNDETERMINED:
-            return _undetermined(error)
-        if "disk full" in str(error):
-            answer.disk_full.reason = str(error)
-            return answer
+            return _undetermined(text)
+        if "disk full" in text:
+            return errorpb.Error(message=text, disk_full=errorpb.DiskFull(reason=text))
     return None
 
 
-def _undetermined(error: StorageError) -> errorpb.Error:
-    """Return undetermined_result: it is unknown whether the write will survive."""
-    answer = errorpb.Error(message=str(error))
-    answer.undetermined_result.message = str(error)
-    return answer
+def _undetermined(text: str) -> errorpb.Error:
+    """It is unknown whether the write will survive."""
+    return errorpb.Error(message=text, undetermined_result=errorpb.UndeterminedResult(message=text))
+
+
+def stale_command(text: str) -> errorpb.Error:
+    """The outcome of the request is unknown, or its result may be outdated."""
+    return errorpb.Error(message=text, stale_command=errorpb.StaleCommand())
+
+
+def data_is_not_ready(region_id: int, peer_id: int, safe_ts: int, version: int) -> errorpb.Error:
+    """A replica cannot respond to a stale read at `version`."""
+    not_ready = errorpb.DataIsNotReady(region_id=region_id, peer_id=peer_id, safe_ts=safe_ts)
+    return errorpb.Error(message=f"data of region {region_id} is not ready at {version}", data_is_not_ready=not_ready)
+
+
+def region_error_body(error: errorpb.Error) -> bytes:
+    """Return the response to any RPC with a region error, which is field 1 in all responses."""
+    data = error.SerializeToString()
+    return b"\x0a" + varint(len(data)) + data
 
 
 def not_durable_body(error: StorageError) -> bytes:
-    """Return the response to any RPC whose write is not durable. In all responses, `region_error` is field 1."""
-    data = _undetermined(error).SerializeToString()
-    return b"\x0a" + varint(len(data)) + data
+    """Return the response to a write that did not become durable, or to a read that saw such a write."""
+    text = str(error)
+    return region_error_body(stale_command(text) if isinstance(error, ProposalLost) else _undetermined(text))

@@ -6,17 +6,15 @@ its own type `U` for requests that have no response yet.
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Callable, Mapping
 from typing import Protocol, TypeVar
 
 from pytikv.errors import StorageError
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
-from pytikv.rt.interface import Runtime
 from pytikv.server.services.clock import ServiceClock
 from pytikv.server.services.response_metrics import AnswerMetrics
 from pytikv.server.services.results import Durable
 
-U = TypeVar("U")
 U_co = TypeVar("U_co", covariant=True)
 
 Tell = Callable[[StorageError | None], None]
@@ -49,20 +47,4 @@ class Service(Protocol[U_co]):
 
     def health_feedback(self) -> kvrpcpb.HealthFeedback:
         """Return the store's next report of its health."""
-        ...
-
-    def not_durable(self, error: StorageError) -> bytes:
-        """Return the response to a request whose write did not become durable."""
-        ...
-
-
-class OnLoop(Protocol[U]):
-    """A service with the event loop that finishes its requests."""
-
-    rt: Runtime
-    service: Service[U]
-    gate: Gate
-
-    def complete(self, outcome: U) -> Awaitable[bytes | Durable]:
-        """Finish a request that takes time."""
         ...

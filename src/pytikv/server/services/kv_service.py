@@ -1,6 +1,6 @@
 """The RPCs of a store by name: serialized request in, serialized response out.
 
-`execute` runs in the calling thread and returns what is left to do (see `results`); it uses neither network nor event
+A handler runs in the calling thread and returns what is left to do (see `results`); it uses neither network nor event
 loop. The hottest commands bypass protobuf (`hot_requests`). `_serve` handles all other raw commands, `services.txn` the
 transactional commands. Reads wait until the writes that they may have seen are durable (`pending_writes`). Commands
 that crash TiKV (conformance README, item 15) get an error.
@@ -26,7 +26,7 @@ from pytikv.server.mvcc.read_rules import SNAPSHOT, ReadRules
 from pytikv.server.regions import Claim, RegionError, overlaps
 from pytikv.server.services import hot_requests
 from pytikv.server.services.clock import ServiceClock
-from pytikv.server.services.errors import REFUSALS, not_durable_body, refusal_body, region_error_of
+from pytikv.server.services.errors import REFUSALS, refusal_body, region_error_of
 from pytikv.server.services.exec_details import FOUND_DETAILS, NOT_FOUND_DETAILS, VALUE_HEADS
 from pytikv.server.services.pending_writes import NothingPending, PendingWrites
 from pytikv.server.services.raw import RawCommands, count
@@ -39,7 +39,7 @@ from pytikv.server.storage.errors import StorageRefusal
 from pytikv.server.storage.latches import KeysBusy
 from pytikv.server.storage.request_cost import RequestCost
 from pytikv.server.store import Store
-from pytikv.wire.errors import RpcError, Status
+from pytikv.wire.errors import RpcError
 
 M = TypeVar("M", bound=Message)
 Handler = Callable[[bytes], Result]
@@ -50,6 +50,9 @@ _LONG_SCAN = 1024  # scans of more pairs run in another thread
 
 class KvService:
     """The RPCs of one store: `handlers` by name, `slots` by field number of BatchCommands.
+
+    Call `clock.arrive` before a handler. Its response may be open, see `exec_details`. It raises RpcError: INTERNAL
+    (malformed request) or INVALID_ARGUMENT.
 
     `now`: the monotonic clock for measuring requests; by default the store's own.
     """
@@ -121,17 +124,6 @@ class KvService:
 
     # --- methods for the sender of responses --------------------------------------------------------------------------
 
-    def execute(self, rpc: str, request: bytes) -> Result:
-        """Run an RPC that has just arrived. The response may be open, see `exec_details`.
-
-        Raises RpcError: UNIMPLEMENTED, INTERNAL (malformed request), INVALID_ARGUMENT.
-        """
-        handler = self.handlers.get(rpc)
-        if handler is None:
-            raise RpcError(Status.UNIMPLEMENTED, f"{rpc} is not supported", not_processed=True)
-        self.clock.arrive()
-        return handler(request)
-
     def durable(self, ticket: int) -> None:
         """Forget pending writes up to `ticket`, which are durable now."""
         self._pending.durable(ticket)
@@ -141,10 +133,6 @@ class KvService:
         return kvrpcpb.HealthFeedback(
             store_id=self.store.id, feedback_seq_no=next(self._feedback_numbers), slow_score=1
         )
-
-    def not_durable(self, error: StorageError) -> bytes:
-        """Return the response to a write, or to a read that saw a write, after a failed flush."""
-        return not_durable_body(error)
 
     # --- the hot commands ---------------------------------------------------------------------------------------------
 
@@ -271,7 +259,9 @@ class KvService:
 
     # --- other commands -----------------------------------------------------------------------------------------------
 
-    def _serving(self, request_type: type[M], response_type: type[Message], run: Callable[[M, Any], int]) -> Handler:
+    def _serving(
+        self, request_type: type[M], response_type: type[Message], run: Callable[[M, Any], int | None]
+    ) -> Handler:
         def handle(data: bytes) -> Result:
             request = decode(request_type, data)
             arrived = self.clock.arrived
@@ -281,7 +271,7 @@ class KvService:
 
         return handle
 
-    def _serve(self, request: Any, response: Any, run: Callable[[Any, Any], int], arrived: float) -> Result:
+    def _serve(self, request: Any, response: Any, run: Callable[[Any, Any], int | None], arrived: float) -> Result:
         check_cluster(self.store.cluster_id, request.context)
         limit_ms = request.context.max_execution_duration_ms
         try:

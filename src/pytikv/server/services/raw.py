@@ -4,7 +4,7 @@ Like TiKV, each checks the API version and key mode, then the region, then wheth
 outside are `key_not_in_region` for writes and an error text for reads and compare-and-swap. A batch has an error for
 each such key. Scans must start in the region and silently stop at its end.
 
-A function returns the ticket of its write, or 0. It raises RegionError, StorageRefusal or StorageError, which
+A function that writes returns its ticket, or 0. It raises RegionError, StorageRefusal or StorageError, which
 `KvService` converts to responses. For reverse scans, the request's `start_key` is the excluded upper bound, so the
 bounds are swapped here.
 
@@ -86,7 +86,7 @@ class RawCommands:
 
     # --- reads --------------------------------------------------------------------------------------------------------
 
-    def get(self, request: kvrpcpb.RawGetRequest, response: kvrpcpb.RawGetResponse) -> int:
+    def get(self, request: kvrpcpb.RawGetRequest, response: kvrpcpb.RawGetResponse) -> None:
         """RawGet."""
         region = self._claim(request.context, "raw_get", (request.key,))
         self._check_read(region, request.key)
@@ -96,24 +96,22 @@ class RawCommands:
         else:
             response.value = value
             count_read(region, len(request.key) + len(value))
-        return 0
 
-    def batch_get(self, request: kvrpcpb.RawBatchGetRequest, response: kvrpcpb.RawBatchGetResponse) -> int:
+    def batch_get(self, request: kvrpcpb.RawBatchGetRequest, response: kvrpcpb.RawBatchGetResponse) -> None:
         """RawBatchGet."""
         region = self._claim(request.context, "raw_batch_get", request.keys)
         outside = {key for key in request.keys if not region.contains(self.region_key(key))}
         if not outside:
             _fill(region, response.pairs, self._raw.batch_get(request.keys, request.cf))
-            return 0
+            return
         found = dict(self._raw.batch_get([key for key in request.keys if key not in outside], request.cf))
         for key in request.keys:
             if key in outside:
                 response.pairs.add().error.abort = KeyOutOfRegion(self.region_key(key), region.bounds, region.id).debug
             elif key in found:
                 response.pairs.add(key=key, value=found[key])
-        return 0
 
-    def get_key_ttl(self, request: kvrpcpb.RawGetKeyTTLRequest, response: kvrpcpb.RawGetKeyTTLResponse) -> int:
+    def get_key_ttl(self, request: kvrpcpb.RawGetKeyTTLRequest, response: kvrpcpb.RawGetKeyTTLResponse) -> None:
         """RawGetKeyTTL."""
         region = self._claim(request.context, "raw_get_key_ttl", (request.key,))
         if not self._api.has_ttl:
@@ -124,16 +122,14 @@ class RawCommands:
             response.not_found = True
         else:
             response.ttl = ttl_s
-        return 0
 
-    def scan(self, request: kvrpcpb.RawScanRequest, response: kvrpcpb.RawScanResponse) -> int:
+    def scan(self, request: kvrpcpb.RawScanRequest, response: kvrpcpb.RawScanResponse) -> None:
         """RawScan."""
         bounds = _bounds(request.start_key, request.end_key, request.reverse)
         region = self._claim_ranges(request.context, "raw_scan", (bounds,))
         self._scan_range(region, request, bounds, request.limit, response)
-        return 0
 
-    def batch_scan(self, request: kvrpcpb.RawBatchScanRequest, response: kvrpcpb.RawBatchScanResponse) -> int:
+    def batch_scan(self, request: kvrpcpb.RawBatchScanRequest, response: kvrpcpb.RawBatchScanResponse) -> None:
         """RawBatchScan. A range without an end stops where the next one starts."""
         starts = [r.start_key for r in request.ranges]
         ends = [r.end_key for r in request.ranges]
@@ -147,7 +143,6 @@ class RawCommands:
             self._scan_range(region, request, one, request.each_limit, response)
         if not bounds:
             self._raw.scan_columns(b"", b"", 0, cf=request.cf)
-        return 0
 
     def _scan_range(
         self, region: RegionEntry, request: Any, bounds: tuple[bytes, bytes], limit: int, response: Any
@@ -163,7 +158,7 @@ class RawCommands:
         )
         _fill(region, response.kvs, found.pairs(0))
 
-    def checksum(self, request: kvrpcpb.RawChecksumRequest, response: kvrpcpb.RawChecksumResponse) -> int:
+    def checksum(self, request: kvrpcpb.RawChecksumRequest, response: kvrpcpb.RawChecksumResponse) -> None:
         """RawChecksum."""
         bounds = [(r.start_key, r.end_key) for r in request.ranges]
         region = self._claim_ranges(request.context, "raw_checksum", bounds)
@@ -171,7 +166,6 @@ class RawCommands:
             check_seek(region, self._border(lower))
         result = self._raw.checksum(bounds, within=region.bounds)
         response.checksum, response.total_kvs, response.total_bytes = result
-        return 0
 
     # --- writes -------------------------------------------------------------------------------------------------------
 
@@ -213,13 +207,7 @@ class RawCommands:
         region = self._regions.check(request.context).region
         # This checks the column family, which must be checked before the bounds.
         self._raw.scan_columns(b"", b"", 0, cf=request.cf)
-        if upper and lower >= upper:
-            text = "invalid delete range command: start_key is not below end_key"
-            raise RegionError(errorpb.Error(message=text))
-        check_key_in_region(region, self._border(lower))
-        end = self._border(upper)
-        if end and region.end_key and end != region.end_key:
-            check_key_in_region(region, end)
+        check_deleted_range(region, self._border(lower), self._border(upper))
         check_raw_deletion(request.cf)
         return self._raw.delete_range(lower, upper, cf=request.cf, within=region.bounds)
 
@@ -240,7 +228,7 @@ class RawCommands:
             count(region, len(request.key) + len(request.value))
         return ticket
 
-    def coprocessor(self, request: kvrpcpb.RawCoprocessorRequest, response: kvrpcpb.RawCoprocessorResponse) -> int:
+    def coprocessor(self, request: kvrpcpb.RawCoprocessorRequest, response: kvrpcpb.RawCoprocessorResponse) -> None:
         """RawCoprocessor: always an error, because there are no plugins."""
         raise _PluginsDisabled
 
@@ -249,6 +237,15 @@ def check_seek(region: RegionEntry, border: bytes) -> None:
     """Raise KeyOutOfRegion unless a scan may start at `border`: within the region, including its end."""
     if border < region.start_key or (region.end_key and border > region.end_key):
         raise KeyOutOfRegion(border, region.bounds, region.id)
+
+
+def check_deleted_range(region: RegionEntry, start: bytes, end: bytes) -> None:
+    """Raise RegionError unless a range between two borders is within the region and not empty."""
+    if end and start >= end:
+        raise RegionError(errorpb.Error(message="invalid delete range command: start_key is not below end_key"))
+    check_key_in_region(region, start)
+    if end and region.end_key and end != region.end_key:
+        check_key_in_region(region, end)
 
 
 def count(region: RegionEntry, size_bytes: int, keys: int = 1) -> None:

@@ -13,6 +13,7 @@ from pytikv.errors import StorageError
 from pytikv.rt.interface import Future, Runtime
 from pytikv.server.services.batch_commands import BatchCommands
 from pytikv.server.services.durable import DurableGate
+from pytikv.server.services.errors import not_durable_body
 from pytikv.server.services.interface import Gate, Service
 from pytikv.server.services.kv_service import KvService
 from pytikv.server.services.lock_waits import LockWaits
@@ -59,7 +60,7 @@ class ServiceOnLoop(ABC, Generic[U]):
         # The wait ends with the flush, or is cancelled at the call's deadline.
         error = await self.rt.wait(durable, None)
         if error is not None:
-            return self.service.not_durable(error)
+            return not_durable_body(error)
         return self.service.answer_metrics.finish(rpc, body, arrived)
 
     async def run_to_end(self, outcome: Unfinished) -> bytes | Durable:
@@ -119,11 +120,6 @@ class AsyncKvService(ServiceOnLoop[Unfinished]):
         gate = DurableGate(rt, service.store.engine, service.durable, service.metrics)
         super().__init__(rt, service, gate, LockWaits(rt))
         service.store.txn.use_timers(self.waits.call_later)
-        self._execute = service.execute
-
-    def handle(self, rpc: str, request: bytes) -> bytes | Awaitable[bytes]:
-        """Run an RPC without a network. Return its response, or an awaitable for it. Raises RpcError."""
-        return self._finish(rpc, self._execute(rpc, request))
 
     def complete(self, outcome: Unfinished) -> Awaitable[bytes | Durable]:
         """Finish a command; see `run_to_end`."""

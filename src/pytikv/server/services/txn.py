@@ -25,15 +25,14 @@ from typing import Any, Final
 from google.protobuf.message import Message
 
 from pytikv.codec import memcomparable
-from pytikv.proto import errorpb_pb2 as errorpb
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
 from pytikv.server.metrics.store import StoreMetrics, command_of
-from pytikv.server.regions import RegionEntry, RegionError, check_key_in_region
+from pytikv.server.regions import RegionEntry, RegionError
 from pytikv.server.services.clock import ServiceClock
-from pytikv.server.services.errors import REFUSALS, refusal_body
+from pytikv.server.services.errors import REFUSALS, data_is_not_ready, refusal_body
 from pytikv.server.services.exec_details import details_field, opened, read_parts, write_header, write_parts
 from pytikv.server.services.pending_writes import PendingWrites
-from pytikv.server.services.raw import check_seek, count, count_read
+from pytikv.server.services.raw import check_deleted_range, check_seek, count, count_read
 from pytikv.server.services.requests import check_cluster, decode, encode
 from pytikv.server.services.results import Blocking, Durable, Queued, Result, Waits
 from pytikv.server.storage.api_version import check_txn_keys, check_txn_range
@@ -106,12 +105,7 @@ def _check_scan_lock(request: kvrpcpb.ScanLockRequest, region: RegionEntry) -> N
 
 
 def _check_delete_range(request: kvrpcpb.DeleteRangeRequest, region: RegionEntry) -> None:
-    start, end = _encode(request.start_key), _encode(request.end_key)
-    if start >= end:
-        raise RegionError(errorpb.Error(message="invalid delete range command: start_key is not below end_key"))
-    check_key_in_region(region, start)
-    if region.end_key and end != region.end_key:
-        check_key_in_region(region, end)
+    check_deleted_range(region, _encode(request.start_key), _encode(request.end_key))
 
 
 _RPCS: Final[dict[str, _Rpc]] = {
@@ -342,8 +336,4 @@ class TxnCommands:
         if version > safe_ts and not 0 <= self._txn.runner.now_s() - looked_s < _SAFE_TS_EVERY_S:
             safe_ts = self.safe_ts(region)
         if version > safe_ts:
-            error = errorpb.Error(message=f"data of region {region.id} is not ready at {version}")
-            error.data_is_not_ready.region_id = region.id
-            error.data_is_not_ready.peer_id = region.peer.id
-            error.data_is_not_ready.safe_ts = safe_ts
-            raise RegionError(error)
+            raise RegionError(data_is_not_ready(region.id, region.peer.id, safe_ts, version))

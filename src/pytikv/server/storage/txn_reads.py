@@ -34,7 +34,7 @@ from pytikv.server.mvcc.point_getter import PointGetter, Version, read_version
 from pytikv.server.mvcc.read_rules import SNAPSHOT, ReadRules, check_ts_conflict
 from pytikv.server.mvcc.reader import MvccReader
 from pytikv.server.mvcc.records import Lock, LockType
-from pytikv.server.mvcc.scanner import Entry, Scanner
+from pytikv.server.mvcc.scanner import Scanner
 from pytikv.server.storage.concurrency import ConcurrencyManager
 from pytikv.server.storage.errors import FatalRequest, KeyOutOfRegion
 from pytikv.server.storage.request_cost import RequestCost
@@ -188,30 +188,27 @@ class TxnReads:
 
     def scan_columns(self, request: kvrpcpb.ScanRequest, max_bytes: int | None) -> Columns | None:
         """Like `kv_scan` without a context, for a client in this process. None: `kv_scan` must report a lock."""
-        lower, upper = _scan_bounds(request, EVERYTHING)
         try:
-            self._begin_scan(lower, upper, request.version, SNAPSHOT)
+            scanner = self._scanner(request, EVERYTHING, SNAPSHOT)
         except MvccError:
             return None
-        snapshot = self._engine.snapshot()
-        scanner = Scanner(
-            snapshot,
-            lower,
-            upper,
-            request.version,
-            key_only=request.key_only,
-            reverse=request.reverse,
-            max_bytes=self.max_scan_bytes if max_bytes is None else min(max_bytes, self.max_scan_bytes),
-        )
+        if max_bytes is not None:
+            scanner.max_bytes = min(max_bytes, scanner.max_bytes)
         found = scanner.columns(request.limit)
-        snapshot.close()
+        scanner.snapshot.close()
         return None if found is None else Columns(wire_keys(found[0]), found[1])
 
-    def _begin_scan(self, lower: bytes, upper: bytes, version: int, rules: ReadRules) -> None:
-        """Note the read's timestamp, and raise the error for a memory lock in a range of encoded keys."""
+    def _scanner(self, request: kvrpcpb.ScanRequest, within: KeyRange, rules: ReadRules) -> Scanner:
+        """Raise max_ts, check the memory locks, and return a scanner with a snapshot of its own. Raises MvccError."""
+        version, key_only, reverse = request.version, request.key_only, request.reverse
+        if reverse:
+            lower, upper = _clip(request.end_key, request.start_key, within)
+        else:
+            lower, upper = _clip(request.start_key, request.end_key, within)
         self._concurrency.update_max_ts(version)
         for key, lock in self._concurrency.locks_in(lower, upper):
             check_ts_conflict(lock, key, version, rules)
+        return Scanner(self._engine.snapshot(), lower, upper, version, rules, key_only, reverse, self.max_scan_bytes)
 
     def kv_scan(self, request: kvrpcpb.ScanRequest, within: KeyRange = EVERYTHING) -> kvrpcpb.ScanResponse:
         """Execute KvScan.
@@ -222,7 +219,9 @@ class TxnReads:
         if request.reverse and not request.start_key:
             return response
         try:
-            entries = self._scan(request, within)
+            scanner = self._scanner(request, within, ReadRules.of(request.context))
+            entries = scanner.scan(request.limit, request.sample_step)
+            scanner.snapshot.close()
         except MvccError as error:
             _fail(response, error)
             return response
@@ -233,22 +232,6 @@ class TxnReads:
             else:
                 add(error=failure.key_error())
         return response
-
-    def _scan(self, request: kvrpcpb.ScanRequest, within: KeyRange) -> list[Entry]:
-        """Return the entries of a KvScan. Raises KeyIsLocked for a memory lock, WriteConflictError (RCCheckTS)."""
-        lower, upper = _scan_bounds(request, within)
-        version, rules = request.version, ReadRules.of(request.context)
-        self._begin_scan(lower, upper, version, rules)
-        if request.limit <= 0 or (upper and lower >= upper):
-            return []
-        snapshot = self._engine.snapshot()
-        key_only, reverse = request.key_only, request.reverse
-        scanner = Scanner(
-            snapshot, lower, upper, version, rules, key_only=key_only, reverse=reverse, max_bytes=self.max_scan_bytes
-        )
-        found = scanner.scan(request.limit, request.sample_step)
-        snapshot.close()
-        return found
 
     def kv_scan_lock(self, request: kvrpcpb.ScanLockRequest, within: KeyRange = EVERYTHING) -> kvrpcpb.ScanLockResponse:
         """Execute KvScanLock: return up to `limit` (0: all) locks of transactions that started by max_version."""
@@ -291,12 +274,6 @@ class TxnReads:
 def _fail(response: kvrpcpb.BatchGetResponse | kvrpcpb.ScanResponse, error: MvccError) -> None:
     response.error.CopyFrom(error.key_error())
     response.pairs.add(error=response.error)
-
-
-def _scan_bounds(request: kvrpcpb.ScanRequest, within: KeyRange) -> tuple[bytes, bytes]:
-    if request.reverse:
-        return _clip(request.end_key, request.start_key, within)
-    return _clip(request.start_key, request.end_key, within)
 
 
 def _clip(start: bytes, end: bytes, within: KeyRange) -> tuple[bytes, bytes]:

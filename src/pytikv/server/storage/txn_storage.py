@@ -149,13 +149,12 @@ class TxnStorage:
             if command.keys is None:
                 items: Any = mutations_of(request)
                 keys = [mutation.key for mutation in items]
+                check_keys(keys)
             else:
                 items = keys = [_encode(key) for key in command.keys(request)]
-            if command.limits_keys:
-                check_keys(keys)
             if not keys:
                 raise FatalRequest("a request without keys")
-            if command.wants_distinct_keys and len(keys) > 1 and len(set(keys)) != len(keys):
+            if not command.may_repeat_keys and len(keys) > 1 and len(set(keys)) != len(keys):
                 raise FatalRequest("a request contains a key twice")
             props = simple_one_pc(request) if run is prewrite else None
             hold = self.runner.take(keys, cost)

@@ -62,16 +62,15 @@ Run = Callable[[Work, list[Any], Any, Any], None]
 
 @dataclasses.dataclass(frozen=True, slots=True)
 class WriteCommand:
-    """Defines one command: the keys to latch and the function to run."""
+    """Defines one command: the function to run and the keys to latch."""
 
-    keys: Callable[[Any], Sequence[bytes]] | None
-    """Returns the wire keys of a request. `run` gets them encoded. None: `run` gets the request's mutations."""
-    start_ts: Callable[[Any], int]
     run: Run
     response: type[Message]
-    limits_keys: bool = False
-    wants_distinct_keys: bool = False
-    """Whether repeated keys are an error, because each key gets its own record."""
+    keys: Callable[[Any], Sequence[bytes]] | None = operator.attrgetter("keys")
+    """Returns the wire keys of a request. `run` gets them encoded. None: `run` gets the request's mutations."""
+    start_ts: Callable[[Any], int] = operator.attrgetter("start_version")
+    may_repeat_keys: bool = False
+    """Otherwise a repeated key is an error, because each key gets its own record."""
 
 
 # --- prewrite and flush -----------------------------------------------------------------------------------------------
@@ -258,36 +257,22 @@ def _check_secondary_locks(
         work.committed.append((request.start_version, status.commit_ts))
 
 
-_start_version: Final = operator.attrgetter("start_version")
-_keys: Final = operator.attrgetter("keys")
-
-
 WRITES: Final[dict[str, WriteCommand]] = {
-    "KvPrewrite": WriteCommand(
-        None, _start_version, prewrite, kvrpcpb.PrewriteResponse, limits_keys=True, wants_distinct_keys=True
-    ),
-    "KvFlush": WriteCommand(
-        None, lambda r: r.start_ts, _flush, kvrpcpb.FlushResponse, limits_keys=True, wants_distinct_keys=True
-    ),
-    "KvCommit": WriteCommand(_keys, _start_version, _commit, kvrpcpb.CommitResponse, wants_distinct_keys=True),
-    "KvBatchRollback": WriteCommand(
-        _keys, _start_version, _batch_rollback, kvrpcpb.BatchRollbackResponse, wants_distinct_keys=True
-    ),
-    "KvCleanup": WriteCommand(lambda r: (r.key,), _start_version, _cleanup, kvrpcpb.CleanupResponse),
+    "KvPrewrite": WriteCommand(prewrite, kvrpcpb.PrewriteResponse, keys=None),
+    "KvFlush": WriteCommand(_flush, kvrpcpb.FlushResponse, keys=None, start_ts=lambda r: r.start_ts),
+    "KvCommit": WriteCommand(_commit, kvrpcpb.CommitResponse),
+    "KvBatchRollback": WriteCommand(_batch_rollback, kvrpcpb.BatchRollbackResponse),
+    "KvCleanup": WriteCommand(_cleanup, kvrpcpb.CleanupResponse, keys=lambda r: (r.key,)),
     "KVPessimisticRollback": WriteCommand(
-        _keys, _start_version, _pessimistic_rollback, kvrpcpb.PessimisticRollbackResponse
+        _pessimistic_rollback, kvrpcpb.PessimisticRollbackResponse, may_repeat_keys=True
     ),
-    "KvResolveLock": WriteCommand(
-        _keys, _start_version, _resolve_lock_lite, kvrpcpb.ResolveLockResponse, wants_distinct_keys=True
-    ),
-    "KvTxnHeartBeat": WriteCommand(
-        lambda r: (r.primary_lock,), _start_version, _txn_heart_beat, kvrpcpb.TxnHeartBeatResponse
-    ),
+    "KvResolveLock": WriteCommand(_resolve_lock_lite, kvrpcpb.ResolveLockResponse),
+    "KvTxnHeartBeat": WriteCommand(_txn_heart_beat, kvrpcpb.TxnHeartBeatResponse, keys=lambda r: (r.primary_lock,)),
     "KvCheckTxnStatus": WriteCommand(
-        lambda r: (r.primary_key,), lambda r: r.lock_ts, _check_txn_status, kvrpcpb.CheckTxnStatusResponse
+        _check_txn_status, kvrpcpb.CheckTxnStatusResponse, keys=lambda r: (r.primary_key,), start_ts=lambda r: r.lock_ts
     ),
     "KvCheckSecondaryLocks": WriteCommand(
-        _keys, _start_version, _check_secondary_locks, kvrpcpb.CheckSecondaryLocksResponse
+        _check_secondary_locks, kvrpcpb.CheckSecondaryLocksResponse, may_repeat_keys=True
     ),
 }
 """The commands by the name of their RPC. Two of them can also run without keys, see `txn_ranges`."""
