@@ -40,7 +40,7 @@ def fill(engine: RocksEngine, keys: int, versions: int) -> None:
             engine.write(batch)
             batch = WriteBatch()
     engine.write(batch)
-    engine.compact(CF_WRITE)
+    engine._cfs[CF_WRITE].compact_range(None, None)
 
 
 def best_us(run: Callable[[], object], operations: int, passes: int = 7) -> float:

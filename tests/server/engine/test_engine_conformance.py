@@ -250,7 +250,6 @@ def test_estimates(engine: Engine) -> None:
     engine.write(batch)
     assert 3000 < engine.approximate_keys("default") < 5000
     assert 200_000 < engine.approximate_size("default") < 3_000_000
-    engine.compact("default")
 
 
 def test_a_closed_engine_raises(engine: Engine) -> None:

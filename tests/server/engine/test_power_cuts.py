@@ -21,6 +21,7 @@ from pytikv.errors import StorageError
 from pytikv.rt.aio import AioRuntime
 from pytikv.server.engine.rocks import RocksEngine
 from pytikv.server.serve import ServeConfig, Server
+from tests.server.engine.compacting import compact_files
 
 DURABLE, WRITTEN = 600, 1000
 """How many keys the store has flushed, and written."""
@@ -176,7 +177,7 @@ def two_logs(tmp_path_factory: pytest.TempPathFactory) -> Path:
     first = log_of(root / "live")
     write(engine, range(500))
     os.link(first, root / "image" / "first")
-    engine.compact("default")
+    compact_files(engine, "default")
     write(engine, range(500, 1000))
     second = max((root / "live").glob("*.log"))
     os.link(second, root / "image" / second.name)

@@ -19,6 +19,7 @@ from pytikv.server.engine.interface import WriteBatch
 from pytikv.server.engine.memory import MemoryEngine
 from pytikv.server.engine.meta import EngineMeta, check_format, stored_api_version
 from pytikv.server.engine.rocks import RocksEngine
+from tests.server.engine.compacting import compact_files
 
 
 def fill(path: Path, *, compact: bool = False) -> None:
@@ -28,7 +29,7 @@ def fill(path: Path, *, compact: bool = False) -> None:
         batch.put("default", b"%08d" % i, os.urandom(60))
     engine.write(batch, sync=True)
     if compact:
-        engine.compact("default")
+        compact_files(engine, "default")
     engine.close()
 
 
@@ -388,3 +389,12 @@ def test_memory_engine_keeps_only_flushed_writes_after_a_crash() -> None:
     assert list(survivor.after_crash().scan("default")) == [(b"a", b"1")]
     with pytest.raises(StorageError, match="closed"):
         engine.get("default", b"a")
+
+
+def test_a_file_counts_only_for_the_size_of_its_own_column_family(tmp_path: Path) -> None:
+    fill(tmp_path, compact=True)
+    engine = RocksEngine(str(tmp_path))
+    sizes = {cf: engine.approximate_size(cf) for cf in ("default", "lock", "write")}
+    engine.close()
+    assert 1_200_000 < sizes["default"] < 2_000_000
+    assert sizes["lock"] + sizes["write"] < 100_000

@@ -85,9 +85,6 @@ class WriteBatch:
     def __len__(self) -> int:
         return len(self.modifies)
 
-    def __bool__(self) -> bool:
-        return bool(self.modifies)
-
 
 class Cursor(Protocol):
     """A position in one column family, within bounds. Invalid until the first seek, and after moving past the end.
@@ -233,8 +230,8 @@ class Engine(CommandEngine, Protocol):
         """All changes up to this ticket are durable."""
         ...
 
-    def approximate_size(self, cf: str, start_key: bytes = b"", end_key: bytes = b"") -> int:
-        """Return the approximate size of the keys and values in a range, in bytes."""
+    def approximate_size(self, cf: str) -> int:
+        """Return the approximate size of the keys and values in a column family, in bytes."""
         ...
 
     def approximate_keys(self, cf: str) -> int:
@@ -248,10 +245,6 @@ class Engine(CommandEngine, Protocol):
     @property
     def flushes(self) -> int:
         """The number of disk flushes; 0 for an engine in memory."""
-        ...
-
-    def compact(self, cf: str) -> None:
-        """Free the space of deleted keys. May block the calling thread for long."""
         ...
 
     def close(self) -> None:

@@ -208,9 +208,9 @@ class MemoryEngine:
         with self._lock:
             return _MemorySnapshot({cf: self._table(cf).share() for cf in self._tables})
 
-    def approximate_size(self, cf: str, start_key: bytes = b"", end_key: bytes = b"") -> int:
-        """Return the size of a range, estimated from a sample of its keys."""
-        return approximate_size(self._share(cf), start_key, end_key)
+    def approximate_size(self, cf: str) -> int:
+        """Return the size of a column family, estimated from a sample of its keys."""
+        return approximate_size(self._share(cf))
 
     def approximate_keys(self, cf: str) -> int:
         """Return the exact number of keys."""
@@ -221,9 +221,6 @@ class MemoryEngine:
         return None
 
     def drop_deleted(self, cf: str) -> None:
-        """Do nothing: deleted keys are already gone."""
-
-    def compact(self, cf: str) -> None:
         """Do nothing: deleted keys are already gone."""
 
     def close(self) -> None:

@@ -322,43 +322,26 @@ class RocksEngine:
 
     # --- sizes and maintenance ----------------------------------------------------------------------------------------
 
-    def approximate_size(self, cf: str, start_key: bytes = b"", end_key: bytes = b"") -> int:
-        """Return the size of all files that touch the range, plus the buffers.
-
-        rocksdict does not have GetApproximateSizes.
-        """
-        try:
-            buffered = self._source(cf).property_int_value("rocksdb.cur-size-all-mem-tables") or 0
-            files = [file for file in self._db.live_files() if self._touches(file, start_key, end_key)]
-        except Exception as error:
-            raise mapped(error, self.path) from error
-        return buffered + sum(int(file["size"]) for file in files)
-
-    @staticmethod
-    def _touches(file: dict[str, Any], start_key: bytes, end_key: bytes) -> bool:
-        first, last = file["start_key"] or b"", file["end_key"] or b""
-        return last >= start_key and (not end_key or first < end_key)
+    def approximate_size(self, cf: str) -> int:
+        """Return the size of the column family's files and buffers."""
+        files = self.number(cf, "rocksdb.live-sst-files-size") or 0
+        return files + (self.number(cf, "rocksdb.cur-size-all-mem-tables") or 0)
 
     def approximate_keys(self, cf: str) -> int:
         """See `Engine.approximate_keys`."""
-        return self._source(cf).property_int_value("rocksdb.estimate-num-keys") or 0
+        return self.number(cf, "rocksdb.estimate-num-keys") or 0
 
     def number(self, cf: str, name: str) -> int | None:
         """See `Engine.number`."""
-        value: int | None = self._source(cf).property_int_value(name)
-        return value
+        try:
+            return self._source(cf).property_int_value(name)
+        except Exception as error:
+            raise mapped(error, self.path) from error
 
     def drop_deleted(self, cf: str) -> None:
         """Write the buffer to a file in the background. RocksDB soon compacts files with many deletions."""
         try:
             guarded(self._source(cf).flush, False)
-        except Exception as error:
-            raise mapped(error, self.path) from error
-
-    def compact(self, cf: str) -> None:
-        """See `Engine.compact`."""
-        try:
-            guarded(self._source(cf).compact_range, None, None)
         except Exception as error:
             raise mapped(error, self.path) from error
 

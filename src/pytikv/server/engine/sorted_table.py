@@ -206,12 +206,11 @@ def _spans(view: View, start_key: bytes, end_key: bytes, reverse: bool) -> Itera
             yield chunk, start, stop
 
 
-def approximate_size(view: View, start_key: bytes, end_key: bytes) -> int:
-    """Return the size of a range, estimated from a sample of its keys."""
+def approximate_size(view: View) -> int:
+    """Return the size of all pairs, estimated from a sample."""
     total = 0
-    for chunk, start, stop in _spans(view, start_key, end_key, reverse=False):
-        step = max(1, (stop - start) // 25)
-        sample = range(start, stop, step)
+    for chunk in view.chunks:
+        sample = range(0, len(chunk.keys), max(1, len(chunk.keys) // 25))
         sampled = sum(len(chunk.keys[i]) + len(chunk.values[i]) for i in sample)
-        total += sampled * (stop - start) // len(sample)
+        total += sampled * len(chunk.keys) // max(1, len(sample))
     return total
