@@ -12,20 +12,10 @@ Source: etcd-io/raft log.go, log_unstable.go.
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import TYPE_CHECKING
 
+from pytikv.server.raft.errors import Compacted, RaftError
+from pytikv.server.raft.memory_log import MemoryLog
 from pytikv.server.raft.messages import Entry, EntryKind, Snapshot, limit_entries
-
-if TYPE_CHECKING:
-    from pytikv.server.raft.memory_log import MemoryLog
-
-
-class RaftError(Exception):
-    """The state violates Raft's rules: the storage lost data, or a message was forged. The member must stop."""
-
-
-class Compacted(Exception):
-    """The entry was removed from the log; a snapshot covers it."""
 
 
 class RaftLog:

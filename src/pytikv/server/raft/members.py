@@ -10,7 +10,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Collection, Mapping
 
-from pytikv.server.raft.log import RaftError
+from pytikv.server.raft.errors import RaftError
 from pytikv.server.raft.messages import NO_ID, ConfChange, ConfChangeKind, ConfState
 from pytikv.server.raft.progress import Inflights, Progress
 

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from pytikv.server.raft.log import Compacted, RaftError
+from pytikv.server.raft.errors import Compacted, RaftError
 from pytikv.server.raft.messages import ConfState, Entry, HardState, Snapshot, limit_entries
 
 

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from pytikv.server.raft.log import Compacted
+from pytikv.server.raft.errors import Compacted
 from pytikv.server.raft.messages import Entry, Message, MessageKind, payload_size
 from pytikv.server.raft.progress import Progress, ProgressState
 from pytikv.server.raft.reads import release_early_reads

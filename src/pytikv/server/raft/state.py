@@ -13,7 +13,8 @@ import dataclasses
 import enum
 from collections.abc import Callable
 
-from pytikv.server.raft.log import RaftError, RaftLog
+from pytikv.server.raft.errors import RaftError
+from pytikv.server.raft.log import RaftLog
 from pytikv.server.raft.members import Members
 from pytikv.server.raft.memory_log import MemoryLog
 from pytikv.server.raft.messages import NO_ID, NO_LIMIT, HardState, Message, MessageKind, ReadState

@@ -26,9 +26,9 @@ from pytikv.server.regions import RegionError, check_peer, check_store
 from pytikv.server.services.durable import DurableGate
 from pytikv.server.services.errors import data_is_not_ready, stale_command
 from pytikv.server.services.kv_service import split_keys, split_response
+from pytikv.server.services.on_loop import ServiceOnLoop
 from pytikv.server.services.requests import decode
 from pytikv.server.services.results import Durable, Result
-from pytikv.server.services.tikv import ServiceOnLoop
 from pytikv.server.store import Store
 
 _PATIENCE_S: Final = 3.0

@@ -18,7 +18,7 @@ from __future__ import annotations
 import logging
 from collections import deque
 from collections.abc import Callable, Iterable
-from typing import TYPE_CHECKING, Final, Generic, TypeVar
+from typing import Final, Generic, TypeVar
 
 from pytikv.codec import envelope
 from pytikv.codec.envelope import Command
@@ -26,14 +26,12 @@ from pytikv.errors import StorageError
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
 from pytikv.proto import tikvpb_pb2 as tikvpb
 from pytikv.server.services.errors import not_durable_body
+from pytikv.server.services.on_loop import ServiceOnLoop
 from pytikv.server.services.requests import decode, encode
 from pytikv.server.services.response_metrics import Answer
 from pytikv.server.services.results import Blocking, Durable
 from pytikv.wire.errors import RpcError, Status
 from pytikv.wire.server import ServerStream, StreamHandler
-
-if TYPE_CHECKING:
-    from pytikv.server.services.tikv import ServiceOnLoop
 
 _log = logging.getLogger("pytikv.server")
 _EMPTY_SLOT: Final = 255

@@ -19,9 +19,9 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Sequence
 from functools import partial
-from typing import TYPE_CHECKING, Final, TypeVar
+from typing import Final, Protocol, TypeVar
 
-from pytikv.server.engine.interface import CF_WRITE, CommandEngine, WriteBatch
+from pytikv.server.engine.interface import CF_WRITE, CommandEngine, Modify, WriteBatch
 from pytikv.server.mvcc.keys import wire_key
 from pytikv.server.mvcc.reader import MvccReader
 from pytikv.server.mvcc.records import Lock, LockType
@@ -36,12 +36,22 @@ from pytikv.server.storage.request_cost import RequestCost
 from pytikv.server.storage.txn_status import TxnStatusCache
 from pytikv.server.storage.txn_writes import Work
 
-if TYPE_CHECKING:
-    from pytikv.server.feed.hub import Tap
-
 T = TypeVar("T")
 _MANY_KEYS: Final = 8
 CallLater = Callable[[float, Callable[[], None]], object]
+
+
+class WriteTap(Protocol):
+    """Tells the watchers of changes about writes; see `feed.hub.Tap`."""
+
+    def wrote(self, ticket: int, modifies: Sequence[Modify]) -> None:
+        """Report a write that readers can see."""
+
+    def collects(self, safe_point: int) -> None:
+        """Report that garbage collection is about to remove versions."""
+
+    def end(self) -> None:
+        """End all subscriptions, because they may have missed a write."""
 
 
 class TxnRunner:
@@ -55,7 +65,7 @@ class TxnRunner:
         self.latches = Latches()
         self.queues = LockWaitQueues(wake_up_delay_s=0.0)
         self.statuses = TxnStatusCache()
-        self.tap: Tap | None = None
+        self.tap: WriteTap | None = None
         """Set while somebody watches. A `RegionEngine` has none, because its writes are only proposals."""
         self._call_later: CallLater | None = None
 

@@ -34,7 +34,7 @@ import re
 from collections.abc import Iterator
 from typing import Any, Final
 
-from pytikv.server.raft.log import RaftError
+from pytikv.server.raft.errors import RaftError
 from pytikv.server.raft.step import ProposalDropped
 from pytikv.tools.simulation.raft_script_env import COMMANDS, TAKE_INPUT, Command, Environment, Refused, ScriptError
 

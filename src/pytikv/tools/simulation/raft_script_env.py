@@ -12,7 +12,7 @@ import dataclasses
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any, Final
 
-from pytikv.server.raft.log import Compacted
+from pytikv.server.raft.errors import Compacted
 from pytikv.server.raft.memory_log import MemoryLog
 from pytikv.server.raft.messages import (
     NO_LIMIT,
