@@ -21,7 +21,7 @@ import pytikv
 from pytikv import ConfigError, ConnectionFailed, DeadlineExceeded, Outcome, UnsupportedByServer
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
 from pytikv.proto import tikvpb_pb2 as tikvpb
-from pytikv.server.pd.region_service import _QueryRegionStream
+from pytikv.server.pd import region_service
 from pytikv.testing.proxy import FaultProxy
 from pytikv.wire.server_calls import ServerStream
 from tests.support.paths import ROOT
@@ -160,18 +160,18 @@ def test_keyspaces(serving) -> None:
 @pytest.mark.parametrize("use_query_region", [True, False])
 def test_region_lookups_on_a_stream(serving, monkeypatch, use_query_region: bool) -> None:
     streamed: list[int] = []  # the number of keys in each message
-    answer = _QueryRegionStream._answer
+    answer = region_service._query
 
-    def watched(stream, request):
+    def watched(pd, request):
         streamed.append(len(request.keys))
-        return answer(stream, request)
+        return answer(pd, request)
 
     async def read(url: str) -> None:
         async with await pytikv.AsyncRawClient.connect(url, use_query_region=use_query_region) as kv:
             found = await asyncio.gather(*(kv.get(b"%02d" % n) for n in range(20)))
             assert found == [b"v%02d" % n for n in range(20)]
 
-    monkeypatch.setattr(_QueryRegionStream, "_answer", watched)
+    monkeypatch.setattr(region_service, "_query", watched)
     with serving("1") as server:
         with server.connect(use_query_region=use_query_region) as kv:
             for n in range(20):

@@ -106,14 +106,20 @@ def backup(
         job.report.continued = MANIFEST in sizes and (PLAN in sizes or logs.has_log(sizes))
         if not job.report.continued:
             spans = _spans(source, scope.keys, "txn" if follower else scope.kind, ts)
-            _warn_of_cut_tables(source, spans)
-            parts = _Run(folder, source, spans, recipients, job, follower).save(ts, start_over=start_over)
-            _warn_if_empty(folder, source, spans, job)
-            warn(*lost_sequences(source.scan, [key for part in parts for key in part.catalogs], spans))
+            _save(_Run(folder, source, spans, recipients, job, follower), ts, start_over=start_over)
             sizes = sizes if follower is None else folder.files()
         if follower is not None:
             _follow(folder, sizes, source, follower, recipients, job)
     return job.finish()
+
+
+def _save(run: _Run, at: Timestamp | None, *, start_over: bool) -> None:
+    """Make the full backup, and warn of what it lacks."""
+    _warn_of_cut_tables(run.source, run.spans)
+    parts = run.save(at, start_over=start_over)
+    _warn_if_empty(run)
+    catalogs = [key for part in parts for key in part.catalogs]
+    warn(*lost_sequences(run.source.scan, catalogs, run.spans))
 
 
 def _follow(
@@ -147,13 +153,13 @@ def _hand_over(log: LogWriter, follower: Follower) -> None:
         logger.warning("%s has ended for good, because the newer backup %r beside it has taken over", log, successor)
 
 
-def _warn_if_empty(folder: Folder, source: Store, spans: list[Span], job: Job) -> None:
-    if not job.report.pairs:
+def _warn_if_empty(run: _Run) -> None:
+    if not run.job.report.pairs:
         logger.warning(
             "THE BACKUP IN %s IS EMPTY: %s had no data among %s. Check the URL, the keyspace and the range",
-            folder,
-            source,
-            " and ".join(map(str, spans)),
+            run.folder,
+            run.source,
+            " and ".join(map(str, run.spans)),
         )
 
 
