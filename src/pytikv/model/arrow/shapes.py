@@ -29,7 +29,7 @@ from pytikv.model.records.hints import (
     notes_of,
     stored_value,
 )
-from pytikv.model.records.pydantic_values import model_form
+from pytikv.model.records.plain import model_form
 from pytikv.model.records.scalars import DECIMAL_DIGITS, PYDANTIC_TYPES, SCALARS
 
 INSTANT: Final = pa.timestamp("us", "UTC")

@@ -35,8 +35,7 @@ from pytikv.model.description.stored_form import object_schema
 from pytikv.model.description.value import FieldDescription
 from pytikv.model.records.fields import ClassView, Field, classes_of, view_of
 from pytikv.model.records.hints import arms, class_of, is_model, stored_value
-from pytikv.model.records.plain import Plain, has_nan
-from pytikv.model.records.pydantic_values import model_form
+from pytikv.model.records.plain import Plain, has_nan, model_form
 from pytikv.model.records.scalars import scalar_of
 
 _TEXT_MODULES: Final = ("pathlib", "ipaddress", "zoneinfo")

@@ -75,8 +75,7 @@ class _Pydantic(RemadeRecords[R]):
     checks_itself = True
 
     def __init__(self, view: ClassView, table: str, codec: str) -> None:
-        from pytikv.model.records.plain import Plain
-        from pytikv.model.records.pydantic_values import model_form
+        from pytikv.model.records.plain import Plain, model_form
 
         super().__init__(view, table)
         cls = self.cls

@@ -34,7 +34,7 @@ from pytikv.model.records.hints import (
 )
 from pytikv.model.records.number_keys import with_sorted_keys
 from pytikv.model.records.pydantic_dataclasses import with_validated
-from pytikv.model.records.pydantic_values import model_form, pydantic_reader
+from pytikv.model.records.pydantic_values import ModelForm, cached_form, pydantic_reader
 
 _TEXTS: Final = (
     *(pathlib.PurePath, ipaddress.IPv4Address, ipaddress.IPv6Address),
@@ -42,6 +42,11 @@ _TEXTS: Final = (
 )
 """Classes that are stored as their text."""
 _NAN_TEXTS: Final = {"nan": "NaN", "inf": "Infinity", "-inf": "-Infinity"}
+
+
+def model_form(cls: Any, is_nested: bool) -> ModelForm:
+    """Return the stored form of a pydantic model."""
+    return cached_form(cls, is_nested, to_plain)
 
 
 def to_plain(value: Any) -> Any:
@@ -80,7 +85,7 @@ class Plain:
         self.is_json = codec == "json"
         self._cls = cls
         self._has_validators = _has_pydantic_dataclass(cls)
-        self._pydantic_reader = functools.cache(functools.partial(pydantic_reader, is_json=self.is_json))
+        self._pydantic_reader = functools.cache(functools.partial(pydantic_reader, to_plain, is_json=self.is_json))
         self.encode_unsorted: Callable[[Any], bytes] = self.library.Encoder(enc_hook=to_plain).encode
         self.encode_quickly: Callable[[Any], bytes] = self._encode_slowly
         """Like `encode`, but raises TypeError for keys that are not texts and for elements that have no order."""

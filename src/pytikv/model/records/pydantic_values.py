@@ -38,11 +38,12 @@ _Same = Callable[[Any, Any, Any], bool]
 
 
 class ModelForm:
-    """Converts the fields of one model. `is_nested`: the model is the value of a field, not a table's class."""
+    """Converts the fields of one model. `plain.model_form` makes it.
 
-    def __init__(self, cls: Any, is_nested: bool) -> None:
-        from pytikv.model.records.plain import to_plain  # it dumps nested models, so its module imports this one
+    `is_nested`: the model is the value of a field, not a table's class. `to_plain` converts what msgspec cannot encode.
+    """
 
+    def __init__(self, cls: Any, is_nested: bool, to_plain: Convert) -> None:
         if not cls.__pydantic_complete__:
             cls.model_rebuild(raise_errors=False)  # it names a class that was defined after it
         self._cls = cls
@@ -50,6 +51,7 @@ class ModelForm:
         """`model_validate`, with the options `strict`, `by_name` and `by_alias`."""
         self._is_nested = is_nested
         self._decoded = functools.partial(msgspec.to_builtins, enc_hook=to_plain)
+        self._of_model = functools.partial(_of_model, to_plain)
         self._hints = member_hints(cls)
         self._schemas = field_schemas(cls)
         self._traits = {
@@ -191,7 +193,9 @@ class ModelForm:
             # The validator of such a field expects the result of its serializer, which need not be bytes.
             skipped = [name for name, traits in self._traits.items() if self._is_nested and traits.has_serializer]
             found = {
-                name: reviver(hint, is_json, _of_model) for name, hint in self._hints.items() if name not in skipped
+                name: reviver(hint, is_json, self._of_model)
+                for name, hint in self._hints.items()
+                if name not in skipped
             }
             found = {alias: found.get(name) for alias, name in aliases_of(self._cls).items()} | found
             self._revivers[is_json] = {name: revive for name, revive in found.items() if revive is not None}
@@ -275,7 +279,7 @@ class ModelForm:
         return self._validators[name]
 
 
-model_form: Final = per_class(ModelForm)
+cached_form: Final = per_class(ModelForm)
 
 
 def _validator_of(cls: Any) -> Callable[..., Any]:
@@ -309,16 +313,17 @@ def _renamed(found: Any, aliases: Mapping[str, str]) -> Any:
     return found
 
 
-def _of_model(cls: Any, is_json: bool) -> Convert:
-    form, aliases = model_form(cls, True), init_aliases(cls)
+def _of_model(to_plain: Convert, cls: Any, is_json: bool) -> Convert:
+    form, aliases = cached_form(cls, True, to_plain), init_aliases(cls)
     return lambda found: _renamed(form.revived(found, is_json), aliases)
 
 
-def pydantic_reader(hint: Any, is_json: bool) -> Convert:
+def pydantic_reader(to_plain: Convert, hint: Any, is_json: bool) -> Convert:
     """Return a function that converts decoded values to a type of pydantic within another kind of record."""
     import pydantic
 
-    validate, revive = pydantic.TypeAdapter(hint).validate_python, reviver(hint, is_json, _of_model)
+    validate = pydantic.TypeAdapter(hint).validate_python
+    revive = reviver(hint, is_json, functools.partial(_of_model, to_plain))
     if revive is None:
         return functools.partial(validate, **BY_NAME)
     return lambda found: validate(revive(found), **BY_NAME)
