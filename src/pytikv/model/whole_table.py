@@ -221,9 +221,11 @@ class TableUpkeep(Generic[R]):
 
         Raises InvalidArgument if the table has no `expires`, and SchemaError if that index is not built.
         """
-        from pytikv.model.schema.sweep import Sweep
+        from pytikv.model.schema.sweep import Sweep, expiry_index
 
-        return self._run_job("sweep", db, lambda core: Sweep(core, self.rows, Pace(batch), on_progress).run(full))
+        pace = Pace(batch)
+        expiry_index(self.rows)  # raises at the call, since a sweep in a task of its own may never be awaited
+        return self._run_job("sweep", db, lambda core: Sweep(core, self.rows, pace, on_progress).run(full))
 
     @overload  # generated
     def drop_index(

@@ -259,3 +259,12 @@ def test_asyncio(new_place, declare):
 
     migrated, report = asyncio.run(run())
     assert (migrated.changed, report.entries, report.problems) == (100, 100, [])
+
+
+@pytest.mark.parametrize(("batch", "text"), [(0, "batch must be"), (5, "has no rows that expire")])
+def test_a_wrong_sweep_is_refused_before_it_is_awaited(declare, batch, text):
+    async def test(rt, db, _):
+        with pytest.raises(InvalidArgument, match=text):
+            declare().sweep(db, batch=batch).close()
+
+    simulated(test)
