@@ -129,9 +129,9 @@ class Port:
 
 
 class _Member(StreamProtocol):
-    """A connection of a port: forwards all events to its protocol, and tells the port about the end. The
+    """A connection of a port: forwards all events to its protocol, and tells the port about the end.
 
-    connection joins the port when it is established, not when it is accepted, because a protocol is not told of a
+    The connection joins the port when it is established, not when it is accepted, because a protocol is not told of a
     failed TLS handshake.
     """
 
