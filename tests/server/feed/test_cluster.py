@@ -77,7 +77,7 @@ async def test_a_subscription_follows_the_leader(stores):
     assert error_of(await stores.watch(follower)).not_leader.leader.id == peer.meta.id
     start_ts, _ = await stores.command(lambda writer: writer.prewrite([(b"a", b"2")]))
     await call.read()
-    stores.cluster.move_leader(lambda led: led[0])
+    server.rt.call_soon(lambda: server.admin.transfer_leader(peer))
     await call.read(1.0)
     assert told(call.messages) == [INITIALIZED, ("COMMITTED", b"a", b"1", b""), ("PREWRITE", b"a", b"2", b"1")]
     assert (errors_of(call.messages), peer.tap) == ([(1, "not_leader")], None)

@@ -18,7 +18,7 @@ from pytikv.client.txn.writes.committer import Committer
 from pytikv.errors import ClientClosed, ConnectionFailed, SnapshotTooOld, TikvError
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
 from pytikv.server.config import ServeConfig
-from pytikv.server.pd import gc_service
+from pytikv.server.pd import services
 from pytikv.server.serve import Server
 from pytikv.testing.sim import SimRuntime, World
 
@@ -135,7 +135,7 @@ def test_commits_of_other_keyspaces_stay_in_an_embedded_store(leave_locks: Any) 
 @pytest.mark.parametrize("pd", ["new", "old", "away"])
 def test_an_old_snapshot_reads_its_data_or_fails(play: Any, monkeypatch: pytest.MonkeyPatch, pd: str) -> None:
     if pd == "old":
-        monkeypatch.setattr(gc_service, "_add_new_routes", lambda maker, pd: None)
+        monkeypatch.setattr(services, "add_gc_routes", lambda maker, pd: None)
 
     async def no_answer(deadline: float) -> GcState:
         raise ConnectionFailed("PD is away")

@@ -17,7 +17,6 @@ from pytikv.errors import (
     TransactionAborted,
 )
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
-from pytikv.rt.shared import SharedFuture
 from tests.support.txn_world import Fault, Node, Store, error_of
 
 
@@ -618,10 +617,8 @@ def keep_abandoned_requests(node: Node) -> None:
     """Keep a request in the store's queue after its caller has gone, as TiKV does."""
 
     async def wait(waiting: Any) -> Any:
-        answer: SharedFuture[Any] = SharedFuture()
-        waiting.on_done(answer.set_result)
         node.rt.call_at(node.rt.now() + waiting.deadline_s, waiting.expire)
-        return await node.rt.wait(answer, None)
+        return await node.rt.wait(waiting.answer, None)
 
     node._wait = wait  # type: ignore[method-assign]  # only this client's requests stay
 
