@@ -64,8 +64,13 @@ class RemoteRaw(RemoteView):
         self._cf = config.cf.encode()
         self._get_size = PageSize(config.batch_keys, config.batch_keys)
 
-    @cached_property
+    @property
     def txn_backend(self) -> TxnBackend:
+        # For type checkers, a cached property does not satisfy the property of `RawBackend`.
+        return self._txn_backend
+
+    @cached_property
+    def _txn_backend(self) -> TxnBackend:
         # The import is here because most raw programs never need transactions.
         from pytikv.client.txn.remote import RemoteTxn
         from pytikv.client.txn.shared_state import new_shared

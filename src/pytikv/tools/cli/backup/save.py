@@ -82,7 +82,8 @@ def verify(
     """
     from pytikv.backup import VerifyFailed, verify
 
-    arguments = scope.arguments() | {"to": log_moment(to)}
+    arguments = scope.arguments()
+    arguments["to"] = log_moment(to)
     try:
         with running("verify", as_json=as_json) as on_progress:
             report = verify(source, against, same_ts=same_ts, identity=identity, on_progress=on_progress, **arguments)
