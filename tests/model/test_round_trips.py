@@ -263,3 +263,16 @@ def test_the_scans_of_either_client_run_at_once(remote_driver):
         assert len(remote_driver.rows(users.query(reader, users.c.city.in_(range(0, 20, 2))))) == 10
         assert max(scans) == 10
     remote_driver.do(txn.rollback())
+
+
+def test_expiry_costs_a_build_no_trip_if_it_rewrites_no_row():
+    def trips(**options):
+        async def work(db, rt):
+            await Table("user", User, key="id", **options).put_many(db, [User(id, None, 0) for id in range(5)])
+            # The field has a default, so the build looks for rows that lack it.
+            users = Table("user", User, key="id", index=["visits"], **options)
+            return await trips_of(rt, users.build_index(db, "visits"))
+
+        return simulate(work)
+
+    assert trips(expires="until") == trips()

@@ -381,3 +381,11 @@ def test_any_number_of_single_keys_can_be_merged_into_an_order(db):
     table.put_many(db, [User(2, 20, "7"), User(1, 20, "2999")])
     cities = table.c.city.in_(map(str, range(3000)))
     assert [row.id for row in table.query(db, cities, table.c.id.in_([1, 2]), order_by="id")] == [1, 2]
+
+
+def test_a_condition_of_any_form_equals_only_itself():
+    adult, roman = users.c.age >= 18, users.c.city == "Rome"
+    for make in (lambda: users.c.age >= 18, lambda: adult & roman, lambda: adult | roman, lambda: ~(adult & roman)):
+        assert len({make(), make()}) == 2
+    tagged = users.c.tags.contains("a")
+    assert len({~tagged, ~tagged}) == 2

@@ -238,3 +238,17 @@ def test_a_table_of_an_earlier_release_shows_what_it_can(db, commit, tmp_path):
     for name in ("rows.jsonl", "rows.csv", "rows.parquet"):
         assert export(db, grouped, tmp_path / name).rows == 1
     assert everything(db) == before
+
+
+def test_a_key_without_a_name_shows_the_type_of_its_values(db):
+    with db.begin() as txn:
+        pairs = json.loads(SAMPLES.read_text())["e7ed9f8"]
+        txn.batch_put({bytes.fromhex(key): bytes.fromhex(value) for key, value in pairs.items()})
+    assert Table.reflect(db, "Data-json").seen_types["@key"] == ["int"]
+
+
+def test_a_table_that_began_after_its_upgrades_exports_no_column_for_waiting_rows(db, tmp_path):
+    cls = dataclasses.make_dataclass("Item", [("id", int), ("size", int)])
+    Table("item", cls, key="id", version=2, upgrade={1: lambda row: row | {"size": 3}}).put(db, cls(1, 5))
+    export(db, Table.reflect(db, "item"), tmp_path / "items.csv")
+    assert (tmp_path / "items.csv").read_text().splitlines() == ["id,size", "1,5"]

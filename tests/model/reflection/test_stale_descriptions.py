@@ -1,10 +1,12 @@
 """Reflection loses no field and hides no live row if the description is that of another release."""
 
+import base64
 import csv
 import datetime
 import json
 
 import pytest
+from google.protobuf import descriptor_pb2, descriptor_pool, message_factory
 from pyarrow import parquet
 
 from pytikv.model import RowError, Table, apply
@@ -66,6 +68,32 @@ def test_a_message_with_unknown_fields_comes_with_its_bytes(db):
     new.put(db, new.cls(id=2, name="Ann"))
     first, second = Table.reflect(db, "item").query(db)
     assert (first, new.cls.FromString(second["@protobuf"]).name) == ({"id": 1}, "Ann")
+
+
+def with_nested_message(*names):
+    """Declare a table of messages whose `address` has these text fields."""
+    file = descriptor_pb2.FileDescriptorProto(name="user.proto", syntax="proto3")
+    address, user = file.message_type.add(name="Address"), file.message_type.add(name="User")
+    for number, name in enumerate(names, 1):
+        address.field.add(name=name, number=number, type="TYPE_STRING", label="LABEL_OPTIONAL")
+    user.field.add(name="id", number=1, type="TYPE_INT64", label="LABEL_OPTIONAL")
+    user.field.add(name="address", number=2, type="TYPE_MESSAGE", type_name=".Address", label="LABEL_OPTIONAL")
+    pool = descriptor_pool.DescriptorPool()
+    pool.AddSerializedFile(file.SerializeToString())
+    return Table("user", message_factory.GetMessageClass(pool.FindMessageTypeByName("User")), key="id")
+
+
+@pytest.mark.parametrize("is_retired", [False, True])
+def test_an_export_keeps_a_field_of_a_nested_message_that_the_description_lacks(db, tmp_path, is_retired):
+    old, new = with_nested_message("city"), with_nested_message("city", "street")
+    # Neither the first nor the last rows show the field.
+    old.put_many(db, [old.cls(id=id) for id in range(40)])
+    new.put(db, row := new.cls(id=20, address={"street": "High Street"}))
+    if is_retired:
+        apply(db, [old])
+    export(db, Table.reflect(db, "user"), tmp_path / "rows.csv")
+    line = list(csv.DictReader((tmp_path / "rows.csv").read_text().splitlines()))[20]
+    assert new.cls.FromString(base64.b64decode(json.loads(line["model_extra:json"])["@protobuf"])) == row
 
 
 @pytest.mark.parametrize(
