@@ -327,7 +327,9 @@ def test_tables_that_lay_wholly_in_a_lost_part_are_named(data, folder, monkeypat
         for name in ("member", "visit"):
             fill(db, declare(name, shape, unique=[]), ROWS[:1])
         backup(db, folder, kind="txn")
-    damage(*folder.glob("*.zst"))
+    # On a real cluster, regions that other tests have split make further parts.
+    for part in folder.glob("*.zst"):
+        damage(part)
     for tables, lost in ((None, ["member", "visit"]), (["visit"], ["visit"])):
         with pytest.raises(PartsLost) as caught:
             restore(folder, data.new(), tables=tables, skip_damaged=True)
@@ -405,7 +407,8 @@ def test_a_name_is_ambiguous_although_the_manifest_does_not_list_all_tables(data
     if "no lists" in how:
         forge(folder, lambda content: [part.pop("catalogs", None) for part in content["parts"]])
     if "lost" in how:
-        damage(*folder.glob("txn-*"))
+        for part in folder.glob("txn-*"):
+            damage(part)
     target = data.new()
     with pytest.raises(BackupError, match="with --prefix"):
         restore(folder, target, tables=["member"], to="latest", skip_damaged=True)
