@@ -253,6 +253,7 @@ def test_resuming_at_the_acknowledged_row_equals_one_complete_run(
 def test_waiting_for_a_slow_batch_takes_no_processor_time_when_a_later_one_is_done() -> None:
     def put(pairs: Mapping[bytes, bytes]) -> None:
         if first.key in pairs:
+            # This is the slow batch itself: a loader that spins would use this much processor time.
             time.sleep(0.5)
 
     first, *others = rows(3)

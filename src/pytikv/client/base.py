@@ -196,6 +196,7 @@ class AsyncBase(Generic[BackendT]):
 
     @staticmethod
     async def _open_backend(rt: Runtime, target: Target, config: ClientConfig) -> Any:
+        """Open the backend for raw or transactional data. Each subclass implements this."""
         raise NotImplementedError
 
     def _observe(self, telemetry: Telemetry | None) -> None:

@@ -26,7 +26,7 @@ from pytikv.observe.telemetry import Telemetry
 
 
 class ObservedPages(NamedTuple):
-    """A scan that records each page as a call. `record` fetches the next page of `pages`, and records that."""
+    """A scan with telemetry. `record` fetches the next page of `pages` and records the fetch as one call."""
 
     pages: Pages
     record: Callable[[], Coroutine[Any, Any, Sequence[Pair]]]

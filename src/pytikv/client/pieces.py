@@ -1,4 +1,4 @@
-"""The way of a scan through the regions of a cluster, in either direction. Keys are in wire form."""
+"""Divides a scan's range by regions, in either direction. Keys are in wire form."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ async def first_piece(
 
 
 def after_piece(span: Span, piece: Piece, reverse: bool) -> Span | None:
-    """Return the part of `span` that lies in further regions than its `first_piece`, or None if there is none."""
+    """Return what is left of `span` after `piece`, its part in the first region. None: nothing is left."""
     low, high = span
     if reverse:
         return None if piece.start_key == low else (low, piece.start_key)

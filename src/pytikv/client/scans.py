@@ -21,6 +21,7 @@ class AsyncScans:
     """How pages grow without the argument `batch_size`."""
 
     def _pages(self, spec: ScanSpec) -> Pages:
+        """Return the pages of a scan. Each subclass implements this."""
         raise NotImplementedError
 
     def _scan(

@@ -182,7 +182,10 @@ class Loader:
             logger.warning("the load into table %r %s", self._table.name, _shortfall(report))
 
     def _fill(self, rows: Iterator[Numbered | BadRow]) -> object:
-        """Add rows until the wave is full. Return _MORE, or _ALL at the end of the source, or _STOP to end the load."""
+        """Add rows until the wave is full.
+
+        Return _MORE if rows may be left, _ALL at the end of the source, and _STOP if the load must end.
+        """
         encode, latest, writer = self._table.rows.put_operation, self._latest, self._writer
         keys, held, self._held = self._keys, self._held, []
         try:

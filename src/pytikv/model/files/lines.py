@@ -59,7 +59,7 @@ class ReadBack:
         self._is_deep = records.is_deep
 
     def sample(self, records: list[Any]) -> list[Any]:
-        """Return the first records of a page, as many as must be checked. Raises RowError."""
+        """Return the records at the start of a page that must be checked. Raises RowError."""
         if self._records.kind == "reflected" and self._format != "jsonl":
             # A row of another version is exported as it is stored, and the load judges it.
             self._refuse_missing([row for row in records if VERSION not in row])

@@ -109,8 +109,9 @@ class Framing(Generic[R]):
         return body
 
     def _read_version(self, value: bytes) -> tuple[int, int]:
-        """Return the version of a value, a varint of up to five bytes, and the start of its body. Raises RowError."""
+        """Return a value's version and the offset of its body. Raises RowError."""
         version, at = 0, 1
+        # The version is a varint of up to five bytes.
         for byte in value[1:6]:
             version |= (byte & 0x7F) << 7 * (at - 1)
             at += 1

@@ -55,7 +55,7 @@ def add_region_routes(maker: RouteMaker, pd: PdServer) -> None:
 
 
 def _found(kind: type[_Found], region: RegionInfo | None) -> _Found:
-    """Return a region as one of the messages that have the same fields. The message is empty for None."""
+    """Return a message of the type `kind` that describes a region. It is empty if `region` is None."""
     if region is None:
         return kind()
     return kind(

@@ -21,7 +21,7 @@ from typing import Final
 
 from pytikv.client.arguments import prefix_end
 from pytikv.errors import ConfigError
-from pytikv.tools.bench.stores import Change, Steps, Store
+from pytikv.tools.bench.stores import Steps, Store
 from pytikv.tools.bench.workloads import Check, Operation, Worker, Workload
 
 TELLERS_A_BRANCH: Final = 10
@@ -74,7 +74,10 @@ class TpcB(Workload):
         def transfer() -> Operation:
             rows = self._draw_rows(rng)
             amount = rng.randrange(-AMOUNT_MAX, AMOUNT_MAX + 1)
-            add: Change = lambda value: row(balance(value or b"") + amount)  # noqa: E731
+
+            def add(value: bytes | None) -> bytes:
+                return row(balance(value or b"") + amount)
+
             line = b"%shistory/%06d-%010d" % (self.prefix, number, next(lines))
             return "transfer", store.change(dict.fromkeys(rows, add), {line: row(amount, _HISTORY_BYTES)})
 

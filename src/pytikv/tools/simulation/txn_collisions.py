@@ -26,7 +26,10 @@ _READS_EVERY_S: Final = 0.1
 
 @dataclasses.dataclass
 class CollidingProcess(TxnProcess):
-    """Causes this case in a share of its transactions (`TxnRunOptions.collision_share`). `late` delays its requests."""
+    """A process that provokes the collision described above.
+
+    `TxnRunOptions.collision_share` is the share of its transactions that do so. `late` delays its requests.
+    """
 
     late: LateRequests
 
