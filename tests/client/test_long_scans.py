@@ -55,6 +55,17 @@ def test_results(start, kind, place):
         ]
 
 
+def test_a_reverse_scan_warns_of_swapped_bounds(start, kind, caplog):
+    with connect(kind, start("embedded"), {b"b": b"1"}) as client:
+        for low, high, count in [(b"a", b"c", 1), (b"b", b"b", 0), (b"a", None, 1), (None, b"c", 1)]:
+            assert len(list(reader(client).scan(low, high, reverse=True))) == count
+        assert not list(reader(client).scan(b"c", b"a"))
+        assert not caplog.text
+
+        assert not list(reader(client).scan(b"c", b"a", reverse=True))
+        assert "pass the lower key first" in caplog.text
+
+
 def test_a_blocking_scan_reads_ahead_between_calls_and_can_be_dropped(start, kind):
     arrived = threading.Semaphore(0)
 

@@ -4,13 +4,16 @@
 
 from __future__ import annotations
 
+import logging
 from collections.abc import AsyncIterator, Iterator
-from typing import Generic, TypeVar
+from typing import Final, Generic, TypeVar
 
 from pytikv.client import blocking_base
 from pytikv.client.arguments import check_bytes, check_count, check_range, prefix_end
 from pytikv.client.pages import DEFAULT_BATCH_SIZE, BatchSize, Pages, Paging, Pair, ScanSpec, iterate, paging_of
 from pytikv.rt.caller import CallerRuntime
+
+logger: Final = logging.getLogger("pytikv")
 
 
 class AsyncScans:
@@ -35,6 +38,9 @@ class AsyncScans:
     ) -> Pages:
         """Return a scan that has sent nothing yet. Raises WrongType, InvalidArgument."""
         low, high = check_range(start, end)
+        # client-go and TiKV's protocol take the upper key of a reverse scan first, so this mistake is easy to make.
+        if reverse and high and low > high:
+            logger.warning("a reverse scan is empty because its start is above its end: pass the lower key first")
         if limit is not None:
             check_count("limit", limit, low=0)
         paging = paging_of(batch_size, self._PAGING)
