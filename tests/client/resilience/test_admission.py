@@ -9,7 +9,7 @@ from pytikv import BulkheadPolicy, Overloaded
 from pytikv.client.connections.rpcs import KV_COMMIT
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
 from pytikv.testing.sim import Link
-from pytikv.tools.simulation.fleet import store_name
+from pytikv.tools.simulation.fleet import URL, store_name
 from tests.support.every_call import CALLS, Clients, prepare, run_now
 
 GUIDE = {"breaker": True, "bulkhead": 64, "adaptive_limit": True, "retry_budget": 0.1}
@@ -128,11 +128,26 @@ def test_a_call_waits_for_the_rest_of_a_commit_and_a_second_call_does_not(play):
     play(script)
 
 
+def test_the_only_call_is_not_refused_while_the_client_refreshes_the_safe_point_and_a_store(play):
+    async def script(scene):
+        db = await pytikv.AsyncTransactionClient._open(scene.rt, URL, {"bulkhead": NO_QUEUE})
+        scene.clients.append(db)
+        scene.world.network.set_link(Link(0.3, 0.3), "pd", "client")
+        for _ in range(3):
+            async with db.begin() as txn:
+                await txn.get(b"a")
+                await scene.rt.sleep(0.01)
+                await txn.put(b"a", b"1")
+            assert txn.commit_ts
+            await scene.rt.sleep(16)
+        assert not any(scene.guards(db)["pd"].rejected.values())
+
+    play(script)
+
+
 @pytest.mark.long
-def test_no_call_overloads_itself(new_place, monkeypatch):
+def test_no_call_overloads_itself(new_place):
     """Each call gets idle clients, and data in several regions."""
-    # The only slot of this server is also that of its PD.
-    monkeypatch.setattr("pytikv.client.txn.reads.visibility.Visibility._refresh_soon", lambda *_: None)
     place, refused = new_place("served v2"), []
     with place.connect_raw() as kv, place.connect() as db:
         run_now(prepare(Clients(kv, db)))

@@ -58,8 +58,16 @@ _OLD_S: Final = 1.0
 _ENDING: Final = frozenset(
     rpc.slot for rpc in (KV_COMMIT, KV_BATCH_ROLLBACK, KV_PESSIMISTIC_ROLLBACK, KV_TXN_HEART_BEAT)
 )
-_LEFTOVERS: Final = _ENDING | {KV_FLUSH.slot, KV_RESOLVE_LOCK.slot}
-_HOLDERS: Final[dict[int, type]] = {**dict.fromkeys(_LEFTOVERS, Leftover), KV_PESSIMISTIC_LOCK.slot: LockRequest}
+# A call starts these in the background when the cached members, stores or safe point are old.
+_REFRESHES: Final = (
+    b"/pdpb.PD/GetMembers",
+    b"/pdpb.PD/GetStore",
+    b"/pdpb.PD/GetGCState",
+    b"/pdpb.PD/GetGCSafePoint",
+    b"/etcdserverpb.KV/Range",
+)
+_LEFTOVERS: Final = (*_ENDING, KV_FLUSH.slot, KV_RESOLVE_LOCK.slot, *_REFRESHES)
+_HOLDERS: Final[dict[object, type]] = {**dict.fromkeys(_LEFTOVERS, Leftover), KV_PESSIMISTIC_LOCK.slot: LockRequest}
 
 
 class MiddlewareChannel:
@@ -109,7 +117,7 @@ class MiddlewareChannel:
         channel: ClientChannel | None = None
         try:
             if guard is not None:
-                holder = _HOLDERS.get(slot, object)()
+                holder = _HOLDERS.get(slot or path, object)()
                 ticket = guard.admit(holder, began)
                 if ticket < 0:
                     began, ticket = await self._queue(guard, holder, slot, began, deadline)
