@@ -9,7 +9,7 @@ from typing import Any, Final
 from pytikv.client.txn.snapshot import AsyncSnapshot
 from pytikv.errors import InvalidArgument
 from pytikv.model.description.evidence import records_within
-from pytikv.model.description.matching import TOP, Matching, NameChange
+from pytikv.model.description.matching import TOP, Matching
 from pytikv.model.description.memory import Memory
 from pytikv.model.description.value import Description
 from pytikv.model.errors import RowError
@@ -32,17 +32,12 @@ class History:
         self._before = before
         self._reshaped = -1 if memory.reshaped is None else memory.reshaped
         self._misfits = misfits
-        self._shared: dict[str, tuple[Any, ...]] = {}
+        matching = Matching(before or declared, declared)
+        self._shared = {new.name: old.default for old, new in matching.top.pairs}
         """The fields of both releases, each with its default in the release before."""
-        self._added: set[str] = set()
-        self._name_changes: list[NameChange] = []
-        self._nested_added: set[str] = set()
-        if before is not None:
-            matching = Matching(before, declared)
-            self._shared = {new.name: old.default for old, new in matching.top.pairs}
-            self._nested_added = {field.stored_name for one in matching.records[1:] for field in one.added}
-            self._added = {field.name for field in matching.top.added if not field.may_be_absent and not field.number}
-            self._name_changes = [change for change in matching.name_changes() if not change.is_rollback]
+        self._added = {field.name for field in matching.top.added if not field.may_be_absent and not field.number}
+        self._nested_added = {field.stored_name for one in matching.records[1:] for field in one.added}
+        self._name_changes = [change for change in matching.name_changes() if not change.is_rollback]
         self._in_main: set[str] = set()
         self._in_groups: set[str] = set()
         self.in_place = Tally()
@@ -73,11 +68,10 @@ class History:
         if self._rows.records.kind != "protobuf":
             self.present.update(place for place, is_stored in self._places(stored) if is_stored)
             self.lacking.update(place for place, is_stored in self._places(converted) if not is_stored)
-        version = self._rows.codec.version_of(row.values[0])
-        if upgraded is not row.values and version > max(self._before.upgrades, default=-1):
-            self._look_at_upgrade(row, stored, converted)
         if upgraded is row.values:
             self.unconverted |= self._added - stored.keys()
+        elif self._rows.codec.version_of(row.values[0]) > max(self._before.upgrades, default=-1):
+            self._look_at_upgrade(row, stored, converted)
 
     def _look_at_names(self, row: StoredRow) -> None:
         plain = plain_fields(self._rows.codec, self._rows.records, row.values)

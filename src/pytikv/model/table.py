@@ -168,17 +168,13 @@ class Table(TableQueries[R], TableUpkeep[R], TakesFields):
             self.rows.ids = Ids(ids, self.schema, records)
         if revision is not None:
             self.rows.revisions = Revisions.declared(revision, self.schema, records)
-        sequence = None if ids is None else ids.blocks.name
-        options: dict[str, Any] = {"compress": bool(compress), "upgrades": dict(upgrade or {})}
-        self.rows.catalog.comparisons.describe = describer(
-            self.schema, records, row_codec, revision=revision, ids=sequence, **options
-        )
         self.version = version
         self.queries = Queries(self.rows, bytes(secret))
         self._registration = register(self.schema)
         # A pickle needs all arguments, and copies of those that the caller may change later.
         self._options.update(groups=self.schema.groups, renamed=row_codec.renamed, upgrade=dict(upgrade or {}))
         self._options.update(codec=codec, compress=compress, secret=secret, ids=ids, revision=revision)
+        self.rows.catalog.comparisons.describe = describer(self.schema, records, row_codec, self._options)
 
     def __getstate__(self) -> dict[str, Any]:
         # cloudpickle copies the classes of a script, and fails on msgspec's cache. Decoders do not need it any more.

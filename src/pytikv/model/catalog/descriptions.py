@@ -6,7 +6,6 @@ tells them when to read the description.
 
 from __future__ import annotations
 
-import dataclasses
 from collections.abc import Awaitable, Callable
 from typing import Final, TypeVar
 
@@ -64,7 +63,7 @@ async def note_repair(backend: TxnBackend, description: Description, indexes: fr
     async def note(txn: AsyncTransaction) -> None:
         row = CatalogRow.decode(await txn.get(key))
         if row.description == digest_of(description):
-            row.memory = dataclasses.replace(row.memory, unrepaired=row.memory.unrepaired - indexes)
+            row.memory = row.memory._replace(unrepaired=row.memory.unrepaired - indexes)
             await txn.put(key, row.encode())
 
     await run_repeatable(backend, note)

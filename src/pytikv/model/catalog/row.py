@@ -99,7 +99,7 @@ class CatalogRow:
         """Return the value to store."""
         states = sorted(self.indexes.items())
         held: dict[str, Any] = {
-            "indexes": {name: state for name, state in states if not marked_version(name)},
+            "indexes": dict(sorted(self.index_states.items())),
             "since": dict(sorted(self.since.items())),
             "work": {name: at.hex() for name, at in sorted(self.work.items())},
             "rows": self.rows,
@@ -111,7 +111,12 @@ class CatalogRow:
             "description": self.description,
             "memory": self.memory.encode(),
         }
-        return json.dumps(held | without_empty(optional) | self.unknown).encode()
+        return json.dumps(held | without_empty(optional) | self.unknown, default=sorted).encode()
+
+    @property
+    def index_states(self) -> dict[str, str]:
+        """Like `indexes`, without the version marks."""
+        return {name: state for name, state in self.indexes.items() if not marked_version(name)}
 
     def live(self) -> list[str]:
         """Return the indexes and marks that every writer must maintain."""

@@ -37,7 +37,7 @@ def field_notes(cls: Any, name: str) -> list[Any]:
 
 
 def note_words(notes: Iterable[Any], owner: type) -> dict[str, Any]:
-    """Translate the arguments of `Annotated` into keywords of a JSON Schema."""
+    """Translate the arguments of `Annotated` into keywords for `with_words`."""
     limits: dict[str, Any] = {}
     others: list[Any] = []
     for note in _flattened(notes):
@@ -51,9 +51,7 @@ def note_words(notes: Iterable[Any], owner: type) -> dict[str, Any]:
         else:
             others.append(note)
 
-    words: dict[str, Any] = {}
-    if limits:
-        words[LIMITS] = dict(sorted(limits.items()))
+    words = {LIMITS: dict(sorted(limits.items()))}
     if others:
         words[CODE] = {"annotations": fingerprint(others, owner)}
     return words
@@ -113,10 +111,7 @@ def _config(cls: Any) -> Any:
 
 def field_code(cls: Any, name: str) -> dict[str, str]:
     """Return the fingerprints of the validators, serializers and descriptor of one field."""
-    parts: dict[str, list[Any]] = {}
-    for kind, decorator in _decorators(cls, _OF_FIELDS):
-        if name in decorator.info.fields or "*" in decorator.info.fields:
-            parts.setdefault(kind, []).append(_decorated(decorator))
+    parts = _decorated(cls, _OF_FIELDS, name)
     member = inspect.getattr_static(cls, name, None)
     if hasattr(type(member), "__get__") and (isinstance(member, property) or not is_library(type(member))):
         parts["descriptor"] = [member]
@@ -125,9 +120,7 @@ def field_code(cls: Any, name: str) -> dict[str, str]:
 
 def class_code(cls: Any) -> dict[str, str]:
     """Return the fingerprints of the methods and settings of a record or an enumeration that a read depends on."""
-    parts: dict[str, list[Any]] = {}
-    for kind, decorator in _decorators(cls, _OF_RECORDS):
-        parts.setdefault(kind, []).append(_decorated(decorator))
+    parts = _decorated(cls, _OF_RECORDS, None)
     for name, method in _read_methods(cls):
         parts.setdefault(name, []).append(method)
     for name, value in (_config(cls) or {}).items():
@@ -139,15 +132,17 @@ def class_code(cls: Any) -> dict[str, str]:
     return {label: fingerprint(one, cls) for label, one in sorted(parts.items())}
 
 
-def _decorators(cls: Any, kinds: Iterable[str]) -> Iterator[tuple[str, Any]]:
+def _decorated(cls: Any, kinds: Iterable[str], field: str | None) -> dict[str, list[Any]]:
+    """Return pydantic's validators and serializers of a field, or of the whole class, each with its options."""
     held = getattr(cls, "__pydantic_decorators__", None)
+    parts: dict[str, list[Any]] = {}
     for kind in kinds:
-        for decorator in getattr(held, kind, {}).values():
-            yield "serializers" if kind.endswith("serializers") else "validators", decorator
-
-
-def _decorated(decorator: Any) -> list[Any]:
-    return [decorator.func, getattr(decorator.info, "mode", None), getattr(decorator.info, "when_used", None)]
+        label = "serializers" if kind.endswith("serializers") else "validators"
+        for one in getattr(held, kind, {}).values():
+            if field is None or field in one.info.fields or "*" in one.info.fields:
+                options = getattr(one.info, "mode", None), getattr(one.info, "when_used", None)
+                parts.setdefault(label, []).append([one.func, *options])
+    return parts
 
 
 def _read_methods(cls: type) -> Iterator[tuple[str, Any]]:

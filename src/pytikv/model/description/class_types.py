@@ -31,10 +31,10 @@ from pytikv.model.description.field_types import (
     with_words,
 )
 from pytikv.model.description.fingerprints import fingerprint, is_library
-from pytikv.model.description.stored_form import object_schema
+from pytikv.model.description.stored_form import object_schema, without_empty
 from pytikv.model.description.value import FieldDescription
 from pytikv.model.records.fields import ClassView, Field, classes_of, view_of
-from pytikv.model.records.hints import arms, class_of, is_model, stored_value
+from pytikv.model.records.hints import arms, class_of, is_model, stored_value, wire_names_of
 from pytikv.model.records.plain import Plain, has_nan, model_form
 from pytikv.model.records.scalars import scalar_of
 
@@ -54,41 +54,37 @@ class _Within(NamedTuple):
 
 def described(view: ClassView, properties: abc.Mapping[str, Any]) -> dict[str, Any]:
     """Return the attributes of a `Description` that come from a class. `properties` has the hints of properties."""
-    return _ClassTypes(view.cls).of_table(view, properties)
+    words = _code_words(view.cls)
+    if (tag := _tag_field(view.cls)) is not None:
+        words["x-tag"] = {tag.name: tag.schema["enum"][0]}
+    known = _ClassTypes(view.cls)
+    within = _Within(view.cls, class_traits.extra_setting(view.cls, "ignore"))
+    fields = {field.name: field for field in known.fields(view, within)}
+    computed = {name: known.schema(hint, _Within(view.cls)) for name, hint in properties.items()}
+    return {"fields": fields, "class_words": words, "properties": computed, "definitions": known.definitions}
 
 
 class _ClassTypes:
     """Describes the types within one table's class, and collects the definitions of the nested records."""
 
     def __init__(self, cls: type) -> None:
-        self._definitions: dict[str, Schema] = {}
+        self.definitions: dict[str, Schema] = {}
         self._names: list[tuple[tuple[Any, str], str]] = []
         self._encode = Plain("json", cls).encode
 
-    def of_table(self, view: ClassView, properties: abc.Mapping[str, Any]) -> dict[str, Any]:
-        words = _code_words(view.cls)
-        if (tag := _tag_field(view.cls)) is not None:
-            words["x-tag"] = {tag.name: tag.schema["enum"][0]}
-        within = _Within(view.cls, class_traits.extra_setting(view.cls, "ignore"))
-        fields = {field.name: field for field in self._fields(view, within)}
-        computed = {name: self._schema(hint, _Within(view.cls)) for name, hint in properties.items()}
-        return {"fields": fields, "class_words": words, "properties": computed, "definitions": self._definitions}
-
     # --- records ------------------------------------------------------------------------------------------------------
 
-    def _fields(self, view: ClassView, within: _Within) -> list[FieldDescription]:
-        cls: Any = view.cls
-        names = [field.name for field in view.fields]
-        stored_names = getattr(cls, "__struct_encode_fields__", names)
+    def fields(self, view: ClassView, within: _Within) -> list[FieldDescription]:
+        """Describe the fields of a record."""
         # Unlike a pydantic model, a struct does not pass its setting on.
         if view.kind == "struct":
             within = within._replace(extra="ignore")
-        pairs = zip(view.fields, stored_names, strict=True)
-        return [self._field(view, field, stored, within._replace(owner=cls)) for field, stored in pairs]
+        renamed, within = wire_names_of(view.cls), within._replace(owner=view.cls)
+        return [self._field(view, field, renamed.get(field.name, field.name), within) for field in view.fields]
 
     def _field(self, view: ClassView, field: Field, stored_name: str, within: _Within) -> FieldDescription:
         cls: Any = view.cls
-        schema = self._schema(field.hint, within, class_traits.field_notes(cls, field.name))
+        schema = self.schema(field.hint, within, class_traits.field_notes(cls, field.name))
         default, code = self._default(cls, field)
         if is_model(cls) and field.name in model_form(cls, False).encoded:
             # A serializer decides what is stored for such a field.
@@ -123,30 +119,29 @@ class _ClassTypes:
     def _record(self, arm: Any, view: ClassView, within: _Within) -> Schema:
         cls: Any = view.cls
         if is_model(cls) and cls.__pydantic_root_model__:
-            (root,) = self._fields(view, within)
+            (root,) = self.fields(view, within)
             # The serializer of a root model is not needed to read it.
-            return with_words(
-                root.schema.get(DECLARED, root.schema), {CODE: class_traits.class_code(cls) | dict(root.code)}
-            )
+            schema = root.schema.get(DECLARED, root.schema)
+            return with_words(schema, {CODE: class_traits.class_code(cls) | dict(root.code)})
         if view.kind == "named tuple":
             generic = {"x-generic": True} if typing.get_args(arm) else {}
-            return _positional(self._fields(view, within)) | _code_words(cls) | generic
+            return _positional(self.fields(view, within)) | _code_words(cls) | generic
 
         extra = class_traits.extra_setting(cls, within.extra)
         # The arguments of a generic class need not be hashable.
         name = next((name for key, name in self._names if key == (arm, extra)), None)
         if name is None:
             name = cls.__name__
-            while name in self._definitions:
+            while name in self.definitions:
                 name += "_"
             self._names.append(((arm, extra), name))
-            self._definitions[name] = {}  # takes the name, since the class may contain itself
-            self._definitions[name] = self._definition(view, extra)
+            self.definitions[name] = {}  # takes the name, since the class may contain itself
+            self.definitions[name] = self._definition(view, extra)
         return {"$ref": REFERENCE + name}
 
     def _definition(self, view: ClassView, extra: str) -> Schema:
         cls: Any = view.cls
-        fields = self._fields(view, _Within(cls, extra))
+        fields = self.fields(view, _Within(cls, extra))
         if (tag := _tag_field(cls)) is not None:
             fields.insert(0, tag)
         if view.kind == "struct" and cls.__struct_config__.array_like:
@@ -158,7 +153,8 @@ class _ClassTypes:
 
     # --- types --------------------------------------------------------------------------------------------------------
 
-    def _schema(self, hint: Any, within: _Within, notes: abc.Sequence[Any] = ()) -> Schema:
+    def schema(self, hint: Any, within: _Within, notes: abc.Sequence[Any] = ()) -> Schema:
+        """Describe a type. `notes` are further arguments of `Annotated` for it."""
         own = [pair for pair in _annotated_arms(hint, tuple(notes)) if pair[0] is not msgspec.UnsetType]
         if any(arm in within.types for arm, _ in own):
             return {}
@@ -168,7 +164,7 @@ class _ClassTypes:
             if schema != NULL or len(own) == 1:
                 schema = with_words(schema, class_traits.note_words(of_arm, within.owner))
             found += schema.get("anyOf", [schema])
-        return union(ranked(found) or [{}])
+        return union(ranked(found))
 
     def _arm(self, arm: Any, within: _Within) -> Schema:
         if typing.get_origin(arm) is typing.Literal:
@@ -195,7 +191,7 @@ class _ClassTypes:
             return {"type": "string", **_class_words(cls)}
 
         arguments = typing.get_args(arm)
-        inner = [self._schema(one, within) for one in arguments if one is not ...]
+        inner = [self.schema(one, within) for one in arguments if one is not ...]
         if not issubclass(cls, abc.Collection):
             if inner:
                 return {**_class_words(cls), DECLARED: {"type": "array", "prefixItems": inner}}
@@ -226,15 +222,13 @@ class _ClassTypes:
         plain = list(map(stored_value, values))
         listed = [value for value in plain if type(value) in (bool, int, float, str) and not has_nan(value)]
         unlisted = [value for value in plain if not any(value is one for one in listed)]
-        found = [self._schema(type(value), within) for value in unlisted]
+        found = [self.schema(type(value), within) for value in unlisted]
         if listed:
             found.append({"enum": listed})
-        words: dict[str, Any] = {}
-        if members := {one.name: self._member_value(one) for one in values if isinstance(one, enum.Enum)}:
-            words[MEMBERS] = members
+        words = {MEMBERS: {one.name: self._member_value(one) for one in values if isinstance(one, enum.Enum)}}
         if others := [value for value in unlisted if value is not None]:
             words[CODE] = {"values": fingerprint(others)}
-        return with_words(union(found or [{}]), words)
+        return with_words(union(found), words)
 
 
 def _annotated_arms(hint: Any, notes: tuple[Any, ...]) -> Iterator[tuple[Any, tuple[Any, ...]]]:
@@ -309,8 +303,7 @@ def _positional(fields: list[FieldDescription]) -> dict[str, Any]:
 
 
 def _code_words(cls: type) -> dict[str, Any]:
-    code = class_traits.class_code(cls)
-    return {CODE: code} if code else {}
+    return without_empty({CODE: class_traits.class_code(cls)})
 
 
 def _tag_field(cls: Any) -> FieldDescription | None:

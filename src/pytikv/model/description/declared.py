@@ -15,16 +15,10 @@ from pytikv.model.storage.upgrades import Upgrade, UpgradeFunction
 
 
 def describer(
-    schema: TableSchema,
-    records: Records[Any],
-    codec: RowCodec[Any],
-    *,
-    compress: bool,
-    upgrades: Mapping[int, UpgradeFunction],
-    revision: str | None,
-    ids: str | None,
+    schema: TableSchema, records: Records[Any], codec: RowCodec[Any], options: Mapping[str, Any]
 ) -> Callable[[], Description]:
-    """Return a function that describes a table, from the checked parts of its declaration."""
+    """Return a function that describes a table, from its checked parts and the arguments of its `Table`."""
+    upgrades, ids = options["upgrade"], options["ids"]
     # Tables of protobuf messages work without msgspec. The imports are not later, because a request must not wait.
     if records.kind == "protobuf":
         from pytikv.model.description.message_types import described
@@ -37,7 +31,7 @@ def describer(
         key=schema.key,
         shards=schema.shards,
         codec=codec.name,
-        compress=compress,
+        compress=bool(options["compress"]),
         has_extras=records.has_extras,
         indexes={
             name: IndexDescription(name, one.parts, one.is_unique, one.covering, one.each, one.where is not None)
@@ -48,8 +42,8 @@ def describer(
         version=codec.version,
         upgrades=tuple(sorted(upgrades)),
         renamed=codec.renamed,
-        revision=revision,
-        ids=ids,
+        revision=options["revision"],
+        ids=None if ids is None else ids.blocks.name,
         changes={
             str(version): tuple(sorted(one.changes))
             for version, one in sorted(upgrades.items())

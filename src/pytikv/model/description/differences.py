@@ -110,9 +110,9 @@ def _of_upgrades(stored: Description, declared: Description, evidence: Evidence)
 
 
 def _of_upgrade_code(stored: Description, declared: Description, evidence: Evidence) -> Iterator[Difference]:
-    before = {**evidence.memory.upgrade_code, **stored.code}
+    before = {**evidence.memory.upgrade_code, **stored.upgrade_code}
     for label in changed_labels(before, declared.code):
-        if label.startswith("upgrade ") and label in before and label in declared.code:
+        if label in before and label in declared.code:
             reason = (
                 f"the code of {label} has changed, and the rows that it has converted keep their values: to correct "
                 "them, raise the version and add another upgrade"

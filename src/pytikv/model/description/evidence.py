@@ -2,12 +2,11 @@
 
 from __future__ import annotations
 
-import dataclasses
 from collections.abc import Collection, Iterator, Mapping
-from typing import Any
+from typing import Any, NamedTuple
 
 from pytikv.model.description.field_types import Schema, record_name
-from pytikv.model.description.matching import arms_of, tags_of
+from pytikv.model.description.matching import arms_of, has_other_tag, tags_of
 from pytikv.model.description.memory import Memory
 from pytikv.model.description.value import Description
 
@@ -15,11 +14,10 @@ Place = tuple[str, str]
 """The name of a declared record, and the stored name of one of its fields."""
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
-class Evidence:
+class Evidence(NamedTuple):
     """The facts for one comparison. The defaults stand for a table about whose rows nothing is known."""
 
-    memory: Memory = dataclasses.field(default_factory=Memory)
+    memory: Memory = Memory()
     former_names: Collection[str] = ()
     """The old names that any release has declared for a field that the class has."""
     oldest_version: int = 0
@@ -41,9 +39,9 @@ class Evidence:
     """The covered fields of the indexes in which the sample has wrong entries."""
     unbuilt: Collection[str] = ()
     """The declared indexes that queries cannot use yet."""
-    changed: Mapping[str, str] = dataclasses.field(default_factory=dict)
+    changed: Mapping[str, str] = {}
     """The indexes whose entries belong to another declaration, each with the difference."""
-    blocked: Mapping[str, str] = dataclasses.field(default_factory=dict)
+    blocked: Mapping[str, str] = {}
     """The indexes in use that the declaration cannot maintain, each with the reason."""
 
     def all_rows_store(self, record: str, stored_name: str) -> bool:
@@ -68,15 +66,12 @@ def records_within(description: Description, schema: Schema, value: Any) -> Iter
         return
     for arm in arms_of(schema):
         definition = description.definitions.get(record_name(arm), arm)
-        if "properties" in definition and _may_be(definition, value):
-            assert isinstance(value, dict)
+        if "properties" in definition and isinstance(value, dict):
+            if has_other_tag(value, tags_of(definition)):
+                continue
             yield record_name(arm), value
         for inner, part in _parts(definition, value):
             yield from records_within(description, inner, part)
-
-
-def _may_be(definition: Schema, value: Any) -> bool:
-    return isinstance(value, dict) and all(value.get(name, tag) == tag for name, tag in tags_of(definition).items())
 
 
 def _parts(definition: Schema, value: Any) -> list[tuple[Schema, Any]]:
@@ -86,6 +81,4 @@ def _parts(definition: Schema, value: Any) -> list[tuple[Schema, Any]]:
         return list(zip(types, value, strict=False))
     if "properties" not in definition:
         return [(definition.get("additionalProperties", {}), part) for part in value.values()]
-    if not _may_be(definition, value):
-        return []
     return [(member, value[name]) for name, member in definition["properties"].items() if name in value]

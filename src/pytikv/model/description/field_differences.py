@@ -66,7 +66,7 @@ class _Judge:
         if old.get("additionalProperties") == new.get("additionalProperties"):
             return
         retired = self._evidence.memory.retired.get(record.old_name, frozenset())
-        has_others = old.get("additionalProperties") or retired - {field.identity for field in record.new_fields}
+        has_others = old.get("additionalProperties") or retired - record.new_fields.keys()
         if (_forbids(new) and has_others) or (_forbids(old) and new.get("additionalProperties")):
             reason = "one release forbids extra fields, and the rows of another may have some"
             yield Difference(Change.FIELD_FORBIDDEN, record.name, reason)

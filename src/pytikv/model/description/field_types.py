@@ -42,9 +42,9 @@ _TELLING: Final = ("type", "format", "contentEncoding")
 
 
 def union(arms: list[Schema]) -> Schema:
-    """Return the type that allows the values of all `arms`, whatever their order."""
+    """Return the type that allows the values of all `arms`, whatever their order. Without any, it allows all."""
     distinct = {json.dumps(arm, sort_keys=True): arm for arm in arms}
-    if "{}" in distinct:
+    if "{}" in distinct or not distinct:
         return {}
     ordered = [distinct[text] for text in sorted(distinct, key=lambda text: (distinct[text] == NULL, text))]
     return ordered[0] if len(ordered) == 1 else {"anyOf": ordered}

@@ -72,8 +72,6 @@ def _cells(function: types.FunctionType) -> dict[str, Any]:
 def source_text(function: types.FunctionType) -> str | None:
     """Return the syntax tree of a function as a text that is the same in each Python. None: it has no source."""
     code, module = function.__code__, _module_of(function)
-    if module is None:
-        return None
     nodes = [node for node in module.functions.get(code.co_firstlineno, ()) if _is_source_of(node, code)]
     if not nodes:
         return None
@@ -85,7 +83,7 @@ def source_text(function: types.FunctionType) -> str | None:
 def assignment_text(function: types.FunctionType, name: str) -> str | None:
     """Like `source_text`, for the value that the function's module assigns to a name."""
     module = _module_of(function)
-    if module is None or name not in module.assigned or name in function.__code__.co_freevars:
+    if name not in module.assigned or name in function.__code__.co_freevars:
         return None
     # A constant may be computed from other constants.
     names = [name]
@@ -97,8 +95,7 @@ def assignment_text(function: types.FunctionType, name: str) -> str | None:
 
 def changed_names(function: types.FunctionType) -> set[str]:
     """Return the variables and attributes that the functions of a function's module change, such as a cache."""
-    module = _module_of(function)
-    return set() if module is None else module.changed
+    return _module_of(function).changed
 
 
 def _changed_by(node: ast.AST) -> list[str]:
@@ -135,21 +132,22 @@ class _Module:
         return {name for node in nodes for name in _changed_by(node)}
 
 
-def _module_of(function: types.FunctionType) -> _Module | None:
+def _module_of(function: types.FunctionType) -> _Module:
+    """Return the source file of a function. It is empty if there is none that can be parsed."""
     path = function.__code__.co_filename
     # Python 3.13 keeps the text of `python -c` under this name, which all generated functions have too.
     if path == "<string>":
-        return None
+        return _parsed("")
     linecache.checkcache(path)
     return _parsed("".join(linecache.getlines(path, function.__globals__)))
 
 
 @functools.lru_cache(maxsize=8)
-def _parsed(source: str) -> _Module | None:
+def _parsed(source: str) -> _Module:
     try:
         return _Module(ast.parse(source))
     except (SyntaxError, ValueError, RecursionError):
-        return None
+        return _Module(ast.Module([], []))
 
 
 def _is_source_of(node: _Function, code: types.CodeType) -> bool:

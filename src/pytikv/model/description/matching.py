@@ -17,6 +17,8 @@ from pytikv.model.records.renames import names_for
 
 FieldPair = tuple[FieldDescription, FieldDescription]
 """One field, as it is stored and as it is declared."""
+Fields = Mapping[str, FieldDescription]
+"""The fields of a record by their `identity`."""
 
 TOP: Final = ""
 """The record name that is used for the table's own class."""
@@ -36,25 +38,17 @@ class RecordMatch(NamedTuple):
     new_name: str
     old: Schema
     new: Schema
-    old_fields: list[FieldDescription]
-    new_fields: list[FieldDescription]
+    old_fields: Fields
+    new_fields: Fields
     pairs: list[FieldPair]
+    removed: list[FieldDescription]
+    """The fields that only the stored description has."""
+    added: list[FieldDescription]
+    """The fields that only the declaration has."""
     is_ambiguous: bool = False
     """Whether it is in a union with other records, and only their fields tell them apart."""
     may_be_added: bool = False
     """Whether an update can add such a record to a stored row, as to a list. The row then keeps its version."""
-
-    @property
-    def added(self) -> list[FieldDescription]:
-        """The fields that only the declaration has."""
-        known = {new.name for _, new in self.pairs}
-        return [field for field in self.new_fields if field.name not in known]
-
-    @property
-    def removed(self) -> list[FieldDescription]:
-        """The fields that only the stored description has."""
-        kept = {old.name for old, _ in self.pairs}
-        return [field for field in self.old_fields if field.name not in kept]
 
     def name_of(self, field: FieldDescription) -> str:
         """Return the name of one of its fields for a message."""
@@ -117,6 +111,11 @@ def tags_of(record: Schema) -> dict[str, Any]:
     return {name: member["enum"][0] for name, member in members.items() if len(member.get("enum", ())) == 1}
 
 
+def has_other_tag(stored: Mapping[str, Any], tags: Mapping[str, Any]) -> bool:
+    """Tell whether a stored record contradicts a result of `tags_of`."""
+    return any(stored.get(name, tag) != tag for name, tag in tags.items())
+
+
 class Matching:
     """The matched records and fields of two descriptions. `top` is the table's class, and the first of `records`."""
 
@@ -124,9 +123,9 @@ class Matching:
         self.stored = stored
         self.declared = declared
         self.fields: list[FieldMatch] = []
-        old, new = list(stored.fields.values()), list(declared.fields.values())
-        pairs = _pairs(old, new, stored.renames, declared.renames)
-        self.top = RecordMatch("", (), TOP, TOP, stored.class_words, declared.class_words, old, new, pairs)
+        old, new = _by_identity(stored.fields.values()), _by_identity(declared.fields.values())
+        paired = _paired(old, new, stored.renames, declared.renames)
+        self.top = RecordMatch("", (), TOP, TOP, stored.class_words, declared.class_words, old, new, *paired)
         self.records = [self.top]
         self._seen: set[tuple[str, str, str]] = set()
         # The list grows while its records are compared.
@@ -135,14 +134,6 @@ class Matching:
                 field = FieldMatch(record, *pair, [], [])
                 self.fields.append(field)
                 self._match_types(field, field.old.schema, field.new.schema)
-
-    @property
-    def has_same_names(self) -> bool:
-        """Whether both descriptions store the same fields under the same names."""
-        return all(
-            {field.identity for field in one.old_fields} == {field.identity for field in one.new_fields}
-            for one in self.records
-        )
 
     def name_changes(self) -> Iterator[NameChange]:
         """Yield the fields that lose one of their names, or have them in another order."""
@@ -226,30 +217,29 @@ class Matching:
             return
         self._seen.add((field.path[0], old_name, new_name))
         old, new = self.stored.definitions[old_name], self.declared.definitions[new_name]
-        before, after = fields_in(old), fields_in(new)
-        pairs = _pairs(before, after, {}, {})
-        match = RecordMatch(field.name, field.path, old_name, new_name, old, new, before, after, pairs, is_ambiguous)
+        before, after = _by_identity(fields_in(old)), _by_identity(fields_in(new))
+        paired = _paired(before, after, {}, {})
+        match = RecordMatch(field.name, field.path, old_name, new_name, old, new, before, after, *paired, is_ambiguous)
         is_in_every_row = field.old.is_required and "$ref" in field.old.schema and not field.record.may_be_added
         self.records.append(match._replace(may_be_added=not is_in_every_row))
 
 
-def _pairs(
-    stored: Iterable[FieldDescription],
-    declared: Iterable[FieldDescription],
-    old_renames: Mapping[str, str],
-    new_renames: Mapping[str, str],
-) -> list[FieldPair]:
-    """Match fields by their numbers or stored names, and the remaining ones by the renames of either release."""
-    left = {field.identity: field for field in stored}
-    pairs, unmatched = [], []
-    for new in declared:
-        if old := left.pop(new.identity, None):
-            pairs.append((old, new))
-        else:
-            unmatched.append(new)
-    for new in unmatched:
-        names = {*names_for(new.identity, new_renames)}
-        old = next((one for one in left.values() if names & {*names_for(one.identity, old_renames)}), None)
+def _by_identity(fields: Iterable[FieldDescription]) -> Fields:
+    return {field.identity: field for field in fields}
+
+
+def _paired(
+    stored: Fields, declared: Fields, old_renames: Mapping[str, str], new_renames: Mapping[str, str]
+) -> tuple[list[FieldPair], list[FieldDescription], list[FieldDescription]]:
+    """Match fields by their numbers or stored names, and the remaining ones by the renames of either release.
+
+    Return the pairs, and the stored and the declared fields that are left over.
+    """
+    removed, added = dict(stored), dict(declared)
+    pairs = [(removed.pop(name), added.pop(name)) for name in declared if name in stored]
+    for new in list(added):
+        names = {*names_for(new, new_renames)}
+        old = next((one for one in removed if names & {*names_for(one, old_renames)}), None)
         if old is not None:
-            pairs.append((left.pop(old.identity), new))
-    return pairs
+            pairs.append((removed.pop(old), added.pop(new)))
+    return pairs, list(removed.values()), list(added.values())

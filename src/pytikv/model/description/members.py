@@ -9,6 +9,9 @@ from typing import Any, NamedTuple
 from pytikv.model.description.changes import Change, Difference
 from pytikv.model.description.field_types import MEMBERS, Schema
 
+_Names = dict[str, list[str]]
+"""The names of each stored value, aliases last. The keys are JSON, in which 1 and true differ."""
+
 
 class Move(NamedTuple):
     """A stored value or a position that now means another member."""
@@ -17,9 +20,8 @@ class Move(NamedTuple):
     text: str
 
 
-def _names(arm: Schema) -> dict[str, list[str]]:
-    """Return the names of each stored value, aliases last. The keys are JSON, in which 1 and true differ."""
-    names: dict[str, list[str]] = {json.dumps(value): [] for value in arm.get("enum", ())}
+def _names(arm: Schema) -> _Names:
+    names: _Names = {json.dumps(value): [] for value in arm.get("enum", ())}
     for name, value in arm.get(MEMBERS, {}).items():
         names.setdefault(json.dumps(value), []).append(name)
     return names
@@ -74,7 +76,7 @@ def reused_values(name: str, others: Mapping[str, Any], new: Schema) -> Iterator
     return _of_names(name, new, _names({MEMBERS: others}), _names(new))
 
 
-def _of_values(name: str, before: dict[str, list[str]], after: dict[str, list[str]]) -> Iterator[Difference]:
+def _of_values(name: str, before: _Names, after: _Names) -> Iterator[Difference]:
     if removed := _listed(before, after):
         reason = f"no longer has {removed}, so this release cannot read a row with it: first convert such rows"
         yield Difference(Change.MEMBER_REMOVED, name, reason)
@@ -83,15 +85,13 @@ def _of_values(name: str, before: dict[str, list[str]], after: dict[str, list[st
         yield Difference(Change.MEMBER_ADDED, name, reason)
 
 
-def _listed(own: dict[str, list[str]], other: dict[str, list[str]]) -> str:
+def _listed(own: _Names, other: _Names) -> str:
     return ", ".join(
         names[0] if names else repr(json.loads(value)) for value, names in own.items() if value not in other
     )
 
 
-def _of_names(
-    name: str, new: Schema, before: dict[str, list[str]], after: dict[str, list[str]]
-) -> Iterator[Difference]:
+def _of_names(name: str, new: Schema, before: _Names, after: _Names) -> Iterator[Difference]:
     renamed = [value for value, names in before.items() if value in after and names[:1] != after[value][:1]]
     # A string value shows its own meaning, and so does a name that is kept as an alias.
     replaced = [

@@ -6,14 +6,13 @@ they do not know, and replace a description whole.
 
 from __future__ import annotations
 
-import dataclasses
-from collections.abc import Callable, Iterable, Mapping
-from typing import Any, Final
+from collections.abc import Iterable, Mapping
+from typing import Any, Final, NamedTuple
 
 from pytikv.model.description.field_types import MEMBERS, Schema
 from pytikv.model.description.index_code import recoded_indexes
 from pytikv.model.description.matching import TOP, FieldMatch, Matching
-from pytikv.model.description.stored_form import digest_of
+from pytikv.model.description.stored_form import digest_of, without_empty
 from pytikv.model.description.value import Description, FieldDescription
 from pytikv.model.records.renames import names_for
 
@@ -23,15 +22,12 @@ Names = Mapping[str, frozenset[str]]
 """Stored names or protobuf numbers of fields, by the name of their record in the stored description."""
 
 
-@dataclasses.dataclass(frozen=True)
-class Memory:
+class Memory(NamedTuple):
     """The past of one table.
 
     Attributes:
         retired: The names that fields have had. Rows and backups may still have values under them.
         upgrades: The versions whose rows need an upgrade function.
-        reshaped: The highest version that added or removed a field. A row of a higher version stores all described
-            fields. None: the description's own version.
         undescribed: The fields that programs have written since the description was stored, and that it lacks.
         ignores_expiry: Whether such a program does not expire rows as described.
         writers: The digests of the first few such programs.
@@ -41,29 +37,36 @@ class Memory:
         members: The members that such programs have added to enumerations, with their stored values, by `_place`.
         former_members: Like `members`, those that the description no longer has. Rows may still have their values.
         upgrade_code: The fingerprints of the upgrades that may have converted rows, as in `Description.code`.
+        reshaped: The highest version that added or removed a field. A row of a higher version stores all described
+            fields. None: the description's own version.
     """
 
-    retired: Names = dataclasses.field(default_factory=dict)
+    retired: Mapping[str, frozenset[str]] = {}
     upgrades: frozenset[int] = frozenset()
-    reshaped: int | None = None
-    undescribed: Names = dataclasses.field(default_factory=dict)
+    undescribed: Mapping[str, frozenset[str]] = {}
     ignores_expiry: bool = False
     writers: frozenset[str] = frozenset()
     recoded: frozenset[str] = frozenset()
     unrepaired: frozenset[str] = frozenset()
-    members: Mapping[str, Mapping[str, Any]] = dataclasses.field(default_factory=dict)
-    former_members: Mapping[str, Mapping[str, Any]] = dataclasses.field(default_factory=dict)
-    upgrade_code: Mapping[str, str] = dataclasses.field(default_factory=dict)
+    members: Mapping[str, Mapping[str, Any]] = {}
+    former_members: Mapping[str, Mapping[str, Any]] = {}
+    upgrade_code: Mapping[str, str] = {}
+    reshaped: int | None = None
 
     @staticmethod
     def decode(held: Mapping[str, Any]) -> Memory:
         """Read the memory from its member of the catalog row."""
-        given = {name: read(held[name]) for name, (read, _) in _STORED.items() if name in held}
-        return Memory(**given, reshaped=held.get("reshaped"))
+        given = {name: held[name] for name in Memory._fields if name in held}
+        for name in given.keys() & {"upgrades", "writers", "recoded", "unrepaired"}:
+            given[name] = frozenset(given[name])
+        for name in given.keys() & {"retired", "undescribed"}:
+            given[name] = _joined(given[name].items())
+        return Memory(**given)
 
     def encode(self) -> dict[str, Any]:
-        """Return the member of the catalog row."""
-        held = {name: write(getattr(self, name)) for name, (_, write) in _STORED.items() if getattr(self, name)}
+        """Return the member of the catalog row, which stores its sets as sorted lists."""
+        held = without_empty(self._asdict())
+        # Version 0 is not the same as none.
         if self.reshaped is not None:
             held["reshaped"] = self.reshaped
         return held
@@ -86,18 +89,16 @@ class Memory:
         pairs, renames = matching.top.pairs, stored.renames
         new_names = [new.identity for old, new in pairs if new.identity not in names_for(old.identity, renames)]
         expiry = [new.name for old, new in pairs if old.name == stored.expires]
-        return Memory(
-            _joined([*self.retired.items(), (TOP, writer.renamed)]),
-            self.upgrades.union(writer.upgrades),
-            self._reshaped(matching),
-            _joined([*self.undescribed.items(), *added, (TOP, new_names)]),
-            self.ignores_expiry or (stored.expires is not None and expiry != [writer.expires]),
-            self.writers | {digest_of(writer)} if len(self.writers) < _MAX_WRITERS else self.writers,
-            self.recoded | recoded_indexes(matching),
-            self.unrepaired,
-            self._members_after(matching),
-            self.former_members,
-            {**_upgrade_code(writer), **self.upgrade_code},
+        return self._replace(
+            retired=_joined([*self.retired.items(), (TOP, writer.renamed)]),
+            upgrades=self.upgrades.union(writer.upgrades),
+            undescribed=_joined([*self.undescribed.items(), *added, (TOP, new_names)]),
+            ignores_expiry=self.ignores_expiry or (stored.expires is not None and expiry != [writer.expires]),
+            writers=self.writers | {digest_of(writer)} if len(self.writers) < _MAX_WRITERS else self.writers,
+            recoded=self.recoded | recoded_indexes(matching),
+            members=self._members_after(matching),
+            upgrade_code={**writer.upgrade_code, **self.upgrade_code},
+            reshaped=self._reshaped(matching),
         )
 
     def with_members(self, field: FieldMatch, arm: Schema) -> Schema:
@@ -137,19 +138,21 @@ class Memory:
 
     def after_storing(self, stored: Description | None, declared: Description) -> Memory:
         """Return the memory after a description has replaced the `stored` one, which may be the same."""
-        unrepaired = self.to_repair(stored, declared)
-        code = {**self.upgrade_code, **_upgrade_code(stored or declared), **_upgrade_code(declared)}
+        before = stored or declared
+        kept = Memory(
+            upgrades=self.upgrades.union(before.upgrades, declared.upgrades),
+            unrepaired=self.to_repair(stored, declared),
+            upgrade_code={**self.upgrade_code, **before.upgrade_code, **declared.upgrade_code},
+        )
         if stored is None:
-            retired = _joined([*self.retired.items(), (TOP, declared.renamed)])
-            return Memory(retired, self.upgrades.union(declared.upgrades), unrepaired=unrepaired, upgrade_code=code)
+            return kept._replace(retired=_joined([*self.retired.items(), (TOP, declared.renamed)]))
 
         matching = Matching(stored, declared)
-        upgrades = self.upgrades.union(stored.upgrades, declared.upgrades)
         reshaped = self._reshaped(matching)
         if reshaped is None and declared.version != stored.version:
             reshaped = stored.version
-        retired, former = self._retired_after(matching, self.undescribed), self._former_members(matching)
-        return Memory(retired, upgrades, reshaped, unrepaired=unrepaired, former_members=former, upgrade_code=code)
+        retired = self._retired_after(matching, self.undescribed)
+        return kept._replace(retired=retired, former_members=self._former_members(matching), reshaped=reshaped)
 
     def removed_names(self, stored: Description, declared: Description) -> Names:
         """Return the retired names that a declaration does not store, by the names of its records."""
@@ -158,7 +161,7 @@ class Memory:
         retired = self._retired_after(matching, undescribed={})
         removed = {}
         for one in matching.records:
-            own = {*(field.identity for field in one.new_fields), *(() if one.path else declared.renamed)}
+            own = {*one.new_fields, *(() if one.path else declared.renamed)}
             removed[one.new_name] = retired.get(one.new_name, frozenset()) - own
         return _joined(removed.items())
 
@@ -167,14 +170,14 @@ class Memory:
         matched = {name for one in matching.records for name in (one.old_name, one.new_name)}
         gone: list[tuple[str, Iterable[str]]] = [pair for pair in self.retired.items() if pair[0] not in matched]
         for one in matching.records:
-            known = {*(field.identity for field in one.old_fields), *undescribed.get(one.old_name, ())}
-            gone.append((one.new_name, known - {field.identity for field in one.new_fields}))
+            known = {*one.old_fields, *undescribed.get(one.old_name, ())}
+            gone.append((one.new_name, known - one.new_fields.keys()))
             gone.append((one.new_name, self.retired.get(one.old_name, ())))
         gone.append((TOP, [*matching.stored.renamed, *matching.declared.renamed]))
         return _joined(gone)
 
     def _reshaped(self, matching: Matching) -> int | None:
-        if matching.has_same_names:
+        if all(one.old_fields.keys() == one.new_fields.keys() for one in matching.records):
             return self.reshaped
         return max(self.reshaped_at(matching.stored), matching.declared.version)
 
@@ -185,35 +188,8 @@ def _place(record: str, field: FieldDescription, arm: Schema) -> str:
     return f"{record}.{field.identity}.{first}"
 
 
-def _upgrade_code(description: Description) -> dict[str, str]:
-    return {label: one for label, one in description.code.items() if label.startswith("upgrade ")}
-
-
 def _joined(pairs: Iterable[tuple[str, Iterable[str]]]) -> Names:
     joined: dict[str, frozenset[str]] = {}
     for record, names in pairs:
         joined[record] = joined.get(record, frozenset()).union(names)
-    return {record: names for record, names in joined.items() if names}
-
-
-def _names_of(held: Mapping[str, list[str]]) -> Names:
-    return _joined(held.items())
-
-
-def _sorted_names(names: Names) -> dict[str, list[str]]:
-    return {record: sorted(held) for record, held in sorted(names.items())}
-
-
-_STORED: Final[Mapping[str, tuple[Callable[[Any], Any], Callable[[Any], Any]]]] = {
-    "retired": (_names_of, _sorted_names),
-    "upgrades": (frozenset, sorted),
-    "undescribed": (_names_of, _sorted_names),
-    "ignores_expiry": (bool, bool),
-    "writers": (frozenset, sorted),
-    "recoded": (frozenset, sorted),
-    "unrepaired": (frozenset, sorted),
-    "members": (dict, dict),
-    "former_members": (dict, dict),
-    "upgrade_code": (dict, dict),
-}
-"""The attributes of a memory in their stored order, each with the functions that read and write its JSON."""
+    return {record: names for record, names in sorted(joined.items()) if names}

@@ -17,60 +17,53 @@ from pytikv.model.records.scalars import BY_CLASS
 def described(view: ClassView, properties: Mapping[str, Any]) -> dict[str, Any]:
     """Return the attributes of a `Description` that come from a message. The types of `properties` stay unknown."""
     cls: Any = view.cls
-    types = _MessageTypes()
+    definitions: dict[str, Schema] = {}
     return {
-        "fields": {field.name: field for field in types.fields(cls.DESCRIPTOR)},
+        "fields": {field.name: _field(field, definitions) for field in cls.DESCRIPTOR.fields},
         "properties": {name: {} for name in properties},
-        "definitions": types.definitions,
+        "definitions": definitions,
         "message": cls.DESCRIPTOR.full_name,
         "descriptor": _descriptor_set(cls.DESCRIPTOR),
     }
 
 
-class _MessageTypes:
-    """Describes the fields of messages, and collects the `definitions` of the nested ones."""
+def _field(field: Any, definitions: dict[str, Schema]) -> FieldDescription:
+    """Describe a field, and add the messages within it to `definitions`."""
+    code = {}
+    if field.has_default_value:
+        code["default"] = checksum(repr(field.default_value).encode())
+    # Setting a field clears the others of its oneof. An optional field is alone in one.
+    if field.containing_oneof is not None and len(field.containing_oneof.fields) > 1:
+        code["oneof"] = checksum(repr(sorted(one.number for one in field.containing_oneof.fields)).encode())
+    is_required = field.is_required if hasattr(field, "is_required") else field.label == field.LABEL_REQUIRED
+    if is_required:
+        code["required"] = "yes"
+    schema = _schema(field, definitions)
+    return FieldDescription(field.name, field.name, schema, number=field.number, code=code)
 
-    def __init__(self) -> None:
-        self.definitions: dict[str, Schema] = {}
 
-    def fields(self, message: Any) -> list[FieldDescription]:
-        """Describe the fields of a message's descriptor."""
-        return list(map(self._field, message.fields))
+def _schema(field: Any, definitions: dict[str, Schema]) -> Schema:
+    entry = field.message_type
+    if entry is not None and entry.GetOptions().map_entry:
+        keys, values = (_element(one, definitions) for one in entry.fields)
+        return {"type": "object", "additionalProperties": values, "x-keys": keys}
+    if is_repeated(field):
+        return {"type": "array", "items": _element(field, definitions)}
+    return union([_element(field, definitions), NULL]) if field.has_presence else _element(field, definitions)
 
-    def _field(self, field: Any) -> FieldDescription:
-        code = {}
-        if field.has_default_value:
-            code["default"] = checksum(repr(field.default_value).encode())
-        # Setting a field clears the others of its oneof. An optional field is alone in one.
-        if field.containing_oneof is not None and len(field.containing_oneof.fields) > 1:
-            code["oneof"] = checksum(repr(sorted(one.number for one in field.containing_oneof.fields)).encode())
-        is_required = field.is_required if hasattr(field, "is_required") else field.label == field.LABEL_REQUIRED
-        if is_required:
-            code["required"] = "yes"
-        schema = self._schema(field)
-        return FieldDescription(field.name, field.name, schema, number=field.number, code=code)
 
-    def _schema(self, field: Any) -> Schema:
-        entry = field.message_type
-        if entry is not None and entry.GetOptions().map_entry:
-            keys, values = map(self._element, entry.fields)
-            return {"type": "object", "additionalProperties": values, "x-keys": keys}
-        if is_repeated(field):
-            return {"type": "array", "items": self._element(field)}
-        return union([self._element(field), NULL]) if field.has_presence else self._element(field)
-
-    def _element(self, field: Any) -> Schema:
-        if field.message_type is None:
-            wire_type = descriptor_pb2.FieldDescriptorProto.Type.Name(field.type).removeprefix("TYPE_").lower()
-            schema: dict[str, Any] = {**BY_CLASS[protobuf_class(field)].schema, "x-protobuf": wire_type}
-            if field.enum_type is not None:
-                schema[MEMBERS] = {one.name: one.number for one in field.enum_type.values}
-            return schema
-        name = field.message_type.full_name
-        if name not in self.definitions:
-            self.definitions[name] = {}  # takes the name, since the message may contain itself
-            self.definitions[name] = object_schema(self.fields(field.message_type))
-        return {"$ref": REFERENCE + name}
+def _element(field: Any, definitions: dict[str, Schema]) -> Schema:
+    if field.message_type is None:
+        wire_type = descriptor_pb2.FieldDescriptorProto.Type.Name(field.type).removeprefix("TYPE_").lower()
+        schema: dict[str, Any] = {**BY_CLASS[protobuf_class(field)].schema, "x-protobuf": wire_type}
+        if field.enum_type is not None:
+            schema[MEMBERS] = {one.name: one.number for one in field.enum_type.values}
+        return schema
+    name = field.message_type.full_name
+    if name not in definitions:
+        definitions[name] = {}  # takes the name, since the message may contain itself
+        definitions[name] = object_schema(_field(one, definitions) for one in field.message_type.fields)
+    return {"$ref": REFERENCE + name}
 
 
 def _descriptor_set(message: Any) -> bytes:

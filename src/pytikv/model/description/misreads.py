@@ -92,8 +92,8 @@ def declared_changes(stored: Description, declared: Description) -> tuple[frozen
 def swapped_names(field: FieldMatch) -> str:
     """Describe a field that has the stored name or number of another one, or return an empty text."""
     old, new, record = field.old, field.new, field.record
-    has_old = any(one.name == old.name for one in record.new_fields)
-    had_new = any(one.name == new.name for one in record.old_fields)
+    has_old = any(one.name == old.name for one in record.new_fields.values())
+    had_new = any(one.name == new.name for one in record.old_fields.values())
     if old.name == new.name or not has_old or not had_new:
         return ""
     place = f"number {new.number}" if new.number else f"stored name {new.stored_name!r}"

@@ -67,9 +67,8 @@ def object_schema(fields: Iterable[FieldDescription]) -> dict[str, Any]:
             member["default"] = field.default[0]
         if field.name != field.stored_name:
             member["x-name"] = field.name
-        if field.number:
-            member["x-number"] = field.number
-        member |= without_empty({"x-absent": field.may_be_absent, "x-field-code": dict(field.code)})
+        words = {"x-number": field.number, "x-absent": field.may_be_absent, "x-field-code": dict(field.code)}
+        member |= without_empty(words)
         if field.is_required:
             required.append(field.stored_name)
     return {"type": "object", "properties": members, "required": required}

@@ -100,6 +100,11 @@ class Description:
         """Like `renamed`, with the stored names of the fields."""
         return stored_renames(self.renamed, {name: field.stored_name for name, field in self.fields.items()})
 
+    @property
+    def upgrade_code(self) -> dict[str, str]:
+        """The fingerprints in `code` that belong to upgrades."""
+        return {label: one for label, one in self.code.items() if label.startswith("upgrade ")}
+
     def alternatives(self, schema: Schema) -> list[Schema]:
         """Return the alternatives of one of the table's types. None of them is a union or a reference."""
         return alternatives(schema, self.definitions)

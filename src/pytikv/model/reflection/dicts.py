@@ -78,16 +78,14 @@ class DictBody(Body[Row]):
 
     def decode(self, bodies: list[bytes], renamed: Mapping[str, str]) -> Row:
         """See `Body.decode`."""
-        row: Row = self._filled(self._members(bodies))
-        return row
+        return self._filled(self._members(bodies))
 
     def as_stored(self, bodies: list[bytes]) -> Row:
         """Like `decode`, without defaults. Raises RowError."""
         try:
-            row: Row = self._unfilled(self._members(bodies))
+            return self._unfilled(self._members(bodies))
         except REFUSALS as error:
             raise self._records.error(f"has a stored row that cannot be read: {explained(error)}") from error
-        return row
 
     def decode_fields(self, bodies: list[bytes], renamed: Mapping[str, str], names: Iterable[str]) -> dict[str, Any]:
         """See `Body.decode_fields`."""

@@ -16,6 +16,7 @@ from typing import Any, Final, Literal
 import msgspec
 
 from pytikv.model.description.field_types import Schema, alternatives, scalar_in
+from pytikv.model.description.matching import has_other_tag, tags_of
 from pytikv.model.description.stored_form import fields_in
 from pytikv.model.description.value import FieldDescription
 
@@ -33,7 +34,7 @@ class TypedValues:
         self._definitions = definitions
         self._records: dict[int, Convert] = {}
 
-    def members(self, fields: Sequence[FieldDescription], *, fills: bool) -> Convert:
+    def members(self, fields: Sequence[FieldDescription], *, fills: bool) -> Callable[[Any], dict[str, Any]]:
         """Return a converter for the members of a record. `fills`: a field that is not stored gets its default."""
         converters = [(field, self._converter(field.schema)) for field in fields]
 
@@ -107,20 +108,15 @@ class TypedValues:
 
     def _record(self, arm: Schema) -> Convert:
         if id(arm) not in self._records:
-            fields = fields_in(arm)
-            self._records[id(arm)] = functools.partial(_record, fields, self.members(fields, fills=True))
+            members = self.members(fields_in(arm), fills=True)
+            self._records[id(arm)] = functools.partial(_record, set(arm.get("required", ())), tags_of(arm), members)
         return self._records[id(arm)]
 
 
-def _record(fields: Sequence[FieldDescription], members: Convert, stored: dict[str, Any]) -> Any:
+def _record(required: set[str], tags: Mapping[str, Any], members: Convert, stored: dict[str, Any]) -> Any:
     """Convert a record. Required fields and tags tell the records of a union apart."""
-    for field in fields:
-        tags = field.schema.get("enum", ())
-        if field.stored_name not in stored:
-            if field.is_required:
-                raise ValueError("a field is missing")
-        elif len(tags) == 1 and stored[field.stored_name] != tags[0]:
-            raise ValueError("it has another tag")
+    if required - stored.keys() or has_other_tag(stored, tags):
+        raise ValueError("it is another record")
     return members(stored)
 
 
