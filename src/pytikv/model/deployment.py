@@ -145,13 +145,11 @@ async def _carry_out(
     repaired: Progress | None = None
     for step in steps:
         report = None if on_progress is None else functools.partial(on_progress, step)
-        if step.action == "describe":
-            continue
         if step.action == "migrate":
             await Maintenance(db, table.rows, pace, report).migrate(keeps_unknown=True)
         elif step.action == "build":
             await table.build_index(db, step.name, on_progress=report, **dataclasses.asdict(pace))
-        else:
+        elif step.action == "repair":
             # One check repairs all indexes and keys.
             repaired = repaired or await _repair(db, table, pace, report)
             if report is not None:

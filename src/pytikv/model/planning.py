@@ -13,7 +13,7 @@ from pytikv.client.txn.access import backend_of, now_ts, snapshot_at
 from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.model.catalog.descriptions import read_stored
 from pytikv.model.catalog.duties import IndexStatus
-from pytikv.model.catalog.row import READY, CatalogRow, marked_version
+from pytikv.model.catalog.row import READY, CatalogRow
 from pytikv.model.description.changes import AFTER, BEFORE, LATER, STOPPED, TIMES, Change, Difference
 from pytikv.model.description.differences import GROUP_MOVE, differences, stopped_queries
 from pytikv.model.description.evidence import Evidence
@@ -154,11 +154,10 @@ class _Findings:
     has_all_rows: bool
 
     def plan(self, lost_fields: dict[str, str], *, migrates: bool) -> Plan:
-        misfits = [self._step("unsafe", name, why, BEFORE) for name, why in self.trial.misfits.found(self.trial.seen)]
+        faults = self.trial.misfits.found(self.trial.seen)
         for name, group in lost_fields.items():
-            misfits.append(
-                self._step("unsafe", name, f"is stored in the group {group!r}, which is not declared", BEFORE)
-            )
+            faults.append((name, f"is stored in the group {group!r}, which is not declared"))
+        misfits = [self._step("unsafe", name, reason, BEFORE) for name, reason in faults]
         warnings = self._warnings({one.name for one in misfits})
 
         before = None if self.stored is None else self.stored.description
@@ -204,7 +203,7 @@ class _Findings:
     def _evidence(self) -> Evidence:
         row, declaration = self.row, self.table.rows.catalog.declaration
         oldest = row.oldest_version(MAX_TIMESTAMP)
-        in_use = [name for name, state in row.indexes.items() if state == READY and not marked_version(name)]
+        in_use = [name for name, state in row.index_states.items() if state == READY]
         blocked = declaration.duty(row).blocked
         wrong = [self.table.schema.indexes[name] for name, _ in self.trial.wrong_entries.found(self.trial.seen)]
         return Evidence(
@@ -261,18 +260,15 @@ class _Findings:
     # --- what apply does ----------------------------------------------------------------------------------------------
 
     def _describing(self) -> Iterator[Step]:
-        stored = self.stored
-        if stored is None:
-            reason = "the store has no description of the table"
-        elif not stored.description.has_meanings:
+        advice = ", so plan misses some changes: run apply with the classes that wrote the rows"
+        if self.stored is None:
+            if self.trial.seen:
+                yield self._step("describe", "", "the store has no description of the table" + advice, BEFORE)
+        elif not self.stored.description.has_meanings:
             reason = "the stored description has no names of members, constraints and fingerprints"
-        else:
-            if not stored.is_of(self.table.description):
-                yield self._step("describe", "", "the stored description is that of another release", AFTER)
-            return
-        if stored is not None or self.trial.seen:
-            advice = ", so plan misses some changes: run apply with the classes that wrote the rows"
             yield self._step("describe", "", reason + advice, BEFORE)
+        elif not self.stored.is_of(self.table.description):
+            yield self._step("describe", "", "the stored description is that of another release", AFTER)
 
     def _upkeep(self, recoded: frozenset[str], *, migrates: bool, may_write_early: bool) -> Iterator[Step]:
         for name, reason in self.trial.misplaced.found(self.trial.seen):

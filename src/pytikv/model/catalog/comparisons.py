@@ -36,8 +36,7 @@ class Comparisons:
     """Describes the declaration. `Table` sets it."""
 
     def __init__(self, layout: Layout, stored: StoredRows[Any]) -> None:
-        self._ranges = layout.everything()
-        self._catalog_key = layout.catalog_key
+        self._layout = layout
         self.rows = MisreadRows(layout, stored)
         self._stored: dict[str, Description | None] = {"": None}
         self._misreads: dict[tuple[str, frozenset[int], str], list[Misread]] = {}
@@ -117,23 +116,23 @@ class Comparisons:
         try:
             stored = await read_stored(txn, declared.name, declared.prefix, declared.keys)
         except SchemaError:
-            return await txn.get(self._catalog_key)
+            return await txn.get(self._layout.catalog_key)
         if stored is None and (misread := await self.rows.of_codec(txn, declared.codec)):
             raise SchemaError(misread.text(declared.name))
         if stored is not None and await self._stays(txn, stored):
             await note_writer(txn, declared, stored)
         else:
             await write_description(txn, declared, stored)
-        return await txn.get(self._catalog_key)
+        return await txn.get(self._layout.catalog_key)
 
     async def _stays(self, txn: AsyncTransaction, stored: Stored) -> bool:
         old, declared = stored.description, self.declared
-        row = CatalogRow.decode(await txn.get(self._catalog_key))
+        row = CatalogRow.decode(await txn.get(self._layout.catalog_key))
         found = misreads(old, declared, row.memory)
         # That an upgrade converts a field does not make the description of the release before wrong.
         if found := [one for one in found if one.moved is None]:
             return await self.rows.confirmed(txn, found) is not None
-        return not _is_other_table(old, declared) or not await is_empty(txn, self._ranges)
+        return not _is_other_table(old, declared) or not await is_empty(txn, self._layout.everything())
 
 
 def _is_other_table(stored: Description, declared: Description) -> bool:

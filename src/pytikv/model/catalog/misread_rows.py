@@ -67,9 +67,9 @@ class MisreadRows:
 
     async def of_codec(self, reader: Reader, codec: str) -> Misread | None:
         """Return the misread of a table without a description, if its first rows name only other codecs."""
-        first = (
-            [] if self._layout.schema.is_text else await read_batch(reader, self._layout.everything()[:1], None, _PAGE)
-        )
+        if self._layout.schema.is_text:
+            return None
+        first = await read_batch(reader, self._layout.everything()[:1], None, _PAGE)
         named = sorted({name for _, value in first if (name := codec_of(value))})
         return other_codec(named[0], codec) if named and codec not in named else None
 

@@ -9,7 +9,7 @@ from collections.abc import Collection
 
 from pytikv.client.txn.access import Reader
 from pytikv.client.txn.transaction import AsyncTransaction
-from pytikv.model.catalog.row import CatalogRow, catalog_key, is_catalog, marked_version
+from pytikv.model.catalog.row import CatalogRow, catalog_key, is_catalog
 from pytikv.model.errors import SchemaError
 from pytikv.model.storage.table_schema import TableSchema
 from pytikv.model.storage.text_layout import overlap
@@ -19,7 +19,6 @@ from pytikv.model.storage.tuples import prefix_range
 async def sharers(reader: Reader, schema: TableSchema, indexes: Collection[str]) -> dict[str, str]:
     """Return those `indexes` whose keys overlap with an index of another stored table, each with that table's name."""
     found: dict[str, str] = {}
-    indexes = [name for name in indexes if not marked_version(name)]
     if not schema.is_text or not indexes:
         return found
     head = catalog_key("", schema.prefix, "text")
@@ -31,9 +30,8 @@ async def sharers(reader: Reader, schema: TableSchema, indexes: Collection[str])
     return found
 
 
-async def claim(txn: AsyncTransaction, schema: TableSchema, names: Collection[str]) -> None:
-    """Raise SchemaError if another table has the keys of one of these indexes. Version marks are ignored."""
-    indexes = [name for name in names if not marked_version(name)]
+async def claim(txn: AsyncTransaction, schema: TableSchema, indexes: Collection[str]) -> None:
+    """Raise SchemaError if another table has the keys of one of these indexes. Text keys have no version marks."""
     if not schema.is_text or not indexes:
         return
     # Two tables that claim at once write different rows, so only this lock makes them conflict.

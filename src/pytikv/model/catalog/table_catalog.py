@@ -26,7 +26,6 @@ from pytikv.client.txn.access import (
     backend_of,
     conditions_of,
     has_writes,
-    now_ts,
     read_ts,
     reads_before,
     reads_newest,
@@ -39,14 +38,12 @@ from pytikv.model.catalog.comparisons import Comparisons
 from pytikv.model.catalog.duties import Declaration, Duty, IndexStatus
 from pytikv.model.catalog.followed import is_followed
 from pytikv.model.catalog.leases import LeasedCondition, Leases, View
-from pytikv.model.catalog.row import BUILDING, MISSING, READY, CatalogRow, marked_version
+from pytikv.model.catalog.row import MISSING, CatalogRow
 from pytikv.model.catalog.transitions import Transitions, is_empty
 from pytikv.model.catalog.upgrade_proofs import UpgradeProofs
 from pytikv.model.errors import SchemaError
 from pytikv.model.storage.stored_rows import StoredRows
 from pytikv.types import MAX_TIMESTAMP
-
-__all__ = ["BUILDING", "MISSING", "READY", "Catalog", "CatalogRow"]
 
 logger: Final = logging.getLogger("pytikv")
 
@@ -248,7 +245,8 @@ class Catalog:
 
     async def _refusal(self, backend: TxnBackend, view: View, index: str, moment: int) -> SchemaError | None:
         since = self.duty_of(view).usable.get(index)
-        if since is None and await self._is_new_in_copy(backend, view, moment):
+        if since is None and await is_followed(backend, self.key, moment) and await self._is_new(backend, view, moment):
+            # Only the follower may change the row, so no first use has made the index ready.
             since = 0
         if since is None:
             return self._not_ready(view.row, index, self.declaration.status(view.row, index))
@@ -261,10 +259,8 @@ class Catalog:
             return self._not_ready(view.row, index, _UNMIGRATED)
         return None
 
-    async def _is_new_in_copy(self, backend: TxnBackend, view: View, moment: int) -> bool:
-        """Tell whether the first use would have made all indexes ready, if the table were not in a followed range."""
-        if not await is_followed(backend, self.key, moment):
-            return False
+    async def _is_new(self, backend: TxnBackend, view: View, moment: int | None) -> bool:
+        """Tell whether the first use of the table makes all its indexes ready."""
         if view.value is None and self._schema.is_text:
             return True
         return await is_empty(snapshot_at(backend, moment), self.declaration.layout.everything())
@@ -303,28 +299,25 @@ class Catalog:
         if not self._schema.indexes:
             return {}
         row = (await self.load(backend)).row
-        report = await self._report(backend, row)
-        return {
-            name: MISSING if report[name] is _UNMIGRATED else self.declaration.state(row, name)
-            for name in self._schema.indexes
-        }
+        states = {name: self.declaration.state(row, name) for name in self._schema.indexes}
+        return states | dict.fromkeys(await self._proofs.unmigrated(backend, row, tries_upgrades=True), MISSING)
 
     async def report(self, backend: TxnBackend, *, tries_upgrades: bool = True) -> dict[str, IndexStatus]:
         """Return the status of the declared indexes, and of those that only the store has. Writes nothing.
 
         Without `tries_upgrades` no rows are read, so an index that an upgrade changes may be reported as ready.
         """
-        view, ranges = await Leases.of(backend, self.key).read(backend), self.declaration.layout.everything()
-        report = await self._report(backend, view.row, tries_upgrades)
+        view = await Leases.of(backend, self.key).read(backend)
+        names = [*self._schema.indexes, *view.row.index_states]
+        report = {name: self.declaration.status(view.row, name) for name in names}
+        unmigrated = await self._proofs.unmigrated(backend, view.row, tries_upgrades=tries_upgrades)
         moved = self.declaration.moved(view.row)
-        if moved or any(report[name].state != "ready" for name in self._schema.indexes):
-            is_new = await is_empty(snapshot_at(backend, None), ranges)
-            if is_new or (view.value is None and self._schema.is_text):
-                # The first use of the table will make these indexes ready.
-                names = [name for name in self._schema.indexes if report[name] is not _UNMIGRATED]
-                return report | dict.fromkeys(names, IndexStatus("ready"))
-        self._refuse_moved(moved)
-        return report
+        is_ready = not moved and all(report[name].state == "ready" for name in self._schema.indexes)
+        if not is_ready and await self._is_new(backend, view, None):
+            report |= dict.fromkeys(self._schema.indexes, IndexStatus("ready"))
+        else:
+            self._refuse_moved(moved)
+        return report | dict.fromkeys(unmigrated, _UNMIGRATED)
 
     async def unproven(self, backend: TxnBackend) -> list[str]:
         """Return the indexes for which queries must try the upgrades on the rows, until a migration has finished."""
@@ -332,20 +325,6 @@ class Catalog:
             return []
         row = (await Leases.of(backend, self.key).read(backend)).row
         return [name for name in self._proofs.at_risk if self._proofs.is_open(row, name, MAX_TIMESTAMP)]
-
-    async def _report(
-        self, backend: TxnBackend, row: CatalogRow, tries_upgrades: bool = True
-    ) -> dict[str, IndexStatus]:
-        names = dict.fromkeys([*self._schema.indexes, *(name for name in row.indexes if not marked_version(name))])
-        report = {name: self.declaration.status(row, name) for name in names}
-        if self._proofs.at_risk:
-            moment = await now_ts(backend)
-            for name in [name for name in self._proofs.at_risk if report[name].state == "ready"]:
-                if self._proofs.is_known_changed(backend, row, name, moment) or (
-                    tries_upgrades and await self._proofs.is_changed(backend, row, name, moment, may_write=False)
-                ):
-                    report[name] = _UNMIGRATED
-        return report
 
 
 class _Guard(LeasedCondition):

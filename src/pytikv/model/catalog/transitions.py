@@ -8,10 +8,9 @@ import logging
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from typing import Final, TypeVar
 
-from pytikv.client.txn.access import snapshot_at
+from pytikv.client.txn.access import Reader, snapshot_at
 from pytikv.client.txn.backend import TxnBackend
 from pytikv.client.txn.options import TxnOptions
-from pytikv.client.txn.snapshot import AsyncSnapshot
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import CommitUndetermined, TransactionAborted, WriteConflict
 from pytikv.model.catalog import groups
@@ -28,7 +27,7 @@ logger: Final = logging.getLogger("pytikv")
 _ATTEMPTS: Final = 20
 
 
-async def is_empty(txn: AsyncTransaction | AsyncSnapshot, ranges: Sequence[tuple[bytes, bytes]]) -> bool:
+async def is_empty(txn: Reader, ranges: Sequence[tuple[bytes, bytes]]) -> bool:
     """Tell whether there is no key in some ranges."""
     for low, high in ranges:
         async for _ in txn.scan(low, high, limit=1, keys_only=True):
@@ -182,28 +181,26 @@ class Transitions:
             await self._leases.outwait(self._backend, (LEAVING, *began.items()))
             await self._change(end)
 
-    async def ask_for_notes(self) -> int:
-        """Make older releases leave a note of each row that they write. Return the timestamp from which on all do.
+    async def ask_for_notes(self) -> None:
+        """Make older releases leave a note of each row that they write, and store from which timestamp on all do.
 
-        Returns 0 in a store that a follower writes to, because the releases write to its source.
+        Does nothing in a store that a follower writes to, because the releases write to its source.
         """
         version, wait = str(self._declaration.upgrades_to), 0 if is_alone(self._backend) else lease()
 
         async def ask(txn: AsyncTransaction, row: CatalogRow) -> None:
             row.noted.setdefault(version, 0)
 
-        async def date(txn: AsyncTransaction, row: CatalogRow) -> int:
+        async def date(txn: AsyncTransaction, row: CatalogRow) -> None:
             # This transaction began after the request was committed, so views without it end within a lease.
             if row.noted.get(version) == 0:
                 row.noted[version] = int(txn.start_ts) + wait
-            return row.noted.get(version, 0)
 
         with contextlib.suppress(Followed):
             await self._change(ask)
             if not wait:
                 await self._leases.outwait(self._backend)
-            return await self._change(date)
-        return 0
+            await self._change(date)
 
     async def end_notes(self) -> None:
         """Withdraw the requests for notes that a finished migration has made needless."""

@@ -19,13 +19,13 @@ import logging
 from collections.abc import Sequence
 from typing import Any, Final
 
-from pytikv.client.txn.access import snapshot_at
+from pytikv.client.txn.access import now_ts, snapshot_at
 from pytikv.client.txn.backend import TxnBackend
 from pytikv.client.txn.snapshot import AsyncSnapshot
 from pytikv.errors import DeadlineExceeded, TikvError
 from pytikv.model.catalog.duties import Declaration
 from pytikv.model.catalog.leases import Leases, share
-from pytikv.model.catalog.row import CatalogRow
+from pytikv.model.catalog.row import READY, CatalogRow
 from pytikv.model.catalog.transitions import Transitions
 from pytikv.model.errors import RowError
 from pytikv.model.storage.stored_rows import StoredRows
@@ -86,7 +86,7 @@ class UpgradeProofs:
         """Tell whether neither a migration nor the declared changes prove an index right at a timestamp."""
         return index in self.at_risk and row.oldest_version(moment) < self._declaration.upgrades_to
 
-    def is_known_changed(self, backend: TxnBackend, row: CatalogRow, index: str, moment: int) -> bool:
+    def _is_known_changed(self, backend: TxnBackend, row: CatalogRow, index: str, moment: int) -> bool:
         """Like `is_changed`, but only by what maintenance and earlier queries have found. Reads no rows."""
         return self.is_open(row, index, moment) and (
             row.oldest_version(moment) < row.upgraded.get(index, 0) <= self._declaration.upgrades_to
@@ -102,7 +102,7 @@ class UpgradeProofs:
         """
         if not self.is_open(row, index, moment):
             return False
-        if self.is_known_changed(backend, row, index, moment):
+        if self._is_known_changed(backend, row, index, moment):
             return True
         findings = self._findings(backend)
         noted_since = row.noted.get(str(self._declaration.upgrades_to), 0)
@@ -120,6 +120,16 @@ class UpgradeProofs:
         if moment > current.ts and index not in findings.changed:
             await self._try_noted(snapshot_at(backend, moment), findings, current, moment)
         return index in findings.changed
+
+    async def unmigrated(self, backend: TxnBackend, row: CatalogRow, *, tries_upgrades: bool) -> list[str]:
+        """Return the ready indexes that an upgrade changes. Writes nothing, and reads rows only to try upgrades."""
+        if not self.at_risk:
+            return []
+        moment = await now_ts(backend)
+        ready = [name for name in self.at_risk if self._declaration.state(row, name) == READY]
+        if tries_upgrades:
+            return [name for name in ready if await self.is_changed(backend, row, name, moment, may_write=False)]
+        return [name for name in ready if self._is_known_changed(backend, row, name, moment)]
 
     @staticmethod
     def _pass_for(findings: _Findings, moment: int, noted_since: int) -> _Pass:

@@ -52,7 +52,7 @@ async def _at(snapshot: AsyncSnapshot, place: Place) -> Reflection | None:
     value = await snapshot.get(place.catalog_key)
     catalog = CatalogRow.decode(value if is_catalog(value) else None)
     stored = await read_stored(snapshot, place.name, place.prefix, place.keys)
-    head = place.head if place.is_text else place.head + encode((0,))
+    head = place.rows_head
     if stored is not None and _is_current(stored.description, catalog):
         description = stored.description
         has_others = _remembers_others(description, catalog) or await _shows_others(snapshot, head, description)
@@ -163,12 +163,10 @@ def _codec(values: Sequence[bytes], *, is_text: bool) -> str:
         return next(filter(None, map(codec_of, values)), "json")
     # With text keys, values do not name their codec.
     for codec, library in (("json", msgspec.json), ("msgpack", msgspec.msgpack)):
-        try:
+        with contextlib.suppress(ValueError):
             for value in values[:1]:
                 library.decode(value, type=Row)
-        except ValueError:
-            continue
-        return codec
+            return codec
     return "protobuf"
 
 

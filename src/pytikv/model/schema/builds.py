@@ -134,7 +134,7 @@ class Build(TableJob):
         rows = [self._stored.at(*pair) for pair in found]
         held = await self._stored.held(txn.batch_get, self._layout, rows, [self._name])
         keys = [one.key for of_row in held for one in of_row.entries if len(one.key) <= MAX_KEY]
-        there = await txn.batch_get(keys) if keys else {}
+        there = await txn.batch_get(keys)
         changed = [
             pair
             for pair, of_row in zip(found, held, strict=True)
@@ -166,13 +166,12 @@ class Build(TableJob):
             return rows, False
         upgraded = {row.row_key for row in rows if stored.changed_by_upgrade(row, [self._name])}
         due = [row.encoded_key for row in rows if row.row_key in upgraded or self._is_unstable(row)]
-        if due:
-            await self._catalog.duty(txn, is_upkeep=True)
-        written = {
-            row.row_key: [row.puts[place] for place in stored.places(row.encoded_key)]
-            for row in (await self._rows.update_rows(txn, due, {}) if due else ())
-        }
-        if due and self._schema.expires is not None:
+        if not due:
+            return rows, False
+        await self._catalog.duty(txn, is_upkeep=True)
+        updated = await self._rows.update_rows(txn, due, {})
+        written = {row.row_key: [row.puts[place] for place in stored.places(row.encoded_key)] for row in updated}
+        if self._schema.expires is not None:
             # The update has deleted the expired rows that were in its way.
             left = await read_to_write(txn, [row.row_key for row in rows])
             rows = [row for row in rows if row.row_key in left]
@@ -205,14 +204,12 @@ class Build(TableJob):
         for row, of_row in zip(rows, await self._entries(read, rows), strict=True):
             for entry in of_row:
                 wanted.setdefault(entry.key, {})[row.row_key] = entry
-        if rows:
-            await txn.lock_keys([row.row_key for row in rows])
-        there = await read(list(wanted)) if wanted else {}
+        await txn.lock_keys([row.row_key for row in rows])
+        there = await read(list(wanted))
         deleted = await self._end_duplicates(txn, wanted, there)
         entries = [entry for of_rows in wanted.values() for row_key, entry in of_rows.items() if row_key not in deleted]
         missing = [entry for entry in entries if there.get(entry.key) != entry.value]
-        if missing:
-            await write_all(txn, {entry.key: entry.value for entry in missing})
+        await write_all(txn, {entry.key: entry.value for entry in missing})
         return len(missing)
 
     async def _end_duplicates(

@@ -11,9 +11,9 @@ from typing import Final, NamedTuple
 from pytikv.client.arguments import prefix_end
 from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.client.txn.snapshot import AsyncSnapshot
-from pytikv.model.catalog.row import CatalogRow, marked_version
+from pytikv.model.catalog.row import CatalogRow
 from pytikv.model.catalog.transitions import is_empty
-from pytikv.model.schema.footprint import ROWS, Place, place_of
+from pytikv.model.schema.footprint import Place, place_of
 from pytikv.model.storage.tuples import prefix_range
 
 MAX_OTHER_KEYS: Final = 100_000
@@ -64,8 +64,7 @@ async def _table(snapshot: AsyncSnapshot, place: Place) -> StoredTable | None:
     value = await snapshot.get(place.catalog_key)
     if value is not None and value.startswith(b'{"indexes"'):
         row = CatalogRow.decode(value)
-        indexes = {index: state for index, state in row.indexes.items() if not marked_version(index)}
-        return StoredTable(place.name, place.prefix, place.keys, list(row.rows.get("fields", ())), indexes)
-    if place.is_text or await is_empty(snapshot, [prefix_range(place.head + ROWS)]):
+        return StoredTable(place.name, place.prefix, place.keys, list(row.rows.get("fields", ())), row.index_states)
+    if place.is_text or await is_empty(snapshot, [prefix_range(place.rows_head)]):
         return None
     return StoredTable(place.name, place.prefix, place.keys, [], {})

@@ -45,7 +45,6 @@ class _Drop(TableJob):
     def __init__(self, db: AsyncTransactionClient, rows: Rows[Any], pace: Pace, on_progress: OnProgress | None) -> None:
         super().__init__(db, rows, pace, on_progress)
         self._place = Place(rows.schema.name, rows.schema.prefix, rows.schema.is_text)
-        self._catalog_key = self._place.catalog_key
         self._description_key = self._place.description_key
         self._row_ranges = rows.layout.everything()[:1]
 
@@ -60,7 +59,7 @@ class _Drop(TableJob):
         await Walk(self._db, self._pace).run(sorted([*stored.data, *stored.notes]), self._delete_leftovers)
         removed: dict[bytes, bytes] = {}
         await repeatable(self._db, self._delete_catalog, removed)
-        leases = Leases.of(self._backend, self._catalog_key)
+        leases = Leases.of(self._backend, self._catalog.key)
         await leases.outwait(self._backend)
         if not await self._is_gone():
             await repeatable(self._db, self._restore_catalog, removed)
@@ -69,7 +68,7 @@ class _Drop(TableJob):
         return deleted.rows
 
     async def _footprint(self) -> Footprint:
-        return footprint(self._place, await (await self._db.snapshot()).get(self._catalog_key))
+        return footprint(self._place, await (await self._db.snapshot()).get(self._catalog.key))
 
     async def _is_gone(self) -> bool:
         stored = await self._footprint()
@@ -80,7 +79,7 @@ class _Drop(TableJob):
         if not self._place.is_text:
             return
         catalog = (await self._footprint()).catalog
-        own = self._schema.indexes if catalog is None else CatalogRow.decode(catalog).indexes
+        own = self._schema.indexes if catalog is None else CatalogRow.decode(catalog).index_states
         for index, other in (await sharers(await self._db.snapshot(), self._schema, own)).items():
             raise SchemaError(
                 f"table {self._place.name!r} was not dropped: text keys cannot distinguish its index {index!r} "
@@ -97,13 +96,12 @@ class _Drop(TableJob):
 
     async def _delete_catalog(self, txn: AsyncTransaction, removed: dict[bytes, bytes]) -> None:
         await self._require_no_rows(txn)
-        removed.update(await txn.batch_get([self._catalog_key, self._description_key]))
-        await txn.delete(self._catalog_key)
-        await txn.delete(self._description_key)
+        removed.update(await txn.batch_get([self._catalog.key, self._description_key]))
+        await txn.batch_delete([self._catalog.key, self._description_key])
 
     async def _restore_catalog(self, txn: AsyncTransaction, removed: dict[bytes, bytes]) -> None:
         """Give rows that were written under a lease on the deleted catalog row that row back."""
-        if await txn.get(self._catalog_key) is None:
+        if await txn.get(self._catalog.key) is None:
             await txn.batch_put(removed)
 
     async def _require_no_rows(self, txn: AsyncTransaction) -> None:

@@ -9,7 +9,7 @@ import re
 from typing import Final, NamedTuple
 
 from pytikv.errors import InvalidArgument
-from pytikv.model.catalog.row import CatalogRow, catalog_key, marked_version
+from pytikv.model.catalog.row import CatalogRow, catalog_key
 from pytikv.model.catalog.row import is_catalog as is_catalog  # backups may not import the catalog
 from pytikv.model.description import stored_form
 from pytikv.model.errors import SchemaError
@@ -47,6 +47,11 @@ class Place(NamedTuple):
         return self.prefix + (f"{self.name}_".encode() if self.is_text else encode((self.name,)))
 
     @property
+    def rows_head(self) -> bytes:
+        """The first bytes that only the keys of rows have."""
+        return self.head if self.is_text else self.head + ROWS
+
+    @property
     def catalog_key(self) -> bytes:
         """The key of the catalog row."""
         return catalog_key(self.name, self.prefix, self.keys)
@@ -80,8 +85,7 @@ def footprint(place: Place, catalog: bytes | None) -> Footprint:
     head = place.head
     sequences = [prefix_range(prefix + encode(("~sequence",))) for prefix in sorted({place.prefix, b""})]
     if place.is_text:
-        indexes = sorted(name for name in CatalogRow.decode(catalog).indexes if not marked_version(name))
-        entries = [prefix_range(place.index_head(name)) for name in indexes]
+        entries = [prefix_range(place.index_head(name)) for name in sorted(CatalogRow.decode(catalog).index_states)]
         notes = [prefix_range(place.catalog_key + b"_")]
         return Footprint(place, catalog, [prefix_range(head), *entries], notes, sequences)
     # The names of indexes sort before 0 for rows and 1 for groups. Then come 2 for the catalog, and the notes.
@@ -107,10 +111,9 @@ def renamed(table: Footprint, name: str) -> Footprint:
     row = CatalogRow.decode(table.catalog)
     # The positions of unfinished jobs are keys of the original. Without them, the jobs begin again.
     row.work = {}
-    for index in list(row.indexes) if table.place.is_text else ():
-        if not marked_version(index):
-            row.forget(index)
-            row.foreign[index] = table.place.name
+    for index in row.index_states if table.place.is_text else ():
+        row.forget(index)
+        row.foreign[index] = table.place.name
     row.foreign = {index: owner for index, owner in row.foreign.items() if owner != name}
     return footprint(table.place._replace(name=name), table.catalog and row.encode())
 

@@ -111,9 +111,8 @@ class Maintenance(TableJob):
 
         after = (await self._db.run(self._catalog.read)).work.get(work)
         again = None if self._schema.is_text else step
-        progress = await Walk(self._db, self._pace, self._on_progress).run(
-            self._layout.ranges(None), step, after, again
-        )
+        walk = Walk(self._db, self._pace, self._on_progress)
+        progress = await walk.run(self._layout.ranges(None), step, after, again)
         if began:
             await self._transitions.finish(began)  # does nothing if an older release has written meanwhile
         if mark not in began:
@@ -220,15 +219,14 @@ class Maintenance(TableJob):
             claims = Claims(self._rows, txn, name)
             held = await claims.of_rows(row_keys)
             entries = [(key, one) for key, of_row in held.items() if not of_row.is_guess for one in of_row.entries]
-            there = await read_to_write(txn, [entry.key for _, entry in entries]) if entries else {}
+            there = await read_to_write(txn, [entry.key for _, entry in entries])
             outdated = {
                 entry.key: entry.value
                 for row_key, entry in entries
                 if there.get(entry.key, entry.value) != entry.value
                 and claims.owner(entry.key, there[entry.key]) == row_key
             }
-            if outdated:
-                await write_all(txn, outdated)
+            await write_all(txn, outdated)
 
     async def _delete_groups(self, txn: AsyncTransaction, found: Sequence[Found], groups: Collection[str]) -> None:
         """Delete groups, also in rows of the present version: a `put` raises the version and keeps unknown groups."""
@@ -237,8 +235,7 @@ class Maintenance(TableJob):
         version_of, version = self._rows.codec.version_of, self._declaration.version
         rows = self._stored.all_at({key: value for key, value in found if version_of(value) <= version})
         keys = [self._layout.group_key(row.encoded_key, group) for row in rows for group in groups]
-        if keys:
-            await write_all(txn, dict.fromkeys(await read_to_write(txn, keys)))
+        await write_all(txn, dict.fromkeys(await read_to_write(txn, keys)))
 
     async def needs_migration(self) -> bool:
         """Tell whether a row has an older version than the class. If none has, this reads all rows."""

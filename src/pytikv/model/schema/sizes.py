@@ -6,8 +6,8 @@ from collections.abc import Callable, Iterable
 from typing import Final, NamedTuple
 
 from pytikv.client.txn.client import AsyncTransactionClient
-from pytikv.model.catalog.row import CatalogRow, marked_version
-from pytikv.model.schema.footprint import ROWS, Place
+from pytikv.model.catalog.row import CatalogRow
+from pytikv.model.schema.footprint import Place
 from pytikv.model.storage.tuples import encode, prefix_range
 
 _GROUPS: Final = encode((1,))
@@ -35,28 +35,23 @@ OnSize = Callable[[str | None, Size], None]
 
 async def measure(db: AsyncTransactionClient, place: Place, declared: Iterable[str], on_progress: OnSize) -> TableSizes:
     """Return the sizes of a table's rows, and of the indexes that are `declared` or in its catalog."""
-
-    async def size_of(head: bytes, index: str | None) -> Size:
-        return await _size(db, head, lambda size: on_progress(index, size))
-
     catalog = CatalogRow.decode(await (await db.snapshot()).get(place.catalog_key))
-    names = sorted({*declared, *(name for name in catalog.indexes if not marked_version(name))})
-    if place.is_text:
-        rows = await size_of(place.head, None)
-    else:
-        main, groups = await size_of(place.head + ROWS, None), await size_of(place.head + _GROUPS, None)
-        rows = Size(main.pairs, main.size_bytes + groups.size_bytes)
-    return TableSizes(rows, {name: await size_of(place.index_head(name), name) for name in names})
+    names = sorted({*declared, *catalog.index_states})
+    rows = await _size(db, place.rows_head, None, on_progress)
+    if not place.is_text:
+        groups = await _size(db, place.head + _GROUPS, None, on_progress)
+        rows = Size(rows.pairs, rows.size_bytes + groups.size_bytes)
+    return TableSizes(rows, {name: await _size(db, place.index_head(name), name, on_progress) for name in names})
 
 
-async def _size(db: AsyncTransactionClient, head: bytes, tell: Callable[[Size], None]) -> Size:
+async def _size(db: AsyncTransactionClient, head: bytes, index: str | None, on_progress: OnSize) -> Size:
     (start, end), pairs, size_bytes = prefix_range(head), 0, 0
     while True:
         key, before = b"", pairs
         async for key, value in (await db.snapshot()).scan(start, end, limit=_PAIRS_IN_SNAPSHOT):
             pairs += 1
             size_bytes += len(key) + len(value)
-        tell(Size(pairs, size_bytes))
+        on_progress(index, Size(pairs, size_bytes))
         if pairs - before < _PAIRS_IN_SNAPSHOT:
             return Size(pairs, size_bytes)
         start = key + b"\0"
