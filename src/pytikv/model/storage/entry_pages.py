@@ -15,6 +15,7 @@ from pytikv.errors import InvalidArgument
 from pytikv.model.errors import RowError
 from pytikv.model.storage.layout import Layout
 from pytikv.model.storage.table_schema import IndexSchema, Part
+from pytikv.model.storage.text_layout import TextLayout
 from pytikv.model.storage.tuple_pages import Pieces, cut, decode_column
 
 _NO_KEY: Final = b"\x01\x00"
@@ -93,7 +94,7 @@ class EntryPage:
             return False
         try:
             values = list(map(layout.pickers[index.name], records))
-            encoded = {one: layout.encode_parts(index.parts, one, "") for one in set(values)}
+            encoded = {one: layout.encode_parts(index, one) for one in set(values)}
         except (RowError, TypeError):
             return False
         return [encoded[one] for one in values] == list(self._values_and_keys()[0])
@@ -101,8 +102,8 @@ class EntryPage:
     def columns(self, fields: tuple[str, ...]) -> dict[str, Sequence[Any]]:
         """Return the values of some fields of the index and of the table's key."""
         layout, index = self._layout, self.index
-        if self._is_text:
-            rows = [(*layout.entry_parts(index, key)[0], *self.key_at(at)) for at, (key, _) in enumerate(self.pairs)]
+        if isinstance(layout, TextLayout):
+            rows = [(*layout.entry_values(index, key), *self.key_at(at)) for at, (key, _) in enumerate(self.pairs)]
             held = dict(zip((*index.fields, *layout.schema.key_fields), zip(*rows, strict=True), strict=True))
             return {field: held[field] for field in fields}
         wanted, pieces = _pieces(index.parts + layout.schema.key, fields)

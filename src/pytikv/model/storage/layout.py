@@ -87,6 +87,11 @@ def object_key(kind: str, name: str, prefix: bytes) -> bytes:
     return prefix + encode((f"~{kind}", name))
 
 
+def path_name(index: IndexSchema | None) -> str:
+    """Return what messages call an index, or the key (None)."""
+    return "the key" if index is None else f"index {index.name!r}"
+
+
 class Layout:
     """The key layout of one table. Immutable."""
 
@@ -100,16 +105,10 @@ class Layout:
         self._notes_head = schema.prefix + encode((schema.name, _NOTES))
         self._index_heads = {name: schema.prefix + encode((schema.name, name)) for name in schema.indexes}
         self._indexes = tuple(schema.indexes.values())
-        self._paths: dict[str | None, tuple[tuple[Part, ...], str]] = {None: (schema.key, "the key")}
-        """The parts of the key (None) and of each index, each with its name in messages."""
-        self._paths.update({name: (index.parts, f"index {name!r}") for name, index in schema.indexes.items()})
         self._bare = {name: dataclasses.replace(index, covering=()) for name, index in schema.indexes.items()}
-        self._descend = {
-            parts
-            for parts in (schema.key, *(index.parts for index in schema.indexes.values()))
-            if any(part.is_descending for part in parts)
-        }
-        self.is_key_plain = schema.key not in self._descend
+        self._descending = {one.name for one in self._indexes if any(part.is_descending for part in one.parts)}
+        """The indexes with a descending part."""
+        self.is_key_plain = not any(part.is_descending for part in schema.key)
         self.key_of: Callable[[Any], tuple[Any, ...]] = records.key_picker(schema.key_fields)
         """Returns the key values of a record."""
         self.pickers = {name: records.key_picker(index.fields, index.each) for name, index in schema.indexes.items()}
@@ -165,18 +164,22 @@ class Layout:
         """Encode the key values of a row, without the head. Raises RowError."""
         if len(key) == 1 and type(key[0]) in self._plain_keys:
             return encode_int(key[0])
-        return self.encode_parts(self.schema.key, key, "the key")
+        return self.encode_parts(None, key)
 
-    def encode_parts(self, parts: tuple[Part, ...], values: Sequence[Any], what: str) -> bytes:
-        """Encode values of the first parts of a key or index. `what` names it in a RowError."""
+    def parts_of(self, index: IndexSchema | None) -> tuple[Part, ...]:
+        """Return the parts of an index, or of the key (None)."""
+        return self.schema.key if index is None else index.parts
+
+    def encode_parts(self, index: IndexSchema | None, values: Sequence[Any]) -> bytes:
+        """Encode values of the first parts of an index, or of the key (None). Raises RowError."""
+        is_plain = self.is_key_plain if index is None else index.name not in self._descending
+        if not is_plain:
+            pairs = zip(self.parts_of(index), values, strict=False)
+            values = [Desc(value) if part.is_descending else value for part, value in pairs]
         try:
-            if self._descend and parts in self._descend:
-                values = [
-                    Desc(value) if part.is_descending else value for part, value in zip(parts, values, strict=False)
-                ]
             return encode(values)
         except InvalidArgument as error:
-            raise self._records.error(f"cannot store {shown(tuple(values))} in {what}: {error}") from error
+            raise self._records.error(f"cannot store {shown(tuple(values))} in {path_name(index)}: {error}") from error
 
     def row_key(self, encoded_key: bytes) -> bytes:
         """Return the stored key of a row."""
@@ -342,7 +345,7 @@ class Layout:
         self, index: IndexSchema, record: Any, values: tuple[Any, ...], encoded_key: bytes, key: tuple[Any, ...]
     ) -> Entry:
         name = index.name
-        head, encoded = self._index_heads[name], self.encode_parts(index.parts, values, self._paths[name][1])
+        head, encoded = self._index_heads[name], self.encode_parts(index, values)
         is_exclusive = index.is_unique and None not in values
         if self._shards:
             head += self._shard(encoded if is_exclusive else encoded_key)
@@ -360,7 +363,7 @@ class Layout:
 
     def unique_key(self, index: IndexSchema, values: Sequence[Any]) -> bytes:
         """Return the stored key of a unique entry. None of the values may be None."""
-        encoded = self.encode_parts(index.parts, values, f"index {index.name!r}")
+        encoded = self.encode_parts(index, values)
         return self._index_heads[index.name] + self._shard(encoded) + encoded
 
     # --- ranges, without the head ------------------------------------------------------------------------------------
@@ -375,23 +378,21 @@ class Layout:
 
     def equals(self, index: IndexSchema | None, values: Sequence[Any]) -> Range:
         """Return the range of keys whose first parts have these values."""
-        parts, what = self._paths[None if index is None else index.name]
-        return prefix_range(self.encode_parts(parts, values, what))
+        return prefix_range(self.encode_parts(index, values))
 
     def between(self, index: IndexSchema | None, before: Sequence[Any], low: Any, high: Any) -> Range:
         """Return the range of keys that begin with the values `before`, followed by a value from `low` to below `high`.
 
         None leaves that side open. A stored None sorts first and is in no range that has a bound.
         """
-        parts, what = self._paths[None if index is None else index.name]
 
         def encoded(value: Any) -> bytes:
-            return self.encode_parts(parts, [*before, value], what)
+            return self.encode_parts(index, [*before, value])
 
         everything = self.equals(index, before)
         if low is None and high is None:
             return everything
-        if not parts[len(before)].is_descending:
+        if not self.parts_of(index)[len(before)].is_descending:
             start = prefix_range(encoded(None))[1] if low is None else encoded(low)
             return start, everything[1] if high is None else encoded(high)
         # In descending order the high bound comes first. It is excluded, with all keys that begin with it.
@@ -400,20 +401,18 @@ class Layout:
 
     def of_class(self, index: IndexSchema | None, before: Sequence[Any], sample: object) -> Range:
         """Return the range of keys that begin with the values `before`, followed by a value of `sample`'s class."""
-        parts, what = self._paths[None if index is None else index.name]
-        head = self.encode_parts(parts, before, what)
+        head = self.encode_parts(index, before)
         # The first byte of a part is the code of its class. Bools and ints have several codes.
         ends = (False, True) if isinstance(sample, bool) else _INT_ENDS if isinstance(sample, int) else (sample,)
-        codes = [self.encode_parts(parts, [*before, value], what)[len(head)] for value in ends]
+        codes = [self.encode_parts(index, [*before, value])[len(head)] for value in ends]
         return head + bytes((min(codes),)), head + bytes((max(codes) + 1,))
 
     def beginning(self, index: IndexSchema | None, before: Sequence[Any], text: Any) -> Range:
         """Return the range of keys that begin with the values `before`, followed by a str or bytes with this prefix."""
-        parts, what = self._paths[None if index is None else index.name]
-        low = self.encode_parts(parts, [*before, text], what)[:-1]  # without the terminator
+        low = self.encode_parts(index, [*before, text])[:-1]  # without the terminator
         # The next byte is anything but the terminator 00, or 00 ff for a zero byte in the text.
         cut = low.rstrip(b"\xff")
-        return low, cut[:-1] + bytes((cut[-1] + 1,)) if cut else b""
+        return low, cut[:-1] + bytes((cut[-1] + 1,))
 
     # --- reading entries ----------------------------------------------------------------------------------------------
 
@@ -421,28 +420,19 @@ class Layout:
         """Return the row's key and the encoded covered fields of an index entry. Raises RowError."""
         try:
             held = (None,) if value == _BARE else decode(value[len(_ENTRY_HEAD) :])
-            row_key = self.entry_parts(index, key)[1] if held[0] is None else held[0]
+            row_key = held[0]
+            if row_key is None:
+                parts = decode(key[len(self._index_heads[index.name]) + self._shard_bytes :])
+                row_key = self._plain(parts[len(index.parts) :])
             if not isinstance(row_key, tuple) or len(row_key) != len(self.schema.key):
                 raise InvalidArgument("it contains no key of a row")
             covered = held[1] if len(held) > 1 else None
             if not isinstance(covered, (bytes, type(None))):
                 raise InvalidArgument("its covered fields are not bytes")
             return row_key, covered
-        except RowError:
-            raise
         except (InvalidArgument, IndexError) as error:
             raise self.unreadable(index, error) from error
 
     def unreadable(self, index: IndexSchema, error: Exception) -> RowError:
         """Return the error for an entry that cannot be decoded."""
         return self._records.error(f"has an unreadable entry in index {index.name!r}: {error}")
-
-    def entry_parts(self, index: IndexSchema, key: bytes) -> tuple[tuple[Any, ...], tuple[Any, ...]]:
-        """Split an entry's key into the index values and the rest, usually the row's key. Raises RowError."""
-        try:
-            parts = self._plain(decode(key[len(self._index_heads[index.name]) :]))
-        except InvalidArgument as error:
-            raise self.unreadable(index, error) from error
-        first = 1 if self._shards else 0
-        behind = first + len(index.parts)
-        return parts[first:behind], parts[behind:]

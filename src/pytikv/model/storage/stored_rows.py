@@ -232,17 +232,16 @@ class StoredRows(Generic[R]):
     def _loose(self, values: Sequence[bytes], names: Iterable[str]) -> Loose:
         """Decode the fields one by one. See `_unfit` for a value that does not fit its type."""
         fields: dict[str, Any] = {}
-        plain: dict[str, Any] | None = None
+        unfit = []
         for name in names:
             try:
                 fields |= self._codec.decode_fields(values, (name,))
             except RowError:
-                if plain is None:
-                    plain = {}
-                    with contextlib.suppress(RowError):
-                        plain = plain_fields(self._codec, self._records, values, by_field=True)
-                if name in plain:
-                    fields[name] = self._unfit(name, plain[name])
+                unfit.append(name)
+        if unfit:
+            with contextlib.suppress(RowError):
+                plain = plain_fields(self._codec, self._records, values, by_field=True)
+                fields |= {name: self._unfit(name, plain[name]) for name in unfit if name in plain}
         return Loose(self._records.view, fields)
 
     def _unfit(self, name: str, stored: Any) -> Any:

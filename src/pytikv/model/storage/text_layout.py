@@ -37,7 +37,7 @@ from pytikv.model.errors import SchemaError, shown
 from pytikv.model.records.classes import Records
 from pytikv.model.records.codecs import RowCodec
 from pytikv.model.records.scalars import SCALARS
-from pytikv.model.storage.layout import Entry, Layout, Range
+from pytikv.model.storage.layout import Entry, Layout, Range, path_name
 from pytikv.model.storage.table_schema import IndexSchema, Part, TableSchema
 
 _INDEX: Final = "idx"
@@ -112,12 +112,13 @@ class TextLayout(Layout):
 
     # --- texts --------------------------------------------------------------------------------------------------------
 
-    def encode_parts(self, parts: tuple[Part, ...], values: Sequence[Any], what: str) -> bytes:
+    def encode_parts(self, index: IndexSchema | None, values: Sequence[Any]) -> bytes:
         """Implements `Layout.encode_parts`."""
-        return self._joined(parts, values, what, is_end=True)
+        return self._joined(index, values, is_end=True)
 
-    def _joined(self, parts: tuple[Part, ...], values: Sequence[Any], what: str, *, is_end: bool) -> bytes:
+    def _joined(self, index: IndexSchema | None, values: Sequence[Any], *, is_end: bool) -> bytes:
         """Return the text of values. `is_end`: no other part follows."""
+        parts, what = self.parts_of(index), path_name(index)
         texts = [self._text(part, value, what) for part, value in zip(parts, values, strict=False)]
         followed = texts
         if is_end:
@@ -169,9 +170,9 @@ class TextLayout(Layout):
             raise self._records.error(f"has {shown(text)} in a key, not a valid {kind.__name__}", part.field) from None
         return value
 
-    def _split(self, data: bytes, parts: tuple[Part, ...]) -> list[str]:
+    def _split(self, data: bytes, count: int) -> list[str]:
         try:
-            return data.decode().split("_", len(parts) - 1)
+            return data.decode().split("_", count - 1)
         except UnicodeDecodeError:
             raise self._records.error(f"has a key that is not text: {shown(data)}") from None
 
@@ -182,7 +183,7 @@ class TextLayout(Layout):
         return self._key_of_text(row_key[len(self._rows_head) :])
 
     def _key_of_text(self, text: bytes) -> tuple[Any, ...]:
-        return self._values_of(self.schema.key, self._split(text, self.schema.key))
+        return self._values_of(self.schema.key, self._split(text, len(self.schema.key)))
 
     def everything(self) -> list[tuple[bytes, bytes]]:
         """Implements `Layout.everything`."""
@@ -224,7 +225,7 @@ class TextLayout(Layout):
     def _entry(
         self, index: IndexSchema, record: Any, values: tuple[Any, ...], encoded_key: bytes, key: tuple[Any, ...]
     ) -> Entry:
-        text = self._joined(index.parts, values, f"index {index.name!r}", is_end=index.is_unique)
+        text = self._joined(index, values, is_end=index.is_unique)
         where = self._index_heads[index.name] + text
         if not index.is_unique:
             where += b"_" + encoded_key
@@ -233,25 +234,23 @@ class TextLayout(Layout):
     def read_entry(self, index: IndexSchema, key: bytes, value: bytes) -> tuple[tuple[Any, ...], bytes | None]:
         """Implements `Layout.read_entry`."""
         if not index.is_unique:
-            (text,) = self._entry_texts(index, key)[1]
+            text = self._entry_texts(index, key)[-1]
             return self._key_of_text(text.encode()), None
         # Other programs store the whole key of the row. A key that is a str could begin like that itself.
         if _text_class(self._records, self.schema.key[0].field) is not str:
             value = value.removeprefix(self._rows_head)
         return self._key_of_text(value), None
 
-    def entry_parts(self, index: IndexSchema, key: bytes) -> tuple[tuple[Any, ...], tuple[Any, ...]]:
-        """Implements `Layout.entry_parts`."""
-        texts, named = self._entry_texts(index, key)
-        return self._values_of(index.parts, texts, index.each), named
+    def entry_values(self, index: IndexSchema, key: bytes) -> tuple[Any, ...]:
+        """Return the values of the index in an entry's key. Raises RowError."""
+        return self._values_of(index.parts, self._entry_texts(index, key)[: len(index.parts)], index.each)
 
-    def _entry_texts(self, index: IndexSchema, key: bytes) -> tuple[list[str], tuple[str, ...]]:
+    def _entry_texts(self, index: IndexSchema, key: bytes) -> list[str]:
         tail = key[len(self._index_heads[index.name]) :]
         if index.is_unique:
-            return self._split(tail, index.parts), ()
+            return self._split(tail, len(index.parts))
         # The row's key follows the values, as one more part.
-        texts = self._split(tail, (*index.parts, Part("")))
-        return texts[: len(index.parts)], (texts[-1],)
+        return self._split(tail, len(index.parts) + 1)
 
     # --- ranges -------------------------------------------------------------------------------------------------------
 
@@ -277,25 +276,22 @@ class TextLayout(Layout):
         """Implements `Layout.equals`."""
         if not values:
             return b"", _END
-        parts, what = self._paths[None if index is None else index.name]
-        is_end = self._is_last(index, parts[len(values) - 1])
-        text = self._joined(parts, values, what, is_end=is_end)
+        is_end = self._is_last(index, self.parts_of(index)[len(values) - 1])
+        text = self._joined(index, values, is_end=is_end)
         if is_end:
             return (text, text + b"\0")
         return (text + b"_", text + b"_" + _END)
 
     def between(self, index: IndexSchema | None, before: Sequence[Any], low: Any, high: Any) -> Range:
         """Implements `Layout.between`."""
-        parts, what = self._paths[None if index is None else index.name]
         start, end = self.equals(index, before)
         if low is not None:
-            start = self._joined(parts, [*before, low], what, is_end=True)
+            start = self.encode_parts(index, [*before, low])
         if high is not None:
-            end = self._joined(parts, [*before, high], what, is_end=True)
+            end = self.encode_parts(index, [*before, high])
         return start, end
 
     def beginning(self, index: IndexSchema | None, before: Sequence[Any], text: Any) -> Range:
         """Implements `Layout.beginning`."""
-        parts, what = self._paths[None if index is None else index.name]
-        head = self._joined(parts, [*before, text], what, is_end=self._is_last(index, parts[len(before)]))
+        head = self._joined(index, [*before, text], is_end=self._is_last(index, self.parts_of(index)[len(before)]))
         return head, head + _END
