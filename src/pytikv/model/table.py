@@ -163,7 +163,7 @@ class Table(TableQueries[R], TableUpkeep[R], TakesFields):
             layout = TextLayout
         self.upgrades = Upgrades(upgrade, self.schema, records, row_codec) if upgrade else None
         rows = rows_class(self.schema, records)
-        self.rows = rows(self.schema, records, row_codec, layout(self.schema, records, row_codec), self.upgrades)
+        self.rows = rows(records, row_codec, layout(self.schema, records, row_codec), self.upgrades)
         if ids is not None:
             self.rows.ids = Ids(ids, self.schema, records)
         if revision is not None:

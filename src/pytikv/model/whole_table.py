@@ -33,7 +33,6 @@ class TableUpkeep(Generic[R]):
     """The part of `Table` that maintains its rows and indexes."""
 
     rows: Rows[R]
-    version: int
 
     def _run_job(self, operation: str, db: object, work: Work[Any]) -> Any:
         return on_whole_table(self.rows.schema, operation, db, work)

@@ -51,7 +51,7 @@ def reflected_rows(reflection: Reflection) -> Rows[Row]:
     records.plain_cells = frozenset(name for name, classes in seen.items() if _is_of_one_kind(classes))
     codec, schema = DictCodec(description, records), _schema(reflection, records)
     layout = (TextLayout if schema.is_text else Layout)(schema, records, codec)
-    rows = (_Rows if schema.expires is None else _ExpiringRows)(schema, records, codec, layout)
+    rows = (_Rows if schema.expires is None else _ExpiringRows)(records, codec, layout)
     rows.stored = _StoredDicts(layout, records, codec, range(waits_below, description.version + 1))
     rows.catalog = _Catalog(rows.catalog, rows.stored, reflection)
     # A row is judged as a whole, because its version decides how its fields are read.

@@ -18,7 +18,7 @@ from pytikv.client.txn.record_batches import Operation
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import KeyExists
 from pytikv.model.catalog.duties import Duty
-from pytikv.model.errors import RowError, RowExists, UniqueViolation
+from pytikv.model.errors import RowError
 from pytikv.model.rows.changes import NewRow
 from pytikv.model.rows.numbered import NumberedRows
 from pytikv.model.rows.writes import SURELY_STORABLE, Write, read_to_write
@@ -89,12 +89,7 @@ class Rows(NumberedRows[R]):
                 await write_all(txn, writes)
             return False
         seen = await read_to_write(txn, self.keys_to_read(txn, rows))
-        write = self._write(txn, self, duty, seen)
-        try:
-            return await write.put(rows, must_be_new=must_be_new)
-        except (RowExists, UniqueViolation) as error:
-            await write.mark_if_newer(error)
-            raise
+        return await self._write(txn, self, duty, seen).put(rows, must_be_new=must_be_new)
 
     async def _with_kept_versions(
         self, txn: AsyncTransaction, duty: Duty, rows: Sequence[NewRow[R]]
@@ -115,11 +110,8 @@ class Rows(NumberedRows[R]):
                 except RowError:
                     continue
                 kept[at] = dataclasses.replace(row, puts=row.puts | self._merged(places, values, old, row.record, 0))
-                if self.can_drift:
-                    stored = self.stored.at(row.row_key, seen[row.row_key])
-                    self._end_drift(stored._replace(record=old), kept[at], duty)
-                if duty.renamed:
-                    self._mirror(kept[at], seen, duty)
+                before = StoredRow(row.key, row.encoded_key, row.row_key, (seen[row.row_key],), old)
+                self._suit_other_releases(before, kept[at], seen, duty)
         return kept
 
     async def update(self, txn: AsyncTransaction, key: Any, changes: Mapping[str, Any]) -> R | None:
@@ -128,10 +120,9 @@ class Rows(NumberedRows[R]):
         Raises the errors of `put`, and RowError for a change of the key.
         """
         self.check_changes(changes)
-        encoded = self.layout.encoded(key)
-        places = self.stored.places(encoded)
+        places = self.stored.places(self.layout.encoded(key))
         seen = await self._read_to_update(txn, places, changes)
-        found = await self._update_seen(txn, [encoded], [places], seen, changes, 0, counts=True)
+        found = await self._update_seen(txn, [places], seen, changes, 0, counts=True)
         return found[0].record if found else None
 
     async def _read_to_update(
@@ -177,12 +168,11 @@ class Rows(NumberedRows[R]):
         """
         places = [self.stored.places(encoded) for encoded in encoded_keys]
         seen = await read_to_write(txn, [place for one in places for place in one])
-        return await self._update_seen(txn, encoded_keys, places, seen, changes, version, counts=bool(changes))
+        return await self._update_seen(txn, places, seen, changes, version, counts=bool(changes))
 
     async def _update_seen(
         self,
         txn: AsyncTransaction,
-        encoded_keys: Sequence[bytes],
         places: Sequence[Sequence[bytes]],
         seen: dict[bytes, bytes],
         changes: Mapping[str, Any],
@@ -192,33 +182,25 @@ class Rows(NumberedRows[R]):
     ) -> Sequence[NewRow[R]]:
         await self.catalog.require_table(txn)
         old, rows = [], []
-        for encoded, one in zip(encoded_keys, places, strict=True):
+        for one in places:
             if one[0] in seen:
-                values = [seen.get(place) for place in one]
-                row, record = self._changed(encoded, one, values, changes, version, counts)
-                old.append(StoredRow(row.key, encoded, one[0], [seen[place] for place in one if place in seen], record))
+                row, record = self._changed(one, seen, changes, version, counts)
+                values = [seen[place] for place in one if place in seen]
+                old.append(StoredRow(row.key, row.encoded_key, row.row_key, values, record))
                 rows.append(row)
                 if not seen[one[0]].startswith(self._head):
                     self.other_versions.note(txn, one[0], seen[one[0]])
         if rows:
             duty = self.catalog.known_duty(txn) or await self.catalog.duty(txn)
-            if self.can_drift:
+            if self.can_drift or duty.renamed:
                 for before, row in zip(old, rows, strict=True):
-                    self._end_drift(before, row, duty)
-            for row in rows if duty.renamed else ():
-                self._mirror(row, seen, duty)
-            write = self._write(txn, self, duty, seen)
-            try:
-                await write.update(old, self._for_duty(txn, duty, rows))
-            except UniqueViolation as error:
-                await write.mark_if_newer(error)
-                raise
+                    self._suit_other_releases(before, row, seen, duty)
+            await self._write(txn, self, duty, seen).update(old, self._for_duty(txn, duty, rows))
         return rows
 
     async def delete(self, txn: AsyncTransaction, keys: Sequence[Any]) -> int:
         """Delete rows with their entries. Return how many existed."""
-        row_keys = [self.layout.row_key(self.layout.encoded(key)) for key in keys]
-        return await self._delete_seen(txn, await read_to_write(txn, row_keys) if row_keys else {})
+        return await self.delete_at(txn, self.layout.row_keys(map(self.layout.encoded, keys)))
 
     async def delete_at(self, txn: AsyncTransaction, row_keys: Sequence[bytes]) -> int:
         """Like `delete`, by the stored keys of the rows."""

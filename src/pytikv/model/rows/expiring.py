@@ -48,7 +48,7 @@ class _ExpiringWrite(Write):
         stored = {row.row_key: self._seen[row.row_key] for row in rows if row.row_key in self._seen}
         expired = await self._rows.expired_to_write(self._txn, stored)
         if must_be_new:
-            self._refuse_existing(rows, stored.keys() - expired)
+            await self._refuse_existing(rows, stored.keys() - expired)
         has_removed = await super().put(rows, must_be_new=False)
         # A row that replaces an expired one must not inherit the groups that only other releases write.
         for row in rows:
@@ -174,17 +174,12 @@ class ExpiringRows(Rows[R]):
 
     async def _load(self, txn: Reader, read: Read, encoded_keys: Sequence[bytes]) -> list[R | None]:
         await self.catalog.require_table(txn)
-        places = [self.stored.places(key) for key in encoded_keys]
-        found = await read([place for row in places for place in row]) if places else {}
-        if not found:
-            return [None] * len(places)
+        found = await self._values(read, encoded_keys)
+        if not any(found):
+            return [None] * len(found)
         now = await time_of(txn)
-        return [
-            self._if_alive(txn, row[0], [found[place] for place in row if place in found], now)
-            if row[0] in found
-            else None
-            for row in places
-        ]
+        rows = zip(self.layout.row_keys(encoded_keys), found, strict=True)
+        return [self._if_alive(txn, row_key, values, now) if values else None for row_key, values in rows]
 
     def _if_alive(self, txn: Reader, row_key: bytes, values: Sequence[bytes], now: datetime.datetime) -> R | None:
         try:
@@ -242,17 +237,16 @@ class ExpiringRows(Rows[R]):
         await self.delete_expired(txn, [row.row_key for row in rows if self.other_versions.was_read(txn, row.row_key)])
         return await super()._with_kept_versions(txn, duty, rows)
 
-    async def update(self, txn: AsyncTransaction, key: Any, changes: Mapping[str, Any]) -> R | None:
-        """See `Rows.update`. An expired row stays as it is, even if the change would extend its time."""
-        self.check_changes(changes)
-        encoded = self.layout.encoded(key)
-        places = self.stored.places(encoded)
-        seen = await self._read_to_update(txn, places, changes)
+    async def _read_to_update(
+        self, txn: AsyncTransaction, places: Sequence[bytes], changes: Mapping[str, Any]
+    ) -> dict[bytes, bytes]:
+        """An expired row counts as missing. So it stays as it is, even if the change would extend its time."""
+        seen = await super()._read_to_update(txn, places, changes)
         await self.catalog.require_table(txn)
         values = [seen[place] for place in places if place in seen]
-        if places[0] not in seen or is_expired(self._until(places[0], values), await time_of(txn)):
-            return None
-        return (await self._update_seen(txn, [encoded], [places], seen, changes, 0, counts=True))[0].record
+        if places[0] in seen and is_expired(self._until(places[0], values), await time_of(txn)):
+            return {}
+        return seen
 
     async def delete(self, txn: AsyncTransaction, keys: Sequence[Any]) -> int:
         """Delete rows with their entries. Return how many existed and were not expired."""

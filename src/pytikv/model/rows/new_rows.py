@@ -132,33 +132,27 @@ class NewRows(RowReads[R]):
                     f"the stored key would have {len(stored)} bytes, the limit is {MAX_KEY}"
                 )
 
-    def _mirror(self, row: NewRow[R], seen: Mapping[bytes, bytes], duty: Duty) -> None:
-        """Keep the old names of fields current that only other releases declare as renamed."""
-        for place in row.puts.keys() & seen.keys():
-            row.puts[place] = self.codec.mirrored(seen[place], row.puts[place], duty.renamed)
-
-    def _end_drift(self, old: StoredRow, row: NewRow[R], duty: Duty) -> None:
-        """Let an updated row store the values that its new entries are computed from (see `drift`)."""
-        if duty.layout.schema.indexes and (fields := drift_of(self, duty.layout, old).fields):
+    def _suit_other_releases(self, old: StoredRow, row: NewRow[R], seen: Mapping[bytes, bytes], duty: Duty) -> None:
+        """Change the values of an updated row so that all releases read them alike."""
+        # It must store the values that its new entries are computed from; see `drift`.
+        if self.can_drift and duty.layout.schema.indexes and (fields := drift_of(self, duty.layout, old).fields):
             places = self.stored.places(row.encoded_key)
             patch = self.codec.encode(row.record, fields, is_group=True)
             values: list[bytes | None] = [*(row.puts[place] for place in places), patch]
             row.puts.update(self._merged(places, values, row.record, row.record, 0))
+        # A release that declares a field as renamed reads its old name first.
+        if duty.renamed:
+            for place in row.puts.keys() & seen.keys():
+                row.puts[place] = self.codec.mirrored(seen[place], row.puts[place], duty.renamed)
 
     def _changed(
-        self,
-        encoded: bytes,
-        places: Sequence[bytes],
-        stored: list[bytes | None],
-        changes: Mapping[str, Any],
-        version: int,
-        counts: bool,
+        self, places: Sequence[bytes], seen: dict[bytes, bytes], changes: Mapping[str, Any], version: int, counts: bool
     ) -> tuple[NewRow[R], R | None]:
         """Return a row after a change, and its old record if that is the stored one.
 
-        `stored` has the values at the row's `places`, with None for a group that it lacks. `counts`: the change raises
-        the revision.
+        `seen` has the values at the row's `places`. `counts`: the change raises the revision.
         """
+        stored = [seen.get(place) for place in places]
         changes = self.records.typed_changes(changes)
         try:
             old, values = self._readable(stored, changes)
@@ -173,7 +167,7 @@ class NewRows(RowReads[R]):
         if counts and self.revisions is not None:
             new = self.revisions.changed(new, self.revisions.of(old) + 1)
         row = self.new_row(new)
-        if row.encoded_key != encoded:
+        if row.row_key != places[0]:
             stored_key = self.layout.key_of_row(places[0])
             if not self.layout.is_former_key(stored_key, row.key):
                 raise self._key_change_refused(old, row.record, changes)

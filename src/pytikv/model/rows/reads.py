@@ -19,7 +19,6 @@ from pytikv.model.rows.other_versions import OtherVersions
 from pytikv.model.storage.entry_pages import EntryPage
 from pytikv.model.storage.layout import Layout
 from pytikv.model.storage.stored_rows import Read, StoredRow, StoredRows
-from pytikv.model.storage.table_schema import TableSchema
 from pytikv.model.storage.upgrades import Upgrades
 
 R = TypeVar("R")
@@ -29,14 +28,9 @@ class RowReads(Generic[R]):
     """The part of `Rows` that reads."""
 
     def __init__(
-        self,
-        schema: TableSchema,
-        records: Records[R],
-        codec: RowCodec[R],
-        layout: Layout,
-        upgrades: Upgrades | None = None,
+        self, records: Records[R], codec: RowCodec[R], layout: Layout, upgrades: Upgrades | None = None
     ) -> None:
-        self.schema = schema
+        self.schema = layout.schema
         self.records = records
         self.codec = codec
         self.layout = layout
@@ -45,7 +39,7 @@ class RowReads(Generic[R]):
         self.stored = StoredRows(layout, records, codec, upgrades)
         upgrades_to = upgrades.version if upgrades else 0
         self.catalog = Catalog(Declaration(layout, records, codec, upgrades_to), self.stored)
-        self.other_versions = OtherVersions(schema.name, codec, upgrades_to)
+        self.other_versions = OtherVersions(self.schema.name, codec, upgrades_to)
         self._head = codec.head
         """How the values of this version begin. With text keys, values have no version."""
 
@@ -90,14 +84,10 @@ class RowReads(Generic[R]):
 
     async def _load(self, txn: Reader, read: Read, encoded_keys: Sequence[bytes]) -> list[R | None]:
         await self.catalog.require_table(txn)
-        if self.schema.groups:
-            places = [self.stored.places(key) for key in encoded_keys]
-            found = await read([place for row in places for place in row])
-            return [
-                self.record(txn, row[0], [found[place] for place in row if place in found]) if row[0] in found else None
-                for row in places
-            ]
         row_keys = self.layout.row_keys(encoded_keys)
+        if self.schema.groups:
+            rows = zip(row_keys, await self._values(read, encoded_keys), strict=True)
+            return [self.record(txn, row_key, values) if values else None for row_key, values in rows]
         found = await read(row_keys)
         records: list[Any] = self.records_of(txn, [(key, found[key]) for key in row_keys if key in found])
         if len(records) == len(row_keys):
@@ -171,11 +161,10 @@ class RowReads(Generic[R]):
         when the field belonged to another group or to none. `encoded_key` returns the key of the nth row, `has_main`
         tells whether each row's values begin with the main one, which they must if the table has upgrades.
         """
-        page: list[Any] | None = None
         if has_main and set(map(len, values)) == {1}:
-            page = self.codec.decode_page_fields([held[0] for held in values], tuple(fields))
-        if page is not None:
-            return page
+            page: list[Any] | None = self.codec.decode_page_fields([held[0] for held in values], tuple(fields))
+            if page is not None:
+                return page
         decode, defaults, stored = self.codec.stored_fields, self.codec.with_defaults, self.stored
         groups, count = len(self.schema.groups), len(set(fields))
         rows: list[dict[str, Any] | None] = [None] * len(values)

@@ -74,7 +74,7 @@ class Write:
         """Write rows whose `keys_to_read` were read. Return whether that removed index entries."""
         seen = self._seen
         if must_be_new:
-            self._refuse_existing(rows, seen)
+            await self._refuse_existing(rows, seen)
         last = rows if len(rows) == 1 else {row.row_key: row for row in rows}.values()
         old = [StoredRow(r.key, r.encoded_key, r.row_key, (seen[r.row_key],)) for r in last if r.row_key in seen]
         before = await self._entries(old) if old else {}
@@ -104,23 +104,24 @@ class Write:
         before, places = await self._entries(old), self._places
         await self._apply([removing(row.encoded_key, places(row.encoded_key), before[row.row_key]) for row in old])
 
-    async def mark_if_newer(self, error: RowExists | UniqueViolation) -> None:
-        """Make an error `retryable` if its row is newer than the transaction, so that a new attempt would see it.
+    async def _marked(self, error: RowExists | UniqueViolation) -> Exception:
+        """Return an error, `retryable` if its row is newer than the transaction, so that a new attempt would see it.
 
         Only a pessimistic transaction meets such rows. An optimistic one gets a WriteConflict when it commits.
         """
         txn, key = self._txn, error.key
         if key is None or not txn.is_pessimistic or has_written(txn, key):
-            return
+            return error
         newest = (await self._read([key])).get(key)
         at_start = await snapshot_at(backend_of(txn), txn.start_ts).get(key)
         if newest is None or newest == at_start:
-            return
+            return error
         if at_start is None or self._layout.schema.expires is not None:
             # The transaction has seen no row, or may have seen an expired one.
             error.retryable = True
         elif isinstance(error, UniqueViolation):
             error.retryable = self._owner(error.index, key, newest) != self._owner(error.index, key, at_start)
+        return error
 
     def _places(self, encoded_key: bytes) -> list[bytes]:
         """Return the stored keys of a row's values, also in the groups that only other releases declare."""
@@ -130,13 +131,13 @@ class Write:
     async def _read(self, keys: Sequence[bytes]) -> dict[bytes, bytes]:
         return await read_to_write(self._txn, keys)
 
-    def _refuse_existing(self, rows: Sequence[NewRow[Any]], stored: Iterable[bytes]) -> None:
+    async def _refuse_existing(self, rows: Sequence[NewRow[Any]], stored: Iterable[bytes]) -> None:
         """Raise RowExists if one of the rows is stored, or if two of them have one key."""
         taken, table = set(stored), self._layout.schema.name
         for row in rows:
             if row.row_key in taken:
-                key = shown(given_key(row.key))
-                raise RowExists(f"table {table!r} already has a row with the key {key}", table=table, key=row.row_key)
+                text = f"table {table!r} already has a row with the key {shown(given_key(row.key))}"
+                raise await self._marked(RowExists(text, table=table, key=row.row_key))
             taken.add(row.row_key)
 
     # --- the entries of stored rows -----------------------------------------------------------------------------------
@@ -267,7 +268,7 @@ class Write:
         for changes in planned:
             for entry in changes.exclusive:
                 if entry.key in seen and self._belongs_to_other(entry, changes.encoded_key):
-                    raise violation(self._layout.schema.name, entry)
+                    raise await self._marked(violation(self._layout.schema.name, entry))
             writes.update(changes.puts)
             seen.update(changes.puts)
         if not write_at_once(self._txn, writes):
