@@ -19,7 +19,7 @@ import itertools
 from collections.abc import AsyncIterator, Callable, Coroutine, Iterator, Mapping, Sequence
 from typing import Any, TypeVar, overload
 
-from pytikv.client.txn.access import backend_of, core_of, runtime_of
+from pytikv.client.txn.access import backend_of, core_of
 from pytikv.client.txn.blocking import TransactionClient
 from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.errors import InvalidArgument
@@ -30,7 +30,7 @@ from pytikv.model.queries.plans import Plan
 from pytikv.model.queries.query import Query
 from pytikv.model.storage.layout import Span
 from pytikv.model.table import Table
-from pytikv.rt.caller import CallerRuntime
+from pytikv.model.table_queries import iterate_async, iterate_blocking
 
 __all__ = ["TablePart", "arrow_part", "part_pages", "part_plan", "regions", "scan_part", "table_parts"]
 
@@ -95,19 +95,8 @@ def scan_part(
     table or declaration.
     """
     if isinstance(db, TransactionClient):
-        return _scan_blocking(runtime_of(db), part_pages(core_of(db), table, part, where))
-    return _scan_async(part_pages(db, table, part, where))
-
-
-def _scan_blocking(rt: CallerRuntime, pages: RowPages[R]) -> Iterator[R]:
-    while page := rt.run(pages.next_records()):
-        yield from page
-
-
-async def _scan_async(pages: RowPages[R]) -> AsyncIterator[R]:
-    while page := await pages.next_records():
-        for row in page:
-            yield row
+        return iterate_blocking(db, part_pages(core_of(db), table, part, where).next_records)
+    return iterate_async(db, part_pages(db, table, part, where).next_records)
 
 
 @overload  # generated

@@ -17,7 +17,7 @@ from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.client.txn.snapshot import AsyncSnapshot
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import WrongType
-from pytikv.model.dispatch import AsyncReadable, BlockingReader, Readable, locking, on_whole_table, reader_of, reading
+from pytikv.model.dispatch import AsyncReadable, Readable, Work, locking, on_whole_table, reader_of, reading
 from pytikv.model.errors import shown
 from pytikv.model.queries.columns import Columns
 from pytikv.model.queries.conditions import Condition
@@ -134,8 +134,8 @@ class TableQueries(Generic[R]):
         query = self.queries.parser.parse("query", conditions, keywords)
         plan, reader = self.queries.planner.plan(query), reader_of(txn)
         if isinstance(reader, (Transaction, Snapshot)):
-            return _iterate_blocking(reader, RowPages(core_of(reader), self.rows, plan, query))
-        return _iterate_async(RowPages(reader, self.rows, plan, query))
+            return iterate_blocking(reader, _observed(RowPages(core_of(reader), self.rows, plan, query)))
+        return iterate_async(reader, _observed(RowPages(reader, self.rows, plan, query)))
 
     @overload
     def explain(self, /, *conditions: Condition, **keywords: object) -> Explanation: ...
@@ -383,15 +383,19 @@ class TableQueries(Generic[R]):
         return on_whole_table(self.rows.schema, name, db, change.run, batch, on_progress)
 
 
-def _iterate_blocking(txn: BlockingReader, pages: RowPages[R]) -> Iterator[object]:
-    run, next_page = runtime_of(txn).run, page_source(pages, "query", pages.next_page)
+def _observed(pages: RowPages[R]) -> Work[Sequence[object]]:
+    return page_source(pages, "query", pages.next_page)
+
+
+def iterate_blocking(owner: Readable, next_page: Work[Sequence[R]]) -> Iterator[R]:
+    """Iterate over the rows of pages that are read from `owner`. An empty page is the end."""
+    run = runtime_of(owner).run
     while page := run(next_page()):
         yield from page
 
 
-async def _iterate_async(pages: RowPages[R]) -> AsyncIterator[object]:
-    next_page = page_source(pages, "query", pages.next_page)
-    txn = pages.txn
-    while page := await (in_turn(txn, next_page) if isinstance(txn, AsyncTransaction) else next_page()):
+async def iterate_async(owner: AsyncReadable, next_page: Work[Sequence[R]]) -> AsyncIterator[R]:
+    """Like `iterate_blocking`. In a transaction, each page takes its turn among the calls of other tasks."""
+    while page := await (in_turn(owner, next_page) if isinstance(owner, AsyncTransaction) else next_page()):
         for row in page:
             yield row

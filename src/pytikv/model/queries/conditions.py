@@ -75,7 +75,7 @@ class Condition:
         inner = self.resolved()
         if isinstance(inner, Negation):
             return inner.inner
-        return Negation(inner, _checked_depth(_depth(inner) + 1))
+        return Negation(inner, checked_depth(_depth(inner) + 1))
 
     def __bool__(self) -> NoReturn:
         raise WrongType(
@@ -97,18 +97,14 @@ def _depth(condition: Condition) -> int:
     return getattr(condition, "depth", 0)
 
 
-def _checked_depth(depth: int) -> int:
+def checked_depth(depth: int) -> int:
+    """Return how deeply a condition is nested. Raises InvalidArgument beyond `MAX_DEPTH`."""
     if depth > MAX_DEPTH:
-        raise too_deep()
+        raise InvalidArgument(
+            f"conditions can be nested at most {MAX_DEPTH} deep: join the terms with one operator, or pass a function "
+            "as where="
+        )
     return depth
-
-
-def too_deep() -> InvalidArgument:
-    """Return the error for a condition that is nested beyond `MAX_DEPTH`."""
-    return InvalidArgument(
-        f"conditions can be nested at most {MAX_DEPTH} deep: join the terms with one operator, or pass a function as "
-        "where="
-    )
 
 
 class RowValues:
@@ -233,7 +229,7 @@ class _Joined(Condition):
         self.sides = (left, right)
         self.kind = kind
         self._subject = subject
-        self.depth: int = _checked_depth(max(self._depth_with(left), self._depth_with(right)))
+        self.depth: int = checked_depth(max(self._depth_with(left), self._depth_with(right)))
 
     def _depth_with(self, side: Condition) -> int:
         # A side of the same kind will be spliced in, so it adds no level.

@@ -15,7 +15,6 @@ still accepted, because browsers may hold them when a service is upgraded.
 from __future__ import annotations
 
 import base64
-import binascii
 import hashlib
 import hmac
 from collections.abc import Iterable
@@ -69,7 +68,7 @@ def open_cursor(key: bytes, query: str, cursor: str) -> bytes:
         raise CursorError(f"the cursor is too long: {len(cursor)} characters, the limit is {MAX_CURSOR_CHARS}")
     try:
         data = base64.b64decode(cursor + "=" * (-len(cursor) % 4), altchars=b"-_", validate=True)
-    except (binascii.Error, ValueError):
+    except ValueError:
         raise CursorError("the cursor is not valid: pass the text that a page returned, unchanged") from None
     mac, payload = data[:_MAC], data[_MAC:]
     if len(payload) < _DIGEST or not hmac.compare_digest(mac, _mac(key, payload)):

@@ -28,7 +28,7 @@ from typing import Final, TypeVar, cast
 from pytikv.errors import WrongType
 from pytikv.model.errors import RowError, shown
 from pytikv.model.queries.columns import FieldTypes, checked_text, converted
-from pytikv.model.queries.conditions import MAX_DEPTH, AnyOf, Condition, Read, too_deep
+from pytikv.model.queries.conditions import AnyOf, Condition, Read, checked_depth
 from pytikv.model.queries.leaves import HasElement, Leaf, OneOf, StartsWith, between, one_of
 from pytikv.model.records.values import Subject, ValueType, comparable
 
@@ -64,9 +64,7 @@ class Not:
     __slots__ = ("_depth", "value")
 
     def __init__(self, value: object) -> None:
-        self._depth: int = getattr(value, "_depth", 0) + 1
-        if self._depth > MAX_DEPTH:
-            raise too_deep()
+        self._depth: int = checked_depth(getattr(value, "_depth", 0) + 1)
         self.value = value
 
     def __repr__(self) -> str:
@@ -154,7 +152,7 @@ def _of_elements(whole: ValueType, element: ValueType, given: object) -> Conditi
     # A range without bounds excludes no row, not even one without elements.
     if leaf.constant():
         return leaf
-    if not isinstance(leaf, OneOf) or not has_none(given):
+    if not isinstance(leaf, OneOf) or not _has_none(given):
         return HasElement(subject, leaf)
     others = HasElement(subject, one_of(subject, [value for value in leaf.values if value is not None]))
     # Without this case, the query could not use the index.
@@ -163,10 +161,8 @@ def _of_elements(whole: ValueType, element: ValueType, given: object) -> Conditi
     return AnyOf((one_of(subject, [None]), others))
 
 
-def has_none(given: object) -> bool:
+def _has_none(given: object) -> bool:
     """Tell whether None is one of the values that a keyword names."""
-    if isinstance(given, Not):
-        return has_none(given.value)
     if isinstance(given, _LISTS):
         return any(value is None for value in given)
     return given is None
@@ -204,10 +200,29 @@ def _range(subject: Subject, low: object, high: object) -> Leaf:
     return between(subject, low, high)
 
 
-def is_unclear_pair(kind: ValueType, given: object) -> bool:
+def doubt_about(types: FieldTypes[R], field: str, given: object) -> tuple[str, bool]:
+    """Explain how a keyword's value is easy to misread, and tell whether calls that change rows must refuse it.
+
+    The text is empty if the value is clear.
+    """
+    kind, value = types.searched(field), given
+    while isinstance(value, Not):
+        value = value.value
+    if _is_unclear_pair(kind, value):
+        advice = f"write c.{field}.in_([...]) for a choice of values, or c.{field} >= low, c.{field} < high"
+        # Ranges of texts have always been accepted, also by calls that change rows.
+        return f"is given {shown(given)}, which is a range and not two values: {advice}", kind.is_enumerated
+    if field not in types.by_element and _is_unclear_empty(kind, value):
+        advice = f"write c.{field} == [] for rows without elements, or c.{field}.in_(values)"
+        return f"is given {shown(given)}, which is a choice of no values: {advice}", True
+    if field in types.by_element and type(None) in (kind.classes or ()) and _has_none(value):
+        advice = f"write c.{field} == None for that, or c.{field}.contains(None) for an element"
+        return f"is given None, which stands for the field itself: {advice}", True
+    return "", False
+
+
+def _is_unclear_pair(kind: ValueType, given: object) -> bool:
     """Tell whether a keyword is a range, but looks like a choice of two values."""
-    if isinstance(given, Not):
-        return is_unclear_pair(kind, given.value)
     if not isinstance(given, tuple):
         return False
     open_ends = sum(value is None for value in given)
@@ -217,10 +232,8 @@ def is_unclear_pair(kind: ValueType, given: object) -> bool:
     return open_ends == 0 and kind.classes is not None and kind.may_be(str, bytes, uuid.UUID)
 
 
-def is_unclear_empty(kind: ValueType, given: object) -> bool:
+def _is_unclear_empty(kind: ValueType, given: object) -> bool:
     """Tell whether a keyword is a choice of no values, but looks like the empty value of a list or set field."""
-    if isinstance(given, Not):
-        return is_unclear_empty(kind, given.value)
     return isinstance(given, _LISTS) and not given and kind.classes is not None and kind.may_be(*_LISTS)
 
 

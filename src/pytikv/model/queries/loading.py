@@ -47,6 +47,10 @@ class Loaded:
         return Loaded(list(itertools.compress(self.pairs, wanted)), list(itertools.compress(self.rows, wanted)))
 
 
+def _existing(pairs: Sequence[Found], rows: Sequence[object]) -> Loaded:
+    return Loaded(pairs, rows).only([row is not None for row in rows])
+
+
 def rereads_rows(txn: Reader, rows: Rows[R], needs: Needs) -> bool:
     """Tell whether main values must be read again with their groups, which would otherwise have a later timestamp."""
     return bool(rows.schema.groups) and reads_newest(txn) and bool(needed_groups(rows, needs))
@@ -76,7 +80,7 @@ class Loader(Generic[R]):
         index, fields = self._plan.index, self._needs.fields
         if index is None:
             if rereads_rows(self._txn, self._rows, self._needs):
-                return await self._read_again(pairs)
+                return _existing(pairs, await self._fetched(list(map(self._encoded_key, pairs))))
             if fields is None:
                 return await self._records(pairs)
             return await self._fields(pairs, fields)
@@ -95,10 +99,6 @@ class Loader(Generic[R]):
 
     # --- by the key ---------------------------------------------------------------------------------------------------
 
-    async def _read_again(self, pairs: Sequence[Found]) -> Loaded:
-        rows = await self._fetched(list(map(self._encoded_key, pairs)))
-        return Loaded(pairs, rows).only([row is not None for row in rows])
-
     async def _fetched(self, encoded_keys: Sequence[bytes]) -> Sequence[Any]:
         """Return the records or the needed fields of rows, from one read. None for missing rows."""
         if self._needs.fields is None:
@@ -111,7 +111,7 @@ class Loader(Generic[R]):
         dicts = await self._rows.fields_of(
             self._txn, self._read, lambda at: self._encoded_key(pairs[at]), values, fields, has_main=True
         )
-        return Loaded(pairs, dicts).only([row is not None for row in dicts])
+        return _existing(pairs, dicts)
 
     async def _records(self, pairs: Sequence[Found]) -> Loaded:
         expires = self._rows.schema.expires

@@ -46,7 +46,6 @@ class RowPages(Generic[R]):
         plan: The ranges and filters.
         query: Gives `limit`, `where` and `fields`. Its other parts are in the plan.
         after: The position of the last row of an earlier page; see `take`.
-        is_usable: Whether the plan is a result of `usable_plan` in this transaction.
     """
 
     needs: Needs
@@ -55,14 +54,7 @@ class RowPages(Generic[R]):
     _may_drop_rows: bool
 
     def __init__(
-        self,
-        txn: Reader,
-        rows: Rows[R],
-        plan: Plan,
-        query: Query = _ALL_ROWS,
-        *,
-        after: bytes | None = None,
-        is_usable: bool = False,
+        self, txn: Reader, rows: Rows[R], plan: Plan, query: Query = _ALL_ROWS, *, after: bytes | None = None
     ) -> None:
         self.txn = txn
         self.schema = rows.schema
@@ -74,7 +66,6 @@ class RowPages(Generic[R]):
         self._rows = rows
         self._query = query
         self._after = after
-        self._is_usable = is_usable
         self._left = query.limit
         # Pages begin small, for a caller that stops early, and then double.
         self._size = FIRST_PAGE if query.limit is None else max(1, min(FIRST_PAGE, query.limit))
@@ -183,14 +174,13 @@ class RowPages(Generic[R]):
         """Settle on a plan, decide what to read of each row, and prepare the scans."""
         txn, rows = self.txn, self._rows
         index = self.plan.index
-        if index is not None and not self._is_usable:
-            if self._after is None:
-                self.plan = await usable_plan(txn, rows, self.plan)
-            else:
-                # The position belongs to this index, so no other one will do.
-                await rows.catalog.require(txn, index.name)
-        elif index is None:
+        if index is None:
             await rows.catalog.require_table(txn)
+        elif self._after is None:
+            self.plan = await _usable_plan(txn, rows, self.plan)
+        else:
+            # The position belongs to this index, so no other one will do.
+            await rows.catalog.require(txn, index.name)
 
         # A pessimistic transaction may scan entries that its own version of a row does not have; see `Loader`.
         has_locked_writes = isinstance(txn, AsyncTransaction) and txn.is_pessimistic and has_writes(txn)
@@ -258,7 +248,7 @@ class RowPages(Generic[R]):
         return cast("Callable[[object, str], object]", read)
 
 
-async def usable_plan(txn: Reader, rows: Rows[R], plan: Plan) -> Plan:
+async def _usable_plan(txn: Reader, rows: Rows[R], plan: Plan) -> Plan:
     """Return a plan, or the best other one if its index is not built. Raises SchemaError if there is no other."""
     try:
         return await _usable(txn, rows, plan, asks_again=False)
@@ -268,17 +258,16 @@ async def usable_plan(txn: Reader, rows: Rows[R], plan: Plan) -> Plan:
 
 
 async def _usable(txn: Reader, rows: Rows[R], plan: Plan, *, asks_again: bool) -> Plan:
-    missing: dict[str, SchemaError] = {}
+    errors: list[SchemaError] = []
     while plan.index is not None:
         try:
             await rows.catalog.require(txn, plan.index.name, asks_again=asks_again)
             return plan
         except SchemaError as error:
-            missing[plan.index.name] = error
-        other = plan.without(frozenset(missing))
+            errors.append(error)
+        other = plan.fallback()
         if other is None:
-            raise next(iter(missing.values()))
+            raise errors[0]
         plan = other
-    if missing:
-        await rows.catalog.require_table(txn)
+    await rows.catalog.require_table(txn)
     return plan

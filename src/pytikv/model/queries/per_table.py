@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Generic, NamedTuple, TypeVar
 from pytikv.client.txn.access import Reader
 from pytikv.model.queries.columns import Columns, FieldTypes
 from pytikv.model.queries.observing import noted
-from pytikv.model.queries.pages import RowPages, usable_plan
+from pytikv.model.queries.pages import RowPages
 from pytikv.model.queries.planner import Planner
 from pytikv.model.queries.query import Parser, Query
 from pytikv.model.rows.by_key import Rows
@@ -57,13 +57,10 @@ class Queries(Generic[R]):
 
     async def page(self, txn: Reader, query: Query, limit: int, cursor: str | None) -> Page[object]:
         """Return the page that follows a cursor."""
-        best = self.planner.plan(query)
-        if best.index is not None:
-            best = await usable_plan(txn, self._rows, best)
-        plan, after = best, None
+        plan, after = self.planner.plan(query), None
         # A form or a URL has an empty text where there is no cursor yet.
         if cursor is not None and cursor != "":
-            plan, after = self._cursors.open(self.planner.plans_for_cursor(query, best), cursor)
-        pages = RowPages(txn, self._rows, plan, query, after=after, is_usable=plan is best)
+            plan, after = self._cursors.open(self.planner.plans_for_cursor(query, plan), cursor)
+        pages = RowPages(txn, self._rows, plan, query, after=after)
         _, rows, position = await noted(pages, pages.take(limit))
-        return Page(rows, None if position is None else self._cursors.seal(plan, position))
+        return Page(rows, None if position is None else self._cursors.seal(pages.plan, position))

@@ -1,6 +1,6 @@
 """Turn a query into a plan: what to search (`searches`), by which key or index (`paths`), in which ranges. No I/O.
 
-An index that is not built is left out (`Plan.without`), so queries go on as before when a release declares a better
+An index that is not built is left out (`Plan.fallback`), so queries go on as before when a release declares a better
 one.
 
 Without `order_by`, rows come in the order of their values in the key or index. With an index over elements each row
@@ -140,7 +140,7 @@ class Planner(Generic[R]):
         if len(ranges) <= MAX_RANGES:
             plan.point_shards = self._layout.schema.shards or 1
         if shape.named is None and name is not None:
-            plan.without = functools.partial(self._without, query, shape, searches)
+            plan.fallback = functools.partial(self._without, query, shape, searches, name)
         return plan
 
     def _spans(self, index: str | None, one: Range, points: frozenset[bytes]) -> list[Span]:
@@ -153,11 +153,9 @@ class Planner(Generic[R]):
         self._paths[shape] = path
         return path
 
-    def _without(
-        self, query: Query, shape: Shape, searches: Mapping[str, Search], names: frozenset[str]
-    ) -> Plan | None:
+    def _without(self, query: Query, shape: Shape, searches: Mapping[str, Search], name: str) -> Plan | None:
         try:
-            return self._plan(query, shape._replace(left_out=names), searches)
+            return self._plan(query, shape._replace(left_out=shape.left_out | {name}), searches)
         except RowError:
             return None
 
@@ -207,13 +205,8 @@ class Planner(Generic[R]):
         return PartRanges(self._layout, path.index, before, loose).of(search.within)
 
 
-def _with_fewer_indexes(plan: Plan) -> Iterator[Plan]:
+def _with_fewer_indexes(plan: Plan | None) -> Iterator[Plan]:
     """Yield a plan, and those that it replaces once its index is built."""
-    left_out: set[str] = set()
-    found: Plan | None = plan
-    while found is not None:
-        yield found
-        if found.index is None:
-            return
-        left_out.add(found.index.name)
-        found = found.without(frozenset(left_out))
+    while plan is not None:
+        yield plan
+        plan = plan.fallback()

@@ -9,7 +9,7 @@ from collections.abc import Callable, Mapping, Sequence
 from typing import Final, NamedTuple
 
 from pytikv.model.queries.conditions import Condition
-from pytikv.model.storage.layout import Range, Span
+from pytikv.model.storage.layout import Range, Span, path_name
 from pytikv.model.storage.table_schema import IndexSchema
 
 _MANY_TERMS: Final = 8
@@ -44,8 +44,8 @@ class Plan:
     """The starts of the ranges that hold no other key than their start. Each has a single span, even with shards."""
     point_shards: int = 1
     """How often `identity` has the range of a point. The cursors of earlier versions have it for each shard."""
-    without: Callable[[frozenset[str]], Plan | None] = dataclasses.field(default=lambda _: None, compare=False)
-    """Returns the best plan without some indexes, or None if the query needs one of them."""
+    fallback: Callable[[], Plan | None] = dataclasses.field(default=lambda: None, compare=False)
+    """Returns the next best plan, for when the index is not built. None if there is no other plan."""
     _ranges: list[Range] | None = dataclasses.field(default=None, compare=False)
     _heads: frozenset[bytes] = dataclasses.field(default=frozenset(), compare=False)
     _terms: int | None = dataclasses.field(default=None, compare=False)
@@ -67,12 +67,11 @@ class Plan:
 
     def describe(self) -> str:
         """Describe what is read, for people."""
-        way = "the key" if self.index is None else f"index {self.index.name!r}"
         count = sum(map(len, self.spans))
         merged = ", merged" if self.ignored else ""
         turned = ", from the end" if self.reverse else ""
         rest = f", filtered by {' and '.join(self.filtered_fields())}" if self.filters else ""
-        return f"{count} range{'' if count == 1 else 's'} of {way}{merged}{turned}{rest}"
+        return f"{count} range{'' if count == 1 else 's'} of {path_name(self.index)}{merged}{turned}{rest}"
 
     def identity(self, *, by_name: bool = False) -> str:
         """Return a text that identifies the query in every process, for cursors. `by_name`: as version 0.1 did."""

@@ -15,7 +15,7 @@ from pytikv.errors import InvalidArgument, WrongType
 from pytikv.model.errors import RowError, shown
 from pytikv.model.queries.columns import Column, FieldTypes
 from pytikv.model.queries.conditions import AllOf, Condition
-from pytikv.model.queries.keywords import QueryWarning, has_none, is_unclear_empty, is_unclear_pair, keyword_condition
+from pytikv.model.queries.keywords import QueryWarning, doubt_about, keyword_condition
 from pytikv.model.storage.table_schema import Part, TableSchema, verdict
 from pytikv.model.storage.tuples import Desc
 
@@ -93,7 +93,9 @@ class Parser(Generic[R]):
         for field, given in by_field.items():
             conditions.append(keyword_condition(self._types, field, given))
             if type(given) not in _CLEAR:
-                self._check_keyword(name, field, given)
+                text, refuses = doubt_about(self._types, field, given)
+                if text:
+                    self._unclear(name, field, text, refuses=refuses)
         if self._like_options:
             for field, text in self._doubts(method, keywords, by_field, expressions):
                 self._unclear(name, field, text)
@@ -152,21 +154,6 @@ class Parser(Generic[R]):
 
     # --- unclear keywords ---------------------------------------------------------------------------------------------
 
-    def _check_keyword(self, name: str, field: str, given: object) -> None:
-        """Warn of a keyword's value that is easy to misread."""
-        kind = self._types.searched(field)
-        if is_unclear_pair(kind, given):
-            advice = f"write c.{field}.in_([...]) for a choice of values, or c.{field} >= low, c.{field} < high"
-            text = f"is given {shown(given)}, which is a range and not two values: {advice}"
-            # Ranges of texts have always been accepted, also by calls that change rows.
-            self._unclear(name, field, text, refuses=kind.is_enumerated, frames=1)
-        elif field not in self._types.by_element and is_unclear_empty(kind, given):
-            advice = f"write c.{field} == [] for rows without elements, or c.{field}.in_(values)"
-            self._unclear(name, field, f"is given {shown(given)}, which is a choice of no values: {advice}", frames=1)
-        elif field in self._types.by_element and type(None) in (kind.classes or ()) and has_none(given):
-            advice = f"write c.{field} == None for that, or c.{field}.contains(None) for an element"
-            self._unclear(name, field, f"is given None, which stands for the field itself: {advice}", frames=1)
-
     def _doubts(
         self,
         method: _Method,
@@ -207,11 +194,11 @@ class Parser(Generic[R]):
     def _could_be_order(self, given: object) -> bool:
         return all(isinstance(one, str) and self._records.part(one) is not None for one in _listed(given))
 
-    def _unclear(self, name: str, field: str, text: str, *, refuses: bool = True, frames: int = 0) -> None:
-        """Warn, or raise RowError in a call that changes rows. `frames`: the calls between `parse` and this one."""
+    def _unclear(self, name: str, field: str, text: str, *, refuses: bool = True) -> None:
+        """Warn, or raise RowError in a call that changes rows."""
         if refuses and METHODS[name].changes_rows:
             raise self._records.error(f"{text}. {name} does not guess, so nothing was changed", field)
-        warnings.warn(str(self._records.error(text, field)), QueryWarning, stacklevel=_USER_FRAME + frames)
+        warnings.warn(str(self._records.error(text, field)), QueryWarning, stacklevel=_USER_FRAME)
 
     # --- options ------------------------------------------------------------------------------------------------------
 
