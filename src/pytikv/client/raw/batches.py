@@ -2,44 +2,71 @@
 
 A request has at most `batch_keys` keys and ends when its bytes exceed `batch_put_bytes`, as in client-go (rawkv.go: 512
 keys, 16 KiB). Larger requests would block a connection, a Raft entry and the store's scheduler for others.
+
+A failure is noted for the keys of its part, and the others continue. If a store refuses a part because of one of its
+keys, or the response is too large, the part is halved until the key is alone, so that only invalid keys are reported.
 """
 
-# ruff: noqa: D102 (see `client.requests.by_region.Batch`)
+# ruff: noqa: D102 (see `Batch`)
 
 from __future__ import annotations
 
 import operator
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
+from typing import Generic
 
 from pytikv.client.connections import rpcs
 from pytikv.client.pages import PageSize
 from pytikv.client.raw.backend import Write, cut_writes
 from pytikv.client.regions.store_errors import check_pairs, check_written
-from pytikv.client.requests.by_region import KeyOf
+from pytikv.client.requests.by_region import ItemT, KeyOf
 from pytikv.codec.columns import decode_batch
 from pytikv.codec.hot_raw import encode_pairs
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
 from pytikv.settings.client_config import ClientConfig
 
 
+class Batch(Generic[ItemT]):
+    """One kind of batch: how its items are divided and encoded, and what its responses mean."""
+
+    rpc: rpcs.Rpc
+    key_of: KeyOf = None
+
+    def __init__(self, config: ClientConfig) -> None:
+        self._config = config
+
+    def cut(self, items: Sequence[ItemT], /) -> Iterable[Sequence[ItemT]]:
+        """Divide items of one region into requests."""
+        raise NotImplementedError
+
+    def encode(self, items: Sequence[ItemT], /) -> bytes:
+        """Return the serialized request without its context."""
+        raise NotImplementedError
+
+    def take(self, data: bytes) -> None:
+        """Read a response, and raise its error. The response to a successful write is usually empty."""
+        if data:
+            check_written(self.rpc, data)
+
+
 def _cut_keys(keys: Sequence[bytes], size: int) -> list[Sequence[bytes]]:
     return [keys] if len(keys) <= size else [keys[start : start + size] for start in range(0, len(keys), size)]
 
 
-class GetBatch:
+class GetBatch(Batch[bytes]):
     """RawBatchGet of `keys`, whose wire form is `wire`. `found` collects the pairs of all responses.
 
     `size` is the number of keys per request. This size adapts to the responses, and is shared by all batches of a
     client.
     """
 
+    rpc = rpcs.RAW_BATCH_GET
+
     def __init__(
         self, config: ClientConfig, keys: Sequence[bytes], wire: Sequence[bytes], prefix_size: int, size: PageSize
     ) -> None:
-        self.rpc = rpcs.RAW_BATCH_GET
-        self.key_of: KeyOf = None
+        super().__init__(config)
         self.found: dict[bytes, bytes] = {}
-        self._config = config
         self._keys = keys
         self._wire = wire
         self._prefix_size = prefix_size
@@ -83,13 +110,10 @@ class GetBatch:
         return found
 
 
-class DeleteBatch:
+class DeleteBatch(Batch[bytes]):
     """RawBatchDelete."""
 
-    def __init__(self, config: ClientConfig) -> None:
-        self.rpc = rpcs.RAW_BATCH_DELETE
-        self.key_of: KeyOf = None
-        self._config = config
+    rpc = rpcs.RAW_BATCH_DELETE
 
     def cut(self, keys: Sequence[bytes]) -> list[Sequence[bytes]]:
         return _cut_keys(keys, self._config.batch_keys)
@@ -98,18 +122,12 @@ class DeleteBatch:
         request = kvrpcpb.RawBatchDeleteRequest(keys=keys, cf=self._config.cf, for_cas=self._config.atomic)
         return request.SerializeToString()
 
-    def take(self, data: bytes) -> None:
-        if data:
-            check_written(self.rpc, data)
 
-
-class PutBatch:
+class PutBatch(Batch[Write]):
     """RawBatchPut, with a TTL for each pair."""
 
-    def __init__(self, config: ClientConfig) -> None:
-        self.rpc = rpcs.RAW_BATCH_PUT
-        self.key_of: KeyOf = operator.itemgetter(0)
-        self._config = config
+    rpc = rpcs.RAW_BATCH_PUT
+    key_of: KeyOf = operator.itemgetter(0)
 
     def cut(self, writes: Sequence[Write]) -> Iterator[Sequence[Write]]:
         return cut_writes(writes, self._config.batch_put_bytes, self._config.batch_keys)
@@ -120,7 +138,3 @@ class PutBatch:
         if any(ttls):
             rest.ttls.extend(ttls)
         return encode_pairs(keys, values) + rest.SerializeToString()
-
-    def take(self, data: bytes) -> None:
-        if data:
-            check_written(self.rpc, data)

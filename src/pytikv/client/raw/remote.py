@@ -14,7 +14,7 @@ The column families of transactions are read-only: see `arguments.refused_family
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Awaitable, Callable, Coroutine, Sequence
+from collections.abc import Callable, Coroutine, Sequence
 from functools import cached_property, partial
 from typing import TYPE_CHECKING, Any, Final
 
@@ -25,11 +25,11 @@ from pytikv.client.connections.rpc_errors import AnswerTooLarge
 from pytikv.client.pages import Page, PageSize, Span, after_key, fewer
 from pytikv.client.pieces import after_piece, first_piece
 from pytikv.client.raw.backend import Ttl, Write
-from pytikv.client.raw.batches import DeleteBatch, GetBatch, PutBatch
+from pytikv.client.raw.batches import Batch, DeleteBatch, GetBatch, PutBatch
 from pytikv.client.regions.cache import CachedRegion
 from pytikv.client.regions.features import Feature
 from pytikv.client.regions.store_errors import check_pairs, check_text, check_written, key_refusal, raw_error
-from pytikv.client.requests.by_region import Batch, Batches, ItemT, Piece, over_range, run_bounded
+from pytikv.client.requests.by_region import ItemT, Piece, Send, halves, run_bounded, run_by_region
 from pytikv.client.requests.cluster import Cluster, cluster_config, connect_cluster
 from pytikv.client.requests.remote_view import RemoteView
 from pytikv.client.requests.sender import Call, RegionStale
@@ -49,7 +49,6 @@ if TYPE_CHECKING:
 
 _LARGEST: Final = b"\xff" * MAX_KEY_SIZE
 _TTL_REQUESTS: Final = 64
-RangeSender = Callable[[Piece, Call], Awaitable[None]]
 
 
 class RemoteRaw(RemoteView):
@@ -201,29 +200,37 @@ class RemoteRaw(RemoteView):
         prefix = self._prefix
         if prefix:
             writes = [(prefix + key, value, ttl) for key, value, ttl in writes]
-        return self._user(await self._run(PutBatch(self.config), writes))
+        return await self._run(PutBatch(self.config), writes)
 
     async def batch_delete(self, keys: Sequence[bytes]) -> dict[bytes, TikvError]:
-        return self._user(await self._run(DeleteBatch(self.config), self._wire(keys)))
+        return await self._run(DeleteBatch(self.config), self._wire(keys))
 
     async def _run(self, batch: Batch[ItemT], items: Sequence[ItemT]) -> dict[bytes, TikvError]:
-        """Send a batch, and return the errors by wire key."""
+        """Send a batch in parts, divided by region and size. Return the errors by user key."""
+
+        async def divide(some: Sequence[ItemT], own: Call) -> list[tuple[CachedRegion, Sequence[ItemT]]]:
+            if self._cf and batch.rpc.is_write:
+                self._check_writable()
+            groups = await self._map.group(some, batch.key_of, own)
+            return [(region, part) for region, group in groups for part in batch.cut(group)]
+
+        async def send(region: CachedRegion, some: Sequence[ItemT], own: Call) -> None:
+            own.can_ask_less = len(some) > 1
+            batch.take(await self._sender.send(batch.rpc, region, batch.encode(some), own))
+
+        rt, limit = self._cluster.rt, self.config.batch_concurrency
         call = self._call()
-        run = Batches(self._cluster.rt, self._sender, self._map, batch, self.config.batch_concurrency)
-        refusal = refused_family(self.config.cf) if self._cf and batch.rpc.is_write else None
-        if refusal is not None:
-            run.note(items, refusal, call)
-        else:
-            await run.run(items, call)
-        return run.failed
+        failed: dict[bytes, TikvError] = {}
+        for part, error in await run_by_region(rt, items, call, divide, send, limit=limit, stops=False, smaller=halves):
+            call.settle(error)
+            for item in part:
+                key: Any = item if batch.key_of is None else batch.key_of(item)
+                failed[key[self.prefix_size :]] = error
+        return failed
 
     def _wire(self, keys: Sequence[bytes]) -> Sequence[bytes]:
         prefix = self._prefix
         return [prefix + key for key in keys] if prefix else keys
-
-    def _user(self, failed: dict[bytes, TikvError]) -> dict[bytes, TikvError]:
-        size = self.prefix_size
-        return {key[size:]: error for key, error in failed.items()} if size and failed else failed
 
     # --- ranges -------------------------------------------------------------------------------------------------------
 
@@ -274,23 +281,23 @@ class RemoteRaw(RemoteView):
     async def delete_range(self, start: bytes, end: bytes) -> None:
         self._check_writable()
 
-        async def send(piece: Piece, call: Call) -> None:
+        async def send(region: CachedRegion, piece: Piece, call: Call) -> None:
             request = kvrpcpb.RawDeleteRangeRequest(
                 start_key=piece.start_key, end_key=piece.end_key or _LARGEST, cf=self.config.cf
             )
             if piece.end_key or piece.start_key < _LARGEST:
-                await self._write(rpcs.RAW_DELETE_RANGE, piece, request.SerializeToString(), call)
+                await self._write(rpcs.RAW_DELETE_RANGE, region, request.SerializeToString(), call)
             # In API v1, the request for an open range ends at the largest key and so excludes that key.
             if not piece.end_key:
-                await self._write(rpcs.RAW_DELETE, piece, encode_delete(_LARGEST, self.config.atomic, self._cf), call)
+                await self._write(rpcs.RAW_DELETE, region, encode_delete(_LARGEST, self.config.atomic, self._cf), call)
 
         with WriteCount():
             await self._over_range(start, end, send)
 
-    async def _write(self, rpc: rpcs.Rpc, piece: Piece, body: bytes, call: Call) -> bytes:
+    async def _write(self, rpc: rpcs.Rpc, region: CachedRegion, body: bytes, call: Call) -> bytes:
         """Send one of several writes of a call, and return the response. Raises the error in the response."""
         with call.writing():
-            data = await self._sender.send(rpc, piece.region, body, call)
+            data = await self._sender.send(rpc, region, body, call)
             check_written(rpc, data)
         return data
 
@@ -313,11 +320,11 @@ class RemoteRaw(RemoteView):
     async def checksum(self, start: bytes, end: bytes) -> Checksum:
         xor = kvs = size = 0
 
-        async def send(piece: Piece, call: Call) -> None:
+        async def send(region: CachedRegion, piece: Piece, call: Call) -> None:
             nonlocal xor, kvs, size
             span = kvrpcpb.KeyRange(start_key=piece.start_key, end_key=piece.end_key or ABOVE_ALL)
             request = kvrpcpb.RawChecksumRequest(algorithm=kvrpcpb.Crc64_Xor, ranges=[span])
-            data = await self._sender.send(rpcs.RAW_CHECKSUM, piece.region, request.SerializeToString(), call)
+            data = await self._sender.send(rpcs.RAW_CHECKSUM, region, request.SerializeToString(), call)
             answer = rpcs.RAW_CHECKSUM.read(data)
             if answer.error:
                 raise raw_error(answer.error)
@@ -334,10 +341,10 @@ class RemoteRaw(RemoteView):
         """See `RawBackend`. Sends a request for each range and region."""
         found: list[tuple[bytes, list[KeyRange], bytes]] = []
 
-        async def send(piece: Piece, call: Call) -> None:
+        async def send(region: CachedRegion, piece: Piece, call: Call) -> None:
             request = kvrpcpb.RawCoprocessorRequest(copr_name=name, copr_version_req=version, data=data)
             request.ranges.add(start_key=piece.start_key, end_key=piece.end_key)
-            response = await self._write(rpcs.RAW_COPROCESSOR, piece, request.SerializeToString(), call)
+            response = await self._write(rpcs.RAW_COPROCESSOR, region, request.SerializeToString(), call)
             found.append((piece.start_key, [self._user_range(piece)], rpcs.RAW_COPROCESSOR.read(response).data))
 
         with WriteCount():
@@ -352,10 +359,16 @@ class RemoteRaw(RemoteView):
             piece.start_key.removeprefix(prefix), b"" if prefix and stop == end else stop.removeprefix(prefix)
         )
 
-    async def _over_range(self, start: bytes, end: bytes, send: RangeSender) -> None:
-        low, high = self._codec.encode_range(start, end)
-        limit = self.config.batch_concurrency
-        await over_range(self._cluster.rt, self._map, low, high, self._call(), send, limit)
+    async def _over_range(self, start: bytes, end: bytes, send: Send[Piece]) -> None:
+        """Run `send` for all regions of a range, several at once. Raises the first failure at the end."""
+
+        async def divide(piece: Piece, call: Call) -> list[tuple[CachedRegion, Piece]]:
+            return [(part.region, part) for part in await self._map.pieces(piece.start_key, piece.end_key, call)]
+
+        rt, limit = self._cluster.rt, self.config.batch_concurrency
+        whole = Piece(None, *self._codec.encode_range(start, end))
+        for _, error in await run_by_region(rt, whole, self._call(), divide, send, limit=limit, stops=False):
+            raise to_raise(error)
 
 
 async def _ttl_field(ttl: Callable[[], int], store_id: int, deadline: float) -> bytes:

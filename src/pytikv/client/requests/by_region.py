@@ -2,34 +2,28 @@
 
 Everything that concerns several regions uses `run_by_region`: batches, ranges, and all steps of transactions. Keys are
 in wire form here, and region borders are converted to that form (`codec.api`).
-
-`Batches` runs a raw batch, divided by region, size and number of keys. A failure is noted for the keys of its part, and
-the others continue. If a store refuses a part because of one of its keys, or the response is too large, the part is
-halved until the key is alone, so that only invalid keys are reported.
 """
 
 from __future__ import annotations
 
 import operator
 from bisect import bisect_left
-from collections.abc import Awaitable, Callable, Coroutine, Iterable, Sequence
+from collections.abc import Awaitable, Callable, Coroutine, Sequence
 from functools import lru_cache, partial
 from itertools import repeat
-from typing import TYPE_CHECKING, Any, Final, Generic, NamedTuple, Protocol, TypeVar
+from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeVar
 
 from pytikv.client.connections.rpc_errors import AnswerTooLarge
-from pytikv.client.connections.rpcs import Rpc
 from pytikv.client.requests.call import Call, RegionStale
 from pytikv.client.resilience.admission import gather_parts
 from pytikv.codec.api import KeyCodec
 from pytikv.errors import ConfigError, InvalidArgument, TikvError
 from pytikv.rt.interface import Runtime
-from pytikv.rt.tracebacks import to_keep, to_raise
+from pytikv.rt.tracebacks import to_keep
 
 if TYPE_CHECKING:
     from pytikv.client.regions.cache import CachedRegion, RegionCache
     from pytikv.client.regions.loader import RegionLoader
-    from pytikv.client.requests.sender import RequestSender
 
 
 ItemT = TypeVar("ItemT")
@@ -222,85 +216,9 @@ def _jobs(run: _Run[PartT], parts: Sequence[tuple[Any, PartT]], call: Call, dept
     return [partial(_finish, run, region, part, call.fork(), depth) for region, part in parts]
 
 
-class Batch(Protocol[ItemT]):
-    """One kind of batch: how its items are divided and encoded, and what its responses mean."""
-
-    rpc: Rpc
-    key_of: KeyOf
-
-    def cut(self, items: Sequence[ItemT], /) -> Iterable[Sequence[ItemT]]:
-        """Divide items of one region into requests."""
-        ...
-
-    def encode(self, items: Sequence[ItemT], /) -> bytes:
-        """Return the serialized request without its context."""
-        ...
-
-    def take(self, data: bytes, /) -> None:
-        """Read a response. Raises the error in the response, if any."""
-
-
 def halves(items: Sequence[ItemT], error: TikvError) -> Sequence[Sequence[ItemT]]:
     """Return both halves of a refused part if a single key may be the cause, else nothing. See `run_by_region`."""
     if len(items) == 1 or not isinstance(error, (InvalidArgument, AnswerTooLarge)):
         return ()
     middle = len(items) // 2
     return items[:middle], items[middle:]
-
-
-class Batches(Generic[ItemT]):
-    """Sends one raw batch in parts, divided by region and size. `failed` maps wire keys to errors."""
-
-    def __init__(self, rt: Runtime, sender: RequestSender, regions: RegionMap, batch: Batch[ItemT], limit: int) -> None:
-        self.failed: dict[bytes, TikvError] = {}
-        self._rt = rt
-        self._sender = sender
-        self._regions = regions
-        self._batch = batch
-        self._limit = limit
-
-    async def run(self, items: Sequence[ItemT], call: Call) -> None:
-        """Send all items (at least one). Failures are in `failed` afterwards."""
-        failures = await run_by_region(
-            self._rt, items, call, self._divide, self._send, limit=self._limit, stops=False, smaller=halves
-        )
-        for part, error in failures:
-            self.note(part, error, call)
-
-    async def _divide(self, items: Sequence[ItemT], call: Call) -> list[tuple[CachedRegion, Sequence[ItemT]]]:
-        groups = await self._regions.group(items, self._batch.key_of, call)
-        return [(region, part) for region, group in groups for part in self._batch.cut(group)]
-
-    async def _send(self, region: CachedRegion, items: Sequence[ItemT], call: Call) -> None:
-        call.can_ask_less = len(items) > 1
-        self._batch.take(await self._sender.send(self._batch.rpc, region, self._batch.encode(items), call))
-
-    def note(self, items: Sequence[ItemT], error: TikvError, call: Call) -> None:
-        """Note the error of each item."""
-        call.settle(error)
-        key_of = self._batch.key_of
-        for item in items:
-            key: Any = item if key_of is None else key_of(item)
-            self.failed[key] = error
-
-
-async def over_range(
-    rt: Runtime,
-    regions: RegionMap,
-    start_key: bytes,
-    end_key: bytes,
-    call: Call,
-    send: Callable[[Piece, Call], Awaitable[None]],
-    limit: int,
-) -> None:
-    """Run `send` for every region of a range, up to `limit` at once. Raises the first failure at the end."""
-
-    async def divide(piece: Piece, own: Call) -> list[tuple[Any, Piece]]:
-        return [(part.region, part) for part in await regions.pieces(piece.start_key, piece.end_key, own)]
-
-    async def one(_: Any, piece: Piece, own: Call) -> None:
-        await send(piece, own)
-
-    whole = Piece(None, start_key, end_key)
-    for _, error in await run_by_region(rt, whole, call, divide, one, limit=limit, stops=False):
-        raise to_raise(error)
