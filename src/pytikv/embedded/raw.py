@@ -180,10 +180,6 @@ class EmbeddedRaw(EmbeddedView):
             failed.update(dict.fromkeys((key_of(item) for part in done for item in part), to_keep(error)))
         return failed
 
-    def span(self, start: bytes, end: bytes) -> Span:
-        """See `RawBackend`. A span is a range of wire keys."""
-        return self.codec.encode_range(start, end)
-
     async def scan_page(
         self, span: Span, limit: int, *, reverse: bool, keys_only: bool, max_bytes: int | None = None
     ) -> Page:

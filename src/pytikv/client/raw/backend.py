@@ -1,7 +1,7 @@
 """The interface below the raw client. `client.raw.remote` sends requests to stores, `pytikv.embedded.raw` calls a store
 in the process. Argument checks, paging and error reports are written once on top of this interface.
 
-Keys are users' keys, except in scans. A *span* is a range in the backend's own form, because the rest of a scan may
+Keys are users' keys, except in scans. A *span* is a range of wire keys, because the rest of a scan may
 begin at a region border that is not a user key; `b""` means no limit. Backends use the ambient deadline
 (`pytikv.deadline`) and raise only `TikvError`s, whose `outcome` tells whether a write was applied.
 """
@@ -22,6 +22,7 @@ from pytikv.types import Checksum, CompareAndSwap, KeyRange
 
 if TYPE_CHECKING:
     from pytikv.client.txn.backend import TxnBackend
+    from pytikv.codec.api import KeyCodec
     from pytikv.settings.url import Target
 
 Ttl = int | Callable[[], int]
@@ -50,6 +51,9 @@ class RawBackend(Backend, Protocol):
 
     is_remote: bool
     """Whether the stores are other processes."""
+
+    codec: KeyCodec
+    """Converts users' keys to wire keys, and their ranges to spans."""
 
     prefix_size: int
     """The bytes before the user's key in a wire key."""
@@ -85,10 +89,6 @@ class RawBackend(Backend, Protocol):
 
     async def batch_delete(self, keys: Sequence[bytes]) -> dict[bytes, TikvError]:
         """Delete keys, and return the errors by key. There is at least one key; keys are distinct."""
-        ...
-
-    def span(self, start: bytes, end: bytes) -> Span:
-        """Convert a range of user keys to a span."""
         ...
 
     async def scan_page(

@@ -142,7 +142,7 @@ class AsyncRawClient(AsyncBase[RawBackend], AsyncScans):
     async def exists(self, key: bytes) -> bool:
         """Return whether `key` exists, without reading its value."""
         check_key(key)
-        span = self._backend.span(key, key + b"\x00")
+        span = self._backend.codec.encode_range(key, key + b"\x00")
         page = await self._backend.scan_page(span, 1, reverse=False, keys_only=True)
         return bool(page.found.keys)
 

@@ -31,7 +31,7 @@ async def refuse_transactional_data(backend: RawBackend, start: bytes, end: byte
     for cf, suffix_bytes in _SUFFIX_BYTES.items():
         family = backend.with_config(backend.config.replace(cf=cf))
         for bounds in dict.fromkeys([(start, end), encoded]):
-            for stored in await _first_keys(family, family.span(*bounds)):
+            for stored in await _first_keys(family, family.codec.encode_range(*bounds)):
                 if (key := _transactional_key(stored, suffix_bytes)) is not None:
                     raise InvalidArgument(
                         f"the range has transactional data, such as {format_key(key)}, which a raw delete would damage "

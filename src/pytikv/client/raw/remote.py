@@ -74,10 +74,10 @@ class RemoteRaw(RemoteView):
         from pytikv.client.txn.remote import RemoteTxn
         from pytikv.client.txn.shared_state import new_shared
 
-        return RemoteTxn(self._cluster, self.config, self._codec.for_transactions(), new_shared())
+        return RemoteTxn(self._cluster, self.config, self.codec.for_transactions(), new_shared())
 
     def with_config(self, config: ClientConfig) -> RemoteRaw:
-        return RemoteRaw(self._cluster, config, self._codec)
+        return RemoteRaw(self._cluster, config, self.codec)
 
     def _check_writable(self) -> None:
         refusal = refused_family(self.config.cf)
@@ -116,7 +116,7 @@ class RemoteRaw(RemoteView):
             if (ttl := await self._ttl(key, call.fork())) is not None:
                 found[key] = ttl
 
-        await run_bounded(self._cluster.rt, [partial(ask, key) for key in keys], _TTL_REQUESTS)
+        await run_bounded(self.rt, [partial(ask, key) for key in keys], _TTL_REQUESTS)
         return found
 
     async def _ttl(self, key: bytes, call: Call) -> int | None:
@@ -218,7 +218,7 @@ class RemoteRaw(RemoteView):
             own.can_ask_less = len(some) > 1
             batch.take(await self._sender.send(batch.rpc, region, batch.encode(some), own))
 
-        rt, limit = self._cluster.rt, self.config.batch_concurrency
+        rt, limit = self.rt, self.config.batch_concurrency
         call = self._call()
         failed: dict[bytes, TikvError] = {}
         for part, error in await run_by_region(rt, items, call, divide, send, limit=limit, stops=False, smaller=halves):
@@ -233,10 +233,6 @@ class RemoteRaw(RemoteView):
         return [prefix + key for key in keys] if prefix else keys
 
     # --- ranges -------------------------------------------------------------------------------------------------------
-
-    def span(self, start: bytes, end: bytes) -> Span:
-        """See `RawBackend`. A span is a range of wire keys."""
-        return self._codec.encode_range(start, end)
 
     async def scan_page(
         self, span: Span, limit: int, *, reverse: bool, keys_only: bool, max_bytes: int | None = None
@@ -353,7 +349,7 @@ class RemoteRaw(RemoteView):
         return [(served, answer) for _, served, answer in sorted(found, key=lambda one: one[0])]
 
     def _user_range(self, piece: Piece) -> KeyRange:
-        prefix, end = self._prefix, self._codec.end
+        prefix, end = self._prefix, self.codec.end
         stop = piece.end_key
         return KeyRange(
             piece.start_key.removeprefix(prefix), b"" if prefix and stop == end else stop.removeprefix(prefix)
@@ -365,8 +361,8 @@ class RemoteRaw(RemoteView):
         async def divide(piece: Piece, call: Call) -> list[tuple[CachedRegion, Piece]]:
             return [(part.region, part) for part in await self._map.pieces(piece.start_key, piece.end_key, call)]
 
-        rt, limit = self._cluster.rt, self.config.batch_concurrency
-        whole = Piece(None, *self._codec.encode_range(start, end))
+        rt, limit = self.rt, self.config.batch_concurrency
+        whole = Piece(None, *self.codec.encode_range(start, end))
         for _, error in await run_by_region(rt, whole, self._call(), divide, send, limit=limit, stops=False):
             raise to_raise(error)
 

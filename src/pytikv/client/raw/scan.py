@@ -13,7 +13,7 @@ from pytikv.rt.interface import Runtime
 
 def raw_scan(rt: Runtime, backend: RawBackend, spec: ScanSpec) -> Scan:
     """Return a scan of raw data."""
-    span = None if spec.is_empty else backend.span(spec.start, spec.end)
+    span = None if spec.is_empty else backend.codec.encode_range(spec.start, spec.end)
     return Scan(_RawPages(rt, backend, spec), span, spec.limit, spec.paging)
 
 

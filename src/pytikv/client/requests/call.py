@@ -128,3 +128,7 @@ class Request:
     """Whether an attempt counts as lost because a message that was too large ended the shared stream."""
     selector: ReplicaSelector = dataclasses.field(init=False)
     """Chooses the replicas after the first attempt."""
+
+    def is_served(self, asked: Asked) -> bool:
+        """Return whether the replica that was asked has executed the request."""
+        return response_in(self.rpc, asked[1]) is not None

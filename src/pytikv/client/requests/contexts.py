@@ -120,10 +120,6 @@ class ContextMaker:
                 return self.kept(region, route, more)
         else:
             more = whose.fields + more
-        return self.once(region, route, seconds, more, is_retry=is_retry)
-
-    def once(self, region: Region, route: Route, seconds: float, more: bytes, *, is_retry: bool = False) -> bytes:
-        """Return the context field of a request with the fields `more`, without caching the result."""
         return context_field(self._head(region, route) + self._changing(seconds, is_retry) + more)
 
     def _head(self, region: Region, route: Route) -> bytes:

@@ -46,9 +46,10 @@ class RemoteView:
     def __init__(self, cluster: Cluster, config: ClientConfig, codec: KeyCodec) -> None:
         if config.api_version is None:
             config = config.replace(api_version=codec.api_version or 1)
+        self.rt = cluster.rt
         self.config = config
         self._cluster = cluster
-        self._codec = codec
+        self.codec = codec
         contexts = ContextMaker(config, codec, cluster.cluster_id)
         self._sender = RequestSender(cluster, config, contexts)
         self._map = RegionMap(cluster.rt, codec, cluster.regions, cluster.locator)
@@ -96,8 +97,8 @@ class RemoteView:
 
     async def region_borders(self, start: bytes, end: bytes) -> list[bytes]:
         """See `client.lifetime.Backend`."""
-        pieces = await self._map.pieces(*self._codec.encode_range(start, end), self._call())
-        return [self._codec.decode_key(piece.start_key) for piece in pieces[1:]]
+        pieces = await self._map.pieces(*self.codec.encode_range(start, end), self._call())
+        return [self.codec.decode_key(piece.start_key) for piece in pieces[1:]]
 
     async def close(self) -> None:
         """See `client.lifetime.Backend`."""
@@ -150,7 +151,7 @@ class RemoteView:
                     if self._now() >= call.backoffer.deadline:
                         raise
                     return read(await self._send_with_care(rpc, key, body, call, extra))
-                except self._cluster.rt.Cancelled:
+                except self.rt.Cancelled:
                     self._sender.on_given_up(region, route.store)
                     raise
                 if (data := response_in(rpc, result)) is not None:

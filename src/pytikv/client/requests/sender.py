@@ -167,7 +167,7 @@ class RequestSender(FailureHandler):
             delay_s = second_replica_delay_s(request, self._rt.now(), self._config.rpc_timeout)
             if delay_s is not None:
                 return await self._ask_another_after(delay_s, request, choice)
-        return choice.peer, await self._ask_replica(request, choice)
+        return await self._ask_replica(request, choice)
 
     def _record_diversion(self, record: CallRecord, request: Request, choice: Choice) -> None:
         peer = request.selector.avoided(choice)
@@ -176,24 +176,24 @@ class RequestSender(FailureHandler):
             is_slow = self._view(store.id).health is Health.SLOW and not store.forwarder
             record.step("divert", "slow" if is_slow else "unreachable", now, now, "ok", store.address)
 
-    async def _ask_replica(self, request: Request, choice: Choice, *, is_dedicated: bool = False) -> RpcResult | None:
-        """Ask a replica once. Return None if the replica cannot be used."""
+    async def _ask_replica(self, request: Request, choice: Choice, *, is_dedicated: bool = False) -> Asked:
+        """Ask a replica once."""
         route = request.region.route_to(choice.peer.store_id)
         if route is None:
-            return None
+            return choice.peer, None
         if self._rt.now() >= route.store.sound_until and not await self._is_usable(request, choice):
-            return None
+            return choice.peer, None
         region, read_as, began = request.region, choice.read_as, self._rt.now()
         result = await self._ask(request, route, read_as, is_dedicated)
         data = response_in(request.rpc, result)
         if data is None:
-            return result
+            return choice.peer, result
         # Only the leader serves such a request, so a response confirms the leader.
         if read_as is ReadAs.LEADER and (route is not region.leader or not region.valid):
             self._regions.confirm_leader(region, choice.peer, self._rt.now())
         if not request.is_for_leader and len(region.routes) > 1:
             self._times.on_response(request, route, read_as, began, len(data))
-        return result
+        return choice.peer, result
 
     def _ask(
         self, request: Request, route: Route, read_as: ReadAs = ReadAs.LEADER, is_dedicated: bool = False
@@ -317,17 +317,12 @@ class RequestSender(FailureHandler):
         Return the replica that responded first.
         """
 
-        async def ask(one: Choice) -> Asked:
-            return one.peer, await self._ask_replica(request, one)
-
         def second() -> Coroutine[Any, Any, Asked] | None:
             other = request.selector.other(choice.peer)
-            return None if other is None else ask(other)
+            return None if other is None else self._ask_replica(request, other)
 
-        def is_served(asked: Asked) -> bool:
-            return response_in(request.rpc, asked[1]) is not None
-
-        return (await race(self._rt, ask(choice), second, delay_s, is_served))[0]
+        first = self._ask_replica(request, choice)
+        return (await race(self._rt, first, second, delay_s, request.is_served))[0]
 
     async def _ask_twice(self, hedger: Hedger, request: Request, choice: Choice) -> Asked:
         """Send a read to a replica, and to a second replica if the first takes long.
@@ -340,7 +335,7 @@ class RequestSender(FailureHandler):
         delay_s = hedger.begin(address, method)
         hedge_began, is_hedged, other = 0.0, False, choice
 
-        def second() -> Coroutine[Any, Any, RpcResult | None] | None:
+        def second() -> Coroutine[Any, Any, Asked] | None:
             nonlocal hedge_began, is_hedged, other
             if (route := request.region.route_to(choice.peer.store_id)) is not None:
                 self._times.on_late(request, route, choice.read_as)
@@ -352,18 +347,16 @@ class RequestSender(FailureHandler):
             return self._ask_replica(request, other, is_dedicated=other is choice)
 
         if delay_s is None:
-            result, is_second = await first, False
+            asked, is_second = await first, False
         else:
-            result, is_second = await race(
-                self._rt, first, second, delay_s, lambda met: response_in(request.rpc, met) is not None
-            )
+            asked, is_second = await race(self._rt, first, second, delay_s, request.is_served)
         now = self._rt.now()
         hedger.note(address, method, now - began)
         record = current_record()
         if record is not None and is_hedged:
             store = self._stores.entry(other.peer.store_id)
             record.step("hedge", "won" if is_second else "lost", hedge_began, now, "ok", store.address)
-        return (other if is_second else choice).peer, result
+        return asked
 
     # --- replicas -----------------------------------------------------------------------------------------------------
 

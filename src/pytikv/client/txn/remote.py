@@ -89,8 +89,6 @@ class RemoteTxn(RemoteView):
 
     def __init__(self, cluster: Cluster, config: ClientConfig, codec: KeyCodec, shared: Shared) -> None:
         super().__init__(cluster, config, codec)
-        self.rt: Runtime = cluster.rt
-        self.codec = codec
         self.shared = shared
         self.find = self._map.find
         self.group = self._map.group
@@ -110,7 +108,7 @@ class RemoteTxn(RemoteView):
         self._last_extra = (DEFAULT_CONTEXT, NO_EXTRA)
 
     def with_config(self, config: ClientConfig) -> RemoteTxn:
-        return RemoteTxn(self._cluster, config, self._codec, self.shared)
+        return RemoteTxn(self._cluster, config, self.codec, self.shared)
 
     def call(self, deadline: float | None = None) -> Call:
         return self._sender.call(end_of_call(self._now(), self.config) if deadline is None else deadline)

@@ -130,7 +130,7 @@ async def _sample_txn(sample: _Sample, txn: TxnBackend) -> None:
 
 async def _sample_raw(sample: _Sample, raw: RawBackend) -> None:
     for reverse, part in ((False, 0.5), (True, 1.0)):
-        span: Span | None = raw.span(b"", b"")
+        span: Span | None = raw.codec.encode_range(b"", b"")
         while span is not None and sample.wants_more("raw", part):
             page = await raw.scan_page(span, _SAMPLE_PAGE, reverse=reverse, keys_only=False)
             sample.answers += 1
