@@ -23,41 +23,33 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Callable
-from types import TracebackType
 from typing import Final
 
 from pytikv.calls.current import deadline, end_of_call
-from pytikv.client.arguments import check_count, check_key, check_ttl, check_value
-from pytikv.client.batch_result import BatchResult, unanswered, warn_of_errors
+from pytikv.client.arguments import check_key, check_ttl, check_value
+from pytikv.client.batch_result import BatchResult, unanswered
+from pytikv.client.batch_writers import AsyncWriter, Writer
 from pytikv.client.raw.backend import RawBackend, Write
 from pytikv.client.resilience.admission import gather_parts
 from pytikv.errors import InvalidArgument, Outcome, TikvError
-from pytikv.rt.caller import CallerRuntime
 from pytikv.rt.interface import Runtime
 
 _MAX_ATTEMPTS: Final = 4
 _WAIT_S: Final = 0.05
 
 
-class AsyncRawBatchWriter:
+class AsyncRawBatchWriter(AsyncWriter[bytes]):
     """Collects puts and deletes and sends them in batches. Made by `AsyncRawClient.batch`; for one task at a time."""
 
     def __init__(
         self, rt: Runtime, backend: Callable[[], RawBackend], *, max_items: int | None, max_bytes: int
     ) -> None:
-        if max_items is not None:
-            check_count("max_items", max_items, low=1)
-        check_count("max_bytes", max_bytes, low=1)
+        super().__init__(max_items, max_bytes)
         self._rt = rt
         self._backend = backend
         self._config = backend().config
-        self._max_items = max_items
-        self._max_bytes = max_bytes
         self._waiting: dict[bytes, Write | None] = {}  # None: a deletion
         self._bytes = 0
-        self._is_closed = False
-        self.result: BatchResult[bytes] = BatchResult()
-        """The result so far; complete after the block."""
 
     async def put(self, key: bytes, value: bytes, ttl: int | None = None) -> None:
         """Add a pair that expires after `ttl` seconds (None: never). Sends the batch if it is full."""
@@ -86,7 +78,7 @@ class AsyncRawBatchWriter:
         waiting = self._waiting
         waiting[key] = write
         self._bytes += size
-        return self._bytes >= self._max_bytes or (self._max_items is not None and len(waiting) >= self._max_items)
+        return self._bytes >= self._max_bytes or len(waiting) >= self._max_items
 
     async def flush(self) -> BatchResult[bytes]:
         """Send the collected items, and return the result so far."""
@@ -152,38 +144,9 @@ class AsyncRawBatchWriter:
         except TikvError as error:
             return dict.fromkeys(keys, error)
 
-    async def __aenter__(self) -> AsyncRawBatchWriter:
-        return self
 
-    async def __aexit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
-    ) -> None:
-        if error is None:
-            await self.flush()
-        self._is_closed = True
-        warn_of_errors(self.result)
-
-
-class RawBatchWriter:
+class RawBatchWriter(Writer[AsyncRawBatchWriter, bytes]):
     """Collects puts and deletes and sends them in batches. Made by `RawClient.batch`; for one thread at a time."""
-
-    def __init__(self, core: AsyncRawBatchWriter, rt: CallerRuntime) -> None:
-        self._core = core
-        self._rt = rt
-
-    def __enter__(self) -> RawBatchWriter:
-        return self
-
-    def __exit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
-    ) -> None:
-        self._rt.leave(self._core.__aexit__(kind, error, traceback), error)
-
-    # By hand: the asyncio class has an attribute.
-    @property
-    def result(self) -> BatchResult[bytes]:
-        """The result so far; complete after the block."""
-        return self._core.result
 
     def put(self, key: bytes, value: bytes, ttl: int | None = None) -> None:
         """Add a pair that expires after `ttl` seconds (None: never). Sends the batch if it is full."""

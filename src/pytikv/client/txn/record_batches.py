@@ -37,15 +37,14 @@ from __future__ import annotations
 
 import dataclasses
 import operator
-import sys
 from collections import Counter, defaultdict
 from collections.abc import Callable, Collection, Coroutine, Mapping, Sequence
 from functools import partial
-from types import TracebackType
 from typing import Any, Final, Protocol, TypeVar
 
 from pytikv.client.arguments import check_count
-from pytikv.client.batch_result import BatchResult, unanswered, warn_of_errors
+from pytikv.client.batch_result import BatchResult, unanswered
+from pytikv.client.batch_writers import AsyncWriter, Writer
 from pytikv.client.txn import engine
 from pytikv.client.txn.backend import TxnBackend
 from pytikv.client.txn.shared_state import Slot
@@ -53,14 +52,13 @@ from pytikv.client.txn.step_size import check_step
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import CommitUndetermined, InvalidArgument, KeyExists, TikvError, TransactionTooLarge
 from pytikv.observe.tables import METHOD_PREFIX
-from pytikv.rt.caller import CallerRuntime
 
 R = TypeVar("R")
 
 _LOST_COMMITS: Final = 5
 _ROOM: Final = 0.75  # share of a prewrite request; the encoding of keys needs the rest
 _KNOWN: Final = 3
-_SHARED: Final[Slot[dict[_Home, int]]] = Slot()
+_SHARED: Final[Slot[Counter[_Home]]] = Slot()
 _REFUSALS: Final = (KeyExists, InvalidArgument, TransactionTooLarge)
 
 Item = tuple[str, Any]
@@ -156,7 +154,7 @@ _Work = Callable[[AsyncTransaction, _Tables], Coroutine[Any, Any, bool]]
 _size_of: Final[Callable[[Operation], int]] = operator.attrgetter("size")
 
 
-class AsyncBatchWriter:
+class AsyncBatchWriter(AsyncWriter[Item]):
     """Writes records of any tables in batches. Use it in one task at a time."""
 
     def __init__(
@@ -168,13 +166,9 @@ class AsyncBatchWriter:
         concurrency: int,
         expect_new: bool = False,
     ) -> None:
-        if max_items is not None:
-            check_count("max_items", max_items, low=1)
-        check_count("max_bytes", max_bytes, low=1)
+        super().__init__(max_items, max_bytes)
         check_count("concurrency", concurrency, low=1, high=1024)
         self._db = db
-        self._max_items = sys.maxsize if max_items is None else max_items
-        self._max_bytes = max_bytes
         self._concurrency = concurrency
         self._waiting: dict[_Place, Operation] = {}
         self._sent: dict[_Place, Operation] = {}  # sent, no response yet
@@ -183,17 +177,14 @@ class AsyncBatchWriter:
         self.is_full = False
         """Whether enough records were collected to write them."""
         # By table, how many flushes found existing rows; and the tables where this flush did.
-        shared = db._backend.shared.setdefault(_SHARED, {})
-        self._known = {} if expect_new else shared
+        shared = db._backend.shared.setdefault(_SHARED, Counter())
+        self._known: Counter[_Home] = Counter() if expect_new else shared
         self._known_most = _KNOWN if expect_new else 1
         self._is_load = expect_new  # a load records its own operations
         self._met: set[_Home] = set()
         self._refused: dict[_Place, KeyExists] = {}  # in this flush, by others' unique values
         self._lost: Counter[_Place] = Counter()  # in this flush, the undetermined commits of each row
         self._has_released = False  # whether a transaction since then has removed index entries
-        self._is_closed = False
-        self.result: BatchResult[Item] = BatchResult()
-        """The result so far. Complete after the block."""
 
     async def put(self, table: TableLike[R], record: R) -> Item:
         """Add a record, which replaces the row with the same key. If the batch is full, write it.
@@ -261,8 +252,7 @@ class AsyncBatchWriter:
                 for place, operation in self._sent.items():
                     self.result.note(operation.item, self._refused.get(place) or unanswered(), self._lost[place])
                 self._sent, self._refused, self._has_released = {}, {}, False
-                for home in self._met:
-                    self._known[home] = self._known.get(home, 0) + 1
+                self._known.update(self._met)
                 self._met.clear()
                 self._lost.clear()
         return self.result
@@ -299,7 +289,7 @@ class AsyncBatchWriter:
     async def _commit(self, operations: Sequence[Operation]) -> None:
         tables = _by_table(operations)
         homes = {writer.home for writer in tables}
-        if not any(home in self._met or self._known.get(home, 0) >= self._known_most for home in homes):
+        if not any(home in self._met or self._known[home] >= self._known_most for home in homes):
             try:
                 await self._run(_insert, tables, operations)
                 return
@@ -318,17 +308,6 @@ class AsyncBatchWriter:
             else:
                 self._has_released |= has_released or lost > 0
                 return
-
-    async def __aenter__(self) -> AsyncBatchWriter:
-        return self
-
-    async def __aexit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
-    ) -> None:
-        if error is None:
-            await self.flush()
-        self._is_closed = True
-        warn_of_errors(self.result)
 
 
 def _by_table(operations: Sequence[Operation]) -> _Tables:
@@ -388,26 +367,8 @@ async def _apply(txn: AsyncTransaction, tables: _Tables) -> bool:
     return has_released
 
 
-class BatchWriter:
+class BatchWriter(Writer[AsyncBatchWriter, Item]):
     """The blocking form of `AsyncBatchWriter`. Use it in one thread at a time."""
-
-    def __init__(self, core: AsyncBatchWriter, rt: CallerRuntime) -> None:
-        self._core = core
-        self._rt = rt
-
-    def __enter__(self) -> BatchWriter:
-        return self
-
-    def __exit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
-    ) -> None:
-        self._rt.leave(self._core.__aexit__(kind, error, traceback), error)
-
-    # By hand: the asyncio class has an attribute.
-    @property
-    def result(self) -> BatchResult[Item]:
-        """The result so far. Complete after the block."""
-        return self._core.result
 
     def put(self, table: TableLike[R], record: R) -> Item:
         """Add a record, which replaces the row with the same key. If the batch is full, write it.

@@ -1,0 +1,60 @@
+"""What the batch writers for raw pairs and for records share: their limits, their result and the end of their block."""
+
+from __future__ import annotations
+
+import sys
+from types import TracebackType
+from typing import Any, Generic, Self, TypeVar
+
+from pytikv.client.arguments import check_count
+from pytikv.client.batch_result import BatchResult, ItemT, warn_of_errors
+from pytikv.rt.caller import CallerRuntime
+
+CoreT = TypeVar("CoreT", bound="AsyncWriter[Any]")
+
+
+class AsyncWriter(Generic[ItemT]):
+    """The base of the asyncio writers. The end of the block sends the rest, unless the block has failed."""
+
+    def __init__(self, max_items: int | None, max_bytes: int) -> None:
+        self._max_items = sys.maxsize if max_items is None else check_count("max_items", max_items)
+        self._max_bytes = check_count("max_bytes", max_bytes)
+        self._is_closed = False
+        self.result: BatchResult[ItemT] = BatchResult()
+        """The result so far. Complete after the block."""
+
+    async def flush(self) -> BatchResult[ItemT]:
+        """Send the collected items, and return the result so far."""
+        raise NotImplementedError
+
+    async def __aenter__(self) -> Self:
+        return self
+
+    async def __aexit__(
+        self, kind: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
+    ) -> None:
+        if error is None:
+            await self.flush()
+        self._is_closed = True
+        warn_of_errors(self.result)
+
+
+class Writer(Generic[CoreT, ItemT]):
+    """The base of the blocking writers."""
+
+    def __init__(self, core: CoreT, rt: CallerRuntime) -> None:
+        self._core = core
+        self._rt = rt
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(
+        self, kind: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
+    ) -> None:
+        self._rt.leave(self._core.__aexit__(kind, error, traceback), error)
+
+    @property
+    def result(self) -> BatchResult[ItemT]:
+        """The result so far. Complete after the block."""
+        return self._core.result
