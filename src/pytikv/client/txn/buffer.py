@@ -366,14 +366,13 @@ class BufferView:
 class FrozenWrites:
     """A buffer as it is now, for several scans that begin later."""
 
-    __slots__ = ("_count", "_whole")
+    __slots__ = ("_whole",)
 
     def __init__(self, buffer: WriteBuffer) -> None:
-        self._count = len(buffer)
-        self._whole = buffer.view(b"", b"", reverse=False) if self._count else None
+        self._whole = buffer.view(b"", b"", reverse=False) if len(buffer) else None
 
-    def __len__(self) -> int:
-        return self._count
+    def __bool__(self) -> bool:
+        return self._whole is not None
 
     def __contains__(self, key: bytes) -> bool:
         return self._whole is not None and not self._whole.entry(key).flags & UNWRITTEN

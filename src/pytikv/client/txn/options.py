@@ -332,16 +332,9 @@ class TxnOptions:
         return self._write_context
 
     def _make_read_options(self) -> ReadOptions:
-        return ReadOptions(
-            isolation=self.isolation,
-            priority=self.priority,
-            replica_read=self.replica_read,
-            not_fill_cache=self.not_fill_cache,
-            cache=self.cache,
-            task_id=self.task_id,
-            request_source=self.request_source,
-            resource_group_tag=self.resource_group_tag,
-        )
+        """Return the options that snapshots have too."""
+        names = ReadOptions.__dataclass_fields__.keys() & self.__dataclass_fields__.keys()
+        return ReadOptions(**{name: getattr(self, name) for name in names})
 
     def _make_write_context(self) -> RequestContext:
         return RequestContext(

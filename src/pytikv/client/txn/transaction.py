@@ -228,7 +228,7 @@ class AsyncTransaction(AsyncScans):
             if entry is not None:
                 return entry.found
             if self._pipeline is not None:
-                flushed = await self._read_flushed([key])
+                flushed = await self._pipeline.read([key])
                 if key in flushed:
                     return flushed[key]
             reader = self._reader or await self._new_reader()
@@ -244,7 +244,7 @@ class AsyncTransaction(AsyncScans):
             own = {key: entry.found for key in wanted if (entry := written(key)) is not None}
             rest = [key for key in wanted if key not in own] if own else wanted
             if self._pipeline is not None and rest:
-                own |= await self._read_flushed(rest)
+                own |= await self._pipeline.read(rest)
                 rest = [key for key in rest if key not in own]
             reader = self._reader or await self._new_reader()
             found = await reader.batch_get(rest) if rest else {}
@@ -269,12 +269,6 @@ class AsyncTransaction(AsyncScans):
             return engine.SnapshotReader(self._backend, ts, options.read_options())
         self._reader = engine.SnapshotReader(self._backend, self.start_ts, options.read_options())
         return self._reader
-
-    async def _read_flushed(self, keys: Sequence[bytes]) -> dict[bytes, bytes | None]:
-        assert self._pipeline is not None
-        if not self._pipeline.has_flushed:
-            return {}
-        return await self._pipeline.read(keys, self._backend.call())
 
     # --- writing ------------------------------------------------------------------------------------------------------
 
@@ -306,7 +300,7 @@ class AsyncTransaction(AsyncScans):
                 raise _exists(key)
             is_deleted = entry is not None
             if self._pipeline is not None and not is_deleted:
-                flushed = await self._read_flushed([key])
+                flushed = await self._pipeline.read([key])
                 if flushed.get(key) is not None:
                     raise _exists(key)
                 is_deleted = key in flushed

@@ -13,6 +13,7 @@ Snapshot and view are fixed when the scan begins. Writes during the scan appear 
 from __future__ import annotations
 
 from bisect import bisect_left
+from collections import deque
 from typing import Final
 
 from pytikv.client.pages import Pages, Pair, ScanSpec
@@ -22,14 +23,14 @@ _OWN_CHUNK: Final = 256
 
 
 class MergedScan:
-    """The scan, for one consumer. `own` None: there are no own writes in the range.
+    """The scan, for one consumer.
 
     A page has at most as many pairs as the first page of `spec`, or as the page of the snapshot.
     """
 
-    def __init__(self, theirs: Pages, own: BufferView | None, spec: ScanSpec) -> None:
+    def __init__(self, theirs: Pages, own: BufferView, spec: ScanSpec) -> None:
         self._theirs = theirs
-        self._own_view = own
+        self._own_view: BufferView | None = own  # None after its last entry
         self._reverse = spec.reverse
         self._keys_only = spec.keys_only
         self._left = spec.limit
@@ -37,8 +38,7 @@ class MergedScan:
         self._page: list[Pair] = []
         self._at = 0
         self._ended = False
-        self._own: list[tuple[bytes, Entry]] = []
-        self._own_at = 0
+        self._own: deque[tuple[bytes, Entry]] = deque()
 
     @property
     def is_done(self) -> bool:
@@ -65,7 +65,7 @@ class MergedScan:
             elif own is None:
                 break
             else:
-                self._take_own(own, found)
+                self._take_own(found)
         if self._left is not None:
             self._left -= len(found)
         return found
@@ -80,15 +80,11 @@ class MergedScan:
         self._ended = not self._page
 
     def _peek_own(self) -> tuple[bytes, Entry] | None:
-        if self._own_at == len(self._own):
-            if self._own_view is None:
-                return None
-            self._own = self._own_view.chunk(_OWN_CHUNK)
-            self._own_at = 0
+        if not self._own and self._own_view is not None:
+            self._own.extend(self._own_view.chunk(_OWN_CHUNK))
             if not self._own:
                 self._own_view = None
-                return None
-        return self._own[self._own_at]
+        return self._own[0] if self._own else None
 
     def _before(self, own: tuple[bytes, Entry] | None) -> int:
         """Return where the stored pairs end that come before an own write."""
@@ -97,11 +93,10 @@ class MergedScan:
         is_reached = own[0].__ge__ if self._reverse else own[0].__le__
         return bisect_left(self._page, True, self._at, key=lambda pair: is_reached(pair[0]))
 
-    def _take_own(self, own: tuple[bytes, Entry], found: list[Pair]) -> None:
-        """Add an own write, in place of the next stored pair if that has the same key."""
-        key, entry = own
+    def _take_own(self, found: list[Pair]) -> None:
+        """Add the next own write, in place of the next stored pair if that has the same key."""
+        key, entry = self._own.popleft()
         if self._at < len(self._page) and self._page[self._at][0] == key:
             self._at += 1
-        self._own_at += 1
         if entry.found is not None:
             found.append((key, b"" if self._keys_only else entry.value))

@@ -44,6 +44,11 @@ _MAX_IDS: Final = 1024
 _ENTRY_BYTES: Final = 100  # approximate overhead of a dict entry
 _SINGLE_KEYS_ONLY: Final = "the timestamp 2**64 - 1 reads single keys only: read several at a timestamp from PD"
 
+_Values = dict[bytes, bytes]
+"""Values by wire key."""
+_Locks = dict[bytes, kvrpcpb.LockInfo]
+"""The wire keys that must be read again, each with the lock that was in its way."""
+
 
 class SnapshotReader:
     """Reads users' keys at `start_ts`. Safe for many tasks and threads."""
@@ -117,7 +122,7 @@ class SnapshotReader:
         missing = [key for key in keys if key not in cache] if cache else keys
         values: dict[bytes, Any] = {}  # None: the key does not exist
         if missing:
-            found: dict[bytes, bytes] = {}
+            found: _Values = {}
             call = self.backend.call()
             prefix = self._prefix
             wire = [prefix + key for key in missing] if prefix else missing
@@ -133,20 +138,19 @@ class SnapshotReader:
         every = ((key, values[key] if key in values else cache[key]) for key in keys)
         return {key: value for key, value in every if value is not None}
 
-    async def _read(self, wire: Sequence[bytes], call: Call, found: dict[bytes, bytes]) -> None:
+    async def _read(self, wire: Sequence[bytes], call: Call, found: _Values) -> None:
         """Read keys into `found`: from all regions at once, then resolve the locks and read the locked keys again."""
         context = self.context
         limit = self.backend.config.batch_concurrency
         while wire:
-            left: list[bytes] = []
-            locks: list[kvrpcpb.LockInfo] = []
-            read = partial(self._read_part, context, found, left, locks)
+            locks: _Locks = {}
+            read = partial(self._read_part, context, found, locks)
             await run_by_region(
                 self.backend.rt, wire, call, self._divide, read, limit=limit, stops=True, smaller=halves
             )
             if locks:
-                context = await self.resolve(locks, call, context)
-            wire = left
+                context = await self.resolve(list(locks.values()), call, context)
+            wire = list(locks)
 
     async def _divide(self, wire: Sequence[bytes], call: Call) -> list[tuple[Any, Sequence[bytes]]]:
         most = self._batch_size().pairs
@@ -154,16 +158,9 @@ class SnapshotReader:
         return [(region, group[at : at + most]) for region, group in groups for at in range(0, len(group), most)]
 
     async def _read_part(
-        self,
-        context: RequestContext,
-        found: dict[bytes, bytes],
-        left: list[bytes],
-        locks: list[kvrpcpb.LockInfo],
-        region: Any,
-        keys: Sequence[bytes],
-        call: Call,
+        self, context: RequestContext, found: _Values, locks: _Locks, region: Any, keys: Sequence[bytes], call: Call
     ) -> None:
-        """Read keys of one region. Adds keys that must be read again to `left`, and their locks to `locks`."""
+        """Read keys of one region into `found` and `locks`."""
         call.can_ask_less = len(keys) > 1
         answer = await self.backend.batch_get(region, keys, self.start_ts, call, context)
         if isinstance(answer, tuple):
@@ -171,14 +168,12 @@ class SnapshotReader:
             self._batch_size().learn(len(answer[1]), sum(map(len, answer[1])))
         elif answer.HasField("error"):
             # After an error of the whole request, the pairs are incomplete.
-            locks.append(self.lock_in(answer.error))
-            left.extend(keys)
+            locks.update(dict.fromkeys(keys, self.lock_in(answer.error)))
         else:
             for pair in answer.pairs:
                 if pair.HasField("error"):
                     lock = self.lock_in(pair.error)
-                    locks.append(lock)
-                    left.append(pair.key or lock.key)
+                    locks[pair.key or lock.key] = lock
                 else:
                     found[pair.key] = pair.value
             self._batch_size().learn(len(answer.pairs), sum([len(pair.value) for pair in answer.pairs]))

@@ -10,10 +10,8 @@ from __future__ import annotations
 from typing import Final
 
 from pytikv.client.resilience.bulkhead import Bulkhead, QueueTimeout
-from pytikv.client.txn.backend import TxnBackend
-from pytikv.client.txn.shared_state import Slot
+from pytikv.client.txn.backend import TxnBackend, shared_service
 
-_PLACES: Final[Slot[Bulkhead]] = Slot()
 _POLL_S: Final = 1.0  # as long as TiKV queues a request
 
 
@@ -21,11 +19,12 @@ def places_of(backend: TxnBackend) -> Bulkhead | None:
     """Return the places of a client, or None if its requests share connections."""
     if not backend.rt.exclusive_connections:
         return None
-    places = backend.shared.get(_PLACES)
-    if places is None:
-        limit = max(1, backend.config.max_connections // 2)
-        places = backend.shared.setdefault(_PLACES, Bulkhead(backend.rt, limit, max_queue=0, max_queue_s=0.0))
-    return places
+    return shared_service(backend, Bulkhead, _new_places)
+
+
+def _new_places(backend: TxnBackend) -> Bulkhead:
+    limit = max(1, backend.config.max_connections // 2)
+    return Bulkhead(backend.rt, limit, max_queue=0, max_queue_s=0.0)
 
 
 async def wait_for_place(places: Bulkhead, holder: object, now: float, until: float) -> bool:

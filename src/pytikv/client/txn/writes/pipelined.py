@@ -108,15 +108,15 @@ class Pipeline:
             if not Plan(mutations).keys:
                 # The buffer has only checks, which wait for a write that can be the primary.
                 return
-            self._primary = choose_primary(mutations, None)
+            self._primary = self._low = choose_primary(mutations, None)
         self._generation += 1
-        self._note_range(mutations)
+        self._low = min(self._low, mutation_key(mutations[0]))
+        self._high = max(self._high, mutation_key(mutations[-1]) + b"\x00")
         try:
             if is_first:
                 await self._flush_primary(mutations, call)
                 mutations = [mutation for mutation in mutations if mutation_key(mutation) != self._primary]
-            if mutations:
-                await self._flush_all(mutations, call)
+            await self._flush_all(mutations, call)
         except BaseException as error:
             if isinstance(error, TikvError):
                 error.outcome = Outcome.NOT_APPLIED
@@ -126,12 +126,6 @@ class Pipeline:
             )
             raise
         self._buffer.clear()
-
-    def _note_range(self, mutations: Sequence[Mutation]) -> None:
-        first, last = mutation_key(mutations[0]), mutation_key(mutations[-1])
-        is_first = self._high == b""
-        self._low = first if is_first else min(self._low, first)
-        self._high = last + b"\x00" if is_first else max(self._high, last + b"\x00")
 
     async def _flush_primary(self, mutations: Sequence[Mutation], call: Call) -> None:
         assert self._primary is not None
@@ -169,13 +163,16 @@ class Pipeline:
         add_mutations(request, batch)
         return request
 
-    async def read(self, keys: Sequence[bytes], call: Call) -> dict[bytes, bytes | None]:
+    async def read(self, keys: Sequence[bytes]) -> dict[bytes, bytes | None]:
         """Return the flushed values of user keys, None for a deletion. Keys that were not flushed are left out."""
+        if not self.has_flushed:
+            return {}
         encode = self._backend.codec.encode_key
         # TiKV 8.0.0 reads these keys with a cursor that only moves forward.
         wanted = sorted(wire for key in keys if self._low <= (wire := encode(key)) < self._high)
         found: dict[bytes, bytes | None] = {}
         if wanted:
+            call = self._backend.call()
             await for_each_batch(self._backend, wanted, call, partial(self._read_batch, found), stops=True)
             if len(found) < len(wanted):
                 await self._check_primary(call)

@@ -50,7 +50,6 @@ class Savepoint:
 
     def rollback(self) -> None:
         """Undo the writes of the block so far. The block continues and may write again."""
-        if not self._stage or self._stage > self._buffer.stages:
-            raise InvalidArgument("this savepoint is closed")
-        self._buffer.undo(self._stage)
+        # The buffer refuses a stage that is not open.
+        self._buffer.undo(self._stage or 0)
         self._stage = self._buffer.stage()
