@@ -85,13 +85,10 @@ class EmbeddedPd(EmbeddedView):
     async def advance_gc_safe_point(self, target: int, deadline: float) -> GcState:
         """See `TxnBackend`. Returns after the versions were removed."""
         safe_point = await self._ask_pd(self._pd.update_gc_safe_point, target)
-        await self._collect(safe_point)
-        return await self.gc_state(deadline)
-
-    async def _collect(self, safe_point: int) -> None:
         position: bytes | None = b""
         while position is not None:
             position = await self.rt.run_blocking(self._store.txn.gc_step, safe_point, position)
+        return await self.gc_state(deadline)
 
     async def set_gc_barrier(self, barrier_id: str, barrier_ts: int, ttl_s: int, deadline: float) -> None:
         if barrier_ts < self._pd.gc_states.txn_safe_point:

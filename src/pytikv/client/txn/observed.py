@@ -32,11 +32,18 @@ from pytikv.types import Versioned
 
 T = TypeVar("T")
 _Self = TypeVar("_Self", bound="ObservedTransaction")
+_Work = Callable[..., Coroutine[Any, Any, T]]
 
 
 def mode_of(options: TxnOptions) -> str:
     """Return the kind of transaction that the options select."""
     return "pipelined" if options.pipelined else "pessimistic" if options.pessimistic else "optimistic"
+
+
+def _record(
+    one: ObservedTransaction | ObservedSnapshot, method: str, work: _Work[T], *args: Any, **facts: Any
+) -> CoroutineType[Any, Any, T]:
+    return one._backend.shared[Telemetry].call(method, one._facts() | facts, work, *args)
 
 
 class ObservedTransaction(AsyncTransaction):
@@ -48,32 +55,27 @@ class ObservedTransaction(AsyncTransaction):
     def _facts(self) -> dict[str, Any]:
         return {"start_ts": self._start_ts, "mode": mode_of(self._options)}
 
-    def _record(
-        self, method: str, operation: Callable[..., Coroutine[Any, Any, T]], *args: Any, **facts: Any
-    ) -> CoroutineType[Any, Any, T]:
-        return self._backend.shared[Telemetry].call(method, self._facts() | facts, operation, *args)
-
     def _begin(self: _Self) -> CoroutineType[Any, Any, _Self]:
-        return self._record("txn_begin", super()._begin)
+        return _record(self, "txn_begin", super()._begin)
 
     def get(self, key: bytes) -> CoroutineType[Any, Any, bytes | None]:
-        return self._record("txn_get", super().get, key)
+        return _record(self, "txn_get", super().get, key)
 
     def batch_get(self, keys: Iterable[bytes]) -> CoroutineType[Any, Any, dict[bytes, bytes]]:
         wanted = check_keys(keys)
-        return self._record("txn_batch_get", super().batch_get, wanted, keys=len(wanted))
+        return _record(self, "txn_batch_get", super().batch_get, wanted, keys=len(wanted))
 
     def _pages(self, spec: ScanSpec) -> Pages:
         pages = super()._pages(spec)
-        return ObservedPages(pages, partial(self._record, "txn_scan", pages.next_page))
+        return ObservedPages(pages, partial(_record, self, "txn_scan", pages.next_page))
 
     def _lock(self, keys: Sequence[bytes], wish: LockWish) -> CoroutineType[Any, Any, dict[bytes, Found]]:
         if self._locks is None:
             return super()._lock(keys, wish)  # type: ignore[return-value]  # a coroutine of a plain function
-        return self._record("txn_lock", super()._lock, keys, wish, keys=len(keys))
+        return _record(self, "txn_lock", super()._lock, keys, wish, keys=len(keys))
 
     def _flush(self) -> CoroutineType[Any, Any, None]:
-        return self._record("txn_flush", super()._flush)
+        return _record(self, "txn_flush", super()._flush)
 
     def commit(self) -> CoroutineType[Any, Any, None]:
         facts = self._facts() | {"keys": len(self._buffer)}
@@ -88,7 +90,7 @@ class ObservedTransaction(AsyncTransaction):
                 facts["commit_ts"] = self._commit_ts
 
     def _abandon(self, *, waits: bool) -> CoroutineType[Any, Any, None]:
-        return self._record("txn_rollback", partial(super()._abandon, waits=waits))
+        return _record(self, "txn_rollback", partial(super()._abandon, waits=waits))
 
 
 class ObservedRetried(ObservedTransaction):
@@ -115,33 +117,28 @@ class ObservedSnapshot(AsyncSnapshot):
     def _facts(self) -> dict[str, Any]:
         return {"start_ts": self._known_ts()}
 
-    def _record(
-        self, method: str, operation: Callable[..., Coroutine[Any, Any, T]], *args: Any, **facts: Any
-    ) -> CoroutineType[Any, Any, T]:
-        return self._backend.shared[Telemetry].call(method, self._facts() | facts, operation, *args)
-
     def _begin(self) -> CoroutineType[Any, Any, SnapshotReader]:
-        return self._record("snapshot_begin", super()._begin)
+        return _record(self, "snapshot_begin", super()._begin)
 
     def _begin_alone(self) -> CoroutineType[Any, Any, SnapshotReader]:
-        return self._record("snapshot_begin", super()._begin_alone)
+        return _record(self, "snapshot_begin", super()._begin_alone)
 
     def get(self, key: bytes) -> CoroutineType[Any, Any, bytes | None]:
-        return self._record("snapshot_get", super().get, key)
+        return _record(self, "snapshot_get", super().get, key)
 
     def _get(self, key: bytes) -> CoroutineType[Any, Any, bytes | None]:
         return self.get(key)
 
     def get_with_commit_ts(self, key: bytes) -> CoroutineType[Any, Any, Versioned | None]:
-        return self._record("snapshot_get", super().get_with_commit_ts, key)
+        return _record(self, "snapshot_get", super().get_with_commit_ts, key)
 
     def batch_get(self, keys: Iterable[bytes]) -> CoroutineType[Any, Any, dict[bytes, bytes]]:
         wanted = check_keys(keys)
-        return self._record("snapshot_batch_get", super().batch_get, wanted, keys=len(wanted))
+        return _record(self, "snapshot_batch_get", super().batch_get, wanted, keys=len(wanted))
 
     def _pages(self, spec: ScanSpec) -> Pages:
         pages = super()._pages(spec)
-        return ObservedPages(pages, partial(self._record, "snapshot_scan", pages.next_page))
+        return ObservedPages(pages, partial(_record, self, "snapshot_scan", pages.next_page))
 
 
 OBSERVED: Final = Factories(ObservedTransaction, ObservedAttempt, ObservedSnapshot, ObservedRetried)

@@ -157,9 +157,7 @@ class AsyncAdministration(AsyncBase[TxnBackend]):
         wanted = check_keys(keys)
         made = await split.split(self._backend, sorted(self._backend.codec.encode_key(key) for key in wanted if key))
         if scatter and made:
-            await split.scatter(self._backend, made)
-            if wait:
-                await split.wait_scattered(self._backend, made)
+            await split.scatter(self._backend, made, wait=wait)
         return made
 
     @recorded
@@ -171,9 +169,7 @@ class AsyncAdministration(AsyncBase[TxnBackend]):
         from pytikv.client.txn.admin import split
 
         wanted = [check_count("region_ids", region_id) for region_id in region_ids]
-        await split.scatter(self._backend, wanted)
-        if wait:
-            await split.wait_scattered(self._backend, wanted)
+        await split.scatter(self._backend, wanted, wait=wait)
 
     @recorded
     async def mvcc(self, key: bytes) -> MvccInfo:

@@ -107,12 +107,12 @@ def _version(write: kvrpcpb.MvccWrite, values: dict[int, bytes]) -> MvccVersion:
 async def _describe(backend: TxnBackend, key: bytes, info: kvrpcpb.MvccInfo) -> MvccInfo:
     """Convert a store's response about a wire key to the form for users."""
     codec = backend.codec
-    details = None
+    values = {value.start_ts: value.value for value in info.values}
+    lock = None
     if info.HasField("lock"):
         locks = await list_locks(backend, key, key + b"\x00", None, None)
-        details = next((lock for lock in locks if lock.start_ts == info.lock.start_ts), None)
-    values = {value.start_ts: value.value for value in info.values}
-    lock = _lock(info.lock, values, details, codec) if info.HasField("lock") else None
+        details = next((one for one in locks if one.start_ts == info.lock.start_ts), None)
+        lock = _lock(info.lock, values, details, codec)
     versions = sorted((_version(write, values) for write in info.writes), key=lambda one: -one.commit_ts)
     orphans = tuple(Timestamp(ts) for ts in sorted(values, reverse=True))
     return MvccInfo(user_key(key, codec), lock, tuple(versions), orphans)

@@ -92,8 +92,7 @@ async def unsafe_destroy_range(backend: TxnBackend, start: bytes, end: bytes) ->
         )
 
 
-def _failure(answer: object) -> str:
+def _failure(answer: kvrpcpb.UnsafeDestroyRangeResponse | TikvError) -> str:
     if isinstance(answer, TikvError):
         return str(answer)
-    error: str = getattr(answer, "error", "")
-    return error
+    return answer.error

@@ -1,7 +1,7 @@
 """Splits regions at given keys, and scatters regions over the stores.
 
 A region is split by its leader, with at most `KEYS_A_REQUEST` keys per request. Keys where a region already begins are
-left out, because a store cannot split there. PD scatters regions later, in its own time; `wait_scattered` waits for
+left out, because a store cannot split there. PD scatters regions later, in its own time; `scatter` can wait for
 that. An embedded store has no regions, so nothing happens.
 
 Source: client-go tikv/split_region.go.
@@ -55,8 +55,8 @@ async def _is_border(backend: TxnBackend, key: bytes, call: Call) -> bool:
     return piece.start_key == key
 
 
-async def scatter(backend: TxnBackend, region_ids: Sequence[int]) -> None:
-    """Ask PD to spread regions over the stores. Raises ServerError at the end if PD refused some."""
+async def scatter(backend: TxnBackend, region_ids: Sequence[int], *, wait: bool) -> None:
+    """Ask PD to spread regions over the stores, and perhaps `wait` for that. Raises ServerError if PD refused some."""
     deadline = backend.call().backoffer.deadline
     patient_until = backend.rt.now() + UNREPORTED_S
     refused: dict[int, ServerError] = {}
@@ -83,9 +83,11 @@ async def scatter(backend: TxnBackend, region_ids: Sequence[int]) -> None:
         raise ServerError(
             f"PD refused to scatter {len(refused)} of {len(region_ids)} regions, which may have been merged ({reasons})"
         )
+    if wait:
+        await _wait_scattered(backend, region_ids)
 
 
-async def wait_scattered(backend: TxnBackend, region_ids: Sequence[int]) -> None:
+async def _wait_scattered(backend: TxnBackend, region_ids: Sequence[int]) -> None:
     """Wait until PD has scattered all regions. Raises DeadlineExceeded after `timeout`."""
     deadline = backend.call().backoffer.deadline
     left = list(region_ids)
