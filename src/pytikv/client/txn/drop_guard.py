@@ -43,9 +43,10 @@ class DropGuard(Disarmed):
         # The transaction goes on in the parent process.
         if self._depth != forks.depth:
             return
+        holder = self._locks or self._pipeline
         # At exit no heartbeat runs any more, and its module may be empty.
-        if self._locks is not None and not sys.is_finalizing():
-            self._locks.end_beat()
+        if holder is not None and not sys.is_finalizing():
+            holder.end_beat()
         if len(self._buffer) or (self._pipeline is not None and self._pipeline.has_flushed):
             text = f"transaction {self._start_ts} was neither committed nor rolled back"
             warnings.warn(text, ResourceWarning, source=self, stacklevel=2)

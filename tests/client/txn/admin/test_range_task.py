@@ -160,3 +160,15 @@ def test_an_empty_range_needs_no_request() -> None:
         assert await RangeTask(regions, b"c", b"b", handle).run() == Progress(0, 0, None)
 
     in_simulation(scenario)
+
+
+def test_a_failure_names_open_ends() -> None:
+    async def refuse(piece: Piece, call: Call) -> tuple[int, None]:
+        raise ServerError("no")
+
+    async def scenario(rt: Runtime) -> None:
+        regions: Any = Regions(rt, [])
+        with pytest.raises(ServerError, match="from the beginning to the end"):
+            await RangeTask(regions, b"", b"", refuse).run()
+
+    in_simulation(scenario)

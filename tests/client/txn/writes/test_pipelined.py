@@ -11,6 +11,7 @@ from pytikv.errors import InvalidArgument, KeyExists, Outcome, TransactionAborte
 from tests.support.txn_world import Fault, Store, error_of
 
 SMALL: dict[str, Any] = {"pipelined": True, "flush_keys": 4, "flush_bytes": 8}
+EACH_KEY: dict[str, Any] = {"pipelined": True, "flush_keys": 1, "flush_bytes": 1}
 
 
 def test_a_transaction_larger_than_its_buffer(store: Store) -> None:
@@ -276,5 +277,46 @@ def test_unsupported_operations_of_pipelined_transactions(store: Store) -> None:
         with pytest.raises(InvalidArgument, match="scan"):
             await anext(txn.scan())
         await txn.rollback()
+
+    store.run(run(), node)
+
+
+def test_the_locks_of_a_dropped_transaction_expire(store: Store) -> None:
+    node = store.node()
+
+    async def run() -> None:
+        txn = await node.begin(**EACH_KEY)
+        await txn.put(b"a", b"1")
+        with pytest.warns(ResourceWarning, match="neither committed nor rolled back"):
+            del txn
+        await node.rt.sleep(30)
+        async with node.begin() as other:
+            await other.put(b"a", b"2")
+        assert not node.requests("KvTxnHeartBeat")
+
+    store.run(run(), node)
+
+
+@pytest.mark.parametrize("is_first", [True, False])
+def test_a_flush_that_outlives_its_block_leaves_no_lock(store: Store, is_first: bool) -> None:
+    """`asyncio.gather` lets the other calls continue when one of them fails."""
+    node = store.node()
+
+    async def run() -> None:
+        txn = await node.begin(**EACH_KEY)
+        if not is_first:
+            await txn.put(b"a", b"1")
+
+        async def leave() -> None:
+            await node.rt.sleep(0.01)
+            await txn.__aexit__(ValueError, ValueError(), None)
+            node.faults = []
+
+        node.faults = [Fault("KvFlush", "drop request")]
+        error, _ = await node.rt.gather(error_of(txn.put(b"b", b"1")), leave())
+        assert isinstance(error, InvalidArgument)
+        await node.rt.sleep(30)
+        assert store.locks() == 0
+        assert not node.requests("KvTxnHeartBeat")
 
     store.run(run(), node)

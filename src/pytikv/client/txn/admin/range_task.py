@@ -111,13 +111,13 @@ class RangeTask:
                 else:
                     left.append(part._replace(start_key=rest))
         except TikvError as error:
-            start, end = (self._shown(key) for key in (piece.start_key, piece.end_key))
+            start, end = self._shown(piece.start_key, "the beginning"), self._shown(piece.end_key, "the end")
             error.add_note(f"while working on the keys from {start} to {end}")
             raise
         self._tell()
 
-    def _shown(self, key: bytes) -> str:
-        return format_key(user_key(key, self._backend.codec)) if key else "the end"
+    def _shown(self, key: bytes, if_open: str) -> str:
+        return format_key(user_key(key, self._backend.codec)) if key else if_open
 
     def _tell(self) -> None:
         if self._on_progress is not None:

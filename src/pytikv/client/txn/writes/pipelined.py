@@ -78,6 +78,7 @@ class Pipeline:
         self._low = self._high = b""
         self._beat: Beat | None = None
         self._failure: TikvError | None = None
+        self._is_rolled_back = False
 
     @property
     def has_flushed(self) -> bool:
@@ -117,6 +118,8 @@ class Pipeline:
                 await self._flush_primary(mutations, call)
                 mutations = [mutation for mutation in mutations if mutation_key(mutation) != self._primary]
             await self._flush_all(mutations, call)
+            if self._is_rolled_back:
+                raise InvalidArgument("the transaction ended while it flushed writes")
         except BaseException as error:
             if isinstance(error, TikvError):
                 error.outcome = Outcome.NOT_APPLIED
@@ -124,6 +127,9 @@ class Pipeline:
             self._failure = (
                 to_raise(error) if isinstance(error, TikvError) else TransactionAborted("the flush was cancelled")
             )
+            # Another task has left the transaction's block. Its rollback may have overtaken these writes.
+            if self._is_rolled_back:
+                await self.roll_back()
             raise
         self._buffer.clear()
 
@@ -216,10 +222,15 @@ class Pipeline:
         flushed = KeyRange(self._low, self._high)
         return Committer(self._backend, self._options, terms, plan, self._begun_s, self._beat, flushed=flushed)
 
-    async def roll_back(self) -> None:
-        """Remove the flushed locks in the background."""
+    def end_beat(self) -> None:
+        """Stop the heartbeat."""
         if self._beat is not None:
             Heartbeats.of(self._backend).end(self._beat)
+
+    async def roll_back(self) -> None:
+        """Remove the flushed locks in the background."""
+        self._is_rolled_back = True
+        self.end_beat()
         if self.has_flushed:
             backend, low, high = self._backend, self._low, self._high
             await Background.of(backend).submit(
