@@ -70,10 +70,6 @@ class Body(ABC, Generic[R]):
         """Describe the values of a field that the codec can never store. Empty: there are none."""
         return ""
 
-    def loses_nan(self, value: Any) -> bool:
-        """Tell whether a value contains NaN or an infinite number, and the codec would write null for it."""
-        return False
-
     def with_old_names(self, body: bytes, renamed: Mapping[str, str]) -> bytes:
         """Return a body in which renamed fields also have their old names."""
         return body
@@ -105,12 +101,11 @@ class _MapBody(Body[R]):
         self._unset = msgspec.UNSET
         self._defstruct = msgspec.defstruct
         self._asdict: Callable[[Any], dict[str, Any]] = msgspec.structs.asdict
-        self._parts: dict[tuple[_Names, _Names], Callable[[bytes], Any]] = {}
+        self._part_decoder = functools.lru_cache(_MAX_PARTS)(self._new_part_decoder)
         self._encode, self._join = storing_defaults(records.cls, plain.encode), plain.encode_unsorted
         self._raw: Callable[[bytes], dict[str, Any]] = plain.decoder(dict[str, msgspec.Raw])
         self._wire_names = records.wire_names
         self._model = model = records.model
-        self._may_reshape = model is not None and model.may_reshape
         self._stored_names = {self._wire_names.get(name, name): name for name in records.fields}
         try:
             self._typed, self._field_decoders = self._decoders() if model is None else self._model_decoders(model)
@@ -175,27 +170,16 @@ class _MapBody(Body[R]):
     def never_stored(self, field: Field) -> str:
         return self._plain.never_stored(field.name, field.hint)
 
-    def loses_nan(self, value: Any) -> bool:
-        from pytikv.model.records.plain import has_nan
-
-        return self._plain.is_json and has_nan(value)
-
-    def _part_decoder(self, names: _Names, needed: _Names) -> Callable[[bytes], Any]:
+    def _new_part_decoder(self, names: _Names, needed: _Names) -> Callable[[bytes], Any]:
         """Return a decoder that reads only some fields of a body. Those of a pydantic model are not validated yet.
 
         A field that was not stored is unset, or an error if it is `needed`.
         """
-        if known := self._parts.get((names, needed)):
-            return known
         # The hints do not say that a field may be unset, because msgspec does not check defaults.
         hints = {name: Any if self._model else self._records.fields[name].hint for name in names}
         fields = [(name, hint) if name in needed else (name, hint, self._unset) for name, hint in hints.items()]
         part = self._defstruct("Part", fields, rename=self._wire_names, kw_only=True)
-        decode: Callable[[bytes], Any] = self._plain.stored_decoder(part, self._records.cls)
-        if len(self._parts) >= _MAX_PARTS:
-            self._parts.clear()
-        self._parts[names, needed] = decode
-        return decode
+        return self._plain.stored_decoder(part, self._records.cls)
 
     def encode(self, record: Any, names: Iterable[str] | None, is_group: bool) -> bytes:
         records, model = self._records, self._model
@@ -223,7 +207,7 @@ class _MapBody(Body[R]):
         try:
             return cast("R", self._typed(whole))
         except ValueError:
-            if self._records.has_extras or self._may_reshape:
+            if self._records.has_extras or (self._model and self._model.may_reshape):
                 raise
         # Perhaps the class forbids unknown fields, and one was removed.
         known = {name: raw for name, raw in self._raw(whole).items() if self.present_name(name) in self._records.fields}
@@ -233,18 +217,16 @@ class _MapBody(Body[R]):
         return self._stored_names.get(stored, stored)
 
     def with_old_names(self, body: bytes, renamed: Mapping[str, str]) -> bytes:
-        return self._join(self._with_old_names(self._raw(body), renamed))
-
-    def _with_old_names(self, members: dict[str, Any], renamed: Mapping[str, str]) -> dict[str, Any]:
-        return with_old_names(members, stored_renames(renamed, self._wire_names))
+        return self._join(with_old_names(self._raw(body), stored_renames(renamed, self._wire_names)))
 
     def updated(
         self, stored: Sequence[bytes | None], before: list[bytes], after: list[bytes], renamed: Mapping[str, str]
     ) -> list[bytes]:
         held, known = self._merge([body for body in stored if body is not None], renamed), self._merge(before, {})
+        renames = stored_renames(renamed, self._wire_names)
         bodies = []
         for old, new in zip(stored, after, strict=True):
-            members = self._with_old_names(self._merger.members(held, known, self._raw(new)), renamed)
+            members = with_old_names(self._merger.members(held, known, self._raw(new)), renames)
             for name, raw in self._raw(old).items() if old is not None else ():
                 if name not in known and name not in renamed and name not in self._stored_names:
                     members.setdefault(name, raw)
@@ -343,8 +325,7 @@ class _ProtobufBody(Body[R]):
         return cast("R", self._cls.FromString(b"".join(bodies)))
 
     def decode_fields(self, bodies: list[bytes], renamed: Mapping[str, str], names: Iterable[str]) -> dict[str, Any]:
-        record = self.decode(bodies, renamed)
-        return {name: self._records.get(record, name) for name in names}
+        return self._records.values(self.decode(bodies, renamed), names)
 
 
 def body_of(records: Records[R], codec: str) -> Body[R]:

@@ -28,6 +28,7 @@ from pytikv.model.errors import RowError, shown
 from pytikv.model.records.fields import ClassView, Field, is_flat, property_of
 from pytikv.model.records.hints import aliases_of, arms, class_of, member_hints, per_class, wire_names_of
 from pytikv.model.records.known import has_plain_defaults, runs_code
+from pytikv.model.records.nested_defaults import class_defaults
 from pytikv.model.records.values import Subject, ValueType, fits, names_of
 
 if TYPE_CHECKING:
@@ -39,7 +40,6 @@ R = TypeVar("R")
 class Records(ABC, Generic[R]):
     """The records of one class, for one table. Immutable."""
 
-    kind: str
     default_codec = "json"
     model: ModelForm | None = None
     """The stored form of a pydantic model. None for the other kinds."""
@@ -49,17 +49,18 @@ class Records(ABC, Generic[R]):
     """Whether the library checks the values: protobuf when they are set, and pydantic when the record is read back."""
     plain_cells: frozenset[str] = frozenset()
     """The fields of an unknown type that CSV has as plain text all the same."""
-    class_defaults: frozenset[str] = frozenset()
-    """The fields that a record may lack, because Python finds their defaults in the class; see `completed`."""
 
     def __init__(self, view: ClassView, table: str) -> None:
         cls, fields = view.cls, view.fields
         self.view = view
+        self.kind = view.kind
         self.cls: type[R] = cls
         self.table = table
         self.fields = {field.name: field for field in fields}
         self.wire_names = wire_names_of(cls)
         """The stored names of the fields that a msgspec struct renames."""
+        self.class_defaults = class_defaults(cls)
+        """The fields that a record may lack, because Python finds their defaults in the class; see `completed`."""
         self._properties: dict[str, tuple[Field, Callable[[Any], Any]]] = {}  # filled by `part`
         self._types: dict[str, ValueType] = {}
         self._only_floats = {one.name for one in fields if float in arms(one.hint) and int not in arms(one.hint)}
@@ -322,9 +323,9 @@ class Records(ABC, Generic[R]):
         return record
 
     def refuse_unknown(self, changes: Mapping[str, Any]) -> None:
-        """Raise RowError for an unknown field."""
+        """Raise RowError for an unknown field, unless records may have extra ones."""
         for name in changes:
-            if name not in self.fields:
+            if name not in self.fields and not self.has_extras:
                 raise self.error(f"has no field {name!r}; it has {', '.join(self.fields)}")
 
 

@@ -152,7 +152,7 @@ class RowCodec(Framing[R]):
             if not name and not hasattr(error, "errors"):  # an error of pydantic would have named the field
                 name = self.body.unreadable_field(body)
             value = getattr(record, name, None)
-            if self.body.loses_nan(value):
+            if self._loses_nan(value):
                 raise self._changed(Change(name, value, None)) from error
             held = f": {shown(value)}" if name else ""
             text = f"does not match the declared type{held} ({explained(error)})"
@@ -169,11 +169,17 @@ class RowCodec(Framing[R]):
         model: Any = self._records.cls
         return any(one.info.mode != "after" for one in model.__pydantic_decorators__.model_validators.values())
 
+    def _loses_nan(self, value: Any) -> bool:
+        """Tell whether a value contains NaN or an infinite number, and the codec would write null for it."""
+        from pytikv.model.records.plain import has_nan
+
+        return self.name == "json" and has_nan(value)
+
     def _changed(self, change: Change) -> RowError:
         name, given, back = change
         if name.startswith("_") and name not in self._records.fields:
             text = f"is a private attribute, so {shown(given)} would be lost: make it a field, or reset it"
-        elif self.body.loses_nan(given):
+        elif self._loses_nan(given):
             text = f"cannot store {shown(given)}: JSON cannot store NaN and infinite numbers: use the codec msgpack"
         elif isinstance(given, datetime.time) and given.tzinfo and given.utcoffset() is None:
             text = f"would lose the zone of {shown(given)}: use a fixed offset, or give the zone a field of its own"

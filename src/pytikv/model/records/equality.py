@@ -13,7 +13,6 @@ This is `==`, with these differences:
 from __future__ import annotations
 
 import copy
-import dataclasses
 import datetime
 import decimal
 import enum
@@ -26,11 +25,13 @@ from typing import Any, Final, NamedTuple
 from pytikv.model.records.hints import (
     arms,
     class_of,
+    dataclass_fields,
     is_model,
     is_record,
     member_hints,
     per_class,
     reachable,
+    stored_value,
     unstored_fields,
 )
 
@@ -56,10 +57,7 @@ class Comparer:
     def __init__(self, cls: type) -> None:
         self.hints = member_hints(cls)
         self._is_model = is_model(cls)
-        fields: tuple[dataclasses.Field[Any], ...] = ()
-        unstored: list[str] = []
-        if dataclasses.is_dataclass(cls):
-            fields, unstored = dataclasses.fields(cls), unstored_fields(cls)
+        fields, unstored = dataclass_fields(cls), unstored_fields(cls)
         self._private = [one.name for one in fields if one.compare and one.name in unstored]
         self._recomputed = {one.name for one in fields if not one.compare and hasattr(cls, "__post_init__")}
         for name in unstored:
@@ -369,9 +367,7 @@ def _text(value: Any) -> str:
     """Return a text that a value shares with its converted form."""
     if isinstance(value, datetime.datetime) and value.utcoffset() is not None:
         return str(value.timestamp())
-    if isinstance(value, enum.Enum):
-        return str(value.value)
-    return str(value)
+    return str(stored_value(value))
 
 
 def _same_scalars(given: Any, back: Any) -> bool:

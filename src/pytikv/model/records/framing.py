@@ -15,7 +15,7 @@ from __future__ import annotations
 import functools
 from typing import Any, Final, Generic, TypeVar
 
-from pytikv.codec.hot_raw import varint
+from pytikv.codec.envelope import EnvelopeError, read_varint, varint
 from pytikv.errors import ConfigError
 from pytikv.model.errors import RowError, SchemaError
 from pytikv.model.records.classes import Records
@@ -110,14 +110,11 @@ class Framing(Generic[R]):
 
     def _read_version(self, value: bytes) -> tuple[int, int]:
         """Return a value's version and the offset of its body. Raises RowError."""
-        version, at = 0, 1
-        # The version is a varint of up to five bytes.
-        for byte in value[1:6]:
-            version |= (byte & 0x7F) << 7 * (at - 1)
-            at += 1
-            if byte < 0x80:
-                return version, at
-        raise self._records.error("has a stored row that is truncated or was not written by a table")
+        try:
+            # The version is a varint of up to five bytes.
+            return read_varint(value, 1, min(len(value), 6))
+        except EnvelopeError:
+            raise self._records.error("has a stored row that is truncated or was not written by a table") from None
 
 
 @functools.cache

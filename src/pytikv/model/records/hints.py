@@ -223,12 +223,17 @@ def init_aliases(cls: Any) -> dict[str, str]:
     return {name: alias for alias, name in aliases_of(cls).items() if name not in parameters}
 
 
+def dataclass_fields(cls: Any) -> tuple[dataclasses.Field[Any], ...]:
+    """Like `dataclasses.fields`, but empty for other classes."""
+    return dataclasses.fields(cls) if dataclasses.is_dataclass(cls) else ()
+
+
 def unstored_fields(cls: Any) -> list[str]:
     """Return the fields of a dataclass that are not stored: those with `init=False` that hold no data."""
     hints = member_hints(cls)
     return [
         one.name
-        for one in dataclasses.fields(cls)
+        for one in dataclass_fields(cls)
         if not one.init and (not one.compare or one.name.startswith("_") or not _is_data(hints[one.name]))
     ]
 

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import copy
-import inspect
 import types
 import typing
 import warnings
@@ -20,14 +19,6 @@ R = TypeVar("R")
 
 
 class _Dataclass(RemadeRecords[R]):
-    kind = "dataclass"
-
-    def __init__(self, view: ClassView, table: str) -> None:
-        super().__init__(view, table)
-        # A slot or a property takes the place of the default in the class.
-        in_class = {name: inspect.getattr_static(view.cls, name) for name in self.fields if hasattr(view.cls, name)}
-        self.class_defaults = frozenset(name for name, found in in_class.items() if not hasattr(type(found), "__get__"))
-
     def create(self, values: dict[str, Any]) -> R:
         late = [name for name in values if not self.fields[name].is_argument]
         if not late:
@@ -55,8 +46,6 @@ class _PydanticDataclass(_Dataclass[R]):
 
 
 class _Struct(RemadeRecords[R]):
-    kind = "struct"
-
     def with_field(self, record: R, name: str, value: object) -> R:
         import msgspec
 
@@ -71,7 +60,6 @@ class _Struct(RemadeRecords[R]):
 
 
 class _Pydantic(RemadeRecords[R]):
-    kind = "pydantic"
     checks_itself = True
 
     def __init__(self, view: ClassView, table: str, codec: str) -> None:
@@ -115,10 +103,6 @@ class _Pydantic(RemadeRecords[R]):
         changed = copy.copy(record)
         vars(changed).update(held, **{name: value})
         return changed
-
-    def refuse_unknown(self, changes: Mapping[str, Any]) -> None:
-        if not self.has_extras:
-            super().refuse_unknown(changes)
 
     def _read_again(self, record: R) -> R:
         return self._remade(record, {}, ())
@@ -187,7 +171,6 @@ def _ignored_keys(given: Any, made: Any) -> Iterator[tuple[type, Any]]:
 
 
 class _Protobuf(Records[R]):
-    kind = "protobuf"
     default_codec = "protobuf"
     checks_itself = True
 
@@ -207,29 +190,24 @@ class _Protobuf(Records[R]):
     def values(self, record: Any, names: Iterable[str]) -> dict[str, Any]:
         return {name: self.get(record, name) for name in names}
 
-    def create(self, values: dict[str, Any]) -> R:
-        return self.cls(**{name: value for name, value in values.items() if value is not None})
-
     def with_field(self, record: R, name: str, value: object) -> R:
         return self.replace(record, {name: value})
 
     def replace(self, record: R, changes: Mapping[str, Any]) -> R:
         self.refuse_unknown(changes)
-        message: Any = record
-        changed = type(message)()
-        changed.CopyFrom(message)
+        changed: Any = type(record)()
+        changed.CopyFrom(record)
         for name, value in changes.items():
             changed.ClearField(name)
-            if value is None:
-                continue
             try:
-                changed.MergeFrom(type(message)(**{name: value}))
+                # The constructor leaves a field unset if its value is None.
+                changed.MergeFrom(type(changed)(**{name: value}))
             except (TypeError, ValueError) as error:
                 raise self.error(f"cannot be {shown(value)}: {explained(error)}", name) from error
         return typing.cast("R", changed)
 
 
-_VIEWS: Final[dict[str, type[Records[Any]]]] = {view.kind: view for view in (_Dataclass, _Struct, _Protobuf)}
+_VIEWS: Final[dict[str, type[Records[Any]]]] = {"dataclass": _Dataclass, "struct": _Struct, "protobuf": _Protobuf}
 _KINDS: Final = "a dataclass, a msgspec Struct, a pydantic model or a generated protobuf message"
 
 

@@ -7,11 +7,11 @@ the field out when it encodes that record, so the row would follow every later c
 from __future__ import annotations
 
 import collections
-import dataclasses
+import inspect
 from collections.abc import Callable
 from typing import Any, Final
 
-from pytikv.model.records.hints import class_of, is_record, member_hints, reachable
+from pytikv.model.records.hints import class_of, dataclass_fields, is_record, member_hints, reachable
 
 Encode = Callable[[Any], bytes]
 
@@ -22,12 +22,12 @@ def storing_defaults(cls: type, encode: Encode) -> Encode:
     """Return an encoder for the values within a class that first gives each nested dataclass its missing defaults."""
     if not _fields_with_defaults(cls):
         return encode
-    parts: dict[type, tuple[list[str], list[str]]] = {}
+    parts: dict[type, tuple[frozenset[str], list[str]]] = {}
 
     def complete(value: Any) -> None:
         kind: type = type(value)
         if kind not in parts and is_record(kind):
-            parts[kind] = (_plain_defaults(kind), _fields_with_defaults(kind))
+            parts[kind] = (class_defaults(kind), _fields_with_defaults(kind))
         if kind in parts:
             defaults, fields = parts[kind]
             for name in defaults:
@@ -49,12 +49,11 @@ def storing_defaults(cls: type, encode: Encode) -> Encode:
     return encode_completed
 
 
-def _plain_defaults(cls: Any) -> list[str]:
-    """Return the fields whose defaults Python finds in the class. One with slots has no such fields."""
-    if not dataclasses.is_dataclass(cls):
-        return []
-    defaults = [field for field in dataclasses.fields(cls) if field.default is not dataclasses.MISSING]
-    return [field.name for field in defaults if field.init and getattr(cls, field.name, ...) is field.default]
+def class_defaults(cls: Any) -> frozenset[str]:
+    """Return the fields of a dataclass whose defaults Python finds in the class. Empty for other classes."""
+    names = [field.name for field in dataclass_fields(cls) if field.init and field.name in dir(cls)]
+    # A slot or a property takes the place of the default in the class.
+    return frozenset(name for name in names if not hasattr(type(inspect.getattr_static(cls, name)), "__get__"))
 
 
 def _fields_with_defaults(cls: type) -> list[str]:
@@ -63,4 +62,4 @@ def _fields_with_defaults(cls: type) -> list[str]:
     # Without its argument, the field of a generic class may contain anything.
     if getattr(cls, "__parameters__", ()):
         return list(hints)
-    return [name for name, hint in hints.items() if any(_plain_defaults(class_of(arm)) for arm in reachable(hint))]
+    return [name for name, hint in hints.items() if any(class_defaults(class_of(arm)) for arm in reachable(hint))]

@@ -89,10 +89,13 @@ class _Maker:
 
     def _validated(self, values: Mapping[str, Any]) -> Any:
         arguments = {name: value for name, value in values.items() if name not in self._late}
-        record = self._of_serialized(arguments)
-        if record is None:
-            record = self._constructed(arguments)
-        return record
+        # Fields such as `Json` are only valid in the form of their serializer.
+        if names := self._encoded & arguments.keys():
+            with contextlib.suppress(ValueError, TypeError, AttributeError):
+                record = self._constructed(arguments | self._serialized(arguments, names))
+                if all(getattr(record, name) == arguments[name] for name in names):
+                    return record
+        return self._constructed(arguments)
 
     def _constructed(self, arguments: dict[str, Any]) -> Any:
         import pydantic_core
@@ -103,21 +106,13 @@ class _Maker:
         self._cls.__pydantic_validator__.validate_python(given, self_instance=record, **BY_NAME)
         return record
 
-    def _of_serialized(self, arguments: dict[str, Any]) -> Any:
-        """Return the record if it has fields such as `Json`, which are only valid in the form of their serializer."""
-        names = self._encoded & arguments.keys()
-        if not names:
-            return None
+    def _serialized(self, arguments: dict[str, Any], names: set[str]) -> Any:
+        """Return what pydantic's serializer makes of some fields."""
         draft = object.__new__(self._cls)
         for name in self._fields:
             object.__setattr__(draft, name, arguments.get(name))
-        with contextlib.suppress(ValueError, TypeError, AttributeError):
-            serializer = self._cls.__pydantic_serializer__
-            forms = serializer.to_python(draft, include=names, round_trip=True, by_alias=False, warnings=False)
-            record = self._constructed(arguments | forms)
-            if all(getattr(record, name) == arguments[name] for name in names):
-                return record
-        return None
+        serializer = self._cls.__pydantic_serializer__
+        return serializer.to_python(draft, include=names, round_trip=True, by_alias=False, warnings=False)
 
 
 maker_of = per_class(_Maker)

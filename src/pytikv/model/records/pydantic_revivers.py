@@ -64,12 +64,11 @@ def _is_own_text(arm: Any) -> bool:
 
 
 def _as_own_text(cls: Any, found: Any) -> Any:
-    try:
-        if type(found) is str:
+    if type(found) is str:
+        # If the class takes other arguments, the field's validator must make it.
+        with contextlib.suppress(TypeError):
             return cls(found)
-        return found
-    except TypeError:
-        return found  # the class takes other arguments, so the field's validator must make it
+    return found
 
 
 def _disguised(arm: Any, is_json: bool) -> list[tuple[Any, Any]]:

@@ -63,8 +63,8 @@ class ModelForm:
         self.may_reshape = bool(own.model_serializers and own.model_validators) and not cls.__pydantic_root_model__
         """Whether a stored body may have other members in place of the fields."""
         self._is_strict = has_strict_part(cls)
-        self._validators: dict[str, list[Convert]] = {}
-        self._revivers: dict[bool, dict[str, Convert]] = {}
+        self._validators = functools.cache(self._new_validators)
+        self.revivers = functools.cache(self._new_revivers)
 
     def is_custom(self, name: str) -> bool:
         """Tell whether the program's own functions validate or serialize a field."""
@@ -100,10 +100,9 @@ class ModelForm:
             found = self.revived(self._decoded(form), True)
             if is_kept(record, self.validate(found, **BY_NAME)):
                 return form
-            return None
         except Exception:  # the program's serializer and validators may raise anything
             pass_interrupt()
-            return None
+        return None
 
     def values(self, record: Any, names: Iterable[str]) -> dict[str, Any]:
         """Return the stored forms of some fields. `record` may be any object that has them."""
@@ -187,27 +186,20 @@ class ModelForm:
 
     # --- reading ------------------------------------------------------------------------------------------------------
 
-    def revivers(self, is_json: bool) -> dict[str, Convert]:
+    def _new_revivers(self, is_json: bool) -> dict[str, Convert]:
         """Return functions for those fields whose decoded values pydantic would misread; see `pydantic_revivers`."""
-        if is_json not in self._revivers:
-            # The validator of such a field expects the result of its serializer, which need not be bytes.
-            skipped = [name for name, traits in self._traits.items() if self._is_nested and traits.has_serializer]
-            found = {
-                name: reviver(hint, is_json, self._of_model)
-                for name, hint in self._hints.items()
-                if name not in skipped
-            }
-            found = {alias: found.get(name) for alias, name in aliases_of(self._cls).items()} | found
-            self._revivers[is_json] = {name: revive for name, revive in found.items() if revive is not None}
-        return self._revivers[is_json]
+        # The validator of such a field expects the result of its serializer, which need not be bytes.
+        skipped = [name for name, traits in self._traits.items() if self._is_nested and traits.has_serializer]
+        hints = {name: hint for name, hint in self._hints.items() if name not in skipped}
+        found = {name: reviver(hint, is_json, self._of_model) for name, hint in hints.items()}
+        found = {alias: found.get(name) for alias, name in aliases_of(self._cls).items()} | found
+        return {name: revive for name, revive in found.items() if revive is not None}
 
     def revived(self, found: Any, is_json: bool) -> Any:
         """Prepare a decoded model for validation."""
         revivers = self.revivers(is_json)
-        if self._cls.__pydantic_root_model__:
-            if revivers:
-                return revivers["root"](found)
-            return found
+        if self._cls.__pydantic_root_model__ and revivers:
+            return revivers["root"](found)
         return with_members(revivers, found)
 
     def revived_fields(self, found: dict[str, Any], is_json: bool) -> dict[str, Any]:
@@ -235,7 +227,7 @@ class ModelForm:
         """Return the value of one field from its decoded form. Raises ValueError."""
         if (revive := self.revivers(is_json).get(name)) is not None:
             found = revive(found)
-        *first, last = self._validators.get(name) or self._field_validators(name)
+        *first, last = self._validators(name)
         for validate in first:
             with contextlib.suppress(TypeError, LookupError, AttributeError):  # it needs other fields of the record
                 return validate(found)
@@ -244,7 +236,7 @@ class ModelForm:
     def read_column(self, name: str, found: list[Any], *, is_json: bool) -> list[Any]:
         """Like `read_field`, for many values of a field that is not encoded."""
         revive = self.revivers(is_json).get(name)
-        (validate,) = self._validators.get(name) or self._field_validators(name)
+        (validate,) = self._validators(name)
         if revive is None:
             return list(map(validate, found))
         return list(map(validate, map(revive, found)))
@@ -262,8 +254,8 @@ class ModelForm:
                 return name
         return ""
 
-    def _field_validators(self, name: str) -> list[Convert]:
-        """Make and keep validators to try in turn: that of an encoded field, and that of its type."""
+    def _new_validators(self, name: str) -> list[Convert]:
+        """Return validators to try in turn: that of an encoded field, and that of its type."""
         import pydantic
         import pydantic_core
 
@@ -275,8 +267,7 @@ class ModelForm:
                 found = [pydantic.TypeAdapter(self._hints[name], config={"use_enum_values": True})]
         if name in self.encoded or not found:
             found.insert(0, pydantic_core.SchemaValidator(self._schemas[name]))
-        self._validators[name] = [functools.partial(one.validate_python, **BY_NAME) for one in found]
-        return self._validators[name]
+        return [functools.partial(one.validate_python, **BY_NAME) for one in found]
 
 
 cached_form: Final = per_class(ModelForm)

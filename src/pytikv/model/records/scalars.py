@@ -47,8 +47,6 @@ class Scalar(NamedTuple):
     """One scalar type."""
 
     cls: type
-    name: str
-    """The name in a table's description."""
     schema: Mapping[str, str]
     """The JSON Schema of a value as the codec JSON stores it. No two types have the same one."""
     arrow: str
@@ -67,6 +65,11 @@ class Scalar(NamedTuple):
     """Whether values can be equal to those of other such types, and are written with a country's separators."""
     pydantic_names: tuple[str, ...] = ()
     """The types of pydantic whose values are instances of `cls`."""
+
+    @property
+    def name(self) -> str:
+        """The name in a table's description."""
+        return self.cls.__name__
 
 
 def bytes_of_text(text: str) -> bytes:
@@ -114,7 +117,6 @@ def _instant_text(value: datetime.datetime) -> str:
 SCALARS: Final = (
     Scalar(
         bool,
-        "bool",
         {"type": "boolean"},
         arrow="bool",
         key_name="boolean",
@@ -123,7 +125,6 @@ SCALARS: Final = (
     ),
     Scalar(
         int,
-        "int",
         {"type": "integer"},
         arrow="int64",
         key_name="integer",
@@ -131,10 +132,9 @@ SCALARS: Final = (
         text_key=TextKey(int.__repr__, int),
         is_number=True,
     ),
-    Scalar(float, "float", {"type": "number"}, arrow="float64", key_name="float", is_kept_by_keys=True, is_number=True),
+    Scalar(float, {"type": "number"}, arrow="float64", key_name="float", is_kept_by_keys=True, is_number=True),
     Scalar(
         str,
-        "str",
         {"type": "string"},
         arrow="string",
         key_name="text",
@@ -144,7 +144,6 @@ SCALARS: Final = (
     ),
     Scalar(
         bytes,
-        "bytes",
         {"type": "string", "contentEncoding": "base64"},
         arrow="binary",
         key_name="bytes",
@@ -153,7 +152,6 @@ SCALARS: Final = (
     ),
     Scalar(
         uuid.UUID,
-        "UUID",
         {"type": "string", "format": "uuid"},
         arrow="string",
         key_name="UUID",
@@ -165,7 +163,6 @@ SCALARS: Final = (
     ),
     Scalar(
         decimal.Decimal,
-        "Decimal",
         {"type": "string", "format": "decimal"},
         arrow=f"decimal{DECIMAL_DIGITS}",
         key_name="decimal",
@@ -173,7 +170,6 @@ SCALARS: Final = (
     ),
     Scalar(
         datetime.datetime,
-        "datetime",
         {"type": "string", "format": "date-time"},
         arrow="timestamp[us, tz=UTC]",
         key_name="instant",
@@ -183,7 +179,6 @@ SCALARS: Final = (
     ),
     Scalar(
         datetime.date,
-        "date",
         {"type": "string", "format": "date"},
         arrow="date32",
         key_name="date",
@@ -191,8 +186,8 @@ SCALARS: Final = (
         text_key=TextKey(datetime.date.isoformat, datetime.date.fromisoformat, True),
         pydantic_names=("PastDate", "FutureDate"),
     ),
-    Scalar(datetime.time, "time", {"type": "string", "format": "time"}, arrow="time64[us]"),
-    Scalar(datetime.timedelta, "timedelta", {"type": "string", "format": "duration"}, arrow="duration[us]"),
+    Scalar(datetime.time, {"type": "string", "format": "time"}, arrow="time64[us]"),
+    Scalar(datetime.timedelta, {"type": "string", "format": "duration"}, arrow="duration[us]"),
 )
 """A class comes before its base class: bool before int, and datetime before date."""
 
