@@ -60,11 +60,10 @@ def find_encoding(pieces: Iterable[bytes], *, keep_bytes: bool = False) -> Found
 def _detected(pieces: Iterable[bytes]) -> FoundEncoding:
     decoder = codecs.getincrementaldecoder("utf-8")()
     line = 1
-    first = is_ascii = True
-    for piece in pieces:
-        if first and (marked := _marked(piece)):
+    is_ascii = True
+    for at, piece in enumerate(pieces):
+        if at == 0 and (marked := _marked(piece)):
             return marked
-        first = False
         try:
             is_ascii &= decoder.decode(piece).isascii()
         except UnicodeDecodeError as error:

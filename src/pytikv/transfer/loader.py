@@ -85,11 +85,11 @@ class LoadReport:
 class _Batch:
     """Rows that are being written. `last` is the number of the last input row that the batch covers."""
 
-    pairs: dict[bytes, bytes]
-    lines: dict[bytes, int]
-    rows: int
-    payload_bytes: int
     last: int
+    pairs: dict[bytes, bytes] = dataclasses.field(default_factory=dict)
+    lines: dict[bytes, int] = dataclasses.field(default_factory=dict)
+    rows: int = 0
+    payload_bytes: int = 0
 
 
 class Loader:
@@ -140,44 +140,38 @@ class Loader:
         while True:
             try:
                 with self._stop.interruptible():
-                    batch = next(batches, None)
-            except KeyboardInterrupt:
-                batch = None
+                    batch = next(batches)
+            except (StopIteration, KeyboardInterrupt):
+                return
             except InvalidArgument as error:
                 if not self._report.acknowledged and not self._pending:
                     raise  # the input could not be read at all
                 self._report.error = error
                 return
-            if batch is None or self._ended():
-                self._report.interrupted = self._stop.seen
-                return
-            self._wait_for_room(batch)
-            if self._ended():
+            if not self._wait_for_room(batch):
                 return
             self._pending.append((batch, pool.submit(self._write, batch.pairs, batch.lines)))
 
     def _batches(self, rows: Iterator[Row | BadRow]) -> Iterator[_Batch]:
         options, report = self._options, self._report
-        passed = report.skipped = report.acknowledged = sum(1 for _ in itertools.islice(rows, options.skip))
-        pairs: dict[bytes, bytes] = {}
-        lines: dict[bytes, int] = {}
-        count = size = 0
+        report.skipped = report.acknowledged = sum(1 for _ in itertools.islice(rows, options.skip))
+        batch = _Batch(report.skipped)
         for row in rows:
             if isinstance(row, BadRow):
                 if self._note_bad(row):
                     break  # do not count it, so that a resumed load reports it again
-                passed += 1
+                batch.last += 1
                 continue
             line, key, value = row
-            pairs[key] = value
-            lines[key] = line
-            passed += 1
-            count += 1
-            size += len(key) + len(value)
-            if count >= options.batch_rows or size >= options.batch_bytes:
-                yield _Batch(pairs, lines, count, size, passed)
-                pairs, lines, count, size = {}, {}, 0, 0
-        yield _Batch(pairs, lines, count, size, passed)
+            batch.pairs[key] = value
+            batch.lines[key] = line
+            batch.last += 1
+            batch.rows += 1
+            batch.payload_bytes += len(key) + len(value)
+            if batch.rows >= options.batch_rows or batch.payload_bytes >= options.batch_bytes:
+                yield batch
+                batch = _Batch(batch.last)
+        yield batch
 
     def _note_bad(self, row: BadRow) -> bool:
         """Report a bad row. Return whether it ends the load."""
@@ -206,24 +200,22 @@ class Loader:
 
     # --- accounting ---------------------------------------------------------------------------------------------------
 
-    def _ended(self) -> bool:
-        return self._stop.seen or self._halted
-
-    def _wait_for_room(self, batch: _Batch) -> None:
-        """Wait until a worker is free and no running batch shares a key with `batch`."""
-        while not self._ended():
+    def _wait_for_room(self, batch: _Batch) -> bool:
+        """Wait until a worker is free and no running batch shares a key with `batch`. False: the load has ended."""
+        while True:
             self._settle()
+            if self._stop.seen or self._halted:
+                return False
             has_room = len(self._pending) < 2 * self._options.jobs
             if has_room and all(other.lines.keys().isdisjoint(batch.pairs) for other, _ in self._pending):
-                return
+                return True
             self._wait_for_oldest()
 
     def _drain(self) -> None:
         while self._pending and not self._stop.urgent:
             self._wait_for_oldest()
             self._settle()
-        if self._stop.seen:
-            self._report.interrupted = True
+        self._report.interrupted = self._stop.seen
 
     def _wait_for_oldest(self) -> None:
         """Batches are settled in order, so the end of a later one changes nothing."""

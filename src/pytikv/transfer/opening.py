@@ -60,11 +60,10 @@ class Source:
 
 
 def _refuse_bytes(error: UnicodeError) -> tuple[str, int]:
-    data = "?"
-    if isinstance(error, UnicodeDecodeError):
-        data = error.object[error.start : error.start + 1].hex().upper()
+    assert isinstance(error, UnicodeDecodeError)
+    data = error.object[error.start : error.start + 1].hex().upper()
     raise InvalidArgument(
-        f"the file contains the byte {data}, which is not {error.encoding}: name its encoding, as in encoding='cp1252'"  # type: ignore[attr-defined]  # each kind of UnicodeError has an encoding
+        f"the file contains the byte {data}, which is not {error.encoding}: name its encoding, as in encoding='cp1252'"
     )
 
 
