@@ -42,12 +42,15 @@ from pytikv.errors import InvalidArgument, SnapshotTooOld
 from pytikv.model.dispatch import on_whole_table
 from pytikv.model.errors import RowError
 from pytikv.model.files.arrow_input import require_pyarrow
-from pytikv.model.files.lines import Lines
+from pytikv.model.files.json_objects import ObjectReader
+from pytikv.model.files.read_back import ReadBack
+from pytikv.model.files.text_rows import TextRows
 from pytikv.model.queries.pages import RowPages
 from pytikv.model.queries.plans import Plan
 from pytikv.model.regions import TablePart, part_plan, table_parts
 from pytikv.model.rows.by_key import Reader, Rows
 from pytikv.model.table import Table
+from pytikv.transfer.csv_rows import QuotedText
 from pytikv.transfer.csv_writer import BY_NAME, CsvWriter, delimiter_for
 from pytikv.transfer.dumper import check_target, exported_file, names_folder, replace_atomically
 from pytikv.transfer.formats import output_format
@@ -167,8 +170,7 @@ def export(
         if types:
             raise InvalidArgument(f"only Parquet has types of columns, not {chosen}")
         csv = CsvWriter(delimiter_for(name, delimiter), null, spreadsheet=spreadsheet)
-        lines = Lines(table.rows.records, table.schema.key_fields, chosen, csv, null)
-        form = _TextFiles(table.rows, lines, is_packed=name.lower().endswith(".gz"))
+        form = _TextFiles(table.rows, chosen, csv, null, is_packed=name.lower().endswith(".gz"))
         if name == "-":
             return on_whole_table(table.schema, "export", db, _to_stdout, table, form, ts, on_progress)
     job = _FileExport(table, form, Path(target), names_folder(name) or Path(target).is_dir(), on_progress)
@@ -189,26 +191,45 @@ class Files(Protocol):
 
 
 class _TextFiles:
-    def __init__(self, rows: Rows[Any], lines: Lines, *, is_packed: bool) -> None:
-        self.identity = lines.format + lines.csv.variant
-        self.suffix = lines.format + (".gz" if is_packed else "")
+    """The JSON lines or CSV files of one table. Implements `Files`."""
+
+    def __init__(self, rows: Rows[Any], format: str, csv: CsvWriter, null: str, *, is_packed: bool) -> None:
+        self.identity = format + csv.variant
+        self.suffix = format + (".gz" if is_packed else "")
+        self.csv = csv
         self._rows = rows
-        self._lines = lines
+        self._is_json = format == "jsonl"
         self._is_packed = is_packed
+        self._texts = texts = TextRows(rows.records, null=null)
+        self._read_object = ObjectReader(texts, texts.note)
+        self._read_cells = texts.columns(texts.header).one
+        self._read_back = ReadBack(rows.records, rows.schema.key_fields, format)
 
     async def write(self, txn: Reader, plan: Plan, out: BinaryIO, tell: Callable[[int], None]) -> None:
         pages = RowPages(txn, self._rows, plan)
         with gzip.GzipFile(fileobj=out, mode="wb") if self._is_packed else contextlib.nullcontext(out) as data:
             while rows := await pages.next_records():
-                data.write(self._lines.of(rows))
+                data.write(self._lines(rows))
                 tell(len(rows))
 
-    @property
-    def formulas(self) -> int:
-        return self._lines.csv.formulas
+    def _lines(self, rows: list[Any]) -> bytes:
+        """Return the lines of some records. Raises RowError if one would not be loaded as it is."""
+        sample = self._read_back.sample(rows)
+        if self._is_json:
+            objects = list(map(self._texts.to_json, rows))
+            self._read_back.check(sample, objects, lambda line: self._read_object(line.decode()))
+            return b"".join([line + b"\n" for line in objects])
+        cells = list(map(self._texts.to_cells, rows))
+        self._read_back.check(sample, cells, lambda row: self._read_cells([self._as_read(cell) for cell in row]))
+        return "".join(map(self.csv.line, cells)).encode("utf-8", "surrogateescape")
+
+    def _as_read(self, cell: str | None) -> str:
+        if cell is None:
+            return self._texts.null
+        return QuotedText(cell) if cell in self._texts.nulls else cell
 
     def join(self, parts: Sequence[Path], out: BinaryIO) -> None:
-        head = self._lines.head()
+        head = b"" if self._is_json else self.csv.header(self._texts.header).encode()
         out.write(gzip.compress(head) if self._is_packed else head)
         for path in parts:
             with path.open("rb") as part:
@@ -231,7 +252,7 @@ async def _to_stdout(
             await form.write(db.snapshot(part.ts), part_plan(table, part), out, tell)
             report.done_parts += 1
     out.flush()
-    report.formulas = form.formulas
+    report.formulas = form.csv.formulas
     return report
 
 
@@ -371,7 +392,7 @@ class _FileExport:
             manifest.rows[number] = await self._write_part(db, manifest.parts[number], self._file(number), report)
             report.done_parts += 1
             if isinstance(self._form, _TextFiles):
-                manifest.formulas = report.formulas = earlier_formulas + self._form.formulas
+                manifest.formulas = report.formulas = earlier_formulas + self._form.csv.formulas
             manifest.write(self._work / _MANIFEST)
 
         jobs = [functools.partial(one, number) for number in range(report.parts) if number not in manifest.rows]

@@ -204,8 +204,10 @@ class Loader:
                         self._added.append((row[0], operation))
                     except InvalidArgument as error:
                         row = BadRow(row[0], str(error))
-                if isinstance(row, BadRow) and not self._note(row.line, row.reason):
-                    return _STOP
+                if isinstance(row, BadRow):
+                    self.report.errors.append(Refused(*row))
+                    if len(self.report.errors) > self._max_errors:
+                        return _STOP
                 self._passed += 1
                 if writer.waiting_bytes >= self._wave_bytes:
                     return _MORE
@@ -217,11 +219,6 @@ class Loader:
         if self._sampled and not self._passed:
             raise InvalidArgument("split reads the rows twice, but this source can be read only once")
         return _ALL
-
-    def _note(self, line: int, reason: str) -> bool:
-        """Report a bad row. Return False if it exceeds `max_errors`."""
-        self.report.errors.append(Refused(line, reason))
-        return len(self.report.errors) <= self._max_errors
 
     async def _write(self, opened: OpenedRows) -> None:
         """Write the wave, and set `_has_failed` if the load must stop."""
@@ -235,10 +232,9 @@ class Loader:
         errors = await self._flush()
         report.rows, report.seconds = self._writer.result.written, backend_of(self._db).rt.now() - self._began_s
         report.done_bytes = opened.position()
-        goes_on = True
         for at, error in sorted(errors.items()):
             if _is_refusal(error):
-                goes_on = self._note(self._added[at][0], str(error)) and goes_on
+                report.errors.append(Refused(self._added[at][0], str(error)))
             else:
                 report.error = report.error or error
         report.errors.sort()
@@ -250,7 +246,7 @@ class Loader:
         # The error must say that the load as a whole has written rows, even if its own transaction has not.
         if report.error is not None:
             settle(report.error, report.rows + is_in_doubt)
-        if report.error is not None or not goes_on:
+        if report.error is not None or (errors and len(report.errors) > self._max_errors):
             self._has_failed = True
             return
         report.acknowledged = self._passed

@@ -24,8 +24,6 @@ class BatchFormat:
     """The columns of a table's batches, and their decoders. Immutable. Raises RowError and WrongType."""
 
     def __init__(self, rows: Rows[Any], fields: Sequence[str] | None, types: Mapping[str, Any] | None) -> None:
-        if fields is not None:
-            rows.check_fields(fields)
         self.rows = rows
         self.columns = Columns(rows.records, rows.schema.key_fields, fields, types)
         self.schema = self.columns.schema

@@ -139,8 +139,8 @@ def _may_refuse(records: Records[Any], is_whole: bool) -> bool:
     if records.kind != "pydantic":
         has_tag = records.kind == "struct" and cls.__struct_config__.tag is not None
         return is_whole and (has_tag or len(member_hints(cls)) > len(records.fields))
-    has_constraints = any(info.metadata for info in cls.model_fields.values())
-    return has_constraints or (is_whole and records.has_extras)
+    # The metadata of a field are its constraints.
+    return any(info.metadata for info in cls.model_fields.values())
 
 
 def _member(rows: Rows[Any], column: Column) -> _Member | None:

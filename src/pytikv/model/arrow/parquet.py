@@ -14,7 +14,7 @@ from pyarrow import parquet
 
 from pytikv.model.arrow.batches import BatchFormat, BatchPages
 from pytikv.model.files.arrow_input import arrow_values
-from pytikv.model.files.lines import ReadBack
+from pytikv.model.files.read_back import ReadBack
 from pytikv.model.files.text_rows import TextRows
 from pytikv.model.files.typed_cells import typed_reader
 from pytikv.model.queries.plans import Plan
@@ -32,7 +32,7 @@ class ParquetFiles:
     def __init__(self, rows: Rows[Any], types: Mapping[str, Any] | None) -> None:
         self._format = BatchFormat(rows, None, types)
         self._schema = self._format.schema
-        self._read = typed_reader(TextRows(rows.records), self._schema.names, {}, None, has_null_texts=False).one
+        self._read = typed_reader(TextRows(rows.records), self._schema.names, {}, has_null_texts=False).one
         self._read_back = ReadBack(rows.records, rows.schema.key_fields, "parquet")
         self.identity = f"parquet {hashlib.sha256(repr(list(self._schema)).encode()).hexdigest()[:16]}"
 

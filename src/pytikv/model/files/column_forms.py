@@ -26,7 +26,6 @@ class ColumnForm:
 
     def __init__(self, name: str, *, has_dates: bool) -> None:
         self.name = name
-        self._left: set[str] | None = None
         self._doubtful = ""
         self._clear: dict[str, str] = {}  # an example of each format
         self.has_dates = has_dates
@@ -52,8 +51,6 @@ class ColumnForm:
                 self.pointed = self.pointed or text.strip()
             if len(found) == 1:
                 self._clear.setdefault(next(iter(found)), text.strip())
-            if found:
-                self._left = found if self._left is None else self._left & found
 
     def check_stream(self) -> None:
         """Raise UnclearColumn if a value that is read by itself has another meaning in this column."""
@@ -63,17 +60,16 @@ class ColumnForm:
 
     def form(self) -> Form:
         """Return the format that fits all values. Raises UnclearColumn if there is none, or more than one."""
-        left = self._left
-        if left is None or (len(left) > 1 and not self._doubtful):
-            return ANY_FORM
         which = WHICH_ORDER if self.has_dates else WHICH_MARK
-        if not left:
+        if len(self._clear) > 1:
             examples = " and ".join(map(repr, self._clear.values()))
             raise UnclearColumn(f"column {self.name!r} mixes two formats, as in {examples}: {which}")
-        if len(left) > 1:
+        if self._clear:
+            (one,) = self._clear
+            return Form(order=one) if self.has_dates else Form(decimal=one)  # type: ignore[arg-type]  # `one` is of the kind that `has_dates` says
+        if self._doubtful:
             raise UnclearColumn(f"column {self.name!r} contains {self._doubtful!r}, which is ambiguous: {which}")
-        (one,) = left
-        return Form(order=one) if self.has_dates else Form(decimal=one)  # type: ignore[arg-type]  # `one` is of the kind that `has_dates` says
+        return ANY_FORM
 
 
 class ColumnForms:

@@ -13,7 +13,7 @@ from pytikv.model.errors import shown
 from pytikv.model.files.text_values import has_texts
 from pytikv.model.records.classes import Records
 from pytikv.model.records.fields import Field
-from pytikv.transfer.csv_rows import FILE_NULLS, BadRow
+from pytikv.transfer.csv_rows import FILE_NULLS, BadRow, Note
 
 R = TypeVar("R")
 Numbered = tuple[int, Any]
@@ -35,7 +35,7 @@ class Cells:
     """Converts the cells of one field.
 
     `read` converts a text. `read_many` converts many texts in their most common form, and raises one of `_UNUSUAL` for
-    others. `nulls` are the unquoted texts that mean null. `on_word` is told of each that is not empty and could have
+    others. `nulls` are the unquoted texts that mean null. `note` is told of each that is not empty and could have
     been the text of the field. `has_own_null`: the file is known to write null so, and it is never a value.
     """
 
@@ -47,16 +47,16 @@ class Cells:
         nulls: frozenset[str],
         *,
         has_own_null: bool,
-        on_word: Callable[[str], None] | None = None,
+        note: Note | None = None,
     ) -> None:
         classes = field.classes or ()
         self._read = read
         self._read_many = read_many
         self._nulls = nulls
         self._null: Any = None if type(None) in classes else DEFAULT
-        self._default = field.default
+        self._field = field
         self._is_needed = self._null is DEFAULT and field.is_required
-        self._on_word = on_word if str in classes else None
+        self._note = note if str in classes and nulls is FILE_NULLS else None
         if self._null is DEFAULT and (str in classes or self._is_needed) and not (has_own_null and classes):
             self._nulls = frozenset()
         # Some programs quote every cell, so quotes make a text only of what the field can hold.
@@ -72,8 +72,8 @@ class Cells:
         is_null = text in self._nulls and (type(text) is str or text in self._quoted_nulls)
         if is_null and self._is_needed:
             raise ValueError("the field allows no null and has no default")
-        if is_null and text and self._on_word is not None:
-            self._on_word(text)
+        if is_null and text and self._note is not None:
+            self._note(f"{text} in column {self._field.name!r} is read as None: to keep it as text, pass null=''")
         return is_null
 
     def one(self, text: str) -> Any:
@@ -88,15 +88,13 @@ class Cells:
             return self._all(texts)
         marks = [self._is_null(text) for text in texts]
         values = iter(self._all([text for text, is_null in zip(texts, marks, strict=True) if not is_null]))
-        instead = self._default if self._null is DEFAULT and self._default else lambda: self._null
+        instead = self._field.default if self._null is DEFAULT and self._field.default else lambda: self._null
         return [instead() if is_null else next(values) for is_null in marks]
 
     def _all(self, texts: Sequence[str]) -> Iterable[Any]:
         if self._read_many is not None:
-            try:
+            with contextlib.suppress(*_UNUSUAL):
                 return self._read_many(texts)
-            except _UNUSUAL:
-                pass
         return list(map(self._read, texts))
 
 
@@ -120,22 +118,17 @@ class RowReader(Generic[R]):
 
     def __init__(self, records: Records[R], columns: Sequence[Column], make: Callable[[dict[str, Any]], R]) -> None:
         self._records = records
-        self._columns = columns
+        self.columns = columns
         self._make = make
-
-    @property
-    def used(self) -> list[int]:
-        """The numbers of the columns that are read."""
-        return [column.at for column in self._columns]
 
     def with_cells(self, cells: Callable[[Column], _CellReader]) -> RowReader[R]:
         """Return a reader of the same columns that converts their cells in another way."""
-        return RowReader(self._records, [one._replace(cells=cells(one)) for one in self._columns], self._make)
+        return RowReader(self._records, [one._replace(cells=cells(one)) for one in self.columns], self._make)
 
     def one(self, cells: Sequence[Any]) -> R:
         """Return the record of a row. Raises RowError."""
         values = {}
-        for at, name, column in self._columns:
+        for at, name, column in self.columns:
             try:
                 value = column.one(cells[at])
             except (ValueError, TypeError) as error:
@@ -144,6 +137,13 @@ class RowReader(Generic[R]):
                 values[name] = value
         return self._make(values)
 
+    def numbered(self, lines: Sequence[int], rows: Sequence[Sequence[Any]]) -> Iterator[Numbered | BadRow]:
+        """Return the records of rows with their lines. They are converted at once unless they have an unusual cell."""
+        found = self.many(rows)
+        if found is None:
+            return read_each(zip(lines, rows, strict=True), self.one)
+        return zip(lines, found, strict=True)
+
     def many(self, rows: Sequence[Sequence[Any]]) -> Sequence[R] | None:
         """Convert rows to records. Return None if the caller must convert them one by one, as when a row is bad."""
         create = self._create_many
@@ -151,7 +151,7 @@ class RowReader(Generic[R]):
             return None
         try:
             texts = list(zip(*rows, strict=True))
-            return create([column.many(texts[at]) for at, _, column in self._columns])
+            return create([column.many(texts[at]) for at, _, column in self.columns])
         except _UNUSUAL:
             return None
 
@@ -161,7 +161,7 @@ class RowReader(Generic[R]):
         cls: Any = self._records.cls
         if self._records.kind not in ("dataclass", "struct"):
             return None
-        names = [column.name for column in self._columns]
+        names = [column.name for column in self.columns]
         fields = self._records.fields
         if not all(name in fields and fields[name].is_argument for name in names):
             return None
@@ -175,17 +175,12 @@ class RowReader(Generic[R]):
 
 
 def read_by_pieces(pieces: Pieces, reader: RowReader[Any]) -> Iterator[Numbered | BadRow]:
-    """Yield the records of rows. A piece is converted at once unless it has an unusual cell."""
+    """Yield the records of all pieces."""
     for piece in pieces:
         if isinstance(piece, BadRow):
             yield piece
-            continue
-        lines, rows = piece
-        found = reader.many(rows)
-        if found is None:
-            yield from read_each(zip(lines, rows, strict=True), reader.one)
         else:
-            yield from zip(lines, found, strict=True)
+            yield from reader.numbered(*piece)
 
 
 def read_each(rows: Iterable[Any], convert: Callable[[Any], Any]) -> Iterator[Numbered | BadRow]:

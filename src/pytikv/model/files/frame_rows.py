@@ -5,57 +5,44 @@ from __future__ import annotations
 import contextlib
 import functools
 import itertools
-from collections.abc import Generator, Iterator, Mapping, Sequence
+from collections.abc import Collection, Generator, Iterator, Mapping, Sequence
 from typing import Any
 
 from pytikv.errors import InvalidArgument
 from pytikv.model.files.arrow_input import Frame, open_parquet
-from pytikv.model.files.columns import Numbered, RowReader, read_by_pieces
+from pytikv.model.files.columns import Numbered, RowReader
 from pytikv.model.files.parquet_folders import ParquetFile, Partitions
 from pytikv.model.files.text_rows import AS_JSON, TextRows
 from pytikv.model.files.typed_cells import typed_reader
-from pytikv.transfer.csv_rows import FILE_NULLS, BadRow, Note
+from pytikv.transfer.csv_rows import FILE_NULLS, BadRow
 
 
-class FrameRows:
-    """Reads frames for one class."""
-
-    def __init__(self, texts: TextRows[Any], note: Note) -> None:
-        self.texts = texts
-        self.note = note
-        self.reader = functools.cache(self._new_reader)
-
-    def _new_reader(self, names: tuple[str, ...], constants: tuple[str, ...]) -> RowReader[Any]:
-        """Return the reader of a frame's columns and then `constants`. Raises InvalidArgument if they do not fit."""
-        texts, wanted = self.texts, self.texts.wanted
-        columns = wanted.columns_of(names + constants)
-        if twice := [name for name in wanted.known if columns.count(name) > 1]:
-            raise InvalidArgument(f"the source has the column {twice[0]!r} twice")
-        texts.note_ignored(columns, self.note)
-        if missing := [name for name in wanted.required if name not in columns and name + AS_JSON not in columns]:
-            table = texts.records.table
-            raise InvalidArgument(
-                f"table {table!r} needs the column {missing[0]!r}, but the columns are {', '.join(columns)}"
-            )
-        # Programs write the names of folders, always with a decimal point.
-        of_folders = dict.fromkeys(columns[len(names) :], texts.given._replace(decimal="."))
-        forms = dict.fromkeys(columns, texts.given) | of_folders
-        # Frames have nulls of their own, so a text means None only if the caller has named it.
-        return typed_reader(texts, columns, forms, None, has_null_texts=texts.nulls is not FILE_NULLS)
-
-    def rows(self, frame: Frame, constants: Mapping[str, Any]) -> Iterator[Numbered | BadRow]:
-        """Return the records of a frame, numbered from 1. `constants`: further columns with one value in all rows."""
-        reader = self.reader(tuple(frame.names), tuple(constants))
-        return read_by_pieces(_pieces(frame, reader.used, list(constants.values())), reader)
+def frame_reader(texts: TextRows[Any], names: Sequence[str], constants: Sequence[str] = ()) -> RowReader[Any]:
+    """Return the reader of a frame's columns and then `constants`. Raises InvalidArgument if they do not fit."""
+    wanted = texts.wanted
+    columns = wanted.columns_of([*names, *constants])
+    if twice := [name for name in wanted.known if columns.count(name) > 1]:
+        raise InvalidArgument(f"the source has the column {twice[0]!r} twice")
+    texts.note_ignored(columns)
+    if missing := [name for name in wanted.required if name not in columns and name + AS_JSON not in columns]:
+        raise InvalidArgument(
+            f"table {texts.records.table!r} needs the column {missing[0]!r}, but the columns are {', '.join(columns)}"
+        )
+    # Programs write the names of folders, always with a decimal point.
+    of_folders = dict.fromkeys(columns[len(names) :], texts.given._replace(decimal="."))
+    forms = dict.fromkeys(columns, texts.given) | of_folders
+    # Frames have nulls of their own, so a text means None only if the caller has named it.
+    return typed_reader(texts, columns, forms, has_null_texts=texts.nulls is not FILE_NULLS)
 
 
-def _pieces(frame: Frame, used: Sequence[int], constants: list[Any]) -> Iterator[tuple[range, list[Any]]]:
+def frame_rows(frame: Frame, reader: RowReader[Any], constants: Collection[Any] = ()) -> Iterator[Numbered | BadRow]:
+    """Yield the records of a frame, numbered from 1. `constants`: the one value of each further column."""
     width, done = len(frame.names), 0
     # Some column must be read, or nothing would count the rows.
-    for values in frame.read([at for at in used if at < width] or [0]):
+    for values in frame.read([column.at for column in reader.columns if column.at < width] or [0]):
         columns = [values.get(at, itertools.repeat(None)) for at in range(width)]
         rows = list(zip(*columns, *map(itertools.repeat, constants), strict=False))
-        yield range(done + 1, done + len(rows) + 1), rows
+        yield from reader.numbered(range(done + 1, done + len(rows) + 1), rows)
         done += len(rows)
 
 
@@ -66,11 +53,12 @@ class ParquetRows:
     takes precedence over that of a folder. Raises InvalidArgument, OSError.
     """
 
-    def __init__(self, frames: FrameRows, files: Sequence[ParquetFile], above: Partitions) -> None:
+    def __init__(self, texts: TextRows[Any], files: Sequence[ParquetFile], above: Partitions) -> None:
         self.size_bytes = sum(file.size_bytes for file in files)
-        self._frames = frames
+        self._texts = texts
+        self._reader = functools.cache(functools.partial(frame_reader, texts))
         self._files = files
-        self._wanted = frames.texts.wanted
+        self._wanted = texts.wanted
         self._above = {name: text for name, text in above.items() if self._column(name) in self._wanted.known}
         self._done = self._total = 0
         self._differing: set[str] = set()
@@ -89,7 +77,7 @@ class ParquetRows:
             with open_parquet(str(file.path)) as frame:
                 constants, _ = self._partitions(file, frame)
             try:
-                self._frames.reader(tuple(frame.names), tuple(constants))
+                self._reader(tuple(frame.names), tuple(constants))
             except InvalidArgument as error:
                 if len(self._files) == 1:
                     raise
@@ -99,20 +87,20 @@ class ParquetRows:
                 first_with.setdefault(frozenset(self._wanted.columns_of([*frame.names, *constants])), file.name)
             for name, text in constants.items():
                 if name not in file.partitions:
-                    self._frames.note(f"column {name!r} is {text!r} in all rows, from the name of their folder")
+                    self._texts.note(f"column {name!r} is {text!r} in all rows, from the name of their folder")
         given = frozenset[str]().union(*first_with)
         if given:
-            self._frames.texts.note_missing(given)
+            self._texts.note_missing(given)
         for column in filter(given.__contains__, self._wanted.known):
             if lacking := [name for columns, name in first_with.items() if column not in columns]:
-                self._frames.note(f"column {column!r} gets its default in files that lack it, such as {lacking[0]}")
+                self._texts.note(f"column {column!r} gets its default in files that lack it, such as {lacking[0]}")
 
     def _partitions(self, file: ParquetFile, frame: Frame) -> tuple[Partitions, Partitions]:
         """Return the columns that only the folders have, and by field those that the file has too."""
         stored = self._wanted.columns_of(frame.names)
         innermost = {self._column(name): (name, text) for name, text in (self._above | file.partitions).items()}
         constants = dict(pair for column, pair in innermost.items() if column not in stored)
-        fields = self._frames.texts.records.fields
+        fields = self._texts.records.fields
         return constants, {name: text for name, (_, text) in innermost.items() if name in stored and name in fields}
 
     def rows(self) -> Generator[Numbered | BadRow, None, None]:
@@ -121,7 +109,8 @@ class ParquetRows:
             with open_parquet(str(file.path)) as frame:
                 constants, in_both = self._partitions(file, frame)
                 expected = self._values(in_both)
-                for row in self._frames.rows(frame, constants):
+                reader = self._reader(tuple(frame.names), tuple(constants))
+                for row in frame_rows(frame, reader, constants.values()):
                     self._done += 1
                     if isinstance(row, BadRow):
                         where = f"row {row.line} of {file.name}: " if len(self._files) > 1 else ""
@@ -136,13 +125,13 @@ class ParquetRows:
         values = {name: text for name, text in partitions.items() if text is not None}
         for name, text in values.items():
             with contextlib.suppress(InvalidArgument):
-                values[name] = self._frames.texts.value(name, text) if text else text
+                values[name] = self._texts.value(name, text) if text else text
         return values
 
     def _compare(self, record: Any, expected: Mapping[str, Any], file: ParquetFile) -> None:
         for name, value in expected.items():
-            if name not in self._differing and self._frames.texts.records.get(record, name) != value:
+            if name not in self._differing and self._texts.records.get(record, name) != value:
                 self._differing.add(name)
-                self._frames.note(
+                self._texts.note(
                     f"column {name!r} of {file.name} differs from the name of its folder, which is ignored"
                 )

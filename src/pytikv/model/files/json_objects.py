@@ -10,7 +10,6 @@ import datetime
 import decimal
 import functools
 import json
-import math
 import re
 from collections.abc import Callable, Mapping
 from typing import Any, Final, Generic, TypeVar
@@ -120,7 +119,7 @@ class ObjectReader(Generic[R]):
             try:
                 json.dumps(value, allow_nan=False)
             except ValueError:
-                word = json.dumps(value) if isinstance(value, float) and not math.isfinite(value) else "NaN or Infinity"
+                word = json.dumps(value) if isinstance(value, float) else "NaN or Infinity"
                 raise self._records.error(f"has {word}, which is not valid JSON: write null", name) from None
 
     def _look(self, names: tuple[str, ...]) -> bool:

@@ -14,7 +14,7 @@ from pytikv.errors import InvalidArgument, WrongType
 from pytikv.model.files.arrow_input import is_frame, open_frame
 from pytikv.model.files.column_forms import ColumnForms
 from pytikv.model.files.columns import Numbered, read_by_pieces, read_each
-from pytikv.model.files.frame_rows import FrameRows, ParquetRows
+from pytikv.model.files.frame_rows import ParquetRows, frame_reader, frame_rows
 from pytikv.model.files.json_objects import ObjectReader
 from pytikv.model.files.notations import Form, date_order, decimal_mark, time_zone
 from pytikv.model.files.parquet_folders import ParquetFile, fingerprint, parquet_files, partitions_above
@@ -72,24 +72,23 @@ class RowStream(NamedTuple):
 
 def row_source(release: Release, rows: Any, reading: Reading) -> RowStream:
     """Return the source of a table's rows. `release.note` receives remarks about how it is read."""
-    records, note = release.records, release.note
-    for name, field in records.fields.items() if reading.time_zone else ():
+    for name, field in release.records.fields.items() if reading.time_zone else ():
         if not has_dates(field) and datetime.datetime in reachable(field.hint):
-            note(f"the time zone is not added to the times within field {name!r}: write them with an offset")
+            release.note(f"the time zone is not added to the times within field {name!r}: write them with an offset")
     is_name = isinstance(rows, (str, Path))
     if is_name or is_frame(rows):
-        texts = TextRows(records, null=reading.null, form=_given_form(reading), release=release)
+        texts = TextRows(release.records, null=reading.null, form=_given_form(reading), release=release)
         if is_name:
-            return _file_source(texts, str(rows), reading, note)
-        return RowStream("a data frame", lambda: _opened_frame(texts, rows, note))
+            return _file_source(texts, str(rows), reading)
+        return RowStream("a data frame", lambda: _opened_frame(texts, rows))
     if not isinstance(rows, Iterable):
         raise WrongType(f"rows must be an iterable, a data frame or the name of a file, not {type(rows).__name__}")
     return RowStream("an iterable", lambda: contextlib.nullcontext(_iterated(rows, release)))
 
 
-def _file_source(texts: TextRows[Any], name: str, reading: Reading, note: Note) -> RowStream:
+def _file_source(texts: TextRows[Any], name: str, reading: Reading) -> RowStream:
     is_folder = name != "-" and os.path.isdir(name) and reading.format in (None, "parquet")
-    format = "parquet" if is_folder else input_format(name, reading.format, note)
+    format = "parquet" if is_folder else input_format(name, reading.format, texts.note)
     if reading.sheet is not None and format not in WORKBOOKS:
         raise InvalidArgument(f"{name} is not a workbook, so it has no sheet {reading.sheet!r}")
     place = os.path.abspath(name) if name != "-" else name
@@ -97,40 +96,39 @@ def _file_source(texts: TextRows[Any], name: str, reading: Reading, note: Note) 
         files = parquet_files(name)
         # A checkpoint counts rows, so it must not outlive a change of the folder.
         place = f"{place} (files {fingerprint(files)})" if is_folder else place
-        return RowStream(place, functools.partial(_opened_parquet, texts, name, files, note), name)
+        return RowStream(place, functools.partial(_opened_parquet, texts, name, files), name)
     for column in texts.wanted.columns_of(list(partitions_above(name)) if name != "-" else []):
         if column in texts.fields:
-            note(f"the folder {column}=... is ignored: only Parquet files get columns from the names of folders")
-    opened = functools.partial(_opened_file, texts, name, format, reading, note)
+            texts.note(f"the folder {column}=... is ignored: only Parquet files get columns from the names of folders")
+    opened = functools.partial(_opened_file, texts, name, format, reading)
     return RowStream(place if reading.sheet is None else f"sheet {reading.sheet!r} of {place}", opened, name)
 
 
 @contextlib.contextmanager
-def _opened_file(texts: TextRows[Any], name: str, format: str, reading: Reading, note: Note) -> Iterator[OpenedRows]:
+def _opened_file(texts: TextRows[Any], name: str, format: str, reading: Reading) -> Iterator[OpenedRows]:
     if format in WORKBOOKS:
-        yield _sheet_rows(texts, name, format, reading, note)
+        yield _sheet_rows(texts, name, format, reading)
     else:
         with contextlib.closing(open_source(name, reading.encoding)) as source:
             if source.note:
-                note(source.note)
-            if format in ("csv", "dump"):
-                read = _csv_rows(texts, source, reading, note)
+                texts.note(source.note)
+            if format == "jsonl":
+                yield OpenedRows(_json_rows(texts, source), source.size_bytes, source.position)
             else:
-                read = _json_rows(texts, source, note)
-            yield OpenedRows(read, source.size_bytes, source.position)
+                yield OpenedRows(_csv_rows(texts, source, reading), source.size_bytes, source.position)
 
 
 @contextlib.contextmanager
-def _opened_frame(texts: TextRows[Any], rows: Any, note: Note) -> Iterator[OpenedRows]:
+def _opened_frame(texts: TextRows[Any], rows: Any) -> Iterator[OpenedRows]:
     with open_frame(rows) as frame:
-        read = FrameRows(texts, note).rows(frame, {})
+        read = frame_rows(frame, frame_reader(texts, frame.names))
         texts.note_missing(texts.wanted.columns_of(frame.names))
         yield OpenedRows(read, None, lambda: 0)
 
 
 @contextlib.contextmanager
-def _opened_parquet(texts: TextRows[Any], name: str, files: Sequence[ParquetFile], note: Note) -> Iterator[OpenedRows]:
-    source = ParquetRows(FrameRows(texts, note), files, partitions_above(name))
+def _opened_parquet(texts: TextRows[Any], name: str, files: Sequence[ParquetFile]) -> Iterator[OpenedRows]:
+    source = ParquetRows(texts, files, partitions_above(name))
     with contextlib.closing(source.rows()) as rows:
         yield OpenedRows(rows, source.size_bytes, source.position)
 
@@ -146,44 +144,44 @@ def _given_form(reading: Reading) -> Form:
         raise InvalidArgument(str(error)) from None
 
 
-def _csv_rows(texts: TextRows[Any], source: Source, reading: Reading, note: Note) -> Iterator[Numbered | BadRow]:
+def _csv_rows(texts: TextRows[Any], source: Source, reading: Reading) -> Iterator[Numbered | BadRow]:
     def opened(text: Source, tell: Note) -> tuple[Head, Iterator[Piece | BadRow]]:
         optional = [name for name, field in texts.records.fields.items() if allows_none(field)]
         return read_csv(text, texts.wanted, tell, reading.delimiter, reading.columns, texts.nulls, optional)
 
-    source = read_dump(source, note, reading.delimiter, null=reading.null, is_dump=reading.format == "dump")
+    source = read_dump(source, texts.note, reading.delimiter, null=reading.null, is_dump=reading.format == "dump")
     if source.null is not None:
         reading = reading._replace(delimiter="\t")
         texts = TextRows(texts.records, null=source.null, form=texts.given, release=texts.release)
-    head, pieces = opened(source, note)
-    texts.note_ignored(head.columns, note)
+    head, pieces = opened(source, texts.note)
+    texts.note_ignored(head.columns)
     texts.note_missing(head.columns)
-    records = _empty_keys(texts, note).watched(head, pieces)
+    records = _empty_keys(texts).watched(head, pieces)
     detector = ColumnForms(texts.records, head.columns, texts.given)
     if source.again is None:
-        return read_by_pieces(detector.checked(records), texts.columns(head.columns, detector.given, note))
+        return read_by_pieces(detector.checked(records), texts.columns(head.columns, detector.given))
     with contextlib.closing(source.again()) as again:
         _, ahead = opened(again, lambda _: None)
-        forms = detector.of_file(ahead, note)
-    return read_by_pieces(records, texts.columns(head.columns, forms, note))
+        forms = detector.of_file(ahead, texts.note)
+    return read_by_pieces(records, texts.columns(head.columns, forms))
 
 
-def _empty_keys(texts: TextRows[Any], note: Note) -> EmptyCells:
-    return EmptyCells(texts.release.text_keys if texts.release else (), note)
+def _empty_keys(texts: TextRows[Any]) -> EmptyCells:
+    return EmptyCells(texts.release.text_keys if texts.release else (), texts.note)
 
 
-def _sheet_rows(texts: TextRows[Any], name: str, format: str, reading: Reading, note: Note) -> OpenedRows:
-    sheet = read_sheet(name, format, texts.wanted, note, sheet=reading.sheet, columns=reading.columns)
+def _sheet_rows(texts: TextRows[Any], name: str, format: str, reading: Reading) -> OpenedRows:
+    sheet = read_sheet(name, format, texts.wanted, texts.note, sheet=reading.sheet, columns=reading.columns)
     columns = sheet.head.columns
-    texts.note_ignored(columns, note)
+    texts.note_ignored(columns)
     texts.note_missing(columns)
-    forms = ColumnForms(texts.records, columns, texts.given).of_file(sheet.pieces(), note)
-    reader = typed_reader(texts, columns, forms, note, has_null_texts=True)
-    pieces = _empty_keys(texts, note).watched(sheet.head, sheet.pieces())
+    forms = ColumnForms(texts.records, columns, texts.given).of_file(sheet.pieces(), texts.note)
+    reader = typed_reader(texts, columns, forms, has_null_texts=True)
+    pieces = _empty_keys(texts).watched(sheet.head, sheet.pieces())
     return OpenedRows(read_by_pieces(pieces, reader), sheet.size_bytes, sheet.position)
 
 
-def _json_rows(texts: TextRows[Any], source: Source, note: Note) -> Iterator[Numbered | BadRow]:
+def _json_rows(texts: TextRows[Any], source: Source) -> Iterator[Numbered | BadRow]:
     detector = ColumnForms(texts.records, texts.fields, texts.given)
 
     @functools.cache
@@ -191,7 +189,7 @@ def _json_rows(texts: TextRows[Any], source: Source, note: Note) -> Iterator[Num
         assert source.again is not None
         with contextlib.closing(source.again()) as again:
             objects = (found for found in read_objects(again.text) if not isinstance(found, BadRow))
-            return detector.of_file((([line], [reader.texts_in(text)]) for line, text in objects), note)
+            return detector.of_file((([line], [reader.texts_in(text)]) for line, text in objects), texts.note)
 
     def forms(text: str) -> dict[str, Form]:
         if source.again is not None:
@@ -199,7 +197,7 @@ def _json_rows(texts: TextRows[Any], source: Source, note: Note) -> Iterator[Num
         detector.check(reader.texts_in(text))
         return detector.given
 
-    reader = ObjectReader(texts, note, forms)
+    reader = ObjectReader(texts, texts.note, forms)
     yield from read_each(read_objects(source.text), reader)
     reader.note_missing()
 

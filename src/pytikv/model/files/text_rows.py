@@ -47,7 +47,7 @@ from pytikv.model.records.fields import Field
 from pytikv.model.records.framing import VERSION
 from pytikv.model.records.hints import aliases_of, arms, class_of, reachable
 from pytikv.transfer.csv_head import Wanted
-from pytikv.transfer.csv_rows import FILE_NULLS, Note, QuotedText, null_texts
+from pytikv.transfer.csv_rows import Note, QuotedText, null_texts
 
 R = TypeVar("R")
 
@@ -83,6 +83,8 @@ class TextRows(Generic[R]):
         # Numbers in JSON have a decimal point, whatever the caller has said about texts.
         self.form = form._replace(decimal=None)
         self.release = release
+        self.note: Note = release.note if release else lambda text: None
+        """Receives remarks about how a source is read."""
         self._plain = Plain("json", records.cls)
         self.raw_members = msgspec.json.Decoder(dict[str, msgspec.Raw]).decode
         self._unset, self._encode_error = msgspec.UNSET, msgspec.EncodeError
@@ -153,19 +155,17 @@ class TextRows(Generic[R]):
         except (ValueError, TypeError) as error:
             raise self._refused(error) from None
 
-    def columns(
-        self, names: Sequence[str], forms: Mapping[str, Form] | None = None, note: Note | None = None
-    ) -> RowReader[R]:
+    def columns(self, names: Sequence[str], forms: Mapping[str, Form] | None = None) -> RowReader[R]:
         """Return a reader for rows with these columns.
 
-        `forms`: the number and date formats of columns. `note` is told if a text is taken for null. Raises
-        InvalidArgument if a required column is missing or no column matches a field.
+        `forms`: the number and date formats of columns. Raises InvalidArgument if a required column is missing or no
+        column matches a field.
         """
         taken = []
         for at, name in enumerate(names):
             if name in self._any_form:
                 form = (forms or {}).get(name)
-                taken.append(Column(at, name, self._any_form[name] if form is None else self.cells(name, form, note)))
+                taken.append(Column(at, name, self._any_form[name] if form is None else self.cells(name, form)))
             elif name.endswith(AS_JSON) and (field := name.removesuffix(AS_JSON)) in self._json_columns:
                 taken.append(Column(at, field, self._json_columns[field]))
         found = {column.name for column in taken}
@@ -178,14 +178,14 @@ class TextRows(Generic[R]):
             )
         return RowReader(self.records, taken, self._make)
 
-    def note_ignored(self, columns: Sequence[str], note: Note) -> None:
+    def note_ignored(self, columns: Sequence[str]) -> None:
         """Tell `note` of each column that is no field."""
         known, table = self.wanted.known, self.records.table
         for at, name in enumerate(columns, 1):
             if not name:
-                note(f"column {at} has no name and is ignored")
+                self.note(f"column {at} has no name and is ignored")
             elif name not in known:
-                note(f"column {name!r} is not a field of table {table!r} and is ignored")
+                self.note(f"column {name!r} is not a field of table {table!r} and is ignored")
 
     def note_missing(self, columns: Collection[str]) -> None:
         """Tell the load of the fields that have no column, unless the column `model_extra:json` may fill them."""
@@ -247,8 +247,8 @@ class TextRows(Generic[R]):
         takes_any = self._model is not None and config.get("extra") != "forbid"
         for stored, raw in (self.release.members(members) if self.release else members).items():
             name, text = by_stored_name.get(stored, stored), bytes(raw).decode()
-            if self.release and name not in records.fields and not records.has_extras:
-                self.release.note(f"{name!r} is not a field of table {records.table!r} and is ignored")
+            if name not in records.fields and not records.has_extras:
+                self.note(f"{name!r} is not a field of table {records.table!r} and is ignored")
             try:
                 if name in records.fields or takes_any:
                     values[name] = self._json_readers.get(name, json.loads)(text)
@@ -272,8 +272,8 @@ class TextRows(Generic[R]):
 
     # --- single fields ------------------------------------------------------------------------------------------------
 
-    def cells(self, name: str, form: Form, note: Note | None = None) -> Cells:
-        """Return the reader of a field's texts. `note` is told if a text is taken for null."""
+    def cells(self, name: str, form: Form) -> Cells:
+        """Return the reader of a field's texts."""
         field = self.records.part(name)
         assert field is not None
         read = self._reader(field, form)
@@ -281,10 +281,7 @@ class TextRows(Generic[R]):
         read_many = None if is_checked else column_reader(field, form)
         if self.records.kind in ("dataclass", "struct") and is_nested(field) and name not in self.renamers:
             read_many = functools.partial(_each, self._plain.decoder(field.hint))
-        on_word = None
-        if note and self.nulls is FILE_NULLS:
-            on_word = functools.partial(_note_word, note, name)
-        return Cells(field, read, read_many, self.nulls, has_own_null=bool(self.null), on_word=on_word)
+        return Cells(field, read, read_many, self.nulls, has_own_null=bool(self.null), note=self.note)
 
     def _reader(self, field: Field, form: Form) -> Reader:
         if self.records.kind == "protobuf":
@@ -425,10 +422,6 @@ def _cell(value: Any) -> str | None:
 
 def _json(value: Any) -> str:
     return json.dumps(value, ensure_ascii=False, separators=(",", ":"))
-
-
-def _note_word(note: Note, name: str, text: str) -> None:
-    note(f"{text} in column {name!r} is read as None: to keep it as text, pass null=''")
 
 
 def has_decimals(field: Field) -> bool:

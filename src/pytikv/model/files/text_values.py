@@ -45,6 +45,9 @@ from pytikv.transfer.csv_rows import FILE_NULLS
 Reader = Callable[[str], Any]
 ColumnReader = Callable[[Sequence[str]], list[Any]]
 
+_STRICT: Final = decimal.Context(traps=[decimal.InvalidOperation])
+"""In the program's own context, a text that is no number may become NaN."""
+
 
 def _decimal(text: str, form: Form) -> decimal.Decimal:
     try:
@@ -148,21 +151,11 @@ def column_reader(field: Field, form: Form) -> ColumnReader | None:
     For other texts it raises ValueError, LookupError or ArithmeticError.
     """
     cls = _value_class(field)
-    if cls in (float, decimal.Decimal):
-        if form.decimal == ",":
-            return None
-        return lambda texts: list(map(cls, _with_plain_numbers(texts)))
+    if cls in (float, decimal.Decimal) and form.decimal == ",":
+        return None
     if cls is datetime.datetime and form.zone is not None:
         return lambda texts: [in_zone(moment, form.zone) for moment in _many_datetimes(texts)]
     return _COLUMN_READERS.get(cls)
-
-
-def _with_plain_numbers(texts: Sequence[str]) -> Sequence[str]:
-    """Return the texts. Raises ValueError if one of them may have separators of thousands."""
-    joined = "".join(texts)
-    if not joined.isascii() or "," in joined or " " in joined or "'" in joined:
-        raise ValueError
-    return texts
 
 
 def _many_datetimes(texts: Sequence[str]) -> list[datetime.datetime]:
@@ -175,6 +168,8 @@ def _many_datetimes(texts: Sequence[str]) -> list[datetime.datetime]:
 _COLUMN_READERS: Final[dict[type | None, ColumnReader]] = {
     str: lambda texts: list(map(str, texts)),
     int: lambda texts: list(map(int, texts)),
+    float: lambda texts: list(map(float, texts)),
+    decimal.Decimal: lambda texts: [decimal.Decimal(text, _STRICT) for text in texts],
     bool: lambda texts: list(map(TRUTH.__getitem__, texts)),
     datetime.date: lambda texts: list(map(datetime.date.fromisoformat, texts)),
     datetime.datetime: _many_datetimes,

@@ -24,7 +24,7 @@ from pytikv.model.records.hints import arms, class_of, reachable
 from pytikv.model.records.scalars import BY_CLASS
 from pytikv.model.records.values import fits
 from pytikv.transfer.cells import Code, LongNumber, Unreadable, cell_text, check_digits, is_exact_integer, significant
-from pytikv.transfer.csv_rows import Note, QuotedText
+from pytikv.transfer.csv_rows import QuotedText
 
 R = TypeVar("R")
 
@@ -50,12 +50,7 @@ def null_is_none(records: Records[Any], name: str) -> bool:
 
 
 def typed_reader(
-    texts: TextRows[R],
-    names: Sequence[str],
-    forms: Mapping[str, Form],
-    note: Note | None,
-    *,
-    has_null_texts: bool,
+    texts: TextRows[R], names: Sequence[str], forms: Mapping[str, Form], *, has_null_texts: bool
 ) -> RowReader[R]:
     """Return a reader for rows of typed cells. Takes and raises what `TextRows.columns` does.
 
@@ -67,7 +62,7 @@ def typed_reader(
             return _JsonCells(column, "null" if null_is_none(texts.records, column.name) else texts.null)
         return _TypedCells(texts, column, has_null_texts)
 
-    return texts.columns(names, forms, note).with_cells(typed)
+    return texts.columns(names, forms).with_cells(typed)
 
 
 def _are_pairs(items: list[Any]) -> bool:
