@@ -28,13 +28,15 @@ _MAX_RESPONSE_BYTES: Final = 16 << 20
 
 
 async def ask_pd(
-    cluster: Cluster, config: ClientConfig, path: str, deadline: float, *, post: object = None
+    cluster: Cluster, config: ClientConfig, path: str, deadline: float, *, post: object = None, address: str = ""
 ) -> tuple[int, Any]:
     """Send a GET, or a POST with the JSON of `post`, to PD's leader. Return the status, and the JSON or the text.
 
+    `address` names another server to ask, such as the status port of a store.
+
     Raises ConnectionFailed and DeadlineExceeded. If a POST was sent, their outcome is UNDETERMINED.
     """
-    rt, address = cluster.rt, (await cluster.pd.way(deadline)).address
+    rt, address = cluster.rt, address or (await cluster.pd.way(deadline)).address
     response = _Response(rt.create_future())
     outcome = Outcome.NOT_APPLIED
     try:

@@ -320,7 +320,7 @@ def test_a_certificate_for_another_name(tmp_path: Path) -> None:
 def process_findings(url: str) -> str:
     async def ask() -> str:
         rt = AioRuntime()
-        site = await open_site(rt, *client_config(url, {}))
+        site = await open_site(rt, *client_config(url, {}), locate=lambda host, port: (host, port))
         try:
             return " ".join(finding.title for finding in judges.process(await gather.process(site, rt.now() + 10)))
         finally:

@@ -4,6 +4,7 @@
     site       the connections to the examined target
     gather     collects evidence from PD, the stores and this process
     data       collects evidence from the data: locks, sizes of values
+    tls        collects the servers' certificates
     judges     turns evidence into findings, without I/O
     findings   the findings and the report
     examine    the list of checks, run one after the other with a deadline each

@@ -16,7 +16,7 @@ from pytikv.rt.interface import Runtime
 from pytikv.rt.tls import load_client_tls
 from pytikv.settings.client_config import ClientConfig
 from pytikv.settings.url import Target
-from pytikv.tools.doctor import data, gather, judges
+from pytikv.tools.doctor import data, gather, judges, tls
 from pytikv.tools.doctor.findings import CheckResult, Finding, Report
 from pytikv.tools.doctor.site import CannotCheck, Site, open_site
 from pytikv.wire.errors import RpcError
@@ -37,7 +37,7 @@ class Check(NamedTuple):
 
 CHECKS: Final[tuple[Check, ...]] = (
     Check("endpoints", "Endpoints", gather.endpoints, judges.endpoints),
-    Check("tls", "TLS", gather.certificates, judges.certificates),
+    Check("tls", "TLS", tls.certificates, judges.certificates),
     Check("versions", "Versions", gather.versions, judges.versions),
     Check("clock", "Clock compared with PD", gather.clocks, judges.clocks),
     Check("latency", "Latency by store", gather.latencies, judges.latencies),

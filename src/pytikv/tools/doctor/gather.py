@@ -9,7 +9,6 @@ Sources of the endpoints: PD server/api/router.go (stores, hotspot, version); kv
 from __future__ import annotations
 
 import re
-import ssl
 import sys
 import threading
 import time
@@ -22,6 +21,7 @@ from pytikv.client.connections.pool import ConnectionPool
 from pytikv.client.connections.redirected import with_addresses
 from pytikv.client.connections.rpcs import KV_GET
 from pytikv.client.pd.discovery import ask_members
+from pytikv.client.pd_http import ask_pd
 from pytikv.client.regions.features import OLDEST_TESTED, is_untested, safe_for_watch_instead
 from pytikv.client.regions.replica_selector import is_tiflash
 from pytikv.client.requests.by_region import Piece
@@ -33,7 +33,6 @@ from pytikv.observe import state
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
 from pytikv.proto import resource_manager_pb2 as rmpb
 from pytikv.rt.tls import load_client_tls
-from pytikv.settings.url import is_loopback
 from pytikv.tools.doctor import evidence as ev
 from pytikv.tools.doctor.data import all_pieces, has_transactional_data
 from pytikv.tools.doctor.forwarders import with_forwarder
@@ -114,71 +113,38 @@ async def _try_store(site: Site, cluster: Cluster, meta: Store, deadline: float)
     return ev.Endpoint("store", meta.address, site.rt.now() - began, error, store_id=meta.id)
 
 
-async def certificates(site: Site, deadline: float) -> ev.Certificates:
-    """Read the certificates of all servers. Without TLS, list the hosts with unencrypted connections.
-
-    If no client could connect, read only the certificates of the given PDs.
-    """
-    addresses = list(site.target.endpoints)
-    if site.cluster is not None or site.config.tls is None:
-        cluster = site.need_cluster()
-        metas = await cluster.pd.get_all_stores(deadline)
-        addresses = list(dict.fromkeys([*cluster.pd.endpoints, *(meta.address for meta in metas)]))
-    if site.config.tls is None:
-        hosts = [address for address in addresses if not is_loopback(address)]
-        return ev.Certificates(False, site.rt.time(), plaintext_hosts=tuple(hosts))
-    asked = await site.rt.gather(*(_certificate(site, address, deadline) for address in addresses))
-    found = tuple(one for one in asked if one is not None)
-    if not found:
-        raise CannotCheck("no server could be reached")
-    return ev.Certificates(True, site.rt.time(), found)
-
-
-async def _certificate(site: Site, address: str, deadline: float) -> ev.Certificate | None:
-    """Return the certificate of an address, or None if it could not be reached."""
-    timeout_s = min(_HTTP_S, deadline - site.rt.now())
-    try:
-        expires_at, names = await site.rt.run_blocking(site.sockets.peer_certificate, address, timeout_s)
-    except ssl.SSLCertVerificationError as error:
-        return ev.Certificate(address, error=str(error))
-    except OSError:
-        # The port is unreachable, has no TLS, or requires a client certificate.
-        return None
-    return ev.Certificate(address, expires_at, tuple(names))
-
-
 async def versions(site: Site, deadline: float) -> ev.Versions:
     config = next((backend.config for backend in (site.txn, site.raw) if backend is not None), site.config)
-    is_assumed = site.cluster is not None and site.cluster.assumed is not None
-    pd, by_address = f"pytikv {__version__} (embedded)", {str(site.target): f"pytikv {__version__}"}
-    unwatchable: tuple[str, ...] = ()
-    untested: tuple[str, ...] = ()
-    if not site.is_embedded:
-        metas = await site.need_cluster().pd.get_all_stores(deadline)
-        by_address = {meta.address: meta.version for meta in metas}
-        unwatchable = tuple(
-            f"{meta.address}: {meta.version}, use {instead} or later"
-            for meta in metas
-            if (instead := safe_for_watch_instead(meta.version, meta.git_hash)) and not is_tiflash(meta.labels)
-        )
-        untested = tuple(
-            f"{meta.address}: {meta.version or 'unknown'}, use {OLDEST_TESTED} or later"
-            for meta in metas
-            if is_untested(meta.version) and not is_tiflash(meta.labels)
-        )
-        try:
-            pd = str((await _pd_page(site, "/pd/api/v1/version", deadline)).get("version", ""))
-        except (OSError, ValueError, AttributeError):
-            pd = ""
     api_version, keyspace = config.api_version or 1, config.keyspace or ""
-    return ev.Versions(__version__, pd, by_address, api_version, keyspace, unwatchable, is_assumed, untested)
+    if site.is_embedded:
+        own = f"pytikv {__version__}"
+        return ev.Versions(__version__, f"{own} (embedded)", {str(site.target): own}, api_version, keyspace)
+    cluster = site.need_cluster()
+    is_assumed = cluster.assumed is not None
+    metas = await cluster.pd.get_all_stores(deadline)
+    by_address = {meta.address: meta.version for meta in metas}
+    unwatchable, untested = [], []
+    for meta in (meta for meta in metas if not is_tiflash(meta.labels)):
+        if instead := safe_for_watch_instead(meta.version, meta.git_hash):
+            unwatchable.append(f"{meta.address}: {meta.version}, use {instead} or later")
+        if is_untested(meta.version):
+            untested.append(f"{meta.address}: {meta.version or 'unknown'}, use {OLDEST_TESTED} or later")
+    try:
+        pd = str((await _pd_page(site, "/pd/api/v1/version", deadline)).get("version", ""))
+    except (OSError, ValueError, AttributeError):
+        pd = ""
+    found = ev.Versions(__version__, pd, by_address, api_version, keyspace, is_assumed=is_assumed)
+    return found._replace(unwatchable=tuple(unwatchable), untested=tuple(untested))
 
 
 async def _pd_page(site: Site, path: str, deadline: float) -> Any:
     """Read an endpoint of PD's HTTP API. Raises OSError, ValueError."""
-    address = (await site.need_cluster().pd.way(deadline)).address
-    timeout_s = min(_HTTP_S, deadline - site.rt.now())
-    return await site.rt.run_blocking(site.sockets.get_json, address, path, timeout_s)
+    cluster = site.need_cluster()
+    address = (await cluster.pd.way(deadline)).address
+    status, page = await ask_pd(cluster, site.config, path, min(deadline, site.rt.now() + _HTTP_S), address=address)
+    if status != 200:
+        raise ValueError(f"GET {path} at {address}: HTTP status {status}")
+    return page
 
 
 # --- time -------------------------------------------------------------------------------------------------------------
@@ -205,20 +171,21 @@ async def latencies(site: Site, deadline: float) -> list[ev.StoreLatency]:
     if site.txn is not None:
         for piece in await all_pieces(site.txn, deadline):
             led.setdefault(piece.region.leader.store.id, piece)
-    probes = [
-        _probe_region(site, site.txn, meta, led[meta.id], deadline)
-        if site.txn is not None and meta.id in led
-        else _probe_service(site, cluster, meta, deadline)
-        for meta in metas
-    ]
-    return await site.rt.gather(*probes)
+
+    async def probe(meta: Store) -> ev.StoreLatency:
+        until = min(deadline - _MARGIN_S, site.rt.now() + 2 * _HTTP_S)
+        if meta.id in led:
+            return await _probe_region(site, site.need_txn(), meta, led[meta.id], until)
+        return await _probe_service(site, cluster, meta, until)
+
+    return await site.rt.gather(*map(probe, metas))
 
 
-async def _probe_region(site: Site, txn: TxnBackend, meta: Store, piece: Piece, deadline: float) -> ev.StoreLatency:
+async def _probe_region(site: Site, txn: TxnBackend, meta: Store, piece: Piece, until: float) -> ev.StoreLatency:
     totals: list[float] = []
     server: list[float] = []
     queued: list[float] = []
-    until, error = min(deadline - _MARGIN_S, site.rt.now() + 2 * _HTTP_S), ""
+    error = ""
     try:
         request = kvrpcpb.GetRequest(key=piece.start_key or b"\x00", version=await txn.timestamp(until))
         for number in range(_PROBES + 1):
@@ -236,9 +203,8 @@ async def _probe_region(site: Site, txn: TxnBackend, meta: Store, piece: Piece, 
     return ev.StoreLatency(meta.id, meta.address, tuple(totals), tuple(server), tuple(queued), error)
 
 
-async def _probe_service(site: Site, cluster: Cluster, meta: Store, deadline: float) -> ev.StoreLatency:
+async def _probe_service(site: Site, cluster: Cluster, meta: Store, until: float) -> ev.StoreLatency:
     totals: list[float] = []
-    until = min(deadline - _MARGIN_S, site.rt.now() + 2 * _HTTP_S)
     for number in range(_PROBES + 1):
         began = site.rt.now()
         if not await cluster.pool.is_alive(meta.address, until):
@@ -299,20 +265,19 @@ async def balance(site: Site, deadline: float) -> ev.Balance:
     leaders = Counter({meta.id: 0 for meta in metas if meta.state == 0})
     peers = leaders.copy()
     regions: list[Region] = []
-    start, complete = b"", False
+    start = b""
     for _ in range(_REGION_PAGES):
         page = await cluster.pd.scan_regions(start, b"", _PAGE, deadline)
         regions += page
-        if not page or not page[-1].end_key:
-            complete = True
+        start = page[-1].end_key if page else b""
+        if not start:
             break
-        start = page[-1].end_key
     regions, untried = await find_leaders(site, metas, regions, deadline - _MARGIN_S)
     leaders.update(region.leader.store_id for region in regions if region.leader is not None)
     peers.update(peer.store_id for region in regions for peer in region.peers)
     lost = tuple(region.id for region in regions if region.leader is None and region.id not in untried)
     down = tuple(region.id for region in regions if region.down_peer_ids)
-    return ev.Balance(leaders, peers, len(regions), lost, down, complete, tuple(sorted(untried)))
+    return ev.Balance(leaders, peers, len(regions), lost, down, complete=not start, untried=tuple(sorted(untried)))
 
 
 async def hotspots(site: Site, deadline: float) -> list[ev.HotRegion]:
@@ -328,7 +293,7 @@ async def hotspots(site: Site, deadline: float) -> list[ev.HotRegion]:
             hot, by_store = _hot_regions(kind, page), _store_rates(page)
             if not hot and any(by_store.values()):
                 busiest = await _pd_page(site, f"/pd/api/v1/regions/{kind}flow?limit={_BUSIEST}", deadline)
-                interval_s = await site.rt.run_blocking(heartbeat_s, metas, site.sockets)
+                interval_s = await heartbeat_s(site.need_cluster(), site.config, metas)
                 hot = _busy_regions(kind, busiest, interval_s or DEFAULT_HEARTBEAT_S, by_store)
         except (OSError, ValueError, KeyError, TypeError, AttributeError) as error:
             raise CannotCheck(f"PD does not report hot regions ({error})") from error

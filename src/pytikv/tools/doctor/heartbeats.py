@@ -5,10 +5,13 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Final
 
+from pytikv.client.pd_http import ask_pd
 from pytikv.client.regions.replica_selector import is_tiflash
+from pytikv.client.requests.cluster import Cluster
+from pytikv.errors import TikvError
+from pytikv.settings.client_config import ClientConfig
 from pytikv.settings.units import parse_duration
 from pytikv.settings.url import is_loopback
-from pytikv.tools.doctor.sockets import Sockets
 from pytikv.types import Store
 
 DEFAULT_HEARTBEAT_S: Final = 60.0
@@ -18,14 +21,15 @@ _ASKED: Final = 2
 _TIMEOUT_S: Final = 1.5
 
 
-def heartbeat_s(stores: Sequence[Store], sockets: Sockets) -> float | None:
-    """Return the interval that a store's status port shows, or None if the first stores do not respond. Blocks."""
+async def heartbeat_s(cluster: Cluster, config: ClientConfig, stores: Sequence[Store]) -> float | None:
+    """Return the interval that a store's status port shows, or None if the first stores do not respond."""
     asked = [store for store in stores if store.state == 0 and store.status_address and not is_tiflash(store.labels)]
     for store in asked[:_ASKED]:
+        deadline = cluster.rt.now() + _TIMEOUT_S
         try:
-            page = sockets.get_json(status_address(store), "/config", _TIMEOUT_S)
+            _, page = await ask_pd(cluster, config, "/config", deadline, address=status_address(store))
             return parse_duration(page["raftstore"]["pd-heartbeat-tick-interval"]) or None
-        except (OSError, ValueError, KeyError, TypeError):
+        except (TikvError, ValueError, KeyError, TypeError):
             continue
     return None
 

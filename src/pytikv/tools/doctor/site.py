@@ -8,20 +8,20 @@ from __future__ import annotations
 
 import dataclasses
 from collections.abc import Awaitable
-from typing import Final, cast
+from typing import Final, TypeVar
 
 from pytikv.client.connections.redirected import Locate
 from pytikv.client.raw.backend import RawBackend, open_backend
 from pytikv.client.raw.remote import RemoteRaw
-from pytikv.client.requests.cluster import Cluster, cluster_config, connect_cluster
+from pytikv.client.requests.cluster import Cluster
 from pytikv.client.txn.backend import TxnBackend, open_txn_backend
 from pytikv.client.txn.remote import RemoteTxn
-from pytikv.client.txn.shared_state import new_shared
-from pytikv.errors import ConfigError, TikvError
+from pytikv.errors import TikvError
 from pytikv.rt.interface import Runtime
 from pytikv.settings.client_config import ClientConfig
 from pytikv.settings.url import Target
-from pytikv.tools.doctor.sockets import Sockets
+
+T = TypeVar("T")
 
 EMBEDDED: Final = "not applicable to an embedded store"
 
@@ -32,13 +32,13 @@ class CannotCheck(Exception):
 
 @dataclasses.dataclass(slots=True)
 class Site:
-    """The examined target. `cluster` is None for an embedded store, and if no connection was possible."""
+    """The examined target."""
 
     rt: Runtime
     target: Target
     config: ClientConfig
-    sockets: Sockets
-    cluster: Cluster | None = None
+    locate: Locate
+    """Where to open sockets that do not come from a client."""
     txn: TxnBackend | None = None
     raw: RawBackend | None = None
     txn_error: str = ""
@@ -47,6 +47,12 @@ class Site:
     @property
     def is_embedded(self) -> bool:
         return self.target.scheme == "embedded"
+
+    @property
+    def cluster(self) -> Cluster | None:
+        """None for an embedded store, and if no connection was possible."""
+        backend: object = self.txn or self.raw
+        return backend._cluster if isinstance(backend, RemoteTxn | RemoteRaw) else None
 
     def need_cluster(self) -> Cluster:
         if self.is_embedded:
@@ -67,38 +73,21 @@ class Site:
                 await backend.close()
 
 
-async def open_site(rt: Runtime, target: Target, config: ClientConfig, locate: Locate | None = None) -> Site:
+async def open_site(rt: Runtime, target: Target, config: ClientConfig, locate: Locate) -> Site:
     """Connect as far as possible. Problems of the servers are not raised."""
-    site = Site(rt, target, config, Sockets(config, locate))
-    site.raw_error = await _reason(_open_raw(site))
-    # If a cluster's raw data cannot be reached, transactional data cannot either: do not wait for another timeout.
-    is_unreachable = site.raw is None and not site.is_embedded
-    site.txn_error = site.raw_error if is_unreachable else await _reason(_open_txn(site))
+    site = Site(rt, target, config, locate)
+    site.raw, site.raw_error = await _tried(open_backend(rt, target, config))
+    if site.raw is None and not site.is_embedded:
+        # Transactional data cannot be reached either: do not wait for another timeout.
+        site.txn_error = site.raw_error
+    else:
+        site.txn, site.txn_error = await _tried(open_txn_backend(rt, target, config))
     return site
 
 
-async def _open_raw(site: Site) -> None:
-    if site.is_embedded:
-        site.raw = await open_backend(site.rt, site.target, site.config)
-        return
-    settled = cluster_config(site.config)
-    cluster, codec = await connect_cluster(site.rt, site.target, settled)
-    site.cluster, site.raw = cluster, RemoteRaw(cluster, settled, codec)
-
-
-async def _open_txn(site: Site) -> None:
-    if site.is_embedded:
-        site.txn = await open_txn_backend(site.rt, site.target, site.config)
-        return
-    settled = cluster_config(site.config)
-    cluster, codec = await connect_cluster(site.rt, site.target, settled, is_raw=False)
-    site.cluster, site.txn = cluster, cast("TxnBackend", RemoteTxn(cluster, settled, codec, new_shared()))
-
-
-async def _reason(connecting: Awaitable[None]) -> str:
-    """Return why connecting fails, or an empty text."""
+async def _tried(connecting: Awaitable[T]) -> tuple[T | None, str]:
+    """Return a backend, or why connecting has failed."""
     try:
-        await connecting
-    except (TikvError, ConfigError, OSError) as error:
-        return " ".join(str(error).split())
-    return ""
+        return await connecting, ""
+    except (TikvError, OSError) as error:
+        return None, " ".join(str(error).split())

@@ -21,7 +21,6 @@ from pytikv.errors import ConfigError, ServerError, TikvError, UnsupportedByServ
 from pytikv.rt.aio import AioRuntime
 from pytikv.settings.client_config import ClientConfig
 from pytikv.tools.doctor.heartbeats import DEFAULT_HEARTBEAT_S, heartbeat_s
-from pytikv.tools.doctor.sockets import Sockets
 from pytikv.tools.heat import sampling
 from pytikv.tools.heat.atlas import Atlas, printable
 from pytikv.tools.heat.history import History
@@ -86,7 +85,6 @@ def _interval_s(recording: Recording) -> float:
 class _Pd(NamedTuple):
     cluster: Cluster
     config: ClientConfig
-    sockets: Sockets
 
     @property
     def deadline(self) -> float:
@@ -121,7 +119,7 @@ async def _connect(url: str, recording: Recording) -> AsyncIterator[_Pd]:
         plain = await stack.enter_async_context(plain_target(rt, target, config))
         cluster = await open_cluster(plain.rt, plain.target, plain.config)
         stack.push_async_callback(cluster.close)
-        yield _Pd(cluster, plain.config, Sockets(plain.config, plain.locate))
+        yield _Pd(cluster, plain.config)
 
 
 async def _keyspaces(pd: _Pd, only: str) -> dict[str, int]:
@@ -153,7 +151,7 @@ class _Recorder:
     @classmethod
     async def start(cls, url: str, pd: _Pd, recording: Recording) -> _Recorder:
         stores = await pd.cluster.pd.get_all_stores(pd.deadline)
-        found_s = await asyncio.to_thread(heartbeat_s, stores, pd.sockets)
+        found_s = await heartbeat_s(pd.cluster, pd.config, stores)
         recording.heartbeat_s = found_s or DEFAULT_HEARTBEAT_S
         if found_s is None:
             recording.problems["heartbeat"] = (
