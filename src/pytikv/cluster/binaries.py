@@ -7,10 +7,14 @@ import os
 import re
 import shutil
 import subprocess
+from collections.abc import Iterator
 from pathlib import Path
 
 from pytikv.cluster.errors import ClusterError
 from pytikv.cluster.members import Programs
+
+_Candidates = Iterator[tuple[str | Path, str | Path]]
+"""Where `pd-server` and `tikv-server` may be, in the order of preference."""
 
 _VERSION_S = 60.0
 
@@ -26,19 +30,13 @@ def find_binaries(folder: str | None = None) -> Programs:
 
     Raises ClusterError, which says how to install them.
     """
-    if folder is not None:
-        path = Path(folder).expanduser()
-        found = _in_folder(path) or _of_tiup(path / "components")
-        if found is None:
-            raise ClusterError(f"{folder} does not contain both pd-server and tikv-server; {_HOW_TO}")
-        return found
-    pd, store = shutil.which("pd-server"), shutil.which("tikv-server")
-    if pd is not None and store is not None:
-        return Programs((pd,), (store,), are_real=True)
-    found = _of_tiup(Path(os.environ.get("TIUP_HOME", "~/.tiup")).expanduser() / "components")
-    if found is None:
+    candidates = _installed() if folder is None else _in_folder(Path(folder).expanduser())
+    for pd, store in candidates:
+        if os.access(pd, os.X_OK) and os.access(store, os.X_OK):
+            return Programs((str(pd),), (str(store),), are_real=True)
+    if folder is None:
         raise ClusterError(f"pd-server and tikv-server were not found on PATH or in ~/.tiup; {_HOW_TO}")
-    return found
+    raise ClusterError(f"{folder} does not contain both pd-server and tikv-server; {_HOW_TO}")
 
 
 @functools.cache
@@ -56,21 +54,21 @@ def version_of(folder: str) -> str:
     return "" if found is None else found[1]
 
 
-def _in_folder(folder: Path) -> Programs | None:
+def _installed() -> _Candidates:
+    yield shutil.which("pd-server") or "", shutil.which("tikv-server") or ""
+    yield from _of_tiup(Path(os.environ.get("TIUP_HOME", "~/.tiup")).expanduser() / "components")
+
+
+def _in_folder(folder: Path) -> _Candidates:
     for place in (folder, folder / "bin"):
-        pd, store = place / "pd-server", place / "tikv-server"
-        if os.access(pd, os.X_OK) and os.access(store, os.X_OK):
-            return Programs((str(pd.resolve()),), (str(store.resolve()),), are_real=True)
-    return None
+        yield os.path.realpath(place / "pd-server"), os.path.realpath(place / "tikv-server")
+    yield from _of_tiup(folder / "components")
 
 
-def _of_tiup(components: Path) -> Programs | None:
-    versions = [path.name for path in (components / "tikv").glob("v*") if (components / "pd" / path.name).is_dir()]
+def _of_tiup(components: Path) -> _Candidates:
+    versions = [path.name for path in (components / "tikv").glob("v*")]
     for version in sorted(versions, key=_age, reverse=True):
-        pd, store = components / "pd" / version / "pd-server", components / "tikv" / version / "tikv-server"
-        if os.access(pd, os.X_OK) and os.access(store, os.X_OK):
-            return Programs((str(pd),), (str(store),), are_real=True)
-    return None
+        yield components / "pd" / version / "pd-server", components / "tikv" / version / "tikv-server"
 
 
 def _age(version: str) -> tuple[list[int], bool, str]:

@@ -137,15 +137,12 @@ class Home:
         """Delete the directory if a cluster without a name crashed and left it."""
         if self.is_running or not self._take():
             return
-        known = None
-        with contextlib.suppress(ClusterError):
+        # Deleting fails if the servers are just ending. The next start then deletes the rest.
+        with contextlib.suppress(ClusterError, OSError):
             known = self.read()
-        if known is not None and known.is_temporary:
-            # This fails if the servers are just ending. The next start then deletes the rest.
-            with contextlib.suppress(OSError):
+            if known is not None and known.is_temporary:
                 self.delete()
-        else:
-            self.release()
+        self.release()
 
     def _take(self) -> bool:
         """Lock the directory, creating it if necessary. Return False if another launcher holds the lock."""
@@ -167,15 +164,12 @@ class Home:
     def is_running(self) -> bool:
         """Whether a launcher runs the cluster."""
         try:
-            probe = os.open(self.path / "lock", os.O_RDONLY | os.O_CLOEXEC)
+            with (self.path / "lock").open("rb") as probe:
+                fcntl.flock(probe, fcntl.LOCK_SH | fcntl.LOCK_NB)
         except FileNotFoundError:
             return False
-        try:
-            fcntl.flock(probe, fcntl.LOCK_SH | fcntl.LOCK_NB)
         except BlockingIOError:
             return True
-        finally:
-            os.close(probe)
         return False
 
     def release(self) -> None:
@@ -237,8 +231,7 @@ class Home:
         """Delete the directory and unlock it."""
         try:
             self.clear()
-            with contextlib.suppress(FileNotFoundError):
-                (self.path / "lock").unlink()
+            (self.path / "lock").unlink(missing_ok=True)
             self.path.rmdir()
         finally:
             self.release()

@@ -27,17 +27,9 @@ class Processes:
 
     def start(self, name: str, command: Sequence[str], log: Path) -> int:
         """Start a server that appends its output to `log`. Return its process id. Raises ClusterError."""
-        environment = {key: value for key, value in os.environ.items() if not key.startswith("PYTIKV_")}
         with log.open("ab") as output:
             try:
-                process = subprocess.Popen(
-                    command,
-                    stdin=subprocess.DEVNULL,
-                    stdout=output,
-                    stderr=output,
-                    env=environment,
-                    process_group=self._guard.group,
-                )
+                process = self._guard.start(command, output, output)
             except OSError as error:
                 raise ClusterError(f"cannot start {command[0]}: {error.strerror}") from error
         self._running[name] = process

@@ -10,6 +10,7 @@ from pytikv.cluster.endpoints import Pages
 from pytikv.cluster.errors import ClusterError
 from pytikv.cluster.home import Description
 from pytikv.cluster.leaders import add_leaders
+from pytikv.cluster.members import Member
 from pytikv.cluster.readiness import missing_replicas, store_of
 
 
@@ -63,17 +64,14 @@ def report(description: Description) -> Report:
 
 
 def _servers(description: Description, stores: Mapping[str, Any]) -> tuple[ServerReport, ...]:
-    found = []
-    for member in description.members:
-        known: dict[str, Any] = {}
-        store = None if member.is_pd else store_of(member, stores)
-        if store is not None:
-            status = next(one["status"] for one in stores["stores"] if one["store"] is store)
-            known = {
-                "store_id": store["id"],
-                "pd_state": store["state_name"],
-                "leaders": status.get("leader_count", 0),
-                "regions": status.get("region_count", 0),
-            }
-        found.append(ServerReport(member.name, member.state, member.address, member.second, member.pid, **known))
-    return tuple(found)
+    return tuple(_server(member, stores) for member in description.members)
+
+
+def _server(member: Member, stores: Mapping[str, Any]) -> ServerReport:
+    process = member.name, member.state, member.address, member.second, member.pid
+    store = None if member.is_pd else store_of(member, stores)
+    if store is None:
+        return ServerReport(*process)
+    status = next(one["status"] for one in stores["stores"] if one["store"] is store)
+    leaders, regions = status.get("leader_count", 0), status.get("region_count", 0)
+    return ServerReport(*process, store["id"], store["state_name"], leaders, regions)

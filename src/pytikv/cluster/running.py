@@ -4,9 +4,10 @@ from __future__ import annotations
 
 import contextlib
 import signal
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Mapping
 from typing import Any, Final
 
+from pytikv._signals import handling
 from pytikv._version import __version__
 from pytikv.cluster.control import Control
 from pytikv.cluster.errors import ClusterError
@@ -14,9 +15,15 @@ from pytikv.cluster.local import LocalCluster
 from pytikv.cluster.servers import LocalStore
 
 _LOOK_S: Final = 0.5
-_OF_SERVERS: Final = frozenset(
-    {"kill", "stop", "restart", "pause", "resume", "cut_off", "delay", "isolate", "slow", "fill_disk"}
-)
+_OF_SERVERS: Final = {
+    **dict.fromkeys(("kill", "stop", "restart", "pause", "resume"), "{server.name} is {server.state}"),
+    "cut_off": "{server.name} is cut off from clients",
+    "delay": "{server.name} responds to clients after {latency_ms:g} ms",
+    "isolate": "{server.name} is disconnected from the other stores",
+    "slow": "{server.name} sends with a delay of {latency_ms:g} ms",
+    "fill_disk": "the disk of {server.name} {disk}",
+}
+"""The commands that are methods of a server, with the line to print afterwards."""
 
 
 def run_cluster(cluster: LocalCluster, ready: Callable[[str], None], note: Callable[[str], None]) -> None:
@@ -42,18 +49,12 @@ def run_cluster(cluster: LocalCluster, ready: Callable[[str], None], note: Calla
             control.close()
 
 
-@contextlib.contextmanager
-def _signals() -> Iterator[None]:
+def _signals() -> contextlib.AbstractContextManager[None]:
     """Let SIGTERM and SIGHUP raise KeyboardInterrupt, like SIGINT. SIGHUP stays ignored if `nohup` runs the command."""
     numbers = [signal.SIGINT, signal.SIGTERM]
     if signal.getsignal(signal.SIGHUP) is not signal.SIG_IGN:
         numbers.append(signal.SIGHUP)
-    before = {number: signal.signal(number, signal.default_int_handler) for number in numbers}
-    try:
-        yield
-    finally:
-        for number, handler in before.items():
-            signal.signal(number, handler)
+    return handling(signal.default_int_handler, *numbers)
 
 
 def perform(cluster: LocalCluster, wanted: Mapping[str, Any]) -> Any:
@@ -66,7 +67,8 @@ def perform(cluster: LocalCluster, wanted: Mapping[str, Any]) -> Any:
         if method is None:
             raise ClusterError(f"{server.name} is not a store")
         method(**options)
-        return _outcome(command, options).format(name=server.name, state=server.state)
+        disk = "is full" if options.get("full") else "has free space"
+        return _OF_SERVERS[command].format(server=server, latency_ms=options.get("latency", 0) * 1000, disk=disk)
     if command == "partition":
         sides = [[_store(cluster, name) for name in options[side]] for side in ("one", "other")]
         cluster.partition(*sides)
@@ -86,21 +88,6 @@ def perform(cluster: LocalCluster, wanted: Mapping[str, Any]) -> Any:
         cluster.transfer_leader(options["region"], store)
         return f"{store.name} is the leader of region {options['region']}"
     raise ClusterError(f"unknown command {command!r}: the cluster was started by another pytikv than {__version__}")
-
-
-def _outcome(command: str, options: Mapping[str, Any]) -> str:
-    """Return the line to print about a server after a command."""
-    if command == "cut_off":
-        return "{name} is cut off from clients"
-    if command == "delay":
-        return f"{{name}} responds to clients after {options['latency'] * 1000:g} ms"
-    if command == "isolate":
-        return "{name} is disconnected from the other stores"
-    if command == "slow":
-        return f"{{name}} sends with a delay of {options['latency'] * 1000:g} ms"
-    if command == "fill_disk":
-        return "the disk of {name} is full" if options["full"] else "the disk of {name} has free space"
-    return "{name} is {state}"
 
 
 def _store(cluster: LocalCluster, name: str) -> LocalStore:

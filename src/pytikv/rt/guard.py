@@ -11,7 +11,8 @@ from __future__ import annotations
 import os
 import subprocess
 import weakref
-from typing import Final
+from collections.abc import Sequence
+from typing import IO, Final
 
 from pytikv.rt.descriptors import close_own, own
 
@@ -19,7 +20,7 @@ _COMMAND: Final = ("/bin/sh", "-c", "read _; kill -9 0")
 
 
 class Guard:
-    """Start the children with `subprocess.Popen(..., process_group=guard.group)`. Only for Linux and macOS."""
+    """The children that `start` runs end with this process. Only for Linux and macOS."""
 
     def __init__(self) -> None:
         end, mine = os.pipe()
@@ -34,6 +35,13 @@ class Guard:
         self.group: Final = process.pid
         """The process group of the children."""
         self._end = weakref.finalize(self, _end, mine, process)
+
+    def start(self, command: Sequence[str], stdout: IO[bytes] | int, stderr: IO[bytes]) -> subprocess.Popen[bytes]:
+        """Start a server in the group, without the variables that configure pytikv in this process."""
+        environment = {name: text for name, text in os.environ.items() if not name.startswith("PYTIKV_")}
+        return subprocess.Popen(
+            command, stdin=subprocess.DEVNULL, stdout=stdout, stderr=stderr, env=environment, process_group=self.group
+        )
 
     def close(self) -> None:
         """Kill all children that still run. Idempotent."""

@@ -42,7 +42,7 @@ class ServerProcess:
         self._arguments = [*arguments, "--api-version", api_version]
         self._addresses = ["--pd-addr", "127.0.0.1:0", "--addr", "127.0.0.1:0"]
         self._api_version = api_version
-        self._process: subprocess.Popen[str] | None = None
+        self._process: subprocess.Popen[bytes] | None = None
         self._guard: Guard | None = None
         self._log = tempfile.TemporaryFile("w+b")  # noqa: SIM115  # closed by close()
         self.url = ""
@@ -83,17 +83,8 @@ class ServerProcess:
         """Start the process and wait until it is ready. Raises RuntimeError with the end of the log."""
         where = [self._path] if self._path is not None else []
         command = [*own_command(), "serve", *where, *self._addresses, *self._arguments]
-        environment = {name: text for name, text in os.environ.items() if not name.startswith("PYTIKV_")}
         self._guard = self._guard or Guard()
-        self._process = subprocess.Popen(
-            command,
-            stdin=subprocess.DEVNULL,
-            stdout=subprocess.PIPE,
-            stderr=self._log,
-            text=True,
-            env=environment,
-            process_group=self._guard.group,
-        )
+        self._process = self._guard.start(command, subprocess.PIPE, self._log)
         line = self._first_line(self._process)
         if not line.startswith("ready "):
             self.kill()
@@ -103,10 +94,10 @@ class ServerProcess:
         self.url = line.split()[1]
         self._addresses[1] = self.pd_address
 
-    def _first_line(self, process: subprocess.Popen[str]) -> str:
+    def _first_line(self, process: subprocess.Popen[bytes]) -> str:
         assert process.stdout is not None
         readable, _, _ = select.select([process.stdout], [], [], _START_SECONDS)
-        return process.stdout.readline() if readable else ""
+        return process.stdout.readline().decode() if readable else ""
 
     def stop(self) -> int:
         """Stop the process with SIGTERM and return its exit code."""
@@ -176,7 +167,7 @@ class ServerProcess:
         text = self._log.read().decode("utf-8", "replace")
         return text.strip() or "(empty)"
 
-    def _running(self) -> subprocess.Popen[str]:
+    def _running(self) -> subprocess.Popen[bytes]:
         if self._process is None:
             raise RuntimeError("the server is not running: call start()")
         return self._process
