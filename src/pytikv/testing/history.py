@@ -76,14 +76,12 @@ class Operation:
         return f"[{self.invoked:>5} .. {end:>5}] process {self.process}: {self._call()} -> {self._answer()}"
 
     def _call(self) -> str:
-        arguments = {
-            Kind.GET: [],
-            Kind.DELETE: [],
-            Kind.PUT: [self.value],
-            Kind.PUT_IF_ABSENT: [self.value],
-            Kind.CAS: [self.expected, self.value],
-        }[self.kind]
-        return f"{self.kind.value}({', '.join(repr(item) for item in [self.key, *arguments])})"
+        arguments: list[bytes | None] = [self.key]
+        if self.kind is Kind.CAS:
+            arguments.append(self.expected)
+        if self.kind not in (Kind.GET, Kind.DELETE):
+            arguments.append(self.value)
+        return f"{self.kind.value}({', '.join(map(repr, arguments))})"
 
     def _answer(self) -> str:
         if self.status is not Status.OK:

@@ -7,11 +7,14 @@ but it is pending", "Task exception was never retrieved"). Sockets are counted t
 
 from __future__ import annotations
 
+import contextlib
 import gc
+import glob
 import logging
 import os
 import threading
 import time
+from collections.abc import Callable, Collection
 
 _PATIENCE_SECONDS = 2.0
 _SHARED_THREADS = ("pytikv-housekeeper", "asyncio_", "ThreadPoolExecutor", "pytest_timeout")
@@ -32,8 +35,8 @@ class LeakGuard:
 
     def finish(self) -> list[str]:
         """Return the leaks. Waits up to two seconds for threads to end."""
-        leaks = [f"thread {thread.name!r}" for thread in self._wait_for_threads()]
-        left = self._wait_for_sockets()
+        leaks = [f"thread {name!r}" for name in _left_after(_PATIENCE_SECONDS, self._new_threads)]
+        left = _left_after(_PATIENCE_SECONDS / 4, lambda: _open_sockets() - self._sockets)
         if left:
             # The collection also triggers the messages about unreferenced tasks.
             gc.collect()
@@ -42,23 +45,19 @@ class LeakGuard:
         logging.getLogger("asyncio").removeHandler(self.complaints)
         return leaks + self.complaints.texts
 
-    def _wait_for_threads(self) -> list[threading.Thread]:
-        end = time.monotonic() + _PATIENCE_SECONDS
-        while True:
-            left = [
-                t for t in threading.enumerate() if t not in self._threads and not t.name.startswith(_SHARED_THREADS)
-            ]
-            if not left or time.monotonic() > end:
-                return left
-            left[0].join(0.01)
+    def _new_threads(self) -> list[str]:
+        names = (thread.name for thread in threading.enumerate() if thread not in self._threads)
+        return [name for name in names if not name.startswith(_SHARED_THREADS)]
 
-    def _wait_for_sockets(self) -> set[str]:
-        end = time.monotonic() + _PATIENCE_SECONDS / 4
-        while True:
-            left = _open_sockets() - self._sockets
-            if not left or time.monotonic() > end:
-                return left
-            time.sleep(0.005)
+
+def _left_after(seconds: float, find: Callable[[], Collection[str]]) -> Collection[str]:
+    """Wait until `find` returns nothing, for at most `seconds`. Return its last result."""
+    end = time.monotonic() + seconds
+    while True:
+        left = find()
+        if not left or time.monotonic() > end:
+            return left
+        time.sleep(0.002)
 
 
 class _Complaints(logging.Handler):
@@ -74,16 +73,9 @@ class _Complaints(logging.Handler):
 
 def _open_sockets() -> set[str]:
     """Return the inodes of this process's sockets. Empty if /proc is not available."""
-    found = set()
-    try:
-        names = os.listdir("/proc/self/fd")
-    except OSError:
-        return set()
-    for name in names:
-        try:
-            target = os.readlink(f"/proc/self/fd/{name}")
-        except OSError:
-            continue
-        if target.startswith("socket:"):
-            found.add(target)
-    return found
+    targets = []
+    for path in glob.glob("/proc/self/fd/*"):
+        # A descriptor may have been closed since it was listed.
+        with contextlib.suppress(OSError):
+            targets.append(os.readlink(path))
+    return {target for target in targets if target.startswith("socket:")}

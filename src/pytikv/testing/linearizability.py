@@ -152,27 +152,24 @@ def _harmless(op: Operation, unchanged: bool) -> bool:
 
 
 class _Entry:
-    """An event in the doubly linked list: the invocation of an operation, or its response (`invocation` is set)."""
+    """An event in a doubly linked ring. Only an invocation has a `bit`; a response and the head have 0."""
 
-    __slots__ = ("answer", "bit", "invocation", "next", "operation", "previous")
+    __slots__ = ("answer", "bit", "next", "operation", "previous")
 
-    def __init__(self, operation: Operation, bit: int, invocation: _Entry | None) -> None:
+    def __init__(self, operation: Operation, bit: int = 0) -> None:
         self.operation = operation
         self.bit = bit
-        self.invocation = invocation  # for a response
         self.answer: _Entry | None = None  # for an invocation; None if it is undetermined
         self.previous: _Entry = self
-        self.next: _Entry | None = None
+        self.next: _Entry = self
 
     def unlink(self) -> None:
         self.previous.next = self.next
-        if self.next is not None:
-            self.next.previous = self.previous
+        self.next.previous = self.previous
 
     def relink(self) -> None:
         self.previous.next = self
-        if self.next is not None:
-            self.next.previous = self
+        self.next.previous = self
 
 
 class _Search:
@@ -198,15 +195,15 @@ class _Search:
             self.steps += 1
             if self.steps > self._limit:
                 return Verdict.UNKNOWN
-            if entry is not None and entry.invocation is None:
+            if entry.bit:
                 entry = self._head.next if self._take(entry) else entry.next
                 continue
             # At the first open response or the end of the list: no operation fits, so backtrack.
             self._note_stuck()
-            entry = self._step_back()
-            if entry is None:
+            undone = self._step_back()
+            if undone is None:
                 return Verdict.VIOLATION
-            entry = entry.next
+            entry = undone.next
         return Verdict.LINEARIZABLE
 
     def _take(self, entry: _Entry) -> bool:
@@ -247,7 +244,7 @@ class _Search:
         self._deepest = len(self.done)
         stuck = []
         entry = self._head.next
-        while entry is not None and entry.invocation is None:
+        while entry.bit:
             stuck.append(entry.operation)
             entry = entry.next
         self.best = (tuple(e.operation for e in self.done), tuple(stuck), self._value)
@@ -257,15 +254,15 @@ def _event_list(operations: list[Operation]) -> _Entry:
     """Return the head of the linked list of all events, ordered by time."""
     events: list[tuple[int, _Entry]] = []
     for number, op in enumerate(operations):
-        invocation = _Entry(op, 1 << number, None)
+        invocation = _Entry(op, 1 << number)
         events.append((op.invoked, invocation))
         if op.status is Status.OK:
             assert op.returned is not None
-            invocation.answer = _Entry(op, 0, invocation)
+            invocation.answer = _Entry(op)
             events.append((op.returned, invocation.answer))
     events.sort(key=lambda event: event[0])
-    head = last = _Entry(Operation(-1, Kind.GET, b"", -1), 0, None)
+    head = _Entry(Operation(-1, Kind.GET, b"", -1))
     for _, entry in events:
-        entry.previous, last.next = last, entry
-        last = entry
+        entry.previous, entry.next = head.previous, head
+        entry.relink()
     return head

@@ -20,6 +20,7 @@ import itertools
 import socket
 from collections import deque
 from collections.abc import Callable
+from functools import partial
 from typing import Any, Final, Protocol, TypeAlias, TypeVar
 
 from pytikv.rt.interface import StreamProtocol
@@ -34,8 +35,8 @@ _FIRST_FREE_PORT: Final = 32768
 _OWN_HOST: Final = ("", "0.0.0.0", "127.0.0.1", "localhost", "::", "::1")
 
 
-_Item: TypeAlias = "bytes | Callable[[], None]"
-"""A segment of a stream, or what happens at the other end."""
+_Item: TypeAlias = Callable[[], None]
+"""What happens at the other end, such as the arrival of a segment."""
 
 
 class Process(Protocol):
@@ -123,21 +124,22 @@ class SimTransport:
         data = bytes(data)
         self._under_way_bytes += len(data)
         for segment in self.network.cut(data):
-            self._send(segment)
+            self._send(partial(self.peer.arrive, segment))
         self._full = self._full or self._under_way_bytes > _HIGH_WATER_BYTES
         return not self._full
 
     def close(self) -> None:
-        if self.closed or self._closing:
-            return
-        self._closing = True
-        self._send(lambda: self.peer.end(None))
-        self.runtime.ready.append(lambda: self.lose(None))
+        if not self._closing:
+            self._shut(None)
 
     def abort(self) -> None:
+        self._shut(ConnectionResetError("the peer reset the connection"))
+
+    def _shut(self, error: BaseException | None) -> None:
+        """Close this end soon. The other end then sees `error`."""
         if not self.closed:
             self._closing = True
-            self._send(lambda: self.peer.end(ConnectionResetError("the peer reset the connection")))
+            self._send(lambda: self.peer.end(error))
             self.runtime.ready.append(lambda: self.lose(None))
 
     def discard(self) -> None:
@@ -158,7 +160,7 @@ class SimTransport:
         return self.network.link(self.runtime.name, self.peer.runtime.name)
 
     def _send(self, item: _Item) -> None:
-        """Pass a segment to the other end, or call a function there, after the link's delay and in order."""
+        """Call a function at the other end, after the link's delay and in order."""
         network, peer = self.network, self.peer
         there = peer.runtime
         if self._held or network.is_cut(self.runtime.name, there.name):
@@ -181,12 +183,8 @@ class SimTransport:
 
     def arrival(self) -> None:
         """Process the next arrival. Callbacks run in any order, but a stream keeps its order."""
-        if self._incoming:
-            item = self._incoming.popleft()
-            if isinstance(item, bytes):
-                self.arrive(item)
-            else:
-                item()
+        item = self._incoming.popleft()
+        item()
 
     def release_held(self) -> None:
         """Send what a partition had held back."""
@@ -230,7 +228,7 @@ class SimTransport:
         for side in (self, self.peer):
             side._held.clear()
             side._closing = True
-            side.runtime.ready.append(lambda side=side: side.lose(error))  # type: ignore[misc]  # mypy cannot infer a lambda with a default
+            side.runtime.ready.append(partial(side.lose, error))
 
     def lose(self, error: BaseException | None) -> None:
         """Close this end."""
@@ -296,11 +294,7 @@ class Network:
 
     def break_connections(self, side: str, other: str | None = None) -> int:
         """Break all connections of `side`, or only those to `other`. Return their number."""
-        found = [
-            t
-            for t in self._transports
-            if t.runtime.name == side and other in (None, t.peer.runtime.name) and not t.closed
-        ]
+        found = [t for t in self._transports if t.runtime.name == side and other in (None, t.peer.runtime.name)]
         for transport in found:
             transport.reset(ConnectionResetError("the connection broke"))
         return len(found)

@@ -20,6 +20,7 @@ from __future__ import annotations
 
 import dataclasses
 from bisect import bisect_left
+from itertools import accumulate
 from typing import Any, Final
 
 from pytikv.testing.isolation.observations import INITIAL, KeyVersions, Observations, Seen
@@ -119,7 +120,7 @@ def build_graph(history: TxnHistory, seen: Observations, *, real_time: bool = Fa
     for versions in seen.keys:
         _add_key(graph, versions)
     if real_time:
-        _add_real_time(graph, history, seen)
+        _add_real_time(graph, history)
     return graph
 
 
@@ -142,22 +143,16 @@ def _add_key(graph: Graph, versions: KeyVersions) -> None:
                 graph.add(Edge(RW, node, graph.end(writer[later]), key, version, later))
 
 
-def _add_real_time(graph: Graph, history: TxnHistory, seen: Observations) -> None:
+def _add_real_time(graph: Graph, history: TxnHistory) -> None:
     """Add an edge from each ended transaction to later transactions, unless a third lies completely between them."""
     ended = sorted(((t.ended, t) for t in history if t.ended is not None and not t.causal), key=lambda pair: pair[0])
     moments = [moment for moment, _ in ended]
-    latest_begun: list[int] = []  # the latest begin among the first n that ended
-    for _, txn in ended:
-        # A stale read is ordered after nothing.
-        begun = -1 if txn.stale else txn.begun
-        latest_begun.append(max(begun, latest_begun[-1]) if latest_begun else begun)
+    # The latest begin among the first n that ended. A stale read is ordered after nothing.
+    latest_begun = list(accumulate((-1 if txn.stale else txn.begun for _, txn in ended), max))
     for txn in history:
         if txn.stale:
             continue
-        position = bisect_left(moments, txn.begun) - 1
-        barrier = latest_begun[position] if position >= 0 else 0
-        while position >= 0 and moments[position] >= barrier:
-            source = ended[position][1]
-            node = graph.end(source) if source.number in seen.visible else graph.first(source)
-            graph.add(Edge(RT, node, graph.first(txn)))
-            position -= 1
+        earlier = bisect_left(moments, txn.begun)
+        barrier = latest_begun[earlier - 1] if earlier else 0
+        for _, source in reversed(ended[bisect_left(moments, barrier) : earlier]):
+            graph.add(Edge(RT, graph.end(source), graph.first(txn)))

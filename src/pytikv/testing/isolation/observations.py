@@ -54,9 +54,10 @@ class KeyVersions:
     after: dict[Version, list[Version]] = dataclasses.field(default_factory=dict)
     reads: list[tuple[Seen, Version]] = dataclasses.field(default_factory=list)
 
-    def follow(self, earlier: Version, later: Version) -> None:
-        """Record that `later` comes after `earlier`."""
-        self.after.setdefault(earlier, []).append(later)
+    def follow(self, *chain: Version) -> None:
+        """Record that each of these versions comes after the one before it."""
+        for earlier, later in itertools.pairwise(chain):
+            self.after.setdefault(earlier, []).append(later)
 
 
 @dataclasses.dataclass(slots=True)
@@ -83,7 +84,7 @@ def observe(history: TxnHistory) -> Observations:
     for key in dict.fromkeys([*by_key, *writers]):
         view = _KeyView(key, by_key.get(key, []), writers.get(key, {}), visible, findings)
         keys.append(view.list_versions() if key in lists else view.register_versions())
-    findings += [finding for versions in keys for finding in _lost_updates(versions, visible)]
+    findings += [finding for versions in keys for finding in _lost_updates(versions)]
     return Observations(reads, visible, keys, findings)
 
 
@@ -205,13 +206,12 @@ class _KeyView:
 
     def list_versions(self) -> KeyVersions:
         """Order the versions by the longest list that was read."""
-        longest: tuple[Any, ...] = ()
-        owner: Seen | None = None
-        for seen in self.reads:
-            if len(seen.value) > len(longest):
-                longest, owner = seen.value, seen
-        if owner is not None:
-            self._judge_longest(owner, longest)
+        if not self.reads:
+            self._order_list(())
+            return self.versions
+        owner = max(self.reads, key=lambda seen: len(seen.value))
+        longest = owner.value
+        self._judge_longest(owner, longest)
         for seen in self.reads:
             if longest[: len(seen.value)] != seen.value:
                 self._judge_incompatible(seen, longest, owner)
@@ -235,8 +235,7 @@ class _KeyView:
         if found is not None and found[0].status is not TxnStatus.ABORTED:
             self._judge(seen, seen.value[-1], is_last=True)
 
-    def _judge_incompatible(self, seen: Seen, longest: tuple[Any, ...], owner: Seen | None) -> None:
-        assert owner is not None
+    def _judge_incompatible(self, seen: Seen, longest: tuple[Any, ...], owner: Seen) -> None:
         for position, value in enumerate(seen.value):
             if value not in longest:
                 self._judge(seen, value, is_last=position == len(seen.value) - 1)
@@ -245,8 +244,7 @@ class _KeyView:
 
     def _order_list(self, longest: tuple[Any, ...]) -> None:
         known = [value for value in dict.fromkeys(longest) if value in self.versions.writer]
-        for earlier, later in itertools.pairwise([INITIAL, *known]):
-            self.versions.follow(earlier, later)
+        self.versions.follow(INITIAL, *known)
         last: Version = known[-1] if known else INITIAL
         beyond: set[int] = set()
         in_longest = set(longest)
@@ -278,9 +276,7 @@ class _KeyView:
     def _order_register(self, read_before: dict[int, Version]) -> None:
         finals = [(version, txn) for version, txn in self.versions.writer.items() if self.writers[version][1]]
         stamped = [(txn.commit_ts, n, version) for n, (version, txn) in enumerate(finals) if txn.commit_ts is not None]
-        chain: list[Version] = [INITIAL, *(version for _, _, version in sorted(stamped))]
-        for earlier, later in itertools.pairwise(chain):
-            self.versions.follow(earlier, later)
+        self.versions.follow(INITIAL, *(version for _, _, version in sorted(stamped)))
         for version, txn in finals:
             before = read_before.get(txn.number)
             if before is not None and before != INITIAL:
@@ -289,12 +285,12 @@ class _KeyView:
                 self.versions.follow(INITIAL, version)
 
 
-def _lost_updates(versions: KeyVersions, visible: set[int]) -> Iterator[Finding]:
+def _lost_updates(versions: KeyVersions) -> Iterator[Finding]:
     writers = {txn.number for txn in versions.writer.values()}
     updaters: dict[Version, dict[int, Txn]] = {}
     for seen, version in versions.reads:
         promised = seen.locked or not seen.txn.pessimistic
-        if promised and seen.txn.number in writers and seen.txn.number in visible:
+        if promised and seen.txn.number in writers:
             updaters.setdefault(version, {})[seen.txn.number] = seen.txn
     for version, txns in updaters.items():
         if len(txns) > 1:

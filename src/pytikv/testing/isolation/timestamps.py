@@ -25,6 +25,7 @@ import dataclasses
 from bisect import bisect_left, bisect_right
 from collections import defaultdict
 from collections.abc import Iterator
+from itertools import accumulate
 from typing import Any
 
 from pytikv.testing.isolation.observations import Observations, Seen
@@ -65,8 +66,8 @@ class _Snapshots:
     def __init__(self, history: TxnHistory, seen: Observations) -> None:
         self._keys: dict[bytes, _Key] = defaultdict(_Key)
         self._lists = {read.key for read in seen.reads if read.is_list}
-        self._lower: dict[Txn, tuple[int, str]] = {}
-        self._upper: dict[Txn, tuple[int, str]] = {}
+        self._lower: dict[Txn, list[tuple[int, str]]] = defaultdict(list)
+        self._upper: dict[Txn, list[tuple[int, str]]] = defaultdict(list)
         stamped = [t for t in history if t.commit_ts is not None and t.status is not TxnStatus.ABORTED]
         for txn in sorted(stamped, key=lambda t: t.commit_ts or 0):
             assert txn.commit_ts is not None
@@ -120,18 +121,17 @@ class _Snapshots:
         """`read` saw a write of the undetermined `writer`: store the bounds that this gives for its commit_ts."""
         start_ts = read.txn.start_ts or 0
         if not read.locked:
-            self._upper[writer] = min(
-                self._upper.get(writer, (start_ts + 1, "")), (start_ts, f"{read.txn.name} saw it at {start_ts}")
-            )
+            self._upper[writer].append((start_ts, f"{read.txn.name} saw it at {start_ts}"))
         if at >= 0:
             hidden = f"it hid the version of {key.txns[at].name} at {key.stamps[at]}"
-            self._lower[writer] = max(self._lower.get(writer, (-1, "")), (key.stamps[at], hidden))
+            self._lower[writer].append((key.stamps[at], hidden))
 
     def crossed_bounds(self) -> Iterator[Finding]:
         """Find undetermined transactions whose bounds leave no possible commit_ts."""
-        for txn, (upper, why_upper) in self._upper.items():
+        for txn, bounds in self._upper.items():
+            upper, why_upper = min(bounds)
             start_ts = txn.start_ts if txn.start_ts is not None else -1
-            lower, why_lower = max(self._lower.get(txn, (-1, "")), (start_ts, f"it began at {start_ts}"))
+            lower, why_lower = max([*self._lower[txn], (start_ts, f"it began at {start_ts}")])
             if lower >= upper:
                 text = f"{txn.name} has no possible commit_ts: {why_upper}, but {why_lower}"
                 yield Finding(Anomaly.SNAPSHOT_READ, text, (txn,))
@@ -169,25 +169,20 @@ def _impossible(history: TxnHistory) -> Iterator[Finding]:
             yield Finding(Anomaly.TIMESTAMPS, text, (other, txn))
 
 
+def _least_later_start(txn: Txn) -> tuple[int, str, Txn]:
+    """Return the lowest start_ts that is possible after `txn` has ended, the reason for it, and `txn`."""
+    after_start, commit_ts = (txn.start_ts or 0) + 1, txn.commit_ts or 0
+    if txn.status is TxnStatus.COMMITTED and not txn.causal and commit_ts > after_start:
+        return commit_ts, f"which had committed at {commit_ts}", txn
+    return after_start, f"which had start_ts {txn.start_ts}", txn
+
+
 def _real_time(history: TxnHistory) -> Iterator[Finding]:
     """Find transactions that began after another one ended, but whose start_ts is too small."""
     ended = sorted((t for t in history if t.ended is not None and not t.stale), key=lambda t: t.ended or 0)
     moments = [txn.ended or 0 for txn in ended]
-    highest: list[tuple[int, str, Txn]] = []  # bound that follows from the first n that ended
-    top: tuple[int, str, Txn] | None = None
-    for txn in ended:
-        # A later transaction must have a higher start_ts.
-        start_ts = (txn.start_ts or 0) + 1
-        if top is None or start_ts > top[0]:
-            top = start_ts, f"which had start_ts {txn.start_ts}", txn
-        if (
-            txn.commit_ts is not None
-            and txn.status is TxnStatus.COMMITTED
-            and not txn.causal
-            and txn.commit_ts > top[0]
-        ):
-            top = txn.commit_ts, f"which had committed at {txn.commit_ts}", txn
-        highest.append(top)
+    # The highest bound among the first n that ended.
+    highest = list(accumulate(map(_least_later_start, ended), lambda top, new: new if new[0] > top[0] else top))
     for txn in history:
         position = bisect_left(moments, txn.begun) - 1
         if txn.stale or txn.start_ts is None or position < 0:
