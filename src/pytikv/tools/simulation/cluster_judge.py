@@ -20,7 +20,7 @@ from typing import Final, cast
 from pytikv.proto import eraftpb_pb2 as eraftpb
 from pytikv.proto import metapb_pb2 as metapb
 from pytikv.proto import raft_serverpb_pb2 as raft_serverpb
-from pytikv.server.engine.interface import Engine, Snapshot
+from pytikv.server.engine.interface import Engine
 from pytikv.server.engine.memory import MemoryEngine
 from pytikv.server.raft.node import RaftNode
 from pytikv.server.raftstore.peer import Peer
@@ -47,20 +47,8 @@ class WatchedCluster:
     def __init__(self, engines: dict[str, Disk]) -> None:
         self.engines = engines
         self.servers: dict[str, StoreServer] = {}
-        self._names: dict[int, str] = {}
-
-    def durable(self, store_id: int) -> Snapshot | None:
-        """Return the synced data of a store, or None if no store has this id."""
-        self._learn_names()
-        name = self._names.get(store_id, "")
-        return self.engines[name].durable() if name else None
-
-    def _learn_names(self) -> None:
-        """Remember the ids that PD has given to the stores."""
-        for name, server in self.servers.items():
-            if server.store_id:
-                # The id is remembered, because a restarted store does not know its id at first.
-                self._names[server.store_id] = name
+        self.names: dict[int, str] = {}
+        """By store id. The names outlive the servers, because a restarted store does not know its id at first."""
 
     def running(self) -> list[tuple[str, StoreServer, RaftStore]]:
         """Return the stores that serve, with their replicas."""
@@ -90,8 +78,8 @@ class _Replica:
         self.node: RaftNode
 
     def has_durably(self, index: int, term: int) -> bool:
-        disk = self._cluster.durable(self._store_id)
-        return disk is not None and has_entry(disk, self._region_id, index, term)
+        name = self._cluster.names.get(self._store_id)
+        return name is not None and has_entry(self._cluster.engines[name].durable(), self._region_id, index, term)
 
 
 class WatchedStore(RaftStore):
@@ -156,13 +144,12 @@ class ClusterJudge:
         for meta in peer.region.peers:
             if meta.id not in members:
                 members[meta.id] = _Replica(self._cluster, peer.region_id, meta)
-        group = self._groups.get(peer.region_id)
-        if group is None:
-            group = self._groups[peer.region_id] = RaftJudge(members, first=peer.node.raft.log.committed)
+        if peer.region_id not in self._groups:
+            self._groups[peer.region_id] = RaftJudge(members, first=peer.node.raft.log.committed)
         if peer.meta.id in members:
             member = members[peer.meta.id]
             member.node = peer.node
-            group.look(member)
+            self._groups[peer.region_id].look(member)
         self._check_serving(server, peer)
         self._check_applied(peer)
 

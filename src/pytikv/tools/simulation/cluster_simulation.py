@@ -18,7 +18,7 @@ from pytikv.server.engine.memory import MemoryEngine
 from pytikv.server.feed.hub import FeedHub
 from pytikv.server.mvcc.consistency import check_consistency
 from pytikv.server.mvcc.keys import split_data_key
-from pytikv.server.mvcc.records import WriteType, decode_write
+from pytikv.server.mvcc.records import Write, WriteType, decode_write
 from pytikv.server.raftstore.snapshots import DATA_CFS
 from pytikv.testing.sim import SimRuntime
 from pytikv.tools.simulation.cluster_nemesis import ClusterNemesis
@@ -130,17 +130,12 @@ def _newest_versions(engine: MemoryEngine, region: metapb.Region) -> dict[bytes,
 
     Stores collect older versions at different times.
     """
-    found: dict[bytes, tuple[int, bytes | None]] = {}
-    deleted: set[bytes] = set()
+    newest: dict[bytes, Write] = {}
     for record_key, value in engine.scan(CF_WRITE, region.start_key, region.end_key):
-        key, write = split_data_key(record_key)[0], decode_write(value)
-        if key in found or key in deleted:
-            continue
-        if write.write_type is WriteType.PUT:
-            found[key] = write.start_ts, write.short_value
-        elif write.write_type is WriteType.DELETE:
-            deleted.add(key)
-    return found
+        write = decode_write(value)
+        if write.write_type in (WriteType.PUT, WriteType.DELETE):
+            newest.setdefault(split_data_key(record_key)[0], write)
+    return {key: (one.start_ts, one.short_value) for key, one in newest.items() if one.write_type is WriteType.PUT}
 
 
 class ClusterTxnRun(ClusterRun, TxnRun):
@@ -165,9 +160,6 @@ class ClusterTxnRun(ClusterRun, TxnRun):
 
     def split(self, border: bytes) -> bool:
         return self.cluster.split(border)
-
-    def pd_clock_s(self) -> float:
-        return self.world.process(PD).time()
 
     def check_store(self) -> None:
         """Check the column families of every replica."""

@@ -40,7 +40,7 @@ from pytikv.server.pd.services import pd_routes
 from pytikv.server.regions import Claim, RegionEntry, RegionError, RegionTable
 from pytikv.server.services.forwarding import Forwarder
 from pytikv.server.services.kv_service import Handler, KvService
-from pytikv.server.services.results import Blocking, Durable, Result, Unfinished
+from pytikv.server.services.results import Blocking, Durable, Unfinished
 from pytikv.server.services.tikv import AsyncKvService, routes_of
 from pytikv.server.storage.api_version import ApiVersion
 from pytikv.server.storage.causal_ts import CausalTs
@@ -129,10 +129,7 @@ class _QueuedKv(AsyncKvService):
 
 
 def _queued(handler: Handler) -> Handler:
-    def enqueue(data: bytes) -> Result:
-        return _Queued(_never, handler, data)
-
-    return enqueue
+    return partial(_Queued, _never, handler)
 
 
 def _never() -> bytes:
@@ -286,14 +283,14 @@ class Fleet:
 
     def lead(self, key: bytes, number: int) -> None:
         """Make a store the leader of the region with a raw key, and inform PD."""
-        region = next(r for r in self._regions if _holds(r, self._border(key)))
+        region = self._region_at(self._border(key))
         self._leaders.by_region[region.id] = number
         self._publish()
 
     def split(self, key: bytes) -> bool:
         """Split a region at a raw key. Return False if a region already begins there."""
         border = self._border(key)
-        region = next(r for r in self._regions if _holds(r, border))
+        region = self._region_at(border)
         if region.start_key == border:
             return False
         left, right = copy.deepcopy(region), copy.deepcopy(region)
@@ -313,9 +310,8 @@ class Fleet:
             table.replace(self._regions)
         self._report()
 
-
-def _holds(region: metapb.Region, key: bytes) -> bool:
-    return region.start_key <= key and (not region.end_key or key < region.end_key)
+    def _region_at(self, border: bytes) -> metapb.Region:
+        return next(r for r in self._regions if r.start_key <= border and (not r.end_key or border < r.end_key))
 
 
 def _guarded(routes: Mapping[bytes, Route], before: Callable[[], Awaitable[None]]) -> dict[bytes, Route]:

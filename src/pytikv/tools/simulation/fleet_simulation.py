@@ -54,12 +54,8 @@ def run_fleet(seed: int, options: FleetOptions | None = None) -> RawOutcome:
 
 
 class _FleetRun(RawRun):
+    options: FleetOptions
     pd_address = f"{PD}:2379"
-
-    def __init__(self, seed: int, options: FleetOptions) -> None:
-        self._guards = dict(options.guards)
-        self._capacity = options.capacity
-        super().__init__(seed, options)
 
     def start_servers(self) -> None:
         self.fleet.start()
@@ -72,11 +68,11 @@ class _FleetRun(RawRun):
 
     def make_nemesis(self) -> FaultInjector:
         borders, api_version = self.names_of_keys()[1:], self.options.api_version
-        self.fleet = Fleet(self.world, borders=borders, capacity=self._capacity, api_version=api_version)
+        self.fleet = Fleet(self.world, borders=borders, capacity=self.options.capacity, api_version=api_version)
         return _FleetNemesis(self)
 
     def client_options(self) -> dict[str, Any]:
-        return super().client_options() | self._guards
+        return super().client_options() | dict(self.options.guards)
 
 
 class _FleetNemesis(Nemesis):

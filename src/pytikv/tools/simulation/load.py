@@ -27,7 +27,6 @@ REGIONS: Final = (b"a", b"j", b"q")
 
 _BORDERS: Final = REGIONS[1:]
 _KEYS_A_REGION: Final = 100
-_OK: Final = ""
 _CONNECTING: Final = 40
 """How many clients connect at once. Each asks a store for its API version, which must not overload it before time 0."""
 _CLOSING_S: Final = 6.0  # longer than a pool waits for its running calls
@@ -46,7 +45,7 @@ class Answer:
 
     @property
     def is_good(self) -> bool:
-        return self.error == _OK
+        return not self.error
 
     @property
     def region(self) -> int:
@@ -156,7 +155,7 @@ class LoadRun:
         return rng.choice(self._regions) + b"%d" % rng.randrange(_KEYS_A_REGION)
 
     async def _call(self, rt: SimRuntime, client: AsyncRawClient, key: bytes) -> None:
-        began, error = rt.now(), _OK
+        began, error = rt.now(), ""
         try:
             await client.get(key)
         except TikvError as failure:

@@ -77,6 +77,7 @@ class _Store(StoreServer):
     def make_raft(self, engine: Engine, sender: Sender) -> RaftStore:
         """See `StoreServer.make_raft`."""
         cluster = self._cluster
+        cluster.names[self.store_id] = self._process.name
         return WatchedStore(cluster.judge, self, engine, _Disorder(self._process, sender, cluster.disordered))
 
     async def _exit(self) -> None:
@@ -146,7 +147,6 @@ class RaftCluster(WatchedCluster):
             self.engines[name] = self._run.after_crash(self.engines[name])
 
         rt.on_crash(lose)
-        self._learn_names()
         # Forget the server that ran before the restart.
         self.servers.pop(name, None)
         rt.blocking_max_s = self._run.options.disk_seconds

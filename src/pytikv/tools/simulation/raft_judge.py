@@ -89,9 +89,9 @@ class RaftJudge:
     def _check_commits(self, member: Member, commit: int) -> None:
         raft = member.node.raft
         if commit <= self.last:
-            index = max(commit, raft.log.first_index())
-            if index == commit and index in self.committed and raft.log.term(index) != self.committed[index][0]:
-                raise BrokenPromise(f"{member.id} has another committed entry {index}")
+            is_in_both = commit >= raft.log.first_index() and commit in self.committed
+            if is_in_both and raft.log.term(commit) != self.committed[commit][0]:
+                raise BrokenPromise(f"{member.id} has another committed entry {commit}")
             return
         last_term = raft.log.term(commit)
         assert last_term is not None
@@ -113,7 +113,6 @@ class RaftJudge:
 
     def read(self, context: bytes, index: int) -> None:
         """Check the index of a read. `context` contains the commit index at the time of the request."""
-        if index < int.from_bytes(context, "big"):
-            raise BrokenPromise(
-                f"a read saw entry {index}, but {int.from_bytes(context, 'big')} was committed before it"
-            )
+        committed = int.from_bytes(context, "big")
+        if index < committed:
+            raise BrokenPromise(f"a read saw entry {index}, but {committed} was committed before it")

@@ -8,6 +8,7 @@ Source: etcd-io/raft rafttest (InteractionEnv); its limits and defaults are kept
 
 from __future__ import annotations
 
+import contextlib
 import dataclasses
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any, Final
@@ -103,21 +104,23 @@ def _flag(text: str) -> bool:
     return _FLAGS[text.lower()]
 
 
-class _Storage(MemoryLog):
-    """A log storage that returns the state machine's snapshots."""
+class _Member(MemoryLog):
+    """A node with its log. `machine` is the snapshot that the state machine took after its last entry."""
+
+    node: RaftNode
 
     def __init__(self, snapshot: Snapshot) -> None:
         super().__init__(snapshot)
-        self.history = [snapshot]
+        self.machine = snapshot
 
     def snapshot(self) -> Snapshot | None:
-        return self.history[-1] if self.history[-1].index else None
+        return self.machine if self.machine.index else None
 
-
-@dataclasses.dataclass(slots=True)
-class _Member:
-    node: RaftNode
-    storage: _Storage
+    def apply(self, entry: Entry) -> None:
+        conf, data = self.machine.conf, entry.data
+        if entry.kind is EntryKind.CONF_CHANGE:
+            conf, data = self.node.apply_conf_change(_conf_change(entry.data.decode().rstrip())), b""
+        self.machine = Snapshot(entry.index, entry.term, conf, self.machine.data + data)
 
     def state(self) -> dict[str, Any]:
         raft = self.node.raft
@@ -132,7 +135,7 @@ class _Member:
             "applied": raft.log.applied,
             "voters": list(conf.voters),
             "learners": list(conf.learners),
-            "log": [_describe(entry) for entry in self.storage.log],
+            "log": [_describe(entry) for entry in self.log],
         }
 
 
@@ -142,7 +145,7 @@ def _describe(entry: Entry) -> dict[str, Any]:
 
 
 class Environment:
-    """The members and the messages between them. `COMMANDS` maps each command to its function."""
+    """The members and the messages between them. As in `cmd.Cmd`, `do_add_nodes` runs the command `add-nodes`."""
 
     def __init__(self, randbelow: Callable[[int], int]) -> None:
         self._randbelow = randbelow
@@ -163,7 +166,7 @@ class Environment:
 
     # --- members ------------------------------------------------------------------------------------------------------
 
-    def _add_nodes(self, command: Command) -> None:
+    def do_add_nodes(self, command: Command) -> None:
         values = {name: list(values) for name, values in command.args if values}
         if "async-storage-writes" in values and _flag(values["async-storage-writes"][-1]):
             raise ScriptError("asynchronous storage writes (async-storage-writes=true) are not supported")
@@ -176,35 +179,33 @@ class Environment:
             snapshot = dataclasses.replace(snapshot, term=1)
         settings = _settings(values)
         for _ in range(number(command.plain(0))):
-            storage = _Storage(snapshot)
-            node = RaftNode(len(self._members) + 1, storage, settings, self._randbelow, applied=index)
-            self._members.append(_Member(node, storage))
+            member = _Member(snapshot)
+            member.node = RaftNode(len(self._members) + 1, member, settings, self._randbelow, applied=index)
+            self._members.append(member)
 
-    def _campaign(self, command: Command) -> None:
+    def do_campaign(self, command: Command) -> None:
         self._first(command).node.campaign()
 
-    def _forget_leader(self, command: Command) -> None:
+    def do_forget_leader(self, command: Command) -> None:
         self._first(command).node.forget_leader()
 
-    def _tick_election(self, command: Command) -> None:
+    def do_tick_election(self, command: Command) -> None:
         node = self._first(command).node
         for _ in range(node.raft.settings.election_ticks):
             node.tick()
 
-    def _tick_heartbeat(self, command: Command) -> None:
-        node = self._first(command).node
-        for _ in range(node.raft.settings.heartbeat_ticks):
-            node.tick()
+    def do_tick_heartbeat(self, command: Command) -> None:
+        self._first(command).node.tick()
 
-    def _set_randomized_election_timeout(self, command: Command) -> None:
+    def do_set_randomized_election_timeout(self, command: Command) -> None:
         self._first(command).node.raft.election_timeout = number(command.value("timeout"))
 
-    def _transfer_leadership(self, command: Command) -> None:
+    def do_transfer_leadership(self, command: Command) -> None:
         to = number(command.value("to"))
         self._member(to)
         self._member(number(command.value("from"))).node.transfer_leader(to)
 
-    def _report_unreachable(self, command: Command) -> None:
+    def do_report_unreachable(self, command: Command) -> None:
         ids = command.numbers()
         if len(ids) != 2:
             raise Refused("must specify exactly two nodes: the one that reports, and the one it reports")
@@ -213,10 +214,10 @@ class Environment:
 
     # --- proposals ----------------------------------------------------------------------------------------------------
 
-    def _propose(self, command: Command) -> None:
+    def do_propose(self, command: Command) -> None:
         self._first(command).node.propose(command.plain(1).encode())
 
-    def _propose_conf_change(self, command: Command) -> None:
+    def do_propose_conf_change(self, command: Command) -> None:
         changes = command.input.split()
         for change in changes:
             _conf_change(change)
@@ -243,52 +244,43 @@ class Environment:
 
     # --- storage ------------------------------------------------------------------------------------------------------
 
-    def _compact(self, command: Command) -> None:
-        storage = self._first(command).storage
+    def do_compact(self, command: Command) -> None:
         try:
-            storage.compact(number(command.plain(1)))
+            self._first(command).compact(number(command.plain(1)))
         except Compacted:
             raise Refused("requested index is unavailable due to compaction") from None
 
-    def _send_snapshot(self, command: Command) -> None:
+    def do_send_snapshot(self, command: Command) -> None:
         ids = command.numbers()
         if len(ids) != 2:
             raise ScriptError("send-snapshot needs two nodes: from and to")
         sender = self._member(ids[0])
         self._member(ids[1])
-        term, snapshot = sender.node.raft.term, sender.storage.history[-1]
+        term, snapshot = sender.node.raft.term, sender.machine
         self._messages.append(Message(MessageKind.SNAPSHOT, ids[1], ids[0], term, snapshot=snapshot))
 
-    def _process_ready(self, command: Command) -> None:
+    def do_process_ready(self, command: Command) -> None:
         for id in command.numbers():
             self._work(self._member(id))
 
     def _work(self, member: _Member) -> None:
         ready = member.node.ready()
         if ready.hard_state is not None:
-            member.storage.hard_state = ready.hard_state
+            member.hard_state = ready.hard_state
         if ready.snapshot is not None:
             # The member then hangs, as in etcd's scripts.
             if ready.entries:
                 raise Refused("can't apply snapshot and entries at the same time")
-            member.storage.restore(ready.snapshot)
-        member.storage.append(ready.entries)
+            member.restore(ready.snapshot)
+        member.append(ready.entries)
         for entry in ready.committed:
-            self._apply(member, entry)
+            member.apply(entry)
         self._messages += [*ready.messages, *ready.after_save]
         member.node.advance()
 
-    @staticmethod
-    def _apply(member: _Member, entry: Entry) -> None:
-        history = member.storage.history
-        conf, data = history[-1].conf, entry.data
-        if entry.kind is EntryKind.CONF_CHANGE:
-            conf, data = member.node.apply_conf_change(_conf_change(entry.data.decode().rstrip())), b""
-        history.append(Snapshot(entry.index, entry.term, conf, history[-1].data + data))
-
     # --- messages -----------------------------------------------------------------------------------------------------
 
-    def _deliver_msgs(self, command: Command) -> None:
+    def do_deliver_msgs(self, command: Command) -> None:
         kind = None
         recipients = [(id, False) for id in command.numbers()]
         for name, values in command.args:
@@ -305,24 +297,20 @@ class Environment:
 
     def _deliver(self, to: int, kind: MessageKind | None = None, *, is_dropped: bool = False) -> bool:
         """Deliver or drop the messages to `to`. Return whether there were any. Those to oneself are never dropped."""
-        chosen = [
-            message
-            for message in self._messages
-            if message.to == to and kind in (None, message.kind) and not (is_dropped and message.sender == to)
-        ]
-        taken = set(map(id, chosen))
-        self._messages = [message for message in self._messages if id(message) not in taken]
-        if not is_dropped and chosen:
-            node = self._member(to).node
+
+        def is_chosen(message: Message) -> bool:
+            return message.to == to and kind in (None, message.kind) and not (is_dropped and message.sender == to)
+
+        chosen = list(filter(is_chosen, self._messages))
+        self._messages = [message for message in self._messages if not is_chosen(message)]
+        if not is_dropped:
             for message in chosen:
-                try:
-                    node.step(message)
-                except ProposalDropped:
-                    # The sender gets no report.
-                    continue
+                # The sender gets no report.
+                with contextlib.suppress(ProposalDropped):
+                    self._member(to).node.step(message)
         return bool(chosen)
 
-    def _stabilize(self, command: Command) -> None:
+    def do_stabilize(self, command: Command) -> None:
         members = [self._member(id) for id in command.numbers()] or self._members
         for _ in range(_MAX_ROUNDS):
             is_done = True
@@ -374,27 +362,9 @@ def _settings(values: Mapping[str, Sequence[str]]) -> Settings:
 
 
 TAKE_INPUT: Final = frozenset(("propose-conf-change",))
+_METHODS: Final = {name[3:]: method for name, method in vars(Environment).items() if name.startswith("do_")}
 COMMANDS: Final[Mapping[str, Callable[[Environment, Command], None]]] = {
-    "add-nodes": Environment._add_nodes,
-    "campaign": Environment._campaign,
-    "compact": Environment._compact,
-    "deliver-msgs": Environment._deliver_msgs,
-    "forget-leader": Environment._forget_leader,
-    "process-ready": Environment._process_ready,
-    "propose": Environment._propose,
-    "propose-conf-change": Environment._propose_conf_change,
-    "report-unreachable": Environment._report_unreachable,
-    "send-snapshot": Environment._send_snapshot,
-    "set-randomized-election-timeout": Environment._set_randomized_election_timeout,
-    "stabilize": Environment._stabilize,
-    "tick-election": Environment._tick_election,
-    "tick-heartbeat": Environment._tick_heartbeat,
-    "transfer-leadership": Environment._transfer_leadership,
-    "log-level": Environment._show,
-    "raft-log": Environment._show,
-    "raft-state": Environment._show,
-    "status": Environment._show,
-    "_breakpoint": Environment._show,
-    "process-append-thread": Environment._refuse_threads,
-    "process-apply-thread": Environment._refuse_threads,
+    **{name.replace("_", "-"): method for name, method in _METHODS.items()},
+    **dict.fromkeys(("log-level", "raft-log", "raft-state", "status", "_breakpoint"), Environment._show),
+    **dict.fromkeys(("process-append-thread", "process-apply-thread"), Environment._refuse_threads),
 }

@@ -61,8 +61,7 @@ class RawProcess:
     async def read_all(self) -> None:
         """Read every key once. This must succeed, because all faults have ended."""
         for key in self._names:
-            operation = self.history.invoke(self.number, Kind.GET, key)
-            await self.history.call(operation, self.client.get(key))
+            await self.history.call(self._invoke(Kind.GET, key), self.client.get(key))
 
     def _key(self) -> bytes:
         return self.rng.choice(self._names)

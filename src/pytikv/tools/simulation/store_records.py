@@ -15,14 +15,13 @@ more before you settle a history.
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping, Sequence
 
-from pytikv.codec import memcomparable
-from pytikv.server.engine.interface import CF_DEFAULT, CF_WRITE, DELETE, DELETE_RANGE, WriteBatch
-from pytikv.server.mvcc.keys import split_data_key
+from pytikv.server.engine.interface import CF_DEFAULT, CF_WRITE, DELETE, DELETE_RANGE, Modify
 from pytikv.server.mvcc.records import WriteType, decode_write
 from pytikv.testing.isolation import Anomaly, Finding, Txn, TxnHistory, TxnStatus
 from pytikv.tools.simulation.disk import Disk
+from pytikv.tools.simulation.watch_judge import versions_of
 
 Commits = Mapping[int, Mapping[bytes, int]]
 """The commit_ts by key, for each start_ts."""
@@ -38,16 +37,12 @@ class RecordingEngine(Disk):
         super().__init__(keep_durable=keep_durable)
         self.deleted: dict[str, dict[bytes, bytes]] = {CF_WRITE: {}, CF_DEFAULT: {}}
 
-    def write(self, batch: WriteBatch, *, sync: bool = False) -> int:
-        for kind, cf, key, _ in batch.modifies:
+    def _append(self, modifies: Sequence[Modify]) -> None:
+        for kind, cf, key, _ in modifies:
             if kind == DELETE:
                 self._remember(cf, key)
             assert cf != CF_WRITE or kind != DELETE_RANGE or self.is_replica, "a range of write records was destroyed"
-        return super().write(batch, sync=sync)
-
-    def delete(self, cf: str, key: bytes) -> int:
-        self._remember(cf, key)
-        return super().delete(cf, key)
+        super()._append(modifies)
 
     def _remember(self, cf: str, key: bytes) -> None:
         value = self.get(cf, key) if cf in self.deleted else None
@@ -70,11 +65,8 @@ class RecordingEngine(Disk):
 def commit_records(engine: RecordingEngine, user_key: Callable[[bytes], bytes]) -> Commits:
     """Return all commits in an engine's records, including deleted records. `user_key` decodes keys."""
     found: dict[int, dict[bytes, int]] = defaultdict(dict)
-    for record_key, value in engine.ever(CF_WRITE):
-        write = decode_write(value)
-        if write.write_type in (WriteType.PUT, WriteType.DELETE):
-            encoded, commit_ts = split_data_key(record_key)
-            found[write.start_ts][user_key(memcomparable.decode_border(encoded))] = commit_ts
+    for (key, commit_ts), (start_ts, _, _) in versions_of(engine.ever(CF_WRITE), {}).items():
+        found[start_ts][user_key(key)] = commit_ts
     return found
 
 

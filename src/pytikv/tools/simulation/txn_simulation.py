@@ -48,6 +48,7 @@ from pytikv.tools.simulation.store_records import Commits, RecordingEngine, comm
 from pytikv.tools.simulation.txn_fresh_reads import FreshRead, FreshReadingProcess, check_fresh_reads
 from pytikv.tools.simulation.txn_options import TxnRunOptions, TxnWorkload
 from pytikv.tools.simulation.txn_workload import TxnProcess, balance
+from pytikv.types import Timestamp
 
 _LOCK_LIVES_S: Final = 25.0  # the longest time that a dead client's lock blocks others: 20 s, plus some delay
 _SPLIT_AT_START: Final = 0.5  # share of the keys
@@ -78,10 +79,7 @@ class TxnOutcome(Outcome):
 
     def judgement(self) -> str:
         parts = [finding.describe() for finding in (*self.store, *self.missed)]
-        if self.report is not None and not self.report.ok:
-            parts.append(self.report.describe())
-        if self.bank is not None and not self.bank.ok:
-            parts.append(self.bank.describe())
+        parts += [check.describe() for check in (self.report, self.bank) if check is not None and not check.ok]
         return "\n".join(parts)
 
     def history_lines(self) -> Iterator[str]:
@@ -96,16 +94,13 @@ def run_txn(seed: int, options: TxnRunOptions | None = None) -> TxnOutcome:
 def judge(run: TxnRun) -> TxnOutcome:
     error = run.play()
     statuses = {status.value: sum(txn.status is status for txn in run.history) for status in TxnStatus}
-    store: tuple[Finding, ...] = ()
-    missed: tuple[Finding, ...] = ()
-    report = bank = None
-    if error is None:
-        store = tuple(settle(run.history, run.records()))
-        missed = tuple(check_fresh_reads(run.history, run.fresh_reads))
-        report = check_isolation(run.history)
-        bank = check_bank(account_totals(run.history, run.workload.accounts()), run.workload.accounts())
-    world = run.world
-    fields = run.seed, run.options, world.digest, world.now, run.nemesis.faults, error
+    fields = run.seed, run.options, run.world.digest, run.world.now, run.nemesis.faults, error
+    if error is not None:
+        return TxnOutcome(*fields, run.history, statuses, (), None, None, len(run.fresh_reads))
+    store = tuple(settle(run.history, run.records()))
+    missed = tuple(check_fresh_reads(run.history, run.fresh_reads))
+    report = check_isolation(run.history)
+    bank = check_bank(account_totals(run.history, run.workload.accounts()), run.workload.accounts())
     return TxnOutcome(*fields, run.history, statuses, store, report, bank, len(run.fresh_reads), missed)
 
 
@@ -173,8 +168,13 @@ class TxnRun(SimulatedRun):
     def split(self, border: bytes) -> bool:
         return self.server.split(border)
 
-    def pd_clock_s(self) -> float:
-        return self.server.rt.time()
+    def lead_s(self, now: Timestamp) -> float:
+        """Return how far PD's time is ahead of its clock. It stands still for that long, and no lock expires.
+
+        This happens after clock changes, and after restarts, because PD continues at the stored limit.
+        """
+        pd = self.world.process(self.pd_address.partition(":")[0])
+        return max(0.0, now.physical_ms / 1000 - pd.time())
 
     def records(self) -> Commits:
         """Return the records of all stores. Garbage collection may have removed some records from single replicas."""
@@ -212,10 +212,8 @@ class TxnRun(SimulatedRun):
         for work in (TxnProcess.lock_all, TxnProcess.read_all):
             client = await self.connect(here)
             patient = client.with_options(timeout=_LOCK_LIVES_S)
-            # Locks expire by PD's time, which may be ahead of the clock after restarts (PD continues at the stored
-            # limit) and clock changes. It then stands still until the clock has caught up.
-            lead_s = (await patient.current_timestamp()).physical_ms / 1000 - self.pd_clock_s()
-            patient = patient.with_options(timeout=_LOCK_LIVES_S + max(0.0, lead_s))
+            lead_s = self.lead_s(await patient.current_timestamp())
+            patient = patient.with_options(timeout=_LOCK_LIVES_S + lead_s)
             await work(self._process(-2, patient, here))
             # Closing waits for background work.
             await client.close()

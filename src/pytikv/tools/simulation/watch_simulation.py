@@ -147,9 +147,7 @@ class _WatchRun(TxnRun):
                 await client.gc(life_time=0.0)
         now = await client.with_options(timeout=_CATCH_UP_S).current_timestamp()
         await client.close()
-        # Locks expire by PD's time, which stands still while it is ahead of PD's clock.
-        lead_s = max(0.0, now.physical_ms / 1000 - self.pd_clock_s())
-        await self._catch_up(here, now, max(here.now(), self._back_at) + lead_s + _CATCH_UP_S)
+        await self._catch_up(here, now, max(here.now(), self._back_at) + self.lead_s(now) + _CATCH_UP_S)
         for consumer in self._consumers:
             consumer.is_stopping = True
         while not self.failures and not all(consumer.is_stopped for consumer in self._consumers):
