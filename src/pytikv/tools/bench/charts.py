@@ -23,7 +23,8 @@ _SCRIPT: Final = re.compile(r"<script\b.*?</script>", re.DOTALL)
 Points = Sequence[tuple[float, float]]
 
 
-def _library() -> Any:
+def require() -> Any:
+    """Return pygal. Raises ConfigError if it is not installed."""
     try:
         library = importlib.import_module("pygal")
     except ImportError:
@@ -31,11 +32,6 @@ def _library() -> Any:
     # pygal installs an import finder for its plug-ins, which we do not use. Python 3.11 warns about it.
     sys.meta_path[:] = [finder for finder in sys.meta_path if type(finder).__module__ != "pygal"]
     return library
-
-
-def require() -> None:
-    """Raise ConfigError if pygal is not installed."""
-    _library()
 
 
 def _options(unit: str, series: int) -> dict[str, Any]:
@@ -77,7 +73,7 @@ def _options(unit: str, series: int) -> dict[str, Any]:
 def lines(series: Mapping[str, Points], *, unit: str, x_title: str) -> str:
     """Return a line chart of (x, y) points as SVG. The y axis begins at 0."""
     top = max((y for points in series.values() for _, y in points), default=1.0) or 1.0
-    chart = _library().XY(**_options(unit, len(series)), x_title=x_title, range=(0, top * 1.05))
+    chart = require().XY(**_options(unit, len(series)), x_title=x_title, range=(0, top * 1.05))
     for name, points in series.items():
         chart.add(name, list(points), show_dots=len(points) == 1)
     return _SCRIPT.sub("", chart.render(is_unicode=True))
@@ -88,7 +84,7 @@ def lines_by_name(
 ) -> str:
     """Return a line chart over named positions as SVG, with a logarithmic scale."""
     options = {**_options(unit, len(series)), "show_dots": True, "dots_size": 3, "x_title": x_title}
-    chart = _library().Line(**options, logarithmic=True)
+    chart = require().Line(**options, logarithmic=True)
     chart.x_labels = list(names)
     chart.y_labels = _round_values(value for values in series.values() for value in values if value)
     for name, values in series.items():

@@ -57,16 +57,15 @@ def compared(before: Report, after: Report) -> list[Delta]:
         new = after.operations.get(name)
         if new is None:
             continue
-        found.append(_by_interval(name, "per_second", before, after, old.per_second, new.per_second))
+        is_significant = _are_apart(name, "per_second", before, after)
+        found.append(Delta(name, "per_second", old.per_second, new.per_second, True, is_significant))
         which = "response" if old.response and new.response else "service"
         one, other = getattr(old, which), getattr(new, which)
         for figure in _WHOLE_RUN:
             if figure not in one or figure not in other:
                 continue
-            if figure == "p99_us":
-                found.append(_by_interval(name, figure, before, after, one[figure], other[figure]))
-            else:
-                found.append(Delta(name, figure, one[figure], other[figure], False, False))
+            is_significant = figure == "p99_us" and _are_apart(name, figure, before, after)
+            found.append(Delta(name, figure, one[figure], other[figure], False, is_significant))
     return found
 
 
@@ -75,12 +74,9 @@ def regressions(deltas: Sequence[Delta], limit: float) -> list[Delta]:
     return [delta for delta in deltas if delta.is_significant and delta.loss > limit]
 
 
-def _by_interval(name: str, figure: str, before: Report, after: Report, old: float, new: float) -> Delta:
-    values = [[getattr(one, figure)[name] for one in report.intervals] for report in (before, after)]
-    return Delta(name, figure, old, new, figure == "per_second", _are_apart(*values))
-
-
-def _are_apart(one: Sequence[float], other: Sequence[float]) -> bool:
+def _are_apart(name: str, figure: str, before: Report, after: Report) -> bool:
+    one = [getattr(interval, figure)[name] for interval in before.intervals]
+    other = [getattr(interval, figure)[name] for interval in after.intervals]
     if min(len(one), len(other)) < _INTERVALS_MIN:
         return False
     low, _, high = statistics.quantiles(one, n=4)

@@ -66,38 +66,28 @@ class Pacer:
     def __init__(self, pace: Pace) -> None:
         self.pace = pace
         self._numbers = itertools.count()
+        self._last = pace.warmup_tickets + (pace.operations or math.inf)
 
     def take(self, elapsed_s: float) -> Ticket | None:
         """Return the next ticket, or None if the run is over."""
-        return self._take_closed(elapsed_s) if self.pace.rate is None else self._take_open(elapsed_s, self.pace.rate)
-
-    def _take_closed(self, elapsed_s: float) -> Ticket | None:
         pace = self.pace
-        if elapsed_s < pace.warmup_s:
+        if elapsed_s >= pace.end_s:
+            return None
+        if pace.rate is None and elapsed_s < pace.warmup_s:
             return _WARM
-        if elapsed_s >= pace.end_s or (pace.operations is not None and next(self._numbers) >= pace.operations):
-            return None
-        return _NOW
-
-    def _take_open(self, elapsed_s: float, rate: float) -> Ticket | None:
-        if elapsed_s >= self.pace.end_s:
-            return None
         number = next(self._numbers)
-        intended_s = number / rate
-        if intended_s >= self.pace.end_s or number >= self._last:
+        if number >= self._last:
             return None
-        return Ticket(intended_s, number >= self.pace.warmup_tickets)
-
-    @property
-    def _last(self) -> float:
-        operations = self.pace.operations
-        return math.inf if operations is None else self.pace.warmup_tickets + operations
+        if pace.rate is None:
+            return _NOW
+        intended_s = number / pace.rate
+        if intended_s >= pace.end_s:
+            return None
+        return Ticket(intended_s, number >= pace.warmup_tickets)
 
     def missed(self, begun: int) -> int:
         """Return how many operations should have been measured but did not begin. Always 0 in a closed loop."""
         if self.pace.rate is None:
             return 0
-        intended = (
-            min(math.ceil(self.pace.end_s * self.pace.rate), self._last) if self.pace.end_s < math.inf else self._last
-        )
-        return max(0, int(intended) - self.pace.warmup_tickets - begun)
+        intended = math.ceil(min(self.pace.end_s * self.pace.rate, self._last))
+        return max(0, intended - self.pace.warmup_tickets - begun)

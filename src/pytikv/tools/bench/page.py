@@ -114,11 +114,7 @@ def _errors(report: Report) -> str:
 
 
 def _settings(report: Report) -> str:
-    groups: Mapping[str, Mapping[str, Any]] = {
-        "": {"workload": report.workload, "api": report.api, "target": report.target},
-        "load": report.load,
-        "workload": report.options,
-        "machine": report.machine,
-    }
-    rows = [[name, "none" if value is None else value] for group in groups.values() for name, value in group.items()]
+    general = {"workload": report.workload, "api": report.api, "target": report.target}
+    groups: Sequence[Mapping[str, Any]] = (general, report.load, report.options, report.machine)
+    rows = [[name, "none" if value is None else value] for group in groups for name, value in group.items()]
     return _table(["option", "value"], rows, "plain")

@@ -115,6 +115,8 @@ def _complete(table: Table[Any]) -> tuple[bytes, bytes]:
 
 
 class _TableWorker:
+    """The operations of one thread or task. Each of the `KINDS` has a method of its name."""
+
     def __init__(self, workload: TableWorkload, number: int, store: TxnStore) -> None:
         self._workload = workload
         self._number = number
@@ -122,14 +124,7 @@ class _TableWorker:
         self._rng = random.Random(f"{workload.seed}/{number}")
         self._chooser = make_chooser(workload.distribution)
         self._booked = 0
-        makers: dict[str, Callable[[], Steps[Codes]]] = {
-            "point": self._point,
-            "unique": self._unique,
-            "range": self._range,
-            "insert": self._insert,
-            "booking": self._booking,
-        }
-        self._make = makers[workload.kind]
+        self._make: Callable[[], Steps[Codes]] = getattr(self, f"_{workload.kind}")
 
     def next(self) -> Operation:
         return self._workload.kind, self._make()

@@ -12,6 +12,7 @@ the operations do, AcknowledgedCounterGenerator.java for the numbers.
 from __future__ import annotations
 
 import dataclasses
+import itertools
 import random
 import threading
 from abc import ABC, abstractmethod
@@ -62,16 +63,14 @@ class Records:
 
     def __init__(self, count: int) -> None:
         self._lock = threading.Lock()
-        self._next = count
+        self._next = itertools.count(count)
         self._acknowledged: set[int] = set()
         self.count = count
         """All records with smaller numbers exist."""
 
     def begin(self) -> int:
         with self._lock:
-            number = self._next
-            self._next += 1
-        return number
+            return next(self._next)
 
     def acknowledge(self, number: int) -> None:
         with self._lock:

@@ -5,13 +5,12 @@ Each query runs once, so its time includes one-time costs. `queries` has the mea
 
 from __future__ import annotations
 
-import dataclasses
 import time
 from collections.abc import Callable, Iterator
 from typing import Any, Final, NamedTuple
 
 from pytikv import Snapshot
-from pytikv.tools.demo.queries import BY_CARRIER, COVERED, PAGE_ROWS, Source
+from pytikv.tools.demo.queries import BY_CARRIER, COVERED, PAGE_ROWS, Source, flight_key
 from pytikv.tools.demo.tables import Flight, airports, flights
 
 _AIRPORT: Final = "JFK"
@@ -69,7 +68,7 @@ def _of_flights(snapshot: Snapshot, first: Flight) -> Iterator[Example]:
             f" {found[0]['departure_delay']} minutes late, ..."
         ),
     )
-    key = tuple(getattr(first, field.name) for field in dataclasses.fields(first)[:4])
+    key = flight_key(first)
     yield _ask(
         f"flights.get(txn, {key!r})".replace("datetime.", ""),
         lambda: flights.get(snapshot, key),

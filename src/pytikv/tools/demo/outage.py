@@ -85,11 +85,9 @@ def slots(moments: Sequence[tuple[float, bool]], events: Sequence[tuple[float, s
     Slot(start_s=0.5, booked=0, failed=1, events=('a store is killed',))
     """
     last = int(max((when for when, _ in moments), default=0.0) / SLOT_S)
-    booked, failed = Counter[int](), Counter[int]()
-    for when, is_booked in moments:
-        (booked if is_booked else failed)[int(when / SLOT_S)] += 1
+    counts = Counter((int(when / SLOT_S), is_booked) for when, is_booked in moments)
     said: defaultdict[int, list[str]] = defaultdict(list)
     for when, what in events:
         # A store may catch up after the sale.
         said[min(last, int(when / SLOT_S))].append(what)
-    return [Slot(one * SLOT_S, booked[one], failed[one], tuple(said[one])) for one in range(last + 1)]
+    return [Slot(one * SLOT_S, counts[one, True], counts[one, False], tuple(said[one])) for one in range(last + 1)]

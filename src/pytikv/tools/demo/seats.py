@@ -16,6 +16,7 @@ A buyer abandons a booking after `Sale.attempts` attempts, and stops after `Sale
 
 from __future__ import annotations
 
+import contextlib
 import dataclasses
 import threading
 import time
@@ -129,11 +130,9 @@ class _Market:
     def _buy(self, number: int, end: float) -> None:
         """Book seats on one flight until it is sold out or the time limit is reached."""
         flight = self._sale.flights[number % len(self._sale.flights)]
-        while time.perf_counter() < end:
-            try:
+        with contextlib.suppress(_SoldOut):
+            while time.perf_counter() < end:
                 self._book(number, flight)
-            except _SoldOut:
-                return
 
     def _book(self, buyer: int, flight: str) -> None:
         """Book one seat. Raises _SoldOut."""
@@ -206,10 +205,10 @@ def audit(snapshot: Snapshot, sale: Sale) -> list[str]:
     sold = list(tables.seats.query(snapshot))
     held = Counter(seat.buyer for seat in sold)
     sold_by_flight = Counter(seat.flight for seat in sold)
-    earned_in_all = money_in_all = 0
+    money_in_all = 0
     for offer in tables.offers.query(snapshot):
         taken = sold_by_flight[offer.flight]
-        earned_in_all += offer.earned
+        money_in_all += offer.earned
         if taken > sale.seats or taken + offer.left != sale.seats:
             problems.append(f"{offer.flight}: {taken} sold and {offer.left} free seats are not {sale.seats}")
         if offer.earned != taken * FARE:
@@ -218,6 +217,6 @@ def audit(snapshot: Snapshot, sale: Sale) -> list[str]:
         money_in_all += purse.money
         if purse.money + held[purse.buyer] * FARE != PURSE:
             problems.append(f"buyer {purse.buyer} has {purse.money} and {held[purse.buyer]} seats")
-    if money_in_all + earned_in_all != PURSE * sale.buyers:
+    if money_in_all != PURSE * sale.buyers:
         problems.append("the total amount of money has changed")
     return problems

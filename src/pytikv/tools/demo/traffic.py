@@ -81,7 +81,7 @@ class Traffic:
             ("batch_put", lambda rng: client.batch_put({_key(rng): rng.randbytes(100) for _ in range(_BATCH)}), 5),
             ("scan", lambda rng: list(client.scan(_key(rng), _RAW + b"\xff", limit=_BATCH)), 5),
             ("transfer, optimistic", self._transfer, 15),
-            ("transfer, pessimistic", self._transfer_pessimistic, 15),
+            ("transfer, pessimistic", lambda rng: self._transfer(rng, pessimistic=True), 15),
             ("audit", self._audit, 10),
             ("page of a table", lambda _: airports.page(db.snapshot(), limit=_BATCH), 5),
         ]
@@ -149,24 +149,18 @@ class Traffic:
 
     # --- calls --------------------------------------------------------------------------------------------------------
 
-    def _transfer(self, rng: random.Random) -> None:
-        with self._db.begin() as txn:
-            pair = rng.sample(_ACCOUNTS, 2)
-            self._move(txn, pair, txn.batch_get(pair), rng)
-
-    def _transfer_pessimistic(self, rng: random.Random) -> None:
-        with self._db.begin(pessimistic=True) as txn:
-            pair = rng.sample(_ACCOUNTS, 2)
-            # Lock in a fixed order to avoid deadlocks, and use the values read with the locks.
-            purses = {key: txn.get_for_update(key) or b"" for key in sorted(pair)}
-            self._move(txn, pair, purses, rng)
-
-    def _move(self, txn: Transaction, pair: list[bytes], purses: dict[bytes, bytes], rng: random.Random) -> None:
+    def _transfer(self, rng: random.Random, *, pessimistic: bool = False) -> None:
         """Move one coin between two accounts, after a short pause in which others can interfere."""
-        giver, taker = pair
-        self._stop.wait(rng.uniform(0, 0.005))
-        txn.put(giver, b"%d" % (int(purses[giver]) - 1))
-        txn.put(taker, b"%d" % (int(purses[taker]) + 1))
+        with self._db.begin(pessimistic=pessimistic) as txn:
+            giver, taker = pair = rng.sample(_ACCOUNTS, 2)
+            if pessimistic:
+                # Lock in a fixed order to avoid deadlocks, and use the values read with the locks.
+                purses = {key: txn.get_for_update(key) or b"" for key in sorted(pair)}
+            else:
+                purses = txn.batch_get(pair)
+            self._stop.wait(rng.uniform(0, 0.005))
+            txn.put(giver, b"%d" % (int(purses[giver]) - 1))
+            txn.put(taker, b"%d" % (int(purses[taker]) + 1))
 
     def _audit(self, rng: random.Random) -> None:
         purses = self._db.snapshot().batch_get(_ACCOUNTS)
