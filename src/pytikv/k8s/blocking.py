@@ -13,13 +13,12 @@ from typing import Any, Generic, Literal, Self, TypeVar
 from pytikv.k8s.cache import Index
 from pytikv.k8s.client import AsyncOperatorClient
 from pytikv.k8s.informer import Informer
-from pytikv.k8s.kubeconfig import find_access
 from pytikv.k8s.operators import Generation
 from pytikv.k8s.plan import DEFAULT_VERSION
 from pytikv.k8s.resource import Resource
 from pytikv.k8s.resources import AsyncResources, Event, Selector
 from pytikv.k8s.state import ClusterState
-from pytikv.k8s.transport import AsyncHttp, BlockingHttp, Http, drive
+from pytikv.k8s.transport import AsyncHttp, BlockingHttp, drive
 
 R = TypeVar("R", bound=Resource)
 T = TypeVar("T")
@@ -94,8 +93,7 @@ class Resources(Generic[R]):
 class _Core(AsyncOperatorClient):
     """The asynchronous client over blocking connections."""
 
-    def __init__(self, http: Http, namespace: str | None, timeout: float) -> None:
-        self._start(http, namespace, timeout)
+    _http_type = BlockingHttp
 
 
 class OperatorClient:
@@ -122,7 +120,7 @@ class OperatorClient:
         timeout: float = 30.0,
     ) -> None:
         # By hand: the core gets blocking connections.
-        self._core = _Core(BlockingHttp(find_access(context, kubeconfig)), namespace, timeout)
+        self._core = _Core(context, namespace, kubeconfig=kubeconfig, timeout=timeout)
         self.namespace = self._core.namespace
         self.server = self._core.server
         self.context = self._core.context

@@ -110,28 +110,24 @@ class Cache(Generic[R]):
     def put(self, data: msgspec.Raw) -> Head:
         """Store an object and return its head."""
         head = read_head(data)
-        before = self._entries.get(head.key)
-        if before is None or before.version != head.resource_version:
-            self._replace(head.key, before, _Entry(head.resource_version, bytes(data)))
+        self._replace(head.key, _Entry(head.resource_version, bytes(data)))
         return head
 
     def remove(self, data: msgspec.Raw) -> Head:
         """Remove an object and return its head."""
         head = read_head(data)
-        self._drop(head.key)
+        self._replace(head.key, None)
         return head
 
     def keep_only(self, keys: set[Key]) -> None:
         """Remove all other objects, because the server no longer lists them."""
         for key in self._entries.keys() - keys:
-            self._drop(key)
+            self._replace(key, None)
 
-    def _drop(self, key: Key) -> None:
+    def _replace(self, key: Key, after: _Entry | None) -> None:
         before = self._entries.get(key)
-        if before is not None:
-            self._replace(key, before, None)
-
-    def _replace(self, key: Key, before: _Entry | None, after: _Entry | None) -> None:
+        if (before and before.version) == (after and after.version):
+            return
         moves = [(name, self._values(name, before), self._values(name, after)) for name in self._indexes]
         with self._lock:
             if after is None:

@@ -69,6 +69,8 @@ class AsyncOperatorClient:
     Raises ConfigError if no configuration is found.
     """
 
+    _http_type: type[Http] = AsyncHttp
+
     def __init__(
         self,
         context: str | None = None,
@@ -77,13 +79,11 @@ class AsyncOperatorClient:
         kubeconfig: str | os.PathLike[str] | None = None,
         timeout: float = 30.0,
     ) -> None:
-        self._start(AsyncHttp(find_access(context, kubeconfig)), namespace, timeout)
-
-    def _start(self, http: Http, namespace: str | None, timeout: float) -> None:
-        self._http = http
-        self.namespace = namespace or http.access.namespace
-        self.server = http.access.server
-        self.context = http.access.context
+        access = find_access(context, kubeconfig)
+        self._http = self._http_type(access)
+        self.namespace = namespace or access.namespace
+        self.server = access.server
+        self.context = access.context
         self._timeout = timeout
         self._operators: tuple[Operator, ...] = ()
 
@@ -342,8 +342,7 @@ class AsyncOperatorClient:
         )
         async with contextlib.aclosing(watched):
             with contextlib.suppress(Expired, DeadlineExceeded):
-                async for _ in watched:
-                    return
+                await anext(watched, None)
 
     # --- which operator -----------------------------------------------------------------------------------------------
 

@@ -7,7 +7,7 @@ import base64
 import importlib.util
 import ssl
 import tempfile
-from collections.abc import AsyncGenerator, Generator
+from collections.abc import AsyncGenerator, Callable, Generator
 from pathlib import Path
 from typing import Any
 
@@ -19,21 +19,17 @@ from pytikv.k8s.kubeconfig import Access, is_loopback
 from pytikv.k8s.login import ExecCredentials, Secrets
 
 
-class _Credentials(httpx2.Auth):
-    """Adds the credentials to each request. If the API refuses those of a login program, the program runs again."""
+class _Login(httpx2.Auth):
+    """Adds the credentials of a login program to each request. If the API refuses them, the program runs again."""
 
-    def __init__(self, access: Access, context: ssl.SSLContext) -> None:
+    def __init__(self, access: Access, login: ExecCredentials, context: ssl.SSLContext) -> None:
         self._access = access
+        self._login = login
         self._context = context
-        self._login = None if access.login is None else ExecCredentials(access, access.login)
         self._loaded: Secrets | None = None
 
     def sync_auth_flow(self, request: httpx2.Request) -> Generator[httpx2.Request, httpx2.Response, None]:
         """Authorize a request, and again after a 401."""
-        if self._login is None:
-            self._put(request, self._token())
-            yield request
-            return
         secrets = self._login.get()
         self._use(request, secrets)
         response = yield request
@@ -43,28 +39,12 @@ class _Credentials(httpx2.Auth):
 
     async def async_auth_flow(self, request: httpx2.Request) -> AsyncGenerator[httpx2.Request, httpx2.Response]:
         """Like `sync_auth_flow`, but without blocking the event loop while the login program runs."""
-        if self._login is None:
-            self._put(request, self._token())
-            yield request
-            return
         secrets = await asyncio.to_thread(self._login.get)
         self._use(request, secrets)
         response = yield request
         if response.status_code == 401:
             self._use(request, await asyncio.to_thread(self._login.get, secrets))
             yield request
-
-    def _token(self) -> str | None:
-        path = self._access.token_file
-        if path is None:
-            return self._access.token
-        try:
-            # The file is read each time, because the kubelet renews the token.
-            return path.read_text().strip()
-        except OSError as error:
-            if self._access.token:
-                return self._access.token
-            raise ConfigError(f"cannot read the token in {path}: {error.strerror}") from None
 
     def _use(self, request: httpx2.Request, secrets: Secrets) -> None:
         if secrets.client_certificate_data and secrets.client_key_data:
@@ -75,14 +55,34 @@ class _Credentials(httpx2.Auth):
             # A reused connection would keep the old certificate. A WebSocket's connection is never reused.
             if "Upgrade" not in request.headers:
                 request.headers["Connection"] = "close"
-        self._put(request, secrets.token)
+        _authorize(request, self._access, secrets.token)
 
-    def _put(self, request: httpx2.Request, token: str | None) -> None:
-        if token:
-            request.headers["Authorization"] = f"Bearer {token}"
-        elif self._access.basic is not None:
-            user = ":".join(self._access.basic).encode()
-            request.headers["Authorization"] = f"Basic {base64.b64encode(user).decode()}"
+
+def _auth(access: Access, context: ssl.SSLContext) -> httpx2.Auth | Callable[[httpx2.Request], httpx2.Request]:
+    if access.login is not None:
+        return _Login(access, ExecCredentials(access, access.login), context)
+    return lambda request: _authorize(request, access, _token(access))
+
+
+def _authorize(request: httpx2.Request, access: Access, token: str | None) -> httpx2.Request:
+    if token:
+        request.headers["Authorization"] = f"Bearer {token}"
+    elif access.basic is not None:
+        user = ":".join(access.basic).encode()
+        request.headers["Authorization"] = f"Basic {base64.b64encode(user).decode()}"
+    return request
+
+
+def _token(access: Access) -> str | None:
+    if access.token_file is None:
+        return access.token
+    try:
+        # The file is read each time, because the kubelet renews the token.
+        return access.token_file.read_text().strip()
+    except OSError as error:
+        if access.token:
+            return access.token
+        raise ConfigError(f"cannot read the token in {access.token_file}: {error.strerror}") from None
 
 
 def _tls(access: Access) -> ssl.SSLContext:
@@ -111,7 +111,7 @@ def settings(access: Access) -> dict[str, Any]:
     return {
         "base_url": access.server,
         "verify": context,
-        "auth": _Credentials(access, context),
+        "auth": _auth(access, context),
         "headers": headers,
         "proxy": proxy,
         # Connections to this machine use no proxy.

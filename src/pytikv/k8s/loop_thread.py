@@ -21,13 +21,9 @@ class LoopThread:
         self._thread.start()
 
     def _run(self) -> None:
-        try:
-            with contextlib.suppress(asyncio.CancelledError):
-                self._loop.run_until_complete(self._main)
-            self._loop.run_until_complete(self._loop.shutdown_asyncgens())
-            self._loop.run_until_complete(self._loop.shutdown_default_executor())
-        finally:
-            self._loop.close()
+        # At its end, the runner closes generators, the executor and the loop.
+        with asyncio.Runner(loop_factory=lambda: self._loop), contextlib.suppress(asyncio.CancelledError):
+            self._loop.run_until_complete(self._main)
 
     def call(self, function: Callable[..., object], *arguments: Any) -> None:
         """Call a function in the thread soon. Does nothing if the thread has ended."""

@@ -6,7 +6,7 @@ import contextlib
 import logging
 import re
 from collections.abc import Sequence
-from typing import Any, Final
+from typing import Final
 
 from pytikv.errors import InvalidArgument, TikvError
 from pytikv.k8s.configs import setting
@@ -85,9 +85,6 @@ class OperatorV1(Operator):
         own = {key: {"version": version} for key, part in parts.items() if part.version}
         await self._patch(name, {"version": version, **own})
 
-    async def pause(self, name: str, paused: bool) -> None:
-        await self._patch(name, {"paused": paused})
-
     async def evict_leader(self, pod: str, action: str | None) -> None:
         await self._resources(Pod).patch(pod, {"metadata": {"annotations": {_EVICT: action}}})
 
@@ -113,9 +110,6 @@ class OperatorV1(Operator):
         )
         claims = await self._resources(PersistentVolumeClaim).list(labels=labels)
         return [claim.name for claim in claims if _is_of_pod(claim, cluster)]
-
-    async def _patch(self, name: str, spec: dict[str, Any]) -> None:
-        await self._resources(TidbCluster).patch(name, {"spec": spec})
 
 
 def _is_of_pod(claim: PersistentVolumeClaim, cluster: TidbCluster) -> bool:

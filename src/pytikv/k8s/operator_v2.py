@@ -16,25 +16,9 @@ from pytikv.k8s.plan import Plan, Settings, check_scale_in
 from pytikv.k8s.resource import PersistentVolume, PersistentVolumeClaim, Resource
 from pytikv.k8s.resources import AsyncResources
 from pytikv.k8s.state import ClusterState, judge_groups
-from pytikv.k8s.v2 import (
-    Cluster,
-    Group,
-    PDGroup,
-    SchedulerGroup,
-    SchedulingGroup,
-    TiDBGroup,
-    TiFlashGroup,
-    TiKVGroup,
-    TSOGroup,
-)
+from pytikv.k8s.v2 import GROUP_KINDS, Cluster, Group, PDGroup, TiKVGroup
 
 logger: Final = logging.getLogger("pytikv")
-
-_KINDS: Final = (PDGroup, TSOGroup, SchedulingGroup, SchedulerGroup, TiFlashGroup, TiKVGroup, TiDBGroup)
-"""The groups that share a version.
-
-Each waits for the upgrade of earlier groups (source: pkg/action/upgrader.go).
-"""
 
 
 class OperatorV2(Operator):
@@ -108,9 +92,6 @@ class OperatorV2(Operator):
         for group, spec in changes:
             await self._resources(type(group)).patch(group.name, {"spec": spec})
 
-    async def pause(self, name: str, paused: bool) -> None:
-        await self._resources(Cluster).patch(name, {"spec": {"paused": paused}})
-
     async def evict_leader(self, pod: str, action: str | None) -> None:
         """Not supported, because operator v2 moves leaders automatically before it stops a pod."""
         raise UnsupportedByServer("TiDB Operator v2 cannot evict leaders on request; it does so before it stops a pod")
@@ -146,7 +127,7 @@ class OperatorV2(Operator):
         Except for PD and TiKV, a kind need not be installed, and the user need not see that kind.
         """
         found: list[Group] = []
-        for kind in _KINDS:
+        for kind in GROUP_KINDS:
             try:
                 found += await self._resources(kind, namespace=namespace).list()
             except (NotInstalled, Forbidden) as error:
@@ -193,8 +174,7 @@ def _belongs(group: Group, cluster: Cluster) -> bool:
 
 def _new_group(kind: type[Group], plan: Plan, replicas: int, storage: str, config: Settings) -> Group:
     """Return a group with the cluster's name, so that PD's service is NAME-pd as with operator v1."""
-    group = kind()
-    group.metadata.name = plan.name
+    group = kind.named(plan.name)
     group.spec.cluster.name = plan.name
     group.spec.replicas = replicas
     template = group.spec.template.spec

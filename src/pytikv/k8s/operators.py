@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from abc import ABC, abstractmethod
 from collections.abc import Sequence
-from typing import ClassVar, Literal, Protocol, TypeVar
+from typing import Any, ClassVar, Literal, Protocol, TypeVar
 
 from pytikv.k8s.plan import Plan
 from pytikv.k8s.resource import Resource
@@ -53,9 +53,12 @@ class Operator(ABC):
     @abstractmethod
     async def upgrade(self, name: str, version: str) -> None: ...
 
-    @abstractmethod
     async def pause(self, name: str, paused: bool) -> None:
         """Tell the operator to ignore the cluster, or to manage it again."""
+        await self._patch(name, {"paused": paused})
+
+    async def _patch(self, name: str, spec: dict[str, Any]) -> None:
+        await self._resources(self.kind).patch(name, {"spec": spec})
 
     @abstractmethod
     async def evict_leader(self, pod: str, action: str | None) -> None:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Any
+from typing import Any, Final
 
 from pytikv.k8s.fields import Config, Field, Many, Part, View
 from pytikv.k8s.resource import Condition, Resource
@@ -112,3 +112,7 @@ class SchedulingGroup(Group, api_version=_API):
 
 class SchedulerGroup(Group, api_version=_API):
     """Servers of PD's scheduling service, under the kind's former name."""
+
+
+GROUP_KINDS: Final = (PDGroup, TSOGroup, SchedulingGroup, SchedulerGroup, TiFlashGroup, TiKVGroup, TiDBGroup)
+"""The groups that share a version. Each waits for the upgrade of earlier groups (source: pkg/action/upgrader.go)."""
