@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import contextlib
 import dataclasses
+import functools
 from collections.abc import Callable, Iterator
 from typing import Any
 
@@ -119,6 +120,7 @@ class Node(RoutedFake):
         self.faults: list[Fault] = []
         self.steps: list[tuple[str, Any]] = []
         self.known: list[Place] = list(store.places)
+        self._responses: dict[str, Any] = {}
 
     # --- what tests do ------------------------------------------------------------------------------------------------
 
@@ -148,6 +150,10 @@ class Node(RoutedFake):
         reader = SnapshotReader(self, await self.timestamp(self.rt.now() + 10), ReadOptions())
         found = await reader.batch_get(keys)
         return [found.get(key) for key in keys]
+
+    def respond(self, name: str, response: Any) -> None:
+        """Let the next request called `name` get this response, without reaching the store."""
+        self._responses[name] = response
 
     def names(self) -> list[str]:
         return [name for name, _ in self.steps]
@@ -181,6 +187,8 @@ class Node(RoutedFake):
         async def execute(request: Any) -> Any:
             if not place.valid:
                 raise RegionStale
+            if name in self._responses:
+                return self._responses.pop(name)
             if name == "SplitRegion":
                 self.store.split(*map(self.codec.decode_key, request.split_keys))
                 regions = [metapb.Region(id=number + 1) for number in range(len(self.store.places))]
@@ -270,3 +278,19 @@ def world() -> Iterator[World]:
 @pytest.fixture
 def store(world: World) -> Store:
     return Store(world)
+
+
+@pytest.fixture
+def node(store: Store) -> Node:
+    return store.node()
+
+
+def simulated(test: Callable[..., Any]) -> Callable[..., None]:
+    """Run an async test in the process of its fixture `node`."""
+
+    @functools.wraps(test)
+    def run(**arguments: Any) -> None:
+        node = arguments["node"]
+        node.store.run(test(**arguments), node)
+
+    return run

@@ -344,3 +344,57 @@ def test_a_failed_commit_is_raised_if_the_loop_does_not_continue() -> None:
     assert not tries.commit_failed(error, None, here)
     assert "does not continue directly after the `with` block" in error.__notes__[0]
     assert not tries.begin()
+
+
+# --- waits and messages -----------------------------------------------------------------------------------------------
+
+
+@pytest.mark.parametrize(("pick", "waits_ms"), [(max, [4, 8, 16, 32, 64, 128, 256, 500, 500]), (min, [0] * 9)])
+def test_the_range_of_the_waits_doubles_up_to_its_cap(pick, waits_ms):
+    clock = Clock()
+    clock.rng.uniform = pick
+    tries = attempts(10, clock=clock)
+    assert tries.wait_s == 0
+    waits = []
+    while tries.begin() and tries.failed(pytikv.WriteConflict("x"), None):
+        waits.append(round(tries.wait_s * 1000))
+    assert waits == waits_ms
+
+
+def test_the_last_wait_leaves_half_of_the_time_for_its_attempt():
+    clock = Clock()
+    clock.rng.uniform = max
+    tries = attempts(None, clock=clock, timeout=0.004)
+    tries.begin()
+    assert tries.failed(pytikv.WriteConflict("x"), None)
+    assert tries.wait_s == 0.002
+
+
+@pytest.mark.parametrize(("count", "words"), [(1, "1 conflict in 1 s"), (3, "3 conflicts in 3 s")])
+def test_a_timeout_counts_only_the_conflicts_before_it(count, words):
+    clock = Clock(100.0)
+    tries = attempts(10, clock=clock)
+    late = pytikv.DeadlineExceeded("late")
+    for error in [*(pytikv.WriteConflict("taken") for _ in range(count)), pytikv.ConnectionFailed("down"), late]:
+        tries.begin()
+        clock.time += 1
+        tries.failed(error, None)
+    assert late.args == (f"the time ran out after {words}. The last: taken. Then: late",)
+
+
+def test_a_single_attempt_is_timed_from_its_beginning():
+    clock = Clock(100.0)
+    tries = attempts(1, clock=clock)
+    error = pytikv.ConnectionFailed("down")
+    tries.begin()
+    clock.time += 2
+    assert not tries.body_failed(error, None)
+    assert error.args == ("down (gave up after 1 attempt in 2 s)",)
+
+
+def test_a_commit_in_code_that_cannot_be_read_is_not_retried():
+    tries = attempts(5)
+    tries.begin()
+    assert not tries.commit_failed(pytikv.WriteConflict("x"), None, None)
+    assert not tries.begin()
+    assert not falls_through(attempts.__code__, -1)

@@ -17,6 +17,7 @@ from pytikv.rt.caller import CallerRuntime
 from pytikv.rt.interface import Runtime
 from pytikv.rt.shared import SharedFuture
 from pytikv.testing.sim import World
+from tests.support.txn_world import simulated
 
 
 def in_simulation(scenario: Callable[[Runtime], Coroutine[Any, Any, Any]]) -> Any:
@@ -210,3 +211,34 @@ def test_many_threads_submit_at_once() -> None:
         assert sorted(done) == list(range(150))
     finally:
         rt.close()
+
+
+@pytest.mark.parametrize(
+    ("error", "seconds"),
+    [(ServerError("x", retryable=True), list(range(16))), (ServerError("x"), [0]), (ValueError("x"), [0])],
+)
+@simulated
+async def test_only_a_job_that_may_succeed_later_is_repeated_for_a_while(node, error, seconds):
+    began, ran = node.rt.now(), []
+
+    async def fail():
+        ran.append(round(node.rt.now() - began))
+        raise error
+
+    await Background.of(node).submit(fail, "job")
+    assert await Background.of(node).drain(began + 60)
+    assert ran == seconds
+
+
+@simulated
+async def test_drain_runs_the_jobs_of_unanswered_requests_even_beyond_the_limit(node, monkeypatch):
+    monkeypatch.setattr(background, "MAX_JOBS", 1)
+    work, done = Background.of(node), []
+
+    async def job():
+        done.append(True)
+
+    work.unanswered.update(dict.fromkeys("abc", work.job(job, "job")))
+    assert await work.drain(node.rt.now() + 1)
+    assert len(done) == 3
+    assert await work.drain(node.rt.now())

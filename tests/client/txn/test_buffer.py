@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+import random
+from types import SimpleNamespace
+
 import pytest
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, invariant, precondition, rule
@@ -12,8 +15,10 @@ from pytikv.client.txn.buffer import (
     LOCKED_EXISTS,
     MAX_KEY_BYTES,
     MUST_NOT_EXIST,
+    UNCHANGED,
     UNWRITTEN,
     BufferView,
+    FrozenWrites,
     WriteBuffer,
 )
 from pytikv.errors import InvalidArgument, TransactionTooLarge
@@ -186,3 +191,78 @@ def test_a_buffer_is_not_filled_beyond_a_limit() -> None:
     assert not buffer(whole=4).fill({b"a": b"123", b"b": b""}, ())
     assert not buffer().fill({b"k" * 65_536: b""}, ())
     assert buffer(whole=5).fill({b"a": b"123", b"b": b""}, ())
+
+
+def test_a_fixed_series_of_operations_matches_the_dictionary():
+    """The quick form of `TestBuffer`."""
+    rng = random.Random(1)
+    keys = [b"", b"\x00", b"a", b"a\x00", b"bb", b"c"]
+    machine = BufferMachine()
+
+    def leave():
+        if machine.stages:
+            machine.leave(SimpleNamespace(draw=lambda _: rng.randint(1, len(machine.stages))), rng.random() < 0.5)
+        else:
+            machine.clear()
+
+    steps = [
+        lambda: machine.put(rng.choice(keys), rng.choice(keys)),
+        lambda: machine.fill({key: rng.choice([None, b"", b"v"]) for key in rng.sample(keys, 3)}, {b"a", b"c"}),
+        lambda: machine.delete(rng.choice(keys)),
+        lambda: machine.lock(rng.choice(keys)),
+        lambda: machine.look(rng.choice(keys[:3]), rng.choice(keys), rng.random() < 0.5),
+        machine.stage,
+        leave,
+    ]
+    for _ in range(600):
+        rng.choice(steps)()
+        machine.is_the_twin()
+    machine.teardown()
+
+
+@pytest.mark.parametrize(("reverse", "chunks"), [(False, [b"ab", b"cd", b"e", b""]), (True, [b"ed", b"cb", b"a", b""])])
+def test_a_view_is_read_in_chunks(reverse, chunks):
+    own = buffer()
+    own.fill(dict.fromkeys([b"c", b"a", b"e", b"b", b"d"], b"v"), ())
+    view = own.view(b"", b"", reverse=reverse)
+    assert [b"".join(key for key, _ in view.chunk(2)) for _ in chunks] == chunks
+
+
+def test_a_buffer_is_filled_up_to_each_limit():
+    assert buffer(entry=4).fill({b"a": b"123"}, ())
+    assert buffer().fill({b"k" * MAX_KEY_BYTES: b"", b"other": b""}, ())
+    own = buffer(whole=4)
+    own.put(b"a", b"123")
+    with pytest.raises(TransactionTooLarge):
+        own.put(b"a", b"1234")
+    buffer(entry=4, whole=4).check(b"a", b"123")
+
+
+def test_a_shown_value_is_read_and_gives_way_to_writes():
+    own = buffer()
+    own.put(b"written", b"own")
+    for key in (b"written", b"shown", b"put", b"deleted"):
+        own.show(key, b"stored")
+    own.put(b"put", b"own")
+    own.delete(b"deleted")
+    assert list(own.items()) == [
+        (b"deleted", b"", DELETED),
+        (b"put", b"own", 0),
+        (b"shown", b"stored", UNCHANGED),
+        (b"written", b"own", 0),
+    ]
+
+
+def test_frozen_writes_ignore_later_writes_and_a_flush():
+    own = buffer()
+    empty = FrozenWrites(own)
+    own.fill({b"a": b"1", b"b": None}, ())
+    own.mark(b"c", add=LOCKED)
+    frozen = FrozenWrites(own)
+    own.put(b"a", b"2")
+    own.put(b"d", b"2")
+    own.clear()
+    assert not empty
+    assert b"a" not in empty
+    assert {key: frozen.value(key) for key in (b"a", b"b", b"c", b"d") if key in frozen} == {b"a": b"1", b"b": None}
+    assert drain(frozen.view(b"", b"", reverse=True), 1) == [(b"b", None), (b"a", b"1")]

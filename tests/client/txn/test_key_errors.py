@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
+import re
 from typing import Any
 
 import pytest
 
 import pytikv
-from pytikv.client.txn.key_errors import key_error
+from pytikv.client.txn.key_errors import key_error, refused_entry
 from pytikv.codec import api
 from pytikv.errors import Outcome, format_key, redact_keys
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
@@ -107,3 +108,39 @@ def test_a_conflict_with_the_own_rollback_is_no_change_by_others() -> None:
     text = str(key_error(KeyError_(conflict=conflict), CODEC, 5))
     assert "transaction 5 was rolled back" in text
     assert "changed" not in text
+
+
+@pytest.mark.parametrize(
+    ("fields", "text"),
+    [
+        ({"conflict": {"conflict_ts": 6, "conflict_commit_ts": 7, "reason": "Optimistic"}}, "at 7, after .* 5 began$"),
+        ({"conflict": {"conflict_ts": 6, "reason": "RcCheckTs"}}, r"at 6, after .* began \(RcCheckTs\)$"),
+        ({"assertion_failed": {"assertion": "Exist"}}, "' exists is false"),
+        ({"assertion_failed": {"assertion": "NotExist"}}, "does not exist is false"),
+        ({"retryable": "TxnLockNotFound"}, "its locks had expired: retry it"),
+        ({"retryable": "busy"}, "must be retried: busy"),
+    ],
+)
+def test_the_text_says_what_happened(fields, text):
+    assert re.search(text, str(key_error(KeyError_(**fields), CODEC, 5)))
+
+
+@pytest.mark.parametrize("kind", ["conflict", "assertion_failed"])
+def test_a_start_ts_that_the_store_leaves_out_is_filled_in(kind):
+    assert key_error(KeyError_(**{kind: {"key": WIRE}}), CODEC, 5).start_ts == 5
+    assert key_error(KeyError_(**{kind: {"start_ts": 4}}), CODEC, 5).start_ts == 4
+
+
+@pytest.mark.parametrize(
+    ("refusal", "text"),
+    [
+        ("raft-entry-max-size", "b'big' and its value have 900 bytes"),
+        ("raft entry is too large", "b'big' and its value have 900 bytes"),
+        ("max-key-size", "b'longest' is too long"),
+        ("max key size", "b'longest' is too long"),
+        ("something else", "something else"),
+    ],
+)
+def test_a_refusal_of_a_request_names_the_entry_at_fault(refusal, text):
+    entries = [(WIRE, 10), (CODEC.encode_key(b"big"), 900), (CODEC.encode_key(b"longest"), 20)]
+    assert text in str(refused_entry(pytikv.InvalidArgument(refusal), entries, CODEC))

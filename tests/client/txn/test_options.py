@@ -91,3 +91,48 @@ def test_equal_options_are_cached() -> None:
         txn_options({"pessimistic": 1})
     with pytest.raises(dataclasses.FrozenInstanceError):
         txn_options({}).pessimistic = True  # type: ignore[misc]
+
+
+MAX_U64 = 2**64 - 1
+
+
+@pytest.mark.parametrize(
+    ("make", "ranges"),
+    [
+        (read_options, {"sample_step": (0, 2**32 - 1), "task_id": (0, MAX_U64)}),
+        (txn_options, {"txn_source": (0, MAX_U64), "task_id": (0, MAX_U64)}),
+        # A commit timestamp must fit above these.
+        (txn_options, {"start_ts": (1, MAX_U64 - 1), "commit_wait_until": (0, MAX_U64 - 1)}),
+        (txn_options, {"async_commit_window_ms": (0, 60_000), "commit_wait_timeout_ms": (0, 60_000)}),
+        (txn_options, {"async_commit_keys": (1, 2**16), "async_commit_bytes": (1, 2**20)}),
+        (txn_options, {"max_entry_bytes": (1, 2**25), "max_txn_bytes": (1, 2**40)}),
+        (txn_options, {"flush_keys": (1, 10**7), "flush_bytes": (1, 2**31), "presplit_keys": (1, 2**31)}),
+    ],
+)
+def test_both_ends_of_a_range_are_accepted_and_nothing_beyond(make, ranges):
+    for name, (low, high) in ranges.items():
+        for value in (low, high):
+            assert getattr(make({name: value}), name) == value
+        for value in (low - 1, high + 1):
+            with pytest.raises(pytikv.InvalidArgument, match=f"{name}' must be between {low} and {high},"):
+                make({name: value})
+
+
+@pytest.mark.parametrize("kind", [TxnOptions, ReadOptions])
+def test_options_are_immutable_and_show_only_their_keywords(kind):
+    with pytest.raises(TypeError, match="positional"):
+        kind(False)
+    with pytest.raises(dataclasses.FrozenInstanceError):
+        kind().cache = False
+    assert " _" not in repr(kind())
+
+
+def test_default_options_add_nothing_to_requests():
+    options = TxnOptions()
+    assert options.read_options() == ReadOptions()
+    assert options.write_context() is options.read_options().context() is DEFAULT_CONTEXT
+
+
+def test_a_transaction_passes_all_options_of_reads_on():
+    given = {"not_fill_cache": True, "cache": False, "task_id": 7, "request_source": "a", "resource_group_tag": b"b"}
+    assert txn_options(given).read_options() == read_options(given)

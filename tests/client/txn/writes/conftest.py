@@ -1,6 +1,6 @@
 """The fixtures that the tests in this folder use."""
 
 from tests.support.serving import serving
-from tests.support.txn_world import store, world
+from tests.support.txn_world import node, store, world
 
-__all__ = ["serving", "store", "world"]
+__all__ = ["node", "serving", "store", "world"]

@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
+from functools import partial
 from typing import Any
 
 import pytest
 
+import pytikv
 from pytikv.client.txn.plan import mutation_key
+from pytikv.client.txn.writes import presplit
 from pytikv.errors import (
     AssertionFailed,
     InvalidArgument,
@@ -17,7 +20,7 @@ from pytikv.errors import (
 )
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
 from pytikv.types import Timestamp
-from tests.support.txn_world import Fault, Node, Store, error_of
+from tests.support.txn_world import Fault, Node, Store, error_of, simulated
 
 TWO_PC = {"async_commit": False, "one_pc": False}
 ASYNC = {"one_pc": False}
@@ -495,3 +498,123 @@ def test_a_store_that_lost_a_committed_lock_is_reported(
     assert errors == (
         [] if is_lost else [f"transaction {txn.start_ts} is committed, but a store refused some of its keys"]
     )
+
+
+# --- what the requests say --------------------------------------------------------------------------------------------
+
+
+@simulated
+async def test_the_times_of_a_prewrite_include_the_age_of_the_transaction(node):
+    await node.rt.sleep(7)
+    async with node.begin() as txn:
+        await txn.put(b"a", b"1")
+        await node.rt.sleep(100)
+    (prewrite,) = node.requests("KvPrewrite")
+    assert prewrite.lock_ttl == pytest.approx(103_000, abs=5)
+    assert Timestamp(prewrite.max_commit_ts - txn.start_ts).physical_ms == pytest.approx(102_000, abs=5)
+
+
+def test_a_transaction_can_commit_for_a_day(world, node):
+    async def commit_after(seconds):
+        async with node.begin() as txn:
+            await txn.put(b"a", b"1")
+            await node.rt.sleep(seconds)
+
+    async def run():
+        await commit_after(86_399)
+        with pytest.raises(pytikv.TransactionAborted, match="began 24 hours ago"):
+            await commit_after(86_401)
+        assert len(node.requests("KvPrewrite")) == 1
+
+    world.run(run(), 200_000, process=node.name)
+
+
+@pytest.mark.parametrize("level", ["off", "fast", "strict"])
+@simulated
+async def test_a_prewrite_has_the_level_of_assertions(node, level):
+    async with node.begin(assertions=level) as txn:
+        await txn.put(b"a", b"1")
+    assert node.requests("KvPrewrite")[0].assertion_level == kvrpcpb.AssertionLevel.Value(level.title())
+
+
+@pytest.mark.parametrize(
+    ("key", "claim"), [(b"old", "does not exist, but it does$"), (b"new", "exists, but it does not")]
+)
+@simulated
+async def test_a_false_assertion_about_a_locked_key_is_explained(node, key, claim):
+    async with node.begin() as txn:
+        await txn.put(b"old", b"1")
+    txn = await node.begin(pessimistic=True, assertions="fast")
+    exists = await txn.exists_for_update(key)
+    await txn.put(key, b"2")
+    (txn.assert_not_exists if exists else txn.assert_exists)(key)
+    with pytest.raises(pytikv.AssertionFailed, match=claim):
+        await txn.commit()
+
+
+@pytest.mark.parametrize("is_async", [True, False])
+@simulated
+async def test_commits_name_their_role_and_protocol(node, is_async):
+    node.store.split(b"b")
+    async with node.begin(async_commit=is_async) as txn:
+        await txn.batch_put({b"a": b"1", b"b": b"1"})
+    await node.rt.sleep(1)
+    roles = {one.keys[0][-1:]: (one.commit_role, one.use_async_commit) for one in node.requests("KvCommit")}
+    assert roles == {b"a": (kvrpcpb.Primary, is_async), b"b": (kvrpcpb.Secondary, is_async)}
+    # After the split, the client does not know how many keys each region has.
+    assert [one.txn_size for one in node.requests("KvPrewrite")] == [2, 2**64 - 1, 2**64 - 1]
+
+
+@simulated
+async def test_a_key_that_was_only_checked_is_not_committed(node):
+    async with node.begin(one_pc=False) as txn:
+        await txn.insert(b"a", b"1")
+        await txn.delete(b"a")
+        await txn.put(b"b", b"1")
+    assert [list(one.keys) for one in node.requests("KvCommit")] == [[node.codec.encode_key(b"b")]]
+
+
+@pytest.mark.parametrize(
+    ("options", "failing", "cleanup"),
+    [
+        ({}, "KvPrewrite", []),
+        ({"one_pc": False}, "timestamp", []),
+        ({"one_pc": False}, "KvPrewrite", ["KvBatchRollback"]),
+        ({"one_pc": False, "async_commit": False}, "KvCommit", ["KvBatchRollback"]),
+        ({"pessimistic": True}, "KvPrewrite", ["KVPessimisticRollback"]),
+        ({"pessimistic": True, "one_pc": False}, "timestamp", ["KVPessimisticRollback"]),
+    ],
+)
+@simulated
+async def test_a_commit_that_failed_for_certain_removes_only_what_it_may_have_left(node, options, failing, cleanup):
+    txn = await node.begin(**options)
+    await txn.put(b"a", b"1")
+    node.steps, node.faults = [], [Fault(failing, "fail")]
+    assert (await error_of(txn.commit())).outcome is txn.outcome is Outcome.NOT_APPLIED
+    await node.rt.sleep(1)
+    assert node.names()[node.names().index(failing) + 1 :] == cleanup
+    assert node.store.locks() == 0
+
+
+@pytest.mark.parametrize(("keys", "met"), [([b"a"], "a lock"), ([b"a", b"b"], "2 locks, the first")])
+@simulated
+async def test_a_commit_that_runs_out_of_time_names_the_locks_in_its_way(node, keys, met):
+    async with node.begin(pessimistic=True) as holder:
+        await holder.lock_keys(keys)
+        txn = await node.begin()
+        await txn.batch_delete(keys)
+        with pytikv.deadline(0.5), pytest.raises(pytikv.KeyLocked, match=f"{met} on b'a' of .* {int(holder.start_ts)}"):
+            await txn.commit()
+
+
+@pytest.mark.parametrize("fault", [None, "stale", "fail"])
+@simulated
+async def test_only_regions_with_enough_writes_are_split_and_failures_are_ignored(node, monkeypatch, fault):
+    monkeypatch.setattr(presplit, "split_keys", partial(presplit.split_keys, limit=1))
+    node.store.split(b"c")
+    node.known = list(node.store.places)
+    node.faults = [Fault("SplitRegion", fault)]
+    async with node.begin(presplit_keys=3) as txn:
+        await txn.batch_delete([b"a", b"b", b"c", b"d", b"e"])
+    assert [[key[-1:] for key in one.split_keys] for one in node.requests("SplitRegion")] == [[b"d", b"e"]]
+    assert ("scatter" in node.names()) is (fault is None)

@@ -6,10 +6,10 @@ from typing import Any
 
 import pytest
 
-from pytikv.client.txn.writes.heartbeat import Heartbeats
+from pytikv.client.txn.writes.heartbeat import Beat, Heartbeats
 from pytikv.errors import LockTimeout, Outcome, TransactionAborted
 from pytikv.testing.sim import World
-from tests.support.txn_world import Fault, Store, error_of
+from tests.support.txn_world import Fault, Store, error_of, simulated
 
 
 async def wait_for(txn: Any, key: bytes, seconds: float) -> Any:
@@ -176,3 +176,58 @@ def test_closing_ends_all_heartbeats(store: Store) -> None:
         await txn.rollback()
 
     store.run(run(), node)
+
+
+@pytest.mark.parametrize(
+    ("failures", "is_alive"), [(range(30), True), (range(31), False), (set(range(61)) - {30}, True)]
+)
+@simulated
+async def test_only_too_many_failures_in_a_row_end_the_heartbeat(node, failures, is_alive):
+    node.faults = [Fault("KvTxnHeartBeat", "fail", nth) for nth in failures]
+    txn = await node.begin(pessimistic=True)
+    await txn.put(b"a", b"1")
+    await node.rt.sleep(160)
+    if is_alive:
+        await txn.put(b"b", b"1")
+    else:
+        assert "the locks were lost" in str(await error_of(txn.put(b"b", b"1")))
+    await txn.rollback()
+
+
+@simulated
+async def test_each_transaction_has_its_own_times_and_one_heartbeat_under_way(node):
+    failing, healthy = await node.begin(pessimistic=True), await node.begin(pessimistic=True)
+    node.faults = [Fault("KvTxnHeartBeat", "fail", when=lambda request: request.start_version == failing.start_ts)]
+    await failing.put(b"a", b"1")
+    await node.rt.sleep(3)
+    await healthy.put(b"b", b"1")
+    await node.rt.sleep(22)
+    for txn, ages in ((failing, list(range(10, 25, 2))), (healthy, [13, 23])):
+        beats = [one for one in node.requests("KvTxnHeartBeat") if one.start_version == txn.start_ts]
+        assert [round(one.advise_lock_ttl / 1000) - 20 for one in beats] == ages
+        assert not any(one.min_commit_ts for one in beats)
+        await txn.rollback()
+
+
+@pytest.mark.parametrize(("is_pipelined", "minutes"), [(False, 60), (True, 1440)])
+@simulated
+async def test_a_heartbeat_lasts_for_an_hour_or_if_pipelined_for_a_day(node, is_pipelined, minutes):
+    node.faults = [Fault("KvTxnHeartBeat", "fail")]
+    beat = Beat(b"a", node.store.now_ts(), is_pipelined)
+    Heartbeats.of(node).begin(beat)
+    beat.begun_s -= minutes * 60 - 11
+    await node.rt.sleep(11)
+    assert beat.failure is None
+    await node.rt.sleep(2)
+    assert f"had locks for {minutes} minutes" in str(beat.failure)
+
+
+@simulated
+async def test_a_dropped_transaction_sends_no_heartbeat(node):
+    txn = await node.begin(pessimistic=True)
+    await txn.put(b"a", b"1")
+    with pytest.warns(ResourceWarning) as caught:
+        del txn
+    await node.rt.sleep(30)
+    assert caught[0].filename == __file__
+    assert not node.requests("KvTxnHeartBeat")

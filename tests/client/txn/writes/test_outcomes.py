@@ -3,14 +3,19 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 from typing import Any
 
 import pytest
 
+import pytikv
+from pytikv.client.txn.backend import DEFAULT_CONTEXT
 from pytikv.client.txn.background import Background
+from pytikv.client.txn.writes import cleanup
 from pytikv.errors import CommitUndetermined, ConnectionFailed, KeyExists, Outcome, TikvError, WriteConflict
+from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
 from pytikv.testing.sim import World
-from tests.support.txn_world import Fault, Node, Store, error_of
+from tests.support.txn_world import Fault, Node, Store, error_of, simulated
 
 KEYS = [b"a", b"z"]
 OLD, NEW = [b"old"] * 2, [b"new"] * 2
@@ -338,3 +343,74 @@ def test_asyncio_is_not_needed_for_any_of_this() -> None:
     from pytikv.rt.aio import AioRuntime
 
     assert AioRuntime.Cancelled is asyncio.CancelledError
+
+
+@simulated
+async def test_a_store_that_refuses_the_commit_timestamp_of_a_prewrite_gets_two_phases(node):
+    node.respond("KvPrewrite", kvrpcpb.PrewriteResponse(errors=[{"commit_ts_too_large": {}}]))
+    async with node.begin() as txn:
+        await txn.put(b"a", b"1")
+    assert [(one.try_one_pc, one.use_async_commit) for one in node.requests("KvPrewrite")] == [(1, 1), (0, 0)]
+    assert node.requests("KvCommit")[0].commit_version == txn.commit_ts
+
+
+@pytest.mark.parametrize(
+    ("refusal", "outcome"), [({"txn_lock_not_found": {}}, Outcome.NOT_APPLIED), ({"abort": "x"}, Outcome.UNDETERMINED)]
+)
+@simulated
+async def test_only_some_refusals_prove_that_the_primary_is_not_committed(node, refusal, outcome):
+    node.respond("KvCommit", kvrpcpb.CommitResponse(error=refusal))
+    node.faults = [Fault("KvCheckTxnStatus", "fail", 0)]
+    txn = await node.begin(one_pc=False, async_commit=False)
+    await txn.batch_put({b"a": b"1", b"b": b"1"})
+    assert (await error_of(txn.commit())).outcome is txn.outcome is outcome
+    await node.rt.sleep(1)
+    assert node.store.locks() == 0
+
+
+@pytest.mark.parametrize("is_committed", [False, True])
+@simulated
+async def test_a_region_that_cannot_be_found_fails_a_commit_only_before_its_commit_point(node, is_committed):
+    async def fail_once(*arguments):
+        del node.group
+        raise pytikv.ConnectionFailed("PD is down")
+
+    def lose_pd():
+        node.group = fail_once
+        return None if is_committed else "stale"
+
+    # After the first attempt has met a changed region, the regions must be looked up again for the commit.
+    node.faults = [Fault("KvPrewrite", "stale", 0), Fault("KvPrewrite", lose_pd, 1)]
+    txn = await node.begin(one_pc=False)
+    await txn.batch_put({b"a": b"1", b"b": b"1"})
+    with contextlib.nullcontext() if is_committed else pytest.raises(pytikv.ConnectionFailed):
+        await txn.commit()
+    await node.rt.sleep(1)
+    assert node.store.locks() == 0
+    assert "KvCheckTxnStatus" not in node.names()
+    assert await node.read(b"a", b"b") == [b"1" if is_committed else None] * 2
+
+
+@pytest.mark.parametrize(
+    ("name", "response", "clean_up"),
+    [
+        ("KvBatchRollback", kvrpcpb.BatchRollbackResponse(error={"abort": "no"}), cleanup.roll_back_keys),
+        ("KVPessimisticRollback", kvrpcpb.PessimisticRollbackResponse(errors=[{"abort": "no"}]), cleanup.release_locks),
+        (
+            "KvResolveLock",
+            kvrpcpb.ResolveLockResponse(error={"abort": "no"}),
+            lambda node, keys, ts, context: cleanup.resolve_range(node, keys[0], keys[1], ts, 0, context),
+        ),
+    ],
+    ids=["rollback", "release", "range"],
+)
+@simulated
+async def test_a_clean_up_raises_a_refusal_after_it_has_served_the_other_regions(node, name, response, clean_up):
+    node.store.split(b"b")
+    node.known = list(node.store.places)
+    node.respond(name, response)
+    node.faults = [Fault(name, "drop request", 1)]
+    keys = [node.codec.encode_key(key) for key in (b"a", b"c")]
+    with pytest.raises(pytikv.ServerError, match=r"^no$"):
+        await clean_up(node, keys, node.store.now_ts(), DEFAULT_CONTEXT)
+    assert node.names() == [name] * 3

@@ -6,7 +6,9 @@ from typing import Any
 
 import pytest
 
+import pytikv
 from pytikv.client.txn.background import Background
+from pytikv.client.txn.writes.lock_places import places_of, wait_for_place
 from pytikv.errors import (
     Deadlock,
     InvalidArgument,
@@ -17,7 +19,7 @@ from pytikv.errors import (
     TransactionAborted,
 )
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
-from tests.support.txn_world import Fault, Node, Store, error_of
+from tests.support.txn_world import Fault, Node, Store, error_of, simulated
 
 
 async def write(node: Node, **pairs: bytes) -> Any:
@@ -797,3 +799,159 @@ def test_a_region_splits_while_keys_are_locked(store: Store) -> None:
         assert await node.read(b"a", b"b", b"c") == [b"1", None, b"3"]
 
     store.run(run(), node)
+
+
+# --- what the requests say --------------------------------------------------------------------------------------------
+
+
+@pytest.mark.parametrize(("chosen_ms", "ttl_ms"), [(None, 120_000), (500, 100_500)])
+@simulated
+async def test_a_lock_request_asks_only_for_what_its_call_needs(node, chosen_ms, ttl_ms):
+    await node.rt.sleep(7)
+    async with node.begin(pessimistic=True, lock_ttl_ms=chosen_ms) as txn:
+        await node.rt.sleep(100)
+        await txn.put(b"a", b"1")
+        await txn.get_for_update(b"b", wait=0)
+        await txn.exists_for_update(b"c")
+        await txn.get_for_update(b"d", only_if_exists=True)
+    sent = node.requests("KvPessimisticLock")
+    assert [{field.name for field, value in one.ListFields() if value is True} for one in sent] == [
+        {"is_first_lock"},
+        {"return_values"},
+        {"check_existence"},
+        {"return_values", "lock_only_if_exists"},
+    ]
+    assert [one.wait_timeout for one in sent] == [100, -1, 100, 100]
+    for one in sent:
+        assert (one.min_commit_ts, one.wake_up_mode) == (txn.start_ts + 1, kvrpcpb.WakeUpModeNormal)
+        assert one.lock_ttl == pytest.approx(ttl_ms, abs=10)
+
+
+@simulated
+async def test_fair_locking_is_for_single_exclusive_locks(node):
+    async with node.begin(pessimistic=True, fair_locking=True) as txn:
+        await txn.lock_keys([b"a", b"b"])
+        await txn.lock_keys([b"c"])
+        await txn.lock_keys([b"d"], shared=True)
+    sent = node.requests("KvPessimisticLock")
+    assert [one.wake_up_mode == kvrpcpb.WakeUpModeForceLock for one in sent] == [False, False, True, False]
+    assert not any(one.is_first_lock for one in sent)
+
+
+@simulated
+async def test_a_store_queues_a_lock_briefly_at_first_and_then_for_half_of_rpc_timeout(node):
+    node.config = node.config.replace(rpc_timeout=1.0)
+    async with node.begin(pessimistic=True) as holder, node.begin(pessimistic=True) as txn:
+        await holder.put(b"a", b"1")
+        node.steps.clear()
+        assert (await error_of(txn.lock_keys([b"a"], wait=1))).lock_ts == holder.start_ts
+    assert [one.wait_timeout for one in node.requests("KvPessimisticLock")] == [100, 500, pytest.approx(400, abs=10)]
+
+
+@pytest.mark.parametrize(("seconds", "waited"), [(2.0, 1.9), (0.2, 0.15)])
+@simulated
+async def test_a_wait_ends_in_time_to_name_the_holder(node, seconds, waited):
+    node.config = node.config.replace(timeout=seconds)
+    await node.rt.sleep(7)
+    async with node.begin(pessimistic=True) as holder, node.begin(pessimistic=True) as txn:
+        await holder.put(b"a", b"1")
+        began = node.rt.now()
+        assert (await error_of(txn.lock_keys([b"a"]))).lock_ts == holder.start_ts
+        assert node.rt.now() - began == pytest.approx(waited, abs=0.005)
+
+
+@simulated
+async def test_a_newer_version_ends_a_wait_that_is_over_but_not_a_call_without_waits(node):
+    async with node.begin(pessimistic=True) as hasty, node.begin(pessimistic=True) as txn:
+        async with node.begin() as writer:
+            await writer.put(b"a", b"1")
+        with pytest.raises(pytikv.LockTimeout, match="others kept writing"):
+            await hasty.lock_keys([b"a"], wait=0.0001)
+        assert await txn.get_for_update(b"a", wait=0) == b"1"
+        node.steps.clear()
+        await txn.lock_keys([b"b"])
+        assert node.names() == ["KvPessimisticLock"]
+
+
+@pytest.mark.parametrize(("cache", "reads"), [(True, 1), (False, 2)])
+@simulated
+async def test_the_values_of_held_keys_are_kept_as_far_as_the_cache_allows(node, monkeypatch, cache, reads):
+    monkeypatch.setattr("pytikv.client.txn.writes.pessimistic.CACHE_BYTES", 5)
+    pairs = {b"a": b"", b"b": b"123", b"c": b"456"}
+    async with node.begin() as txn:
+        await txn.batch_put(pairs)
+    async with node.begin(pessimistic=True, cache=cache) as txn:
+        await txn.lock_keys([*pairs, b"missing"])
+        assert await txn.batch_get_for_update([*pairs, b"missing"]) == pairs
+        node.steps.clear()
+        assert await txn.exists_for_update(b"c")
+        assert [await txn.get_for_update(key) for key in (b"a", b"c", b"missing")] == [b"", b"456", None]
+        assert node.names() == ["KvGet"] * reads
+
+
+@simulated
+async def test_a_lock_that_arrives_after_the_block_is_released(node):
+    txn = await node.begin(pessimistic=True)
+
+    async def leave():
+        await node.rt.sleep(0.0001)
+        await txn.__aexit__(ValueError, ValueError(), None)
+
+    error, _ = await node.rt.gather(error_of(txn.put(b"a", b"1")), leave())
+    assert "ended while it locked keys" in str(error)
+    await node.rt.sleep(15)
+    assert node.store.locks() == 0
+    assert not node.requests("KvTxnHeartBeat")
+
+
+@simulated
+async def test_a_failed_rollback_is_repeated_in_the_background(node):
+    node.faults = [Fault("KVPessimisticRollback", "fail", 0)]
+    txn = await node.begin(pessimistic=True)
+    await txn.put(b"a", b"1")
+    await txn.rollback()
+    await node.rt.sleep(1)
+    assert node.store.locks() == 0
+
+
+@pytest.mark.parametrize("fields", [{"results": [{}, {}]}, {"values": [b"1"]}, {"not_founds": [False]}])
+@simulated
+async def test_a_response_that_does_not_match_its_keys_is_an_error(node, fields):
+    node.respond("KvPessimisticLock", kvrpcpb.PessimisticLockResponse(**fields))
+    async with node.begin(pessimistic=True) as txn:
+        with pytest.raises(pytikv.ServerError):
+            await txn.get_for_update(b"a")
+
+
+@pytest.mark.parametrize(("silent_ms", "is_checked"), [(0, True), (1, False), (299, False), (300, True)])
+@simulated
+async def test_a_holder_that_has_just_shown_life_is_not_checked(node, silent_ms, is_checked):
+    async with node.begin(pessimistic=True) as holder, node.begin(pessimistic=True) as txn:
+        await holder.put(b"a", b"1")
+        key = node.codec.encode_key(b"a")
+        lock = kvrpcpb.LockInfo(key=key, primary_lock=key, lock_version=holder.start_ts, lock_ttl=20_000)
+        lock.duration_to_last_update_ms = silent_ms
+        node.respond("KvPessimisticLock", kvrpcpb.PessimisticLockResponse(errors=[{"locked": lock}]))
+        with pytest.raises(pytikv.KeyLocked, match="wait=0"):
+            await txn.lock_keys([b"a"], wait=0)
+        assert node.names().count("KvPessimisticLock") == 2
+        assert [one.caller_start_ts for one in node.requests("KvCheckTxnStatus")] == [0] * is_checked
+
+
+@pytest.mark.parametrize(("connections", "count"), [(1, 1), (7, 3)])
+@simulated
+async def test_half_of_the_connections_of_a_blocking_client_may_wait_for_locks(node, connections, count):
+    assert places_of(node) is None
+    node.config = node.config.replace(max_connections=connections)
+    rt = node.rt
+    rt.exclusive_connections = True
+    places = places_of(node)
+    assert sum(places.try_enter(holder) for holder in range(7)) == count
+    began = rt.now()
+    assert not await wait_for_place(places, "late", began, began + 60)
+    assert rt.now() - began == pytest.approx(1)
+    async with node.begin(pessimistic=True) as txn:
+        await txn.put(b"a", b"1")
+    assert node.requests("KvPessimisticLock")[0].wait_timeout == 1
+    places.leave(0)
+    assert await wait_for_place(places, "late", rt.now(), began + 60)

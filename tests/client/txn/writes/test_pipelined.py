@@ -7,8 +7,9 @@ from typing import Any
 import pytest
 
 from pytikv.client.txn.background import Background
+from pytikv.client.txn.portions import flush_portion
 from pytikv.errors import InvalidArgument, KeyExists, Outcome, TransactionAborted, WriteConflict
-from tests.support.txn_world import Fault, Store, error_of
+from tests.support.txn_world import Fault, Store, error_of, simulated
 
 SMALL: dict[str, Any] = {"pipelined": True, "flush_keys": 4, "flush_bytes": 8}
 EACH_KEY: dict[str, Any] = {"pipelined": True, "flush_keys": 1, "flush_bytes": 1}
@@ -320,3 +321,86 @@ def test_a_flush_that_outlives_its_block_leaves_no_lock(store: Store, is_first: 
         assert not node.requests("KvTxnHeartBeat")
 
     store.run(run(), node)
+
+
+@pytest.mark.parametrize(
+    ("sizes", "flushes"), [([4, 4], True), ([4, 3], False), ([8], False), ([63], False), ([64], True)]
+)
+@simulated
+async def test_a_flush_needs_its_keys_and_bytes_or_eight_times_the_bytes(node, sizes, flushes):
+    async with node.begin(pipelined=True, flush_keys=2, flush_bytes=8) as txn:
+        for number, size in enumerate(sizes):
+            await txn.put(b"%d" % number, b"v" * (size - 1))
+        assert ("KvFlush" in node.names()) is flushes
+
+
+@pytest.mark.parametrize(("chosen_ms", "ttl_ms"), [(None, 120_000), (500, 100_500)])
+@simulated
+async def test_the_primary_is_flushed_first_and_the_ttl_counts_from_a_given_start(node, chosen_ms, ttl_ms):
+    start_ts = node.store.now_ts()
+    await node.rt.sleep(100)
+    async with node.begin(**SMALL, lock_ttl_ms=chosen_ms, start_ts=start_ts) as txn:
+        await txn.batch_put(dict.fromkeys([b"d", b"c", b"b", b"a"], b"1"))
+    flushes = node.requests("KvFlush")
+    assert [[one.key[-1:] for one in flush.mutations] for flush in flushes] == [[b"a"], [b"b", b"c", b"d"]]
+    for flush in flushes:
+        assert (flush.generation, flush.min_commit_ts) == (1, start_ts + 1)
+        assert flush.lock_ttl == pytest.approx(ttl_ms, abs=5)
+
+
+@simulated
+async def test_only_keys_between_the_flushed_ones_are_looked_up_in_the_locks(node):
+    lookups = {
+        b"a": ["KvGet"],
+        b"b": ["KvBufferBatchGet"],
+        b"c": ["KvBufferBatchGet", "KvTxnHeartBeat", "KvGet"],
+        b"y": ["KvBufferBatchGet"],
+        b"y\x00": ["KvGet"],
+    }
+    async with node.begin(**SMALL) as txn:
+        await txn.batch_put(dict.fromkeys([b"k", b"l", b"m", b"n", b"b", b"o", b"p", b"y"], b"1"))
+        for key, names in lookups.items():
+            node.steps.clear()
+            await txn.get(key)
+            assert node.names() == names
+
+
+@simulated
+async def test_checks_wait_for_a_write_that_can_be_the_primary(node):
+    async with node.begin(**SMALL) as txn:
+        await txn.insert(b"a", b"1")
+        await flush_portion(txn, {b"a": None})
+        assert "KvFlush" not in node.names()
+        await flush_portion(txn, {b"b": b"1"})
+        assert node.requests("KvFlush")[0].primary_key.endswith(b"b")
+    assert await node.read(b"a", b"b") == [None, b"1"]
+
+
+@pytest.mark.parametrize("failing", ["KvFlush", "KvCommit"])
+@simulated
+async def test_a_failed_commit_takes_the_flushed_locks_back(node, failing):
+    txn = await node.begin(**SMALL)
+    await txn.batch_put(dict.fromkeys([b"a", b"b", b"c", b"d", b"e"], b"1"))
+    node.faults = [Fault(failing, "fail")]
+    assert (await error_of(txn.commit())).outcome is Outcome.NOT_APPLIED
+    await node.rt.sleep(1)
+    assert [one.commit_version for one in node.requests("KvResolveLock")] == [0]
+    assert node.store.locks() == 0
+
+
+@simulated
+async def test_a_flush_does_not_wait_for_a_younger_transaction(node):
+    txn = await node.begin(**EACH_KEY)
+    async with node.begin(pessimistic=True) as younger:
+        await younger.put(b"a", b"2")
+        assert isinstance(await error_of(txn.put(b"a", b"1")), WriteConflict)
+    await txn.rollback()
+
+
+@simulated
+async def test_a_lost_flush_has_applied_nothing_and_is_named_later(node):
+    txn = await node.begin(**EACH_KEY)
+    node.faults = [Fault("KvFlush", "drop request")]
+    assert (await error_of(txn.put(b"a", b"1"))).outcome is Outcome.NOT_APPLIED
+    with pytest.raises(TransactionAborted, match="the answer was lost"):
+        await txn.commit()

@@ -196,3 +196,24 @@ def test_the_request_of_a_pessimistic_transaction() -> None:
 
 def test_bytes_of_a_mutation() -> None:
     assert [write_size(one) for one in planned(Entry(b"value", 0))] == [len(b"xkvalue")]
+
+
+def test_an_async_commit_may_have_exactly_its_number_of_keys():
+    assert choose_protocol(Plan([mutation(kvrpcpb.Put, b"key")] * 256), TxnOptions()) == (True, True)
+
+
+@pytest.mark.parametrize(("wanted", "sent"), [(0, 11), (10, 11), (11, 11), (12, 12)])
+def test_a_plain_prewrite_asks_only_for_a_commit_after_its_start(wanted, sent):
+    request = prewrite_request(Terms(b"a", 10, 3000, min_commit_ts=wanted), [mutation(kvrpcpb.Put, b"a")], 1)
+    plain = {"primary_lock": b"a", "start_version": 10, "lock_ttl": 3000, "txn_size": 1}
+    assert request == P(mutations=[{"key": b"a"}], min_commit_ts=sent, **plain)
+
+
+def test_a_prewrite_lists_no_secondaries_after_a_fallback():
+    terms = Terms(b"a", 10, 3000, secondaries=[b"b"])
+    assert not prewrite_request(terms, [mutation(kvrpcpb.Put, b"a")], 1).secondaries
+
+
+@pytest.mark.parametrize("flags", [ASSERT_EXIST, ASSERT_NOT_EXIST, LOCKED_ABSENT, ASSERT_NOT_EXIST | LOCKED_ABSENT])
+def test_an_assertion_is_not_broken_without_proof(flags):
+    assert broken_assertion([(b"a", b"v", flags | LOCKED)]) is None

@@ -7,6 +7,7 @@ from typing import Any
 
 import pytest
 
+import pytikv
 from pytikv.errors import (
     InvalidArgument,
     KeyExists,
@@ -15,7 +16,7 @@ from pytikv.errors import (
     WriteConflict,
     WrongType,
 )
-from tests.support.txn_world import Node, Store, error_of
+from tests.support.txn_world import Node, Store, error_of, simulated
 
 OPERATIONS = {
     "get": lambda txn: txn.get(b"a"),
@@ -349,3 +350,103 @@ def test_a_savepoint_serves_one_block(store: Store) -> None:
                 block.rollback()
 
     store.run(run(), node)
+
+
+@simulated
+async def test_locking_reads_see_own_writes(node):
+    for pessimistic in (False, True):
+        async with node.begin() as txn:
+            await txn.batch_put({b"kept": b"1", b"deleted": b"1"})
+        async with node.begin(pessimistic=pessimistic) as txn:
+            await txn.put(b"put", b"")
+            await txn.delete(b"deleted")
+            keys = [b"put", b"kept", b"deleted", b"missing"]
+            assert [await txn.exists_for_update(key) for key in keys] == [True, True, False, False]
+            assert await txn.batch_get_for_update(keys) == {b"put": b"", b"kept": b"1"}
+            assert await txn.batch_get_for_update([]) == {}
+
+
+@simulated
+async def test_every_kind_of_call_waits_for_its_turn(node):
+    async def scan():
+        return [key async for key, _ in txn.scan()]
+
+    async def later(place, call):
+        await node.rt.sleep(place / 1e6)
+        return await call
+
+    txn = await node.begin(pessimistic=True)
+    calls = [
+        (txn.put(b"a", b"1"), None),
+        (txn.insert(b"b", b"2"), None),
+        (txn.batch_put({b"c": b"3"}), None),
+        (txn.delete(b"a"), None),
+        (txn.lock_keys([b"d"]), None),
+        (txn.get_for_update(b"b"), b"2"),
+        (txn.exists_for_update(b"c"), True),
+        (txn.batch_get([b"a", b"c"]), {b"c": b"3"}),
+        (scan(), [b"b", b"c"]),
+    ]
+    results = await node.rt.gather(*(later(place, call) for place, (call, _) in enumerate(calls)))
+    assert results == [result for _, result in calls]
+    late = [error_of(txn.get(b"a")), error_of(txn.get(b"b"))]
+    results = await node.rt.gather(*map(later, range(4), [txn.put(b"e", b"1"), txn.rollback(), *late]))
+    assert all("has been rolled back" in str(error) for error in results[2:])
+    assert node.store.locks() == 0
+
+
+@simulated
+async def test_a_call_that_cannot_wait_for_its_turn_leaves_the_transaction_usable(node):
+    async def meanwhile():
+        await node.rt.sleep(0.0001)
+        for call in (txn.savepoint, lambda: txn.assert_exists(b"a")):
+            with pytest.raises(pytikv.InvalidArgument, match="still running"):
+                call()
+        with pytikv.deadline(0.0001), pytest.raises(pytikv.DeadlineExceeded, match="earlier calls"):
+            await txn.put(b"b", b"1")
+        await txn.put(b"c", b"1")
+
+    async with node.begin() as txn:
+        await node.rt.gather(txn.get(b"a"), meanwhile())
+    assert await node.read(b"b", b"c") == [None, b"1"]
+
+
+@simulated
+async def test_a_savepoint_that_is_not_open_undoes_nothing(node):
+    async with node.begin() as txn:
+        with txn.savepoint() as ended:
+            pass
+        with txn.savepoint() as outer:
+            with txn.savepoint() as undone:
+                await txn.put(b"a", b"1")
+                outer.rollback()
+                await txn.put(b"b", b"1")
+                for savepoint in (txn.savepoint(), ended, undone):
+                    with pytest.raises(pytikv.InvalidArgument, match="closed"):
+                        savepoint.rollback()
+            assert await txn.batch_get([b"a", b"b"]) == {b"b": b"1"}
+
+
+@simulated
+async def test_a_pessimistic_batch_of_two_is_locked_together_and_refused_together(node):
+    async with node.begin(pessimistic=True, max_entry_bytes=4) as txn:
+        await txn.put(b"a", b"1")
+        with pytest.raises(pytikv.TransactionTooLarge):
+            await txn.batch_put({b"b": b"1", b"c": b"large"})
+        for refused in (txn.put(b"d", b"large"), txn.lock_keys([b"large"])):
+            assert isinstance(await error_of(refused), pytikv.TransactionTooLarge)
+        assert await txn.get(b"b") is None
+    assert [len(one.mutations) for one in node.requests("KvPessimisticLock")] == [1, 2]
+
+
+@pytest.mark.parametrize(("limit", "deleted", "asked"), [(1, [], 1), (2, [b"a", b"b"], 4)])
+@simulated
+async def test_a_limited_scan_asks_for_one_more_pair_for_each_own_deletion(node, limit, deleted, asked):
+    keys = [b"a", b"b", b"c", b"d", b"e"]
+    async with node.begin() as txn:
+        await txn.batch_put(dict.fromkeys(keys, b"1"))
+    async with node.begin() as txn:
+        await txn.put(b"z", b"1")
+        await txn.batch_delete(deleted)
+        assert [key async for key, _ in txn.scan(limit=limit)] == keys[len(deleted) : asked]
+    assert node.requests("KvScan")[0].limit == asked
