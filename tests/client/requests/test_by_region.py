@@ -102,3 +102,34 @@ def test_a_failed_division_is_a_failure_of_its_part(rt: CallerRuntime) -> None:
     assert list(regions.run([1, 2])) == [(1, 2)]
     with pytest.raises(ServerError):
         regions.run([1, 2], stops=True)
+
+
+@pytest.mark.parametrize(
+    ("keys", "groups"),
+    [
+        ("ab", ["ab"]),
+        ("bc", ["b", "c"]),
+        ("dc", ["cd"]),
+        ("fg", ["fg"]),
+        ("ga", ["a", "g"]),
+        ("edcba", ["ab", "cd", "e"]),
+    ],
+)
+def test_a_key_at_a_border_belongs_to_the_next_region(model, keys, groups):
+    model.split(b"c")
+    model.split(b"e")
+    kv = model.client()
+    for _ in ("unknown regions", "cached regions"):
+        model.calls.clear()
+        kv.batch_delete([key.encode() for key in keys])
+        assert [b"".join(sorted(request.keys)).decode() for _, _, request in model.calls] == groups
+
+
+def test_a_range_that_ends_at_a_border_leaves_the_next_region_alone(model):
+    model.split(b"c")
+    model.client().checksum(b"a", b"c")
+    assert len(model.calls) == 1
+
+
+def test_a_part_is_halved_in_the_middle():
+    assert halves("abcdefg", InvalidArgument("x")) == ("abc", "defg")

@@ -16,8 +16,10 @@ from pytikv import (
     ServerError,
     TikvError,
     UnsupportedByServer,
+    deadline,
 )
 from pytikv.client.regions.errors import TABLE
+from pytikv.client.resilience.admission import StillQueued
 from pytikv.proto import errorpb_pb2 as errorpb
 from pytikv.types import Store
 from pytikv.wire.errors import ConnectFailed, ConnectionLost, MessageTooLarge, RpcError, Status
@@ -454,14 +456,15 @@ def test_large_responses_are_asked_for_in_parts(model, kv, reverse: bool, too_la
 def test_fewer_pairs_are_asked_for_after_a_large_response(model, kv) -> None:
     keys = [b"k%04d" % n for n in range(2000)]
     model.data.update(dict.fromkeys(keys, bytes(100_000)))
-    assert len(kv.scan(limit=1000)) == 1000
+    assert len(kv.scan(limit=320)) == 320
     sizes = [request.limit for _, name, request in model.calls if name == "RawScan"]
     assert sizes[0] == 256
     # A scan aims at pages of 2 MiB, and a batch read at responses of at most 8 MiB.
     assert set(sizes[1:-1]) == {20}
-    kv.batch_get(keys[:500])
+    kv.batch_get(keys[:100])
     model.calls.clear()
-    kv.batch_get(keys[:500])
+    kv.batch_get(keys[:180])
+    assert len(model.calls) == 3
     assert all(70 < len(request.keys) < 90 for _, _, request in model.calls[:-1])
     model.data.update(dict.fromkeys(keys, b"small"))
     for _ in range(5):
@@ -717,3 +720,100 @@ def test_a_connection_that_fails_delays_a_warm_batch(model, kv) -> None:
     faults(model, ConnectionLost("refused stream", not_processed=True))
     kv.batch_put({b"a": b"1"})
     assert model.data == {b"a": b"1"}
+
+
+# --- which replica is next, and when ----------------------------------------------------------------------------------
+
+
+@pytest.mark.parametrize("changes", [3, 4])
+@pytest.mark.parametrize("what", ["leader", "version"])
+def test_only_three_changes_of_a_region_are_followed_without_a_wait(make_model, what: str, changes: int) -> None:
+    model = make_model(5)
+
+    def change(address, name, request):
+        setattr(model.regions[0], what, 1 + min(len(model.calls), changes))
+
+    model.fault = change
+    model.client().get(b"k")
+    assert (len(model.calls), len(model.rt.slept)) == (changes + 1, changes - 3)
+
+
+def test_a_changed_epoch_without_the_new_regions_is_waited_for(model, kv) -> None:
+    faults(model, error_of("epoch_not_match"))
+    kv.get(b"k")
+    assert len(model.rt.slept) == 1
+
+
+@pytest.mark.parametrize(
+    ("failures", "stores"),
+    [
+        ([RpcError(Status.UNAVAILABLE, "reset")], "11"),
+        ([RpcError(Status.UNAVAILABLE, "reset")] * 2, "112"),
+        ([RpcError(Status.DEADLINE_EXCEEDED, "late")], "12"),
+        ([error_of("region_not_found")], "11"),
+        ([error_of("region_not_found")] * 2, "112"),
+        ([error_of("not_leader")], "12"),
+    ],
+)
+def test_the_other_replica_is_asked_only_if_the_leader_is_in_trouble(make_model, failures, stores: str) -> None:
+    model = make_model(2)
+    faults(model, *failures, b"")
+    model.client().put(b"k", b"v")
+    assert model.addresses() == [f"store{number}" for number in stores]
+
+
+@pytest.mark.parametrize(
+    ("failure", "seconds"), [(error_of("server_is_busy"), 2), (RpcError(Status.DEADLINE_EXCEEDED, "x"), 15)]
+)
+def test_reads_avoid_a_busy_store_briefly_and_a_late_one_for_longer(model, failure, seconds: int) -> None:
+    kv, began = model.client(replica_read="prefer_leader"), model.rt.now()
+    faults(model, failure)
+    kv.get(b"k")
+    # This shows that the store is alive.
+    kv.put(b"k", b"v")
+    for offset in (-0.5, 0.5):
+        model.rt.clock = began + seconds + offset
+        kv.get(b"k")
+        assert (model.addresses()[-1] == "store1") is (offset > 0)
+
+
+def test_a_store_that_refuses_connections_is_tried_at_least_twice_a_second(make_model) -> None:
+    model = make_model(1)
+    model.refused.add("store1:20160")
+    with pytest.raises(ConnectionFailed):
+        model.client(timeout=3.0).get(b"k")
+    assert max(model.rt.slept) == 0.5
+
+
+@pytest.mark.parametrize(("timeout", "is_blamed"), [(1.0, False), (5.0, True)])
+def test_a_store_is_blamed_only_for_an_attempt_that_had_its_whole_time(model, kv, timeout, is_blamed) -> None:
+    def hang(address, name, request):
+        model.rt.clock += timeout
+        return RpcError(Status.DEADLINE_EXCEEDED, "late")
+
+    model.fault = hang
+    with pytest.raises(DeadlineExceeded, match="late"):
+        kv.with_options(timeout=timeout, rpc_timeout=5.0).get(b"k")
+    assert bool(model.cluster.stores.entry(1).failures) is is_blamed
+
+
+def test_nothing_is_sent_at_the_deadline(model, kv) -> None:
+    async def put() -> None:
+        with deadline(0):
+            await kv.core.put(b"k", b"v")
+
+    with pytest.raises(DeadlineExceeded):
+        model.rt.run(put())
+    assert not model.calls
+
+
+@pytest.mark.parametrize("waited_s", [5.0, 10.0])
+def test_a_request_stays_in_the_queue_of_the_client_until_its_deadline(model, kv, waited_s: float) -> None:
+    def queue(address, name, request):
+        model.rt.clock += waited_s
+        return StillQueued("queued")
+
+    model.fault = queue
+    with pytest.raises(StillQueued):
+        kv.with_options(timeout=10.0).get(b"k")
+    assert len(model.calls) == 10 / waited_s

@@ -212,3 +212,29 @@ def test_on_real_stores_it_advances_while_one_is_cut_off(real_binaries, leave_lo
         assert db.safe_timestamp() < locked_ts
         snapshot = db.snapshot(db.safe_timestamp(), stale_read=True)
         assert (snapshot.get(b"a"), snapshot.get(b"b")) == (b"1", None)
+
+
+def test_only_real_timestamps_count():
+    assert safe_ts.lowest([0, 1, 7]) == 1
+    assert safe_ts.lowest([0, 2**64 - 1]) == 0
+
+
+def test_it_waits_for_the_first_one_and_then_asks_once_a_second_despite_failures(monkeypatch):
+    reported = dict.fromkeys((1, 2, 3), 0)
+
+    async def test(db, fleet, asked):
+        rt = db._backend.rt
+        began = rt.now()
+        rt.call_at(began + 0.5, lambda: reported.update({1: 10}))
+        assert await db.safe_timestamp() == await db.safe_timestamp() == 10
+        assert rt.now() - began < 1
+        asked.clear()
+        reported[1] = 0
+        await wait(db, 3.5)
+        assert asked.count(1) == 3
+        assert await db.safe_timestamp() == 10
+        await wait(db, 3)
+        with pytest.raises(pytikv.DeadlineExceeded, match="no store has"):
+            await db.with_options(timeout=0.3).safe_timestamp()
+
+    simulate(test, monkeypatch, reported)

@@ -14,6 +14,7 @@ from pytikv.client.txn.admin.gc import GcReport
 from pytikv.client.txn.backend import GcState
 from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.client.txn.key_batches import send_to_key
+from pytikv.client.txn.reads.visibility import Visibility
 from pytikv.client.txn.writes.committer import Committer
 from pytikv.errors import ClientClosed, ConnectionFailed, SnapshotTooOld, TikvError
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
@@ -21,6 +22,7 @@ from pytikv.server.config import ServeConfig
 from pytikv.server.pd import services
 from pytikv.server.serve import Server
 from pytikv.testing.sim import SimRuntime, World
+from tests.support.txn_world import error_of, simulated
 
 PD = "pd:2379"
 
@@ -295,3 +297,65 @@ def test_a_transaction_from_before_the_safe_point_commits_nothing(options: dict[
         assert db.snapshot().get(b"k") is None
         # This succeeds only if no lock was left.
         db.run(lambda txn: txn.put(b"k", b"3"), pessimistic=True)
+
+
+def embedded_at(node, **options):
+    return pytikv.AsyncTransactionClient._open(node.rt, "embedded://:memory:", options)
+
+
+@simulated
+async def test_the_target_is_the_present_minus_a_life_time_of_up_to_ten_years(node):
+    ten_years = 3650 * 86_400
+    async with await embedded_at(node) as db:
+        for seconds, arguments in ((ten_years, [ten_years]), (600, []), (100, [100])):
+            now, report = await db.current_timestamp(), await db.gc(*arguments)
+            assert now.physical_ms - report.target.physical_ms == pytest.approx(seconds * 1000, abs=50)
+            assert report in {GcReport(report.target, report.target, "", 1, 0)}
+        with pytest.raises(pytikv.InvalidArgument, match="life_time"):
+            await db.gc(ten_years + 1)
+
+
+@simulated
+async def test_a_call_without_time_to_wait_says_when_to_come_back(node):
+    async with await embedded_at(node) as db:
+        Visibility.of(db._backend).notice_s = 100.0
+        first = await db.gc(0, timeout=1)
+        await node.rt.sleep(60)
+        second = await db.gc(0, timeout=1)
+        assert second.blocker.endswith(f"safe point {int(first.target)} yet: call again in 40 s")
+        assert (second.safe_point, second.regions, second.resolved_locks) == (0, 0, 0)
+        began = node.rt.now()
+        assert (await db.gc(0, timeout=50)).safe_point == first.target
+        assert node.rt.now() - began == pytest.approx(40, abs=0.1)
+
+
+@simulated
+async def test_regular_collections_go_on_after_a_failure_and_mention_a_barrier(node, caplog):
+    async def fail_once(deadline):
+        del db._backend.gc_state
+        raise pytikv.ConnectionFailed("PD is down")
+
+    caplog.set_level("INFO", "pytikv")
+    async with await embedded_at(node, gc_interval=1000) as db:
+        await db.set_gc_barrier("report", await db.current_timestamp(), 2500)
+        db._backend.gc_state = fail_once
+        await node.rt.sleep(3500)
+    assert [(one.levelname, one.message) for one in caplog.records if "garbage" in one.message] == [
+        ("WARNING", "garbage collection failed and will be retried in 1000 s: PD is down"),
+        ("INFO", "garbage collection is held back by report"),
+    ]
+
+
+@simulated
+async def test_the_lowest_and_highest_timestamps_of_administration(node):
+    async with await embedded_at(node) as db:
+        assert await db.list_locks(max_ts=0) == await db.list_locks(max_ts=2**64 - 1) == []
+        await db.set_gc_barrier("last", 2**64 - 2, 1)
+        for call in (db.list_locks(max_ts=-1), db.list_locks(limit=0), db.set_gc_barrier("beyond", 2**64 - 1, 1)):
+            assert " must be " in str(await error_of(call))
+
+
+def test_raw_data_in_api_v1_needs_no_collection():
+    with pytikv.RawClient.connect("embedded://:memory:?api_version=1") as kv:
+        report = kv.gc()
+    assert (report.safe_point, report.target, report.regions, report.resolved_locks) == (0, 0, 0, 0)

@@ -8,7 +8,12 @@ from typing import Any
 import pytest
 
 import pytikv
+from pytikv.client.txn.admin import mvcc, ranges, split
+from pytikv.client.txn.admin.locks import list_locks
+from pytikv.client.txn.admin.range_task import Progress
+from pytikv.client.txn.scattering import scatter_one
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
+from tests.support.txn_world import Fault, error_of, simulated
 
 
 @pytest.fixture
@@ -78,3 +83,112 @@ def test_pd_may_not_know_a_new_region_yet(place: Any, db: pytikv.TransactionClie
     backend.scatter_region = refuse_twice
     assert db.split([b"m"], scatter=True, wait=True) != [] or not place.has_regions
     assert next(refusals, None) is None or not place.has_regions
+
+
+@pytest.mark.parametrize(("seconds", "is_done"), [(0, True), (3, True), (60, False)])
+@simulated
+async def test_scattering_is_waited_for_within_the_time_of_a_call(node, seconds, is_done):
+    async def is_scattered(region_id, deadline):
+        return region_id == 1 or node.rt.now() >= began + seconds
+
+    node.is_scattered, began = is_scattered, node.rt.now()
+    await split.scatter(node, [1, 2], wait=False)
+    assert node.rt.now() == began
+    if is_done:
+        await split.scatter(node, [1, 2], wait=True)
+        assert seconds <= node.rt.now() - began <= seconds * 1.05
+    else:
+        assert "still scattering 1 of 2" in str(await error_of(split.scatter(node, [1, 2], wait=True)))
+        assert 9.8 < node.rt.now() - began <= 10
+
+
+@pytest.mark.parametrize(("text", "seconds"), [("region not found", 2), ("empty region", 2), ("no", 0)])
+@simulated
+async def test_only_an_unknown_region_is_offered_to_pd_again(node, caplog, text, seconds):
+    async def scatter_region(region_id, deadline):
+        if region_id == 1:
+            raise pytikv.ServerError(text)
+        return region_id != 2
+
+    node.scatter_region = scatter_region
+    for call in (scatter_one(node, 1, node.rt.now() + 10), split.scatter(node, [1, 2, 3, 4], wait=False)):
+        began = node.rt.now()
+        error = await error_of(call)
+        assert seconds - 0.15 < node.rt.now() - began <= seconds
+    assert "refused to scatter 1 of 4" in str(error)
+    assert "PD leaves 1 of 4" in caplog.text
+
+
+@simulated
+async def test_a_split_sends_a_limited_number_of_keys_in_a_request(node, monkeypatch):
+    monkeypatch.setattr(split, "KEYS_A_REQUEST", 2)
+    await split.split(node, [node.codec.encode_key(key) for key in (b"a", b"b", b"c")])
+    assert {len(one.split_keys) for one in node.requests("SplitRegion")} == {1, 2}
+    node.known = list(node.store.places)
+    node.respond("SplitRegion", kvrpcpb.SplitRegionResponse(errors=[{"abort": "first"}, {"abort": "second"}]))
+    assert str(await error_of(split.split(node, [node.codec.encode_key(b"d")]))) == "first"
+
+
+@simulated
+async def test_destroying_a_range_names_the_stores_that_failed(node):
+    async def send_to_all_stores(rpc, request, call):
+        assert call.backoffer.deadline - node.rt.now() == pytest.approx(5 * 60, abs=0.1)
+        response = kvrpcpb.UnsafeDestroyRangeResponse
+        return [("one", response()), ("two", response(error="full")), ("three", pytikv.ConnectionFailed("down"))]
+
+    node.send_to_all_stores = send_to_all_stores
+    with pytest.raises(pytikv.ServerError, match=r"2 of 3 stores .*\(two: full; three: down\)") as caught:
+        await ranges.unsafe_destroy_range(node, b"a", b"b")
+    assert (caught.value.outcome, caught.value.retryable) == (pytikv.Outcome.UNDETERMINED, True)
+
+
+@simulated
+async def test_removing_an_empty_range_sends_nothing(node):
+    for remove in (ranges.delete_range, ranges.unsafe_destroy_range):
+        await remove(node, b"a", b"a")
+    assert not node.steps
+
+
+@simulated
+async def test_a_range_delete_fails_only_if_its_followers_cannot_be_stopped_beforehand(node):
+    node.faults = [Fault("KvScan", "drop request")]
+    assert (await error_of(ranges.delete_range(node, b"a", b""))).outcome is pytikv.Outcome.NOT_APPLIED
+    node.steps, node.faults = [], [Fault("KvScan", "fail", 1)]
+    told = []
+    await ranges.delete_range(node, b"a", b"b", on_progress=told.append)
+    assert [name for name in node.names() if name != "timestamp"] == ["KvScan", "KvDeleteRange", "KvScan"]
+    assert told[-1] == Progress(regions=1, items=0, position=None)
+
+
+@simulated
+async def test_mvcc_joins_records_and_values_and_lists_the_rest_newest_first(node):
+    writes = [{"start_ts": 1, "commit_ts": 2, "has_gc_fence": True, "gc_fence": 4}, {"type": "Del", "commit_ts": 4}]
+    values = [{"start_ts": ts, "value": b"at %d" % ts} for ts in (1, 5, 6, 9)]
+    info = kvrpcpb.MvccInfo(lock={"start_ts": 9}, writes=writes, values=values)
+    node.respond("MvccGetByKey", kvrpcpb.MvccGetByKeyResponse(info=info))
+    found = await mvcc.mvcc_by_key(node, b"k")
+    assert [(one.value, one.gc_fence) for one in found.versions] == [(None, None), (b"at 1", 4)]
+    assert (found.lock.value, found.orphans) == (b"at 9", (6, 5))
+    node.respond("MvccGetByKey", kvrpcpb.MvccGetByKeyResponse(info=info))
+    assert await mvcc.mvcc_by_key(node, b"k") in {found}
+
+
+@simulated
+async def test_refusals_of_inspections_are_raised(node):
+    node.respond("MvccGetByKey", kvrpcpb.MvccGetByKeyResponse(error="no"))
+    node.respond("MvccGetByStartTs", kvrpcpb.MvccGetByStartTsResponse(error="no"))
+    node.respond("KvScanLock", kvrpcpb.ScanLockResponse(error={"abort": "no"}))
+    for call in (mvcc.mvcc_by_key(node, b"k"), mvcc.mvcc_by_start_ts(node, 1), list_locks(node, b"", b"", None, None)):
+        assert str(await error_of(call)) == "no"
+
+
+@pytest.mark.parametrize(("limit", "pages"), [(2, 1), (3, 2), (None, 3)])
+@simulated
+async def test_locks_are_listed_only_until_the_limit_is_reached(node, monkeypatch, limit, pages):
+    monkeypatch.setattr("pytikv.client.txn.admin.locks.PAGE", 2)
+    keys = [b"a", b"b", b"c", b"d"]
+    async with node.begin(pessimistic=True) as txn:
+        await txn.lock_keys(keys)
+        found = await list_locks(node, *node.codec.encode_range(b"", b""), None, limit)
+    assert [lock.key for lock in found] == keys[:limit]
+    assert len(node.requests("KvScanLock")) == pages

@@ -165,3 +165,18 @@ def test_statuses_that_may_change_are_not_cached() -> None:
     cache.put(1, TxnStatus.final(0))
     with pytest.raises(ServerError, match="rolled back"):
         cache.put(1, TxnStatus.final(MAX_TIMESTAMP))
+
+
+def test_secondaries_may_be_committed_exactly_at_the_min_commit_ts() -> None:
+    check = SecondaryCheck(5, 20)
+    check.take([], 1, 20)
+    check.take([async_lock(b"a", 20)], 2, 20)
+    assert (check.commit_ts, check.keys) == (20, [b"a"])
+
+
+@pytest.mark.parametrize("response", [{"commit_version": 9}, {}, {"action": "TTLExpirePessimisticRollback"}])
+def test_only_the_store_s_own_response_shows_that_the_primary_is_unlocked(response) -> None:
+    (group,) = group_locks(kvrpcpb.LockInfo(key=key, primary_lock=b"p") for key in (b"p", b"k"))
+    status = status_of(kvrpcpb.CheckTxnStatusResponse(**response))
+    assert group.left(status) == [b"k"]
+    assert group.left(TxnStatus.final(status.commit_ts)) == [b"p", b"k"]

@@ -7,7 +7,9 @@ from typing import Any
 import pytest
 
 from pytikv.client.txn.background import Background
+from pytikv.client.txn.locks.decisions import LITE_BELOW_KEYS
 from pytikv.client.txn.locks.removal import TOGETHER
+from pytikv.client.txn.writes.prewrite import settle_locks
 from pytikv.errors import ConnectionFailed, KeyLocked, Outcome, ServerError
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
 from pytikv.types import MAX_TIMESTAMP
@@ -578,3 +580,82 @@ def test_gc_reports_a_changed_region_to_the_caller(world: Any, store: Any) -> No
 
 def test_one_resolver_for_a_connect(store: Any) -> None:
     assert store.resolver() is store.resolver()
+
+
+def test_the_wait_ends_when_the_first_lock_expires(world: Any, store: Any) -> None:
+    async def body() -> None:
+        ages = {b"a": 1000, b"b": 2500}
+        locks = [store.lock(key, store.now_ts(ago_ms=age), primary=key, min_commit_ts=0) for key, age in ages.items()]
+        found = await store.resolver().resolve_for_read(locks, store.now_ts(), store.call())
+        assert found == ((), (), pytest.approx(500, abs=2))
+        assert await store.resolver().resolve_for_write(locks, 0, store.call()) == pytest.approx(500, abs=2)
+
+    world.run(body())
+
+
+def test_after_three_checks_of_a_missing_primary_the_caller_asks_again_soon(world: Any, store: Any) -> None:
+    async def body() -> None:
+        lock, call = store.lock(b"k", store.now_ts(ago_ms=100)), store.call()
+        assert await store.resolver().resolve_for_write([lock], 0, call) == 1
+        assert store.names() == ["KvCheckTxnStatus"] * 3
+        # The call remembers its checks, so that its waits go on growing.
+        assert await store.resolver().resolve_for_read([lock], store.now_ts(), call) == ((), (), 1)
+        assert len(store.calls) == 4
+
+    world.run(body())
+
+
+@pytest.mark.parametrize("response", [{"lock_ttl": 5}, {"error": {"txn_not_found": {}}}])
+def test_gc_stops_if_a_store_does_not_end_a_transaction(world: Any, store: Any, response: Any) -> None:
+    async def body() -> None:
+        lock = store.lock(b"k", store.now_ts())
+        store.fault = lambda *_: kvrpcpb.CheckTxnStatusResponse(**response)
+        with pytest.raises(ServerError, match="did not end transaction"):
+            await store.resolver().resolve_for_gc([lock], store.places[0], store.call())
+
+    world.run(body())
+
+
+@pytest.mark.parametrize("fell_back", [False, True])
+def test_gc_commits_an_async_commit_unless_it_fell_back(world: Any, store: Any, fell_back: bool) -> None:
+    async def body() -> None:
+        start_ts = store.now_ts()
+        lock = store.lock(b"p", start_ts, use_async_commit=True, secondaries=[b"k"])
+        store.lock(b"k", start_ts, use_async_commit=not fell_back)
+        await store.resolver().resolve_for_gc([lock], store.places[0], store.call())
+        assert store.records[b"k", start_ts] == (0 if fell_back else start_ts + 1)
+        assert not any(check.caller_start_ts for check in store.requests("KvCheckTxnStatus"))
+
+    world.run(body())
+
+
+@pytest.mark.parametrize(("size", "left"), [(LITE_BELOW_KEYS - 1, [b"k"]), (LITE_BELOW_KEYS, [])])
+def test_the_primary_of_a_large_transaction_clears_its_region(world: Any, store: Any, size: int, left: Any) -> None:
+    async def body() -> None:
+        start_ts = store.now_ts(ago_ms=10_000)
+        store.lock(b"k", start_ts)
+        await store.resolver().resolve_for_write([store.lock(b"p", start_ts, txn_size=size)], 0, store.call())
+        assert list(store.locks) == left
+
+    world.run(body())
+
+
+@pytest.mark.parametrize("who", ["reader", "watch", "gc", "writer"])
+def test_only_a_writer_removes_other_pessimistic_locks_and_does_so_later(world: Any, store: Any, who: str) -> None:
+    async def body() -> None:
+        start_ts, resolver = store.now_ts(ago_ms=10_000), store.resolver()
+        lock, _ = (store.lock(key, start_ts, **PESSIMISTIC) for key in (b"a", b"b"))
+        if who == "reader":
+            assert await resolver.resolve_for_read([lock], store.now_ts(), store.call()) == ((), (), 0)
+        elif who == "watch":
+            await resolver.resolve_for_write([lock], 0, store.call())
+        elif who == "gc":
+            await resolver.resolve_for_gc([lock], store.places[0], store.call())
+        else:
+            errors = [kvrpcpb.KeyError(locked=lock)]
+            await settle_locks(store, errors, store.now_ts(), store.call(), may_wait_for_younger=False)
+        assert list(store.locks) == [b"b"]
+        await settled(store)
+        assert list(store.locks) == ([] if who == "writer" else [b"b"])
+
+    world.run(body())

@@ -15,6 +15,7 @@ from pytikv.client.regions.stores import StoreCache
 from pytikv.client.requests.by_region import Piece
 from pytikv.client.requests.cluster import Cluster
 from pytikv.client.requests.sender import RegionStale
+from pytikv.client.resilience.guard import Refused
 from pytikv.client.txn.backend import DEFAULT_CONTEXT, GcState, RequestContext
 from pytikv.client.txn.options import ReadOptions
 from pytikv.client.txn.pd_gc import PdGc
@@ -741,3 +742,105 @@ def test_scattering(operator: Any, is_done: bool) -> None:
     gc = PdGc(pd, NULL_KEYSPACE_ID)
     run(gc.scatter_region(7, 9.0))
     assert run(gc.is_scattered(7, 9.0)) is is_done
+
+
+@pytest.mark.parametrize(("percentage", "is_accepted"), [(0, False), (100, True)])
+def test_pd_may_decline_to_scatter(percentage: int, is_accepted: bool) -> None:
+    pd: Any = Pd()
+    pd.ScatterRegion = lambda request: pdpb.ScatterRegionResponse(finished_percentage=percentage)
+    assert run(PdGc(pd, NULL_KEYSPACE_ID).scatter_region(7, 9.0)) is is_accepted
+
+
+def refuse_after_a_collection(pd: Pd, method: str, safe_point: int) -> None:
+    """Let another collector reach a safe point just before a request, which PD then refuses."""
+
+    def refuse(request: Any) -> None:
+        pd.txn = pd.gc = safe_point
+        raise ServerError("PD refused")
+
+    setattr(pd, method, refuse)
+
+
+@pytest.mark.parametrize("kind", ["txn", "gc"])
+def test_a_refusal_is_no_error_if_another_collector_has_reached_the_target(kind: str) -> None:
+    pd, method = Pd(), {"txn": "AdvanceTxnSafePoint", "gc": "AdvanceGCSafePoint"}[kind]
+    advance = getattr(PdGc(pd, NULL_KEYSPACE_ID), f"advance_{kind}_safe_point")
+    refuse_after_a_collection(pd, method, 139)
+    with pytest.raises(ServerError):
+        run(advance(140, 9.0))
+    refuse_after_a_collection(pd, method, 140)
+    assert getattr(run(advance(140, 9.0)), f"{kind}_safe_point") == 140
+    # A safe point that is at its target needs no request, and nothing holds it back.
+    pd.etcd["/tidb/server/info/1"] = b"1", 1
+    assert run(advance(140, 9.0)) == GcState(140, 140)
+    assert pd.names().count(method) == 2
+
+
+@pytest.mark.parametrize(("reached", "error"), [(140, ServerError), (141, InvalidArgument)])
+def test_a_refused_barrier_is_too_late_only_if_a_collector_has_passed_it(reached: int, error: Any) -> None:
+    pd = Pd()
+    refuse_after_a_collection(pd, "SetGCBarrier", reached)
+    with pytest.raises(error):
+        run(PdGc(pd, NULL_KEYSPACE_ID).set_barrier("backup", 140, 60, 9.0))
+
+
+@pytest.mark.parametrize(
+    ("name", "ts", "ttl", "state", "requests"),
+    [
+        ("b", 130, 1, GcState(130, 50, "the barrier 'b' at 130 in keyspace 5"), 2),
+        ("b", 100, 1, GcState(100, 50, "the barrier 'b' at 100 in keyspace 5"), 0),
+        ("b", 140, 1, GcState(140, 50), 2),
+        ("b", 130, 0, GcState(140, 50), 2),
+        ("gc_worker", 130, 1, GcState(140, 50), 2),
+    ],
+)
+def test_only_living_barriers_of_a_keyspace_hold_the_cluster_back(name, ts, ttl, state, requests) -> None:
+    pd: Any = Pd()
+    own = pdpb.GCState(keyspace_scope={"keyspace_id": 5}, is_keyspace_level_gc=True, txn_safe_point=100)
+    own.gc_barriers.add(barrier_id=name, barrier_ts=ts, ttl_seconds=ttl)
+    pd.GetAllKeyspacesGCStates = lambda request: pdpb.GetAllKeyspacesGCStatesResponse(gc_states=[own])
+    assert run(PdGc(pd, NULL_KEYSPACE_ID).advance_txn_safe_point(140, 9.0)) == state
+    assert pd.names().count("AdvanceTxnSafePoint") == requests
+
+
+def test_a_barrier_that_a_keyspace_has_just_got_holds_the_cluster_back() -> None:
+    assert run(PdGc(Pd(own=True), NULL_KEYSPACE_ID).advance_gc_safe_point(160, 9.0)) == GcState(
+        150, 150, "a barrier in keyspace 5"
+    )
+
+
+def test_a_barrier_of_a_separate_keyspace_is_set_and_deleted_for_the_cluster_too() -> None:
+    pd = Pd(own=True)
+    run(PdGc(pd, 5).set_barrier("b", 140, 60, 9.0))
+    run(PdGc(pd, 5).delete_barrier("b", 9.0))
+    sent = [(one.keyspace_scope.keyspace_id, one.barrier_id) for name, one in pd.calls if "Barrier" in name]
+    assert sent == [(5, "b"), (0, "keyspace-5-b")] * 2
+
+
+def test_an_old_pd_without_a_collection_has_no_safe_point_and_keeps_the_first_for_ever() -> None:
+    pd = Pd(old=True)
+    pd.gc = 0
+    assert run(PdGc(pd, NULL_KEYSPACE_ID).state(9.0)) == GcState(0, 0)
+    run(PdGc(pd, NULL_KEYSPACE_ID).advance_txn_safe_point(140, 9.0))
+    # PD refuses any other TTL for `gc_worker`.
+    assert [request.TTL for name, request in pd.calls if name == "UpdateServiceGCSafePoint"] == [2**63 - 1]
+
+
+@pytest.mark.parametrize(
+    ("failure", "repeats", "kind", "outcome"),
+    [
+        (ConnectionFailed("refused"), True, ConnectionFailed, Outcome.NOT_APPLIED),
+        (Refused(pytikv.Overloaded("full")), True, pytikv.Overloaded, Outcome.NOT_APPLIED),
+        (RpcError(Status.UNAVAILABLE, "x", not_processed=True), False, ConnectionFailed, Outcome.NOT_APPLIED),
+        (RpcError(Status.UNAVAILABLE, "x"), True, ConnectionFailed, Outcome.UNDETERMINED),
+        (RpcError(Status.UNAVAILABLE, "x"), False, ConnectionFailed, Outcome.UNDETERMINED),
+        (RpcError(Status.DEADLINE_EXCEEDED, "x"), False, DeadlineExceeded, Outcome.UNDETERMINED),
+    ],
+)
+def test_the_outcome_of_a_request_to_a_store_that_keeps_failing(make, failure, repeats, kind, outcome) -> None:
+    model, backend = make(stores=1, retry_lost_writes=repeats, timeout=1.0)
+    model.fault = lambda *_: failure
+    request = kvrpcpb.UnsafeDestroyRangeRequest(start_key=b"a", end_key=b"b")
+    ((_, error),) = model.rt.run(backend.send_to_all_stores(rpcs.UNSAFE_DESTROY_RANGE, request, backend.call()))
+    assert (type(error), error.outcome) == (kind, outcome)
+    assert model.calls[0][2].context.max_execution_duration_ms == 1000

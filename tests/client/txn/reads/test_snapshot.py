@@ -610,3 +610,39 @@ def test_reads_without_new_safe_points(world: Any, store: Any, failing: Any) -> 
         assert await store.reader().get(b"k") == b"1"
 
     world.run(body())
+
+
+@pytest.mark.parametrize(("spare", "requests"), [(0, 2), (-1, 3)])
+def test_the_cache_counts_keys_values_and_entries(world, store, monkeypatch, spare, requests):
+    monkeypatch.setattr(snapshot_reader, "CACHE_BYTES", 3 + 10 + 3 * snapshot_reader._ENTRY_BYTES + spare)
+
+    async def body():
+        store.commit(a=b"12345", b=b"12345")
+        reader = store.reader()
+        for _ in range(2):
+            assert await reader.get(b"a") == b"12345"
+            assert await reader.batch_get([b"b", b"c"]) == {b"b": b"12345"}
+        assert sum("Get" in name for name in store.names()) == requests
+
+    world.run(body())
+
+
+@pytest.mark.parametrize(("ago_ms", "waited_s"), [(10_000, 0), (2998, 0.002)])
+def test_a_read_waits_no_longer_than_the_lock_lives(world, store, ago_ms, waited_s):
+    async def body():
+        lock = store.lock(b"p", store.now_ts(ago_ms=ago_ms), min_commit_ts=0)
+        reader, call = store.reader(), store.call()
+        await reader.resolve([lock], call, reader.context)
+        assert call.backoffer.total_slept_s == pytest.approx(waited_s, rel=0.6)
+
+    world.run(body())
+
+
+def test_a_read_pauses_if_it_meets_a_lock_again_that_it_has_resolved(world, store):
+    async def body():
+        lock, reader, call = store.lock(b"p", store.now_ts()), store.reader(), store.call()
+        for _ in range(2):
+            await reader.resolve([lock], call, reader.context)
+        assert 0 < call.backoffer.total_slept_s < 0.005
+
+    world.run(body())
