@@ -7,9 +7,8 @@ listen. Source: grpc/grpc-proto grpc/health/v1/health.proto.
 
 from __future__ import annotations
 
-from google.protobuf.message import DecodeError
-
 from pytikv.proto import health_pb2 as health
+from pytikv.server.requests import decode
 from pytikv.wire.errors import RpcError, Status
 from pytikv.wire.server import CallInfo, Route, ServerStream, StreamHandler, Streaming, Unary
 
@@ -20,16 +19,9 @@ def health_routes() -> dict[bytes, Route]:
 
 
 def _check(request: bytes, info: CallInfo) -> bytes:
-    if _service(request):
+    if decode(health.HealthCheckRequest, request).service:
         raise RpcError(Status.NOT_FOUND, "unknown service")
     return health.HealthCheckResponse(status=health.HealthCheckResponse.SERVING).SerializeToString()
-
-
-def _service(request: bytes) -> str:
-    try:
-        return health.HealthCheckRequest.FromString(request).service
-    except DecodeError:
-        raise RpcError(Status.INTERNAL, "the request is not a HealthCheckRequest") from None
 
 
 class _Watch(StreamHandler):
@@ -37,6 +29,6 @@ class _Watch(StreamHandler):
         self._stream = stream
 
     def on_message(self, message: bytes) -> None:
-        known = not _service(message)
+        known = not decode(health.HealthCheckRequest, message).service
         status = health.HealthCheckResponse.SERVING if known else health.HealthCheckResponse.SERVICE_UNKNOWN
         self._stream.send(health.HealthCheckResponse(status=status).SerializeToString())

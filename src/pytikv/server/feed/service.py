@@ -12,7 +12,7 @@ from pytikv.proto import cdcpb_pb2 as cdcpb
 from pytikv.rt.interface import Runtime
 from pytikv.server.feed.stream import FeedSource, FeedStream
 from pytikv.server.feed.subscription import has_bounds
-from pytikv.server.services.requests import decode, encode
+from pytikv.server.requests import decode, encode
 from pytikv.wire.errors import RpcError, Status
 from pytikv.wire.server import Route, ServerStream, StreamHandler, Streaming
 

@@ -21,7 +21,7 @@ from pytikv.proto import metapb_pb2 as metapb
 from pytikv.proto import pdpb_pb2 as pdpb
 from pytikv.rt.interface import Future, Runtime
 from pytikv.rt.locks import mutex
-from pytikv.server.pd.route_maker import check_cluster, decode
+from pytikv.server.pd.route_maker import check_cluster
 from pytikv.server.pd.scheduling.cluster_view import SHUFFLE_LEADERS
 from pytikv.server.pd.scheduling.orders import Order, Step
 from pytikv.server.pd.scheduling.replicas import Wish
@@ -29,6 +29,7 @@ from pytikv.server.pd.scheduling.scheduler import Scheduler
 from pytikv.server.pd.server import PdServer
 from pytikv.server.pd.settings import Settings, Tuning
 from pytikv.server.pd.state.regions import RegionInfo
+from pytikv.server.requests import decode
 from pytikv.wire.server import ServerStream, StreamHandler
 
 ROUND_S: Final = 0.5

@@ -11,10 +11,11 @@ from typing import Final
 
 from pytikv.proto import pdpb_pb2 as pdpb
 from pytikv.rt.interface import Runtime
-from pytikv.server.pd.route_maker import RouteMaker, decode
+from pytikv.server.pd.route_maker import RouteMaker
 from pytikv.server.pd.server import PdServer
 from pytikv.server.pd.state.meta_values import MAX_VALUE, Change
 from pytikv.server.pd.value_watch import ValueWatch
+from pytikv.server.requests import decode
 from pytikv.wire.errors import RpcError, Status
 
 _PATH: Final = b"/global/config/"

@@ -13,10 +13,11 @@ from collections.abc import Sequence
 from pytikv.proto import meta_storagepb_pb2 as metastorage
 from pytikv.rt.interface import Runtime
 from pytikv.server.pd.errors import PdError
-from pytikv.server.pd.route_maker import RouteMaker, decode
+from pytikv.server.pd.route_maker import RouteMaker
 from pytikv.server.pd.server import PdServer
 from pytikv.server.pd.state.meta_values import MAX_VALUE, Change
 from pytikv.server.pd.value_watch import ValueWatch
+from pytikv.server.requests import decode
 
 
 def add_meta_routes(maker: RouteMaker, rt: Runtime, pd: PdServer) -> None:

@@ -8,27 +8,19 @@ from __future__ import annotations
 
 import inspect
 from collections.abc import Awaitable, Callable
-from typing import Any, TypeVar, get_type_hints
+from typing import Any, get_type_hints
 
-from google.protobuf.message import DecodeError, Message
+from google.protobuf.message import Message
 
 from pytikv.proto import pdpb_pb2 as pdpb
 from pytikv.rt.interface import Runtime
 from pytikv.server.pd.errors import PdError
 from pytikv.server.pd.server import PdServer
+from pytikv.server.requests import decode, replying
 from pytikv.wire.errors import RpcError, Status
 from pytikv.wire.server import CallInfo, Route, ServerStream, StreamHandler, Streaming, Unary
 
-M = TypeVar("M", bound=Message)
 _Serve = Callable[[Any], Any]
-
-
-def decode(message_type: type[M], data: bytes) -> M:
-    """Decode a request. Raises RpcError INTERNAL if it is malformed, as gRPC servers do."""
-    try:
-        return message_type.FromString(data)
-    except DecodeError:
-        raise RpcError(Status.INTERNAL, f"the request is not a {message_type.DESCRIPTOR.name}") from None
 
 
 def check_cluster(pd: PdServer, header: pdpb.RequestHeader) -> None:
@@ -101,7 +93,7 @@ class RouteMaker:
 
         def add(serve: _Serve) -> None:
             request_type = get_type_hints(serve)["request"]
-            self.stream(method, lambda stream: _Replies(request_type, serve, stream))
+            self.routes[f"/{method}".encode()] = replying(request_type, serve)
 
         return add
 
@@ -130,16 +122,3 @@ class RouteMaker:
         response.header.error.type = error.type
         response.header.error.message = error.message
         return self._pack(response)
-
-
-class _Replies(StreamHandler):
-    def __init__(self, request_type: type[Message], serve: _Serve, stream: ServerStream) -> None:
-        self._request_type = request_type
-        self._serve = serve
-        self._stream = stream
-
-    def on_message(self, message: bytes) -> None:
-        self._stream.send(self._serve(decode(self._request_type, message)).SerializeToString())
-
-    def on_half_close(self) -> None:
-        self._stream.finish()

@@ -22,15 +22,15 @@ from pytikv.server.mvcc.errors import DeadlockError
 from pytikv.server.pd_client import CALL_ERRORS
 from pytikv.server.raftstore.store import RaftStore
 from pytikv.server.raftstore.transport import Transport
+from pytikv.server.requests import replying
 from pytikv.server.services.lock_waits import LockWaits
-from pytikv.server.services.requests import decode
 from pytikv.server.storage.deadlock import Detector
 from pytikv.server.storage.lock_waiting import MAX_WAIT_S, Deadlocked, WaiterState
 from pytikv.server.storage.txn_waits import Done, Waiting
 from pytikv.wire.calls import ClientStream
 from pytikv.wire.channel import ClientChannel
 from pytikv.wire.errors import RpcError, Status
-from pytikv.wire.server import Route, ServerStream, StreamHandler, Streaming
+from pytikv.wire.server import Route
 
 _DETECT: Final = b"/deadlock.Deadlock/Detect"
 _REPEAT_S: Final = 0.25
@@ -191,25 +191,12 @@ class ClusterWaits(LockWaits):
             self._deadlocks.end(waiting)
 
 
-class _Detection(StreamHandler):
-    """The receiving end of a stream of waits."""
-
-    def __init__(self, deadlocks: Deadlocks, stream: ServerStream) -> None:
-        self._deadlocks, self._stream = deadlocks, stream
-
-    def on_message(self, message: bytes) -> None:
-        if not self._deadlocks.is_detector():
-            self._stream.finish(Status.FAILED_PRECONDITION, "this store does not lead the first region")
-            return
-        request = decode(deadlockpb.DeadlockRequest, message)
-        response = self._deadlocks.detect(request)
-        if response is not None:
-            self._stream.send(response.SerializeToString())
-
-    def on_half_close(self) -> None:
-        self._stream.finish()
-
-
 def deadlock_routes(deadlocks: Deadlocks) -> dict[bytes, Route]:
     """Return the route by which other stores report their waits."""
-    return {_DETECT: Streaming(lambda stream: _Detection(deadlocks, stream))}
+
+    def detect(request: deadlockpb.DeadlockRequest) -> deadlockpb.DeadlockResponse | None:
+        if not deadlocks.is_detector():
+            raise RpcError(Status.FAILED_PRECONDITION, "this store does not lead the first region")
+        return deadlocks.detect(request)
+
+    return {_DETECT: replying(deadlockpb.DeadlockRequest, detect)}

@@ -19,7 +19,7 @@ from pytikv.server.pd_client import CALL_ERRORS, PdClient
 from pytikv.server.raftstore.leaders import Leaders
 from pytikv.server.raftstore.store import RaftStore
 from pytikv.server.regions import overlaps
-from pytikv.server.services.requests import decode, encode
+from pytikv.server.requests import decode, encode
 from pytikv.server.storage.txn_storage import TxnStorage
 from pytikv.types import KeyRange
 

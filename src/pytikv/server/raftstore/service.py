@@ -20,10 +20,10 @@ from pytikv.server.raftstore.peer import Peer
 from pytikv.server.raftstore.serving import Serving
 from pytikv.server.raftstore.store import RaftStore
 from pytikv.server.raftstore.transport import Faults
+from pytikv.server.requests import decode, encode
 from pytikv.server.services.errors import region_error_body
 from pytikv.server.services.interface import Gate
 from pytikv.server.services.kv_service import KvService
-from pytikv.server.services.requests import decode, encode
 from pytikv.server.services.results import Durable, Result, Unfinished
 from pytikv.server.services.txn import DETAILS
 from pytikv.server.storage.api_version import ApiVersion

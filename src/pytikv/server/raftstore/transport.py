@@ -25,7 +25,7 @@ from pytikv.rt.tls import TlsContext
 from pytikv.server.pd_client import CALL_ERRORS
 from pytikv.server.raftstore.snapshots import Arrival
 from pytikv.server.raftstore.store import RaftStore
-from pytikv.server.services.requests import decode
+from pytikv.server.requests import replying
 from pytikv.wire.channel import ClientChannel
 from pytikv.wire.errors import RpcError, Status
 from pytikv.wire.server import Route, ServerStream, StreamHandler, Streaming
@@ -210,25 +210,6 @@ class Transport:
             link.close()
 
 
-class _Messages(StreamHandler):
-    """The receiving end of BatchRaft."""
-
-    def __init__(self, receiver: RaftStore, faults: Faults, stream: ServerStream) -> None:
-        self._receiver, self._faults, self._stream = receiver, faults, stream
-
-    def on_message(self, message: bytes) -> None:
-        batch = decode(tikvpb.BatchRaftMessage, message)
-        for each in batch.msgs:
-            # A refusal makes the sender ask PD for the right address.
-            if each.to_peer.store_id not in (0, self._receiver.store_id):
-                raise RpcError(Status.FAILED_PRECONDITION, f"this is not store {each.to_peer.store_id}")
-            if not self._faults.cuts(each.from_peer.store_id):
-                self._receiver.receive(each)
-
-    def on_half_close(self) -> None:
-        self._stream.finish()
-
-
 class _Snapshot(StreamHandler):
     """The receiving end of a snapshot. Stores its data, then passes on the message."""
 
@@ -268,7 +249,16 @@ class _Snapshot(StreamHandler):
 
 def raft_routes(receiver: RaftStore, faults: Faults) -> dict[bytes, Route]:
     """Return the routes for messages from other stores."""
+
+    def receive(batch: tikvpb.BatchRaftMessage) -> None:
+        for message in batch.msgs:
+            # A refusal makes the sender ask PD for the right address.
+            if message.to_peer.store_id not in (0, receiver.store_id):
+                raise RpcError(Status.FAILED_PRECONDITION, f"this is not store {message.to_peer.store_id}")
+            if not faults.cuts(message.from_peer.store_id):
+                receiver.receive(message)
+
     return {
-        _BATCH_RAFT: Streaming(lambda stream: _Messages(receiver, faults, stream)),
+        _BATCH_RAFT: replying(tikvpb.BatchRaftMessage, receive),
         _SNAPSHOT: Streaming(lambda stream: _Snapshot(receiver, faults, stream)),
     }

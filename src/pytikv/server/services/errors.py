@@ -17,7 +17,7 @@ from pytikv.errors import Outcome, StorageError
 from pytikv.proto import errorpb_pb2 as errorpb
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
 from pytikv.server.regions import RegionError
-from pytikv.server.services.requests import encode
+from pytikv.server.requests import encode
 from pytikv.server.storage.concurrency import InvalidMaxTsUpdate
 from pytikv.server.storage.errors import FatalRequest, RaftEntryTooLarge, StorageRefusal
 from pytikv.server.storage.request_cost import DEADLINE_REASON, DeadlineExceeded

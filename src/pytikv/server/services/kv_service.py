@@ -24,13 +24,13 @@ from pytikv.server.metrics.store import StoreMetrics
 from pytikv.server.mvcc.errors import MvccError
 from pytikv.server.mvcc.read_rules import SNAPSHOT, ReadRules
 from pytikv.server.regions import Claim, RegionError, overlaps
+from pytikv.server.requests import check_cluster, decode, encode
 from pytikv.server.services import hot_requests
 from pytikv.server.services.clock import ServiceClock
 from pytikv.server.services.errors import REFUSALS, refusal_body, region_error_of
 from pytikv.server.services.exec_details import FOUND_DETAILS, NOT_FOUND_DETAILS, VALUE_HEADS
 from pytikv.server.services.pending_writes import NothingPending, PendingWrites
 from pytikv.server.services.raw import RawCommands, count
-from pytikv.server.services.requests import check_cluster, decode, encode
 from pytikv.server.services.response_metrics import AnswerMetrics
 from pytikv.server.services.results import Blocking, Durable, Queued, Result
 from pytikv.server.services.txn import DETAILS, TxnCommands

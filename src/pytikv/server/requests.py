@@ -1,4 +1,4 @@
-"""Decode requests and encode responses.
+"""Decode the requests to PD and to stores, and encode responses.
 
 As in TiKV, a malformed request is INTERNAL, and another cluster's id INVALID_ARGUMENT. Both are RpcErrors, and nothing
 was executed. Source: TiKV src/server/service/kv.rs.
@@ -6,12 +6,14 @@ was executed. Source: TiKV src/server/service/kv.rs.
 
 from __future__ import annotations
 
-from typing import TypeVar
+from collections.abc import Callable
+from typing import Generic, TypeVar
 
 from google.protobuf.message import DecodeError, Message
 
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
 from pytikv.wire.errors import RpcError, Status
+from pytikv.wire.server import ServerStream, StreamHandler, Streaming
 
 M = TypeVar("M", bound=Message)
 
@@ -36,3 +38,26 @@ def check_cluster(cluster_id: int, context: kvrpcpb.Context) -> None:
     if context.cluster_id and context.cluster_id != cluster_id:
         text = "the cluster id of the request does not match the TiKV cluster"
         raise RpcError(Status.INVALID_ARGUMENT, text, not_processed=True)
+
+
+def replying(request_type: type[M], serve: Callable[[M], Message | None]) -> Streaming:
+    """Return a route that serves each message of a stream at once, until the client half-closes it.
+
+    `serve` returns the response, or None if there is none. It ends the call by raising RpcError.
+    """
+    return Streaming(lambda stream: _Replies(request_type, serve, stream))
+
+
+class _Replies(StreamHandler, Generic[M]):
+    def __init__(self, request_type: type[M], serve: Callable[[M], Message | None], stream: ServerStream) -> None:
+        self._request_type = request_type
+        self._serve = serve
+        self._stream = stream
+
+    def on_message(self, message: bytes) -> None:
+        response = self._serve(decode(self._request_type, message))
+        if response is not None:
+            self._stream.send(encode(response))
+
+    def on_half_close(self) -> None:
+        self._stream.finish()
