@@ -9,6 +9,7 @@ continue above all earlier timestamps.
 
 from __future__ import annotations
 
+import dataclasses
 import logging
 
 from pytikv.codec.address import split_address
@@ -22,7 +23,7 @@ from pytikv.server.metrics.pd import PdMetrics
 from pytikv.server.pd.config import PdProcessConfig, url_address
 from pytikv.server.pd.coordinator import Coordinator
 from pytikv.server.pd.http.api import PdApi
-from pytikv.server.pd.server import PdConfig, PdServer
+from pytikv.server.pd.server import PdServer
 from pytikv.server.pd.services import pd_routes
 from pytikv.server.pd.settings import Settings
 from pytikv.server.ports import open_port
@@ -63,14 +64,7 @@ class PdProcess(BaseServer[PdProcessConfig]):
         _log.info("PD %s of cluster %d on %s, data in %s", config.name, pd.cluster_id, self.urls[0], config.directory)
 
     def _open_pd(self, engine: Engine) -> PdServer:
-        config = PdConfig(
-            name=self.config.name,
-            client_urls=self.urls,
-            peer_urls=self.config.peer_urls,
-            data_dir=self.config.directory,
-            schedule=self.config.schedule,
-            keyspaces=self.config.keyspaces,
-        )
+        config = dataclasses.replace(self.config, client_urls=self.urls, data_dir=self.config.directory)
         return PdServer(EngineMeta(engine), config, time=self.rt.time, getrandbits=self.rt.rng.getrandbits)
 
     async def stop(self) -> None:

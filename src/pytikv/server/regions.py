@@ -25,7 +25,7 @@ import dataclasses
 import itertools
 from bisect import bisect_left, bisect_right
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from typing import Final, Protocol
+from typing import Final
 
 from pytikv.codec import memcomparable
 from pytikv.proto import errorpb_pb2 as errorpb
@@ -34,6 +34,7 @@ from pytikv.proto import metapb_pb2 as metapb
 from pytikv.rt.locks import mutex
 from pytikv.server.engine.interface import Engine
 from pytikv.server.engine.meta import EngineMeta
+from pytikv.server.pd.server import PdServer
 from pytikv.server.traffic import IDLE, Traffic
 from pytikv.types import KeyRange
 
@@ -52,18 +53,6 @@ class RegionError(Exception):
     def __init__(self, error: errorpb.Error) -> None:
         super().__init__(error.message)
         self.error = error
-
-
-class PdHandle(Protocol):
-    """The part of PD that a store's regions need (`pd.server.PdServer` in the same process)."""
-
-    def ask_batch_split(self, region: metapb.Region, count: int) -> list[tuple[int, list[int]]]:
-        """Return ids for `count` new regions and their peers."""
-        ...
-
-    def region_heartbeat(self, region: metapb.Region, leader: metapb.Peer | None) -> None:
-        """Report a region."""
-        ...
 
 
 class RegionEntry:
@@ -263,7 +252,7 @@ class RegionTable:
 
     # --- splitting ----------------------------------------------------------------------------------------------------
 
-    def split(self, region: RegionEntry, keys: Sequence[bytes], pd: PdHandle) -> list[metapb.Region]:
+    def split(self, region: RegionEntry, keys: Sequence[bytes], pd: PdServer) -> list[metapb.Region]:
         """Split `region` at region keys (in any order). Return the parts from left to right. Writes to disk.
 
         Raises RegionError: key_not_in_region for a key outside, epoch_not_match if the region has changed, and an error

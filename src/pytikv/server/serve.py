@@ -27,7 +27,6 @@ from pytikv.server.gc_worker import GcWorker
 from pytikv.server.http import HttpProtocol, shared_port
 from pytikv.server.main import run_server, stops_within
 from pytikv.server.metrics.pd import PdMetrics
-from pytikv.server.metrics.store_families import store_stats
 from pytikv.server.mixed_data import MixedDataWarning
 from pytikv.server.pd.http.api import PdApi
 from pytikv.server.pd.server import PdConfig, PdServer
@@ -39,6 +38,7 @@ from pytikv.server.services.tikv import tikv_routes
 from pytikv.server.splits import SplitChecker, split_at
 from pytikv.server.storage.api_version import ApiVersion
 from pytikv.server.store import Store, open_store
+from pytikv.server.store_families import store_stats
 from pytikv.server.store_host import StoreHost
 from pytikv.server.traffic import REPORT_S
 from pytikv.types import EVERYTHING

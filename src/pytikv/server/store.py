@@ -1,9 +1,8 @@
 """A store: its engine, its identity, its regions and its commands.
 
-`make_store` builds the commands of every store. `open_store` calls `make_store` for a store without replicas. It checks
-the API version of the directory, then loads the store's identity or creates a new identity: ids from PD, and one region
-with all keys. They are written before PD is told (`bootstrap` is repeated after a crash in between). The store reports
-its regions to PD at every start and after every split.
+`open_store` opens a store without replicas. It checks the API version of the directory, then loads the store's identity
+or creates a new identity: ids from PD, and one region with all keys. They are written before PD is told (`bootstrap` is
+repeated after a crash in between). The store reports its regions to PD at every start and after every split.
 
 Source: TiKV components/server node.rs (bootstrap).
 """
@@ -18,9 +17,10 @@ from typing import Final, Protocol
 
 from pytikv.errors import StorageError
 from pytikv.proto import metapb_pb2 as metapb
-from pytikv.server.engine.interface import CommandEngine, Engine
+from pytikv.server.engine.interface import Engine
 from pytikv.server.engine.meta import STORE_ID_KEY, EngineMeta, check_alone, check_format
-from pytikv.server.regions import PdHandle, RegionEntry, RegionTable, first_region
+from pytikv.server.pd.server import PdServer
+from pytikv.server.regions import RegionEntry, RegionTable, first_region
 from pytikv.server.storage.api_version import ApiVersion
 from pytikv.server.storage.causal_ts import CausalTs
 from pytikv.server.storage.raw import open_raw
@@ -36,36 +36,6 @@ class KnowsSafePoint(Protocol):
     @property
     def gc_safe_point(self) -> int:
         """Older versions may be removed."""
-        ...
-
-
-class StorePd(PdHandle, KnowsSafePoint, Protocol):
-    """The part of PD that is needed to open a store, in addition to `PdHandle`."""
-
-    @property
-    def cluster_id(self) -> int:
-        """The cluster's id."""
-        ...
-
-    @property
-    def is_bootstrapped(self) -> bool:
-        """Whether the cluster has its first store."""
-        ...
-
-    def alloc_id(self) -> int:
-        """Allocate an id."""
-        ...
-
-    def bootstrap(self, store: metapb.Store, region: metapb.Region) -> None:
-        """Register the first store and region."""
-        ...
-
-    def put_store(self, store: metapb.Store) -> None:
-        """Register a store, or update its address."""
-        ...
-
-    def get_ts(self, count: int) -> int:
-        """Allocate `count` timestamps and return the last."""
         ...
 
 
@@ -89,42 +59,9 @@ class Store:
     split: Split
 
 
-@dataclasses.dataclass(frozen=True, slots=True)
-class Clocks:
-    """Where the commands of a store get the time."""
-
-    now_s: Callable[[], float]
-    """The wall clock, for TTLs and lock waits."""
-    causal_ts: Callable[[], int]
-    """Returns an unused timestamp for a raw write in API v2."""
-    current_ts: Callable[[], int]
-    """Returns a timestamp that PD has reached."""
-    latest_ts: Callable[[], int] | None = None
-    """Returns a timestamp that PD has not passed. None: `current_ts` asks PD itself."""
-
-
-def make_store(
-    store_id: int,
-    cluster_id: int,
-    engine: Engine,
-    api_version: ApiVersion,
-    *,
-    regions: RegionTable,
-    clocks: Clocks,
-    pd: KnowsSafePoint,
-    split: Split,
-    through: CommandEngine | None = None,
-) -> Store:
-    """Build the commands for `regions`. With `through`, they read and write through that engine instead of `engine`."""
-    used = engine if through is None else through
-    raw = open_raw(used, api_version, now_s=clocks.now_s, causal_ts=clocks.causal_ts)
-    txn = TxnStorage(used, api_version, now_s=clocks.now_s, current_ts=clocks.current_ts, latest_ts=clocks.latest_ts)
-    return Store(store_id, cluster_id, engine, api_version, raw, txn, regions, pd, split)
-
-
 def open_store(
     engine: Engine,
-    pd: StorePd,
+    pd: PdServer,
     api_version: ApiVersion,
     *,
     meta: Callable[[int], metapb.Store],
@@ -154,6 +91,7 @@ def open_store(
         pd.bootstrap(meta(store_id), copy.deepcopy(regions.entries[0].meta))
     for entry in regions.entries:
         pd.region_heartbeat(entry.meta, entry.peer)
-    clocks = Clocks(now_s, CausalTs(pd.get_ts, _CAUSAL_BLOCK), lambda: pd.get_ts(1))
+    raw = open_raw(engine, api_version, now_s=now_s, causal_ts=CausalTs(pd.get_ts, _CAUSAL_BLOCK))
+    txn = TxnStorage(engine, api_version, now_s=now_s, current_ts=pd.get_ts)
     split = functools.partial(regions.split, pd=pd)
-    return make_store(store_id, pd.cluster_id, engine, api_version, regions=regions, clocks=clocks, pd=pd, split=split)
+    return Store(store_id, pd.cluster_id, engine, api_version, raw, txn, regions, pd, split)

@@ -23,13 +23,13 @@ from pytikv.server.http import PageHandler
 from pytikv.server.main import BaseServer
 from pytikv.server.metrics.model import Family
 from pytikv.server.metrics.store import StoreMetrics
-from pytikv.server.metrics.store_families import store_families
 from pytikv.server.pd.members import VERSION
 from pytikv.server.ports import open_port
 from pytikv.server.services.forwarding import Forwarder
 from pytikv.server.splits import SplitLimits
 from pytikv.server.status import shown_config, status_handler
 from pytikv.server.store import Store
+from pytikv.server.store_families import store_families
 from pytikv.wire.server import Route, ServerConnection
 
 _HOST: Final = "127.0.0.1"

@@ -28,11 +28,10 @@ from pytikv.server.feed.service import feed_routes
 from pytikv.server.gc_worker import GcWorker
 from pytikv.server.http import HttpProtocol
 from pytikv.server.main import run_server, stops_within
-from pytikv.server.metrics.store_families import store_stats
 from pytikv.server.pd_client import PdClient
 from pytikv.server.raftstore.admin import Admin
 from pytikv.server.raftstore.catching_up import CatchingUp
-from pytikv.server.raftstore.context import StoreContext, Timers, TimestampPool
+from pytikv.server.raftstore.context import StoreContext, TimestampPool
 from pytikv.server.raftstore.deadlocks import Deadlocks, deadlock_routes
 from pytikv.server.raftstore.feeds import RaftSource
 from pytikv.server.raftstore.growth import Growth
@@ -52,6 +51,7 @@ from pytikv.server.shared_api_version import check_other_stores, publish_api_ver
 from pytikv.server.storage.api_version import ApiVersion
 from pytikv.server.store import Store
 from pytikv.server.store_config import StoreServerConfig
+from pytikv.server.store_families import store_stats
 from pytikv.server.store_host import StoreHost
 from pytikv.wire.errors import RpcError
 
@@ -117,7 +117,7 @@ class StoreServer(StoreHost[StoreServerConfig]):
         await pd.connect()
         self.store_id = await self._identify(engine, pd)
         clock = TimestampPool(rt, pd.get_ts)
-        context = StoreContext(rt, engine, self.store_id, pd.cluster_id, api, clock, self.metrics, Timers())
+        context = StoreContext(rt, engine, self.store_id, pd.cluster_id, api, clock, self.metrics)
         transport = self.transport = Transport(rt, self._resolve, tls)
         raft = self.raft = self.make_raft(engine, transport)
         transport.receiver = raft
@@ -184,7 +184,7 @@ class StoreServer(StoreHost[StoreServerConfig]):
 
     def _serve(self, context: StoreContext, raft: RaftStore, transport: Transport, pd: PdClient) -> None:
         # Requests that belong to no region go to the engine directly, as a store without regions.
-        rt, store = self.rt, context.store(RegionTable(context.engine, context.store_id, ()))
+        rt, store = self.rt, context.store(RegionTable(context.engine, context.store_id, ()), through=context.engine)
         admin = self.admin = Admin(rt, raft, pd)
         leaders = Leaders(context, raft)
         service = ClusterService(raft, leaders, KvService(store, now=rt.now, metrics=self.metrics), transport.faults)
@@ -221,7 +221,7 @@ class StoreServer(StoreHost[StoreServerConfig]):
         while not await stops_within(self.rt, self._stopping, _BACKGROUND_S):
             with contextlib.suppress(RpcError, TikvError, OSError, TimeoutError):
                 await context.clock.fresh(self.rt.now() + _BACKGROUND_S)
-                context.known.gc_safe_point = await pd.get_gc_safe_point()
+                context.gc_safe_point = await pd.get_gc_safe_point()
             await raft.clean(collector.step)
             await raft.clean(cleaner.step)
             await growth.step()

@@ -7,7 +7,7 @@ import pytest
 from pytikv.proto import eraftpb_pb2 as eraftpb
 from pytikv.proto import pdpb_pb2 as pdpb
 from pytikv.server.metrics.store import StoreMetrics
-from pytikv.server.raftstore.context import StoreContext, Timers, TimestampPool
+from pytikv.server.raftstore.context import StoreContext, TimestampPool
 from pytikv.server.raftstore.leaders import Leaders
 from pytikv.server.raftstore.peer import Peer
 from pytikv.server.storage.api_version import ApiVersion
@@ -36,7 +36,7 @@ def leaders_of(wire: Wire, store_id: int, pd_delay_s: float = 0.0) -> Leaders:
         return NOW_TS
 
     store, clock = wire.stores[store_id], TimestampPool(wire.rt, fetch)
-    context = StoreContext(wire.rt, store._engine, store_id, 1, ApiVersion.V1, clock, StoreMetrics(), Timers())
+    context = StoreContext(wire.rt, store._engine, store_id, 1, ApiVersion.V1, clock, StoreMetrics())
     return Leaders(context, store)
 
 

@@ -20,7 +20,7 @@ from pytikv.server.metrics.store import StoreMetrics
 from pytikv.server.mvcc.errors import KeyIsLocked
 from pytikv.server.mvcc.records import Lock, LockType
 from pytikv.server.raft.state import Settings
-from pytikv.server.raftstore.context import StoreContext, Timers, TimestampPool
+from pytikv.server.raftstore.context import StoreContext, TimestampPool
 from pytikv.server.raftstore.peer import Peer
 from pytikv.server.raftstore.peer_log import LogLimits, PeerLog
 from pytikv.server.raftstore.region_engine import RegionEngine
@@ -190,7 +190,7 @@ def test_a_follower_reads_after_the_commits_below_its_timestamp() -> None:
         async def scenario() -> None:
             clock = TimestampPool(rt, pd_ts)
             now_ts = await clock.fresh(rt.now() + 1)
-            context = StoreContext(rt, MemoryEngine(), 1, 1, ApiVersion.V1, clock, StoreMetrics(), Timers())
+            context = StoreContext(rt, MemoryEngine(), 1, 1, ApiVersion.V1, clock, StoreMetrics())
             serving = Serving(context, region, 6, lambda ticket, _: log.append(ticket))
             runner = serving.service.store.txn.runner
             go_on: list[str] = []

@@ -17,6 +17,7 @@ from pytikv.errors import ConfigError
 from pytikv.rt.tls import TLS
 from pytikv.server.pd.config_defaults import DEFAULTS
 from pytikv.server.pd.scheduling.cluster_view import DEFAULT_SCHEDULE, Schedule
+from pytikv.server.pd.server import PdConfig
 from pytikv.server.ports import check_exposure
 from pytikv.server.toml_file import (
     Options,
@@ -34,29 +35,23 @@ from pytikv.settings.kinds import fail, text
 
 
 @dataclasses.dataclass(frozen=True, slots=True, kw_only=True)
-class PdProcessConfig:
-    """Options of a PD in its own process. URLs are ``http://HOST:PORT``; port 0 selects a free port."""
+class PdProcessConfig(PdConfig):
+    """Options of a PD in its own process. URLs are ``http://HOST:PORT``; port 0 selects a free port.
 
-    name: str = "pd"
-    data_dir: str = ""
-    """Data directory. Empty: `default.NAME` in the working directory, as for a real PD."""
+    `peer_urls` are only displayed. This PD has no peers and listens only on `client_urls`.
+    """
 
-    client_urls: tuple[str, ...] = ("http://127.0.0.1:2379",)
     advertise_client_urls: tuple[str, ...] = ()
     """The URLs that clients and stores get. Empty: `client_urls`."""
 
-    peer_urls: tuple[str, ...] = ("http://127.0.0.1:2380",)
-    """Only displayed. This PD has no peers and listens only on `client_urls`."""
-
     schedule: Schedule = DEFAULT_SCHEDULE
-    keyspaces: tuple[str, ...] = ()
     tls: TLS | None = None
     insecure: bool = False
     """Allow addresses other than loopback without TLS. Anyone who can connect can then change the cluster."""
 
     @property
     def directory(self) -> str:
-        """The data directory."""
+        """The data directory. Without `data_dir`, it is `default.NAME` in the working directory, as for a real PD."""
         return self.data_dir or f"default.{self.name}"
 
     def check(self) -> None:

@@ -15,8 +15,10 @@ from pytikv.server.metrics.store import StoreMetrics
 from pytikv.server.raftstore.refusals import server_is_busy
 from pytikv.server.regions import RegionEntry, RegionError, RegionTable
 from pytikv.server.storage.api_version import ApiVersion
+from pytikv.server.storage.raw import open_raw
 from pytikv.server.storage.txn_runner import CallLater
-from pytikv.server.store import Clocks, Store, make_store
+from pytikv.server.storage.txn_storage import TxnStorage
+from pytikv.server.store import Store
 from pytikv.types import LOGICAL_BITS
 
 _BLOCK = 4096
@@ -96,21 +98,6 @@ class TimestampPool:
 
 
 @dataclasses.dataclass(slots=True)
-class Timers:
-    """The timers for lock waits in all regions; see `TxnRunner.use_timers`."""
-
-    call_later: CallLater = lambda seconds, callback: callback()
-    """The store's service replaces this with the timer of its event loop."""
-
-
-@dataclasses.dataclass(slots=True)
-class KnownPd:
-    """The last values from PD that the store's workers need."""
-
-    gc_safe_point: int = 0
-
-
-@dataclasses.dataclass(frozen=True, slots=True)
 class StoreContext:
     """The parts of a store that are needed to serve its regions."""
 
@@ -121,22 +108,17 @@ class StoreContext:
     api_version: ApiVersion
     clock: TimestampPool
     metrics: StoreMetrics
-    timers: Timers
-    known: KnownPd = dataclasses.field(default_factory=KnownPd)
+    call_later: CallLater = lambda seconds, callback: callback()
+    """For lock waits; see `TxnRunner.use_timers`. The store's service sets the timer of its event loop."""
+    gc_safe_point: int = 0
+    """The last value from PD."""
 
-    def store(self, regions: RegionTable, through: CommandEngine | None = None) -> Store:
-        """Build the commands for some regions of this store; see `make_store`."""
-        return make_store(
-            self.store_id,
-            self.cluster_id,
-            self.engine,
-            self.api_version,
-            regions=regions,
-            clocks=Clocks(self.rt.time, self.clock.take, self.clock.current, self.clock.latest),
-            pd=self.known,
-            split=_refuse_split,
-            through=through,
-        )
+    def store(self, regions: RegionTable, through: CommandEngine) -> Store:
+        """Build the commands for some regions of this store. They read and write `through` that engine."""
+        api, clock = self.api_version, self.clock
+        raw = open_raw(through, api, now_s=self.rt.time, causal_ts=clock.take)
+        txn = TxnStorage(through, api, now_s=self.rt.time, current_ts=clock.current, latest_ts=clock.latest)
+        return Store(self.store_id, self.cluster_id, self.engine, api, raw, txn, regions, pd=self, split=_refuse_split)
 
 
 def _refuse_split(region: RegionEntry, keys: list[bytes]) -> list[metapb.Region]:

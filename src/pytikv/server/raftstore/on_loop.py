@@ -53,7 +53,7 @@ class ClusterOnLoop(ServiceOnLoop[Pending]):
         self, context: StoreContext, service: ClusterService, leaders: Leaders, admin: Admin, deadlocks: Deadlocks
     ) -> None:
         super().__init__(context.rt, service, service.gate, ClusterWaits(context.rt, deadlocks))
-        context.timers.call_later = self.waits.call_later
+        context.call_later = self.waits.call_later
         self._cluster, self._leaders, self._admin = service, leaders, admin
         self._local_gate = DurableGate(context.rt, context.engine, service.local.durable, service.local.metrics)
         """For writes that go to the store's engine directly."""

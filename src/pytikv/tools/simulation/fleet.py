@@ -44,7 +44,9 @@ from pytikv.server.services.results import Blocking, Durable, Unfinished
 from pytikv.server.services.tikv import AsyncKvService, routes_of
 from pytikv.server.storage.api_version import ApiVersion
 from pytikv.server.storage.causal_ts import CausalTs
-from pytikv.server.store import Clocks, make_store
+from pytikv.server.storage.raw import open_raw
+from pytikv.server.storage.txn_storage import TxnStorage
+from pytikv.server.store import Store
 from pytikv.testing.sim import SimRuntime, World
 from pytikv.tools.simulation.capacity import Capacity, Station, Tally, Trouble
 from pytikv.wire.errors import RpcError, Status
@@ -223,9 +225,10 @@ class Fleet:
     def _start_store(self, rt: SimRuntime, number: int) -> None:
         engine, pd = self.engine, self.pd
         table = self._tables[number] = _ReplicaTable(engine, number, self._regions, self._leaders)
-        clocks = Clocks(rt.time, self._causal_ts, lambda: pd.get_ts(1))
+        raw = open_raw(engine, self._api, now_s=rt.time, causal_ts=self._causal_ts)
+        txn = TxnStorage(engine, self._api, now_s=rt.time, current_ts=pd.get_ts)
         split = partial(table.split, pd=pd)
-        store = make_store(number, pd.cluster_id, engine, self._api, regions=table, clocks=clocks, pd=pd, split=split)
+        store = Store(number, pd.cluster_id, engine, self._api, raw, txn, table, pd, split)
         rng = self.world.rng.child(f"station {number}")
         station = Station(rt, rng, self._capacity, self._troubles[number], self.tallies[number])
         self._stations[number] = station
