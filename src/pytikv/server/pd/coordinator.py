@@ -200,16 +200,14 @@ class Coordinator:
         return dataclasses.replace(order, peer_id=self.pd.alloc_id()) if order.step is Step.ADD_LEARNER else order
 
     def _send(self, orders: list[tuple[Order, RegionInfo]]) -> None:
-        unsent = []
         for order, region in orders:
             stream = None if region.leader is None else self._streams.get(region.leader.store_id)
             if stream is None:
-                unsent.append(order)
+                with self._mutex:
+                    self._scheduler.forget(order)
                 continue
             _log.info("order: %s", order)
             stream.send(order.message(region, self.pd.cluster_id).SerializeToString())
-        with self._mutex:
-            self._scheduler.forget(unsent)
 
 
 class _HeartbeatStream(StreamHandler):

@@ -119,15 +119,12 @@ async def split_regions(
 
 def _order_splits(coordinator: Coordinator, keys: Iterable[bytes]) -> set[bytes]:
     """Order the leaders to split their regions. Return the keys where this is possible."""
-    groups: defaultdict[int, list[bytes]] = defaultdict(list)
-    regions = coordinator.pd.regions
+    groups: defaultdict[tuple[int, int], list[bytes]] = defaultdict(list)
     for key in keys:
-        region = regions.search(key)
+        region = coordinator.pd.regions.search(key)
         if region is not None and region.leader is not None and region.meta.start_key != key:
-            groups[region.meta.id].append(key)
-    for region_id, inside in groups.items():
-        region = regions.get(region_id)
-        version = region.meta.region_epoch.version if region is not None else 0
+            groups[region.meta.id, region.meta.region_epoch.version].append(key)
+    for (region_id, version), inside in groups.items():
         order = Order(region_id, Step.SPLIT, "region-splitter", version=version, keys=tuple(sorted(inside)))
         coordinator.request(order)
     return {key for inside in groups.values() for key in inside}

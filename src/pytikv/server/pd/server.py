@@ -76,7 +76,8 @@ class PdServer:
     ) -> None:
         self.config = config or PdConfig()
         self.storage = storage
-        self._time = time
+        self.now_s = time
+        """Returns the wall clock's Unix time in seconds."""
         self._writer = mutex()
         self.started_at_s = time()
         self._cluster = self._load_cluster(getrandbits)
@@ -106,7 +107,7 @@ class PdServer:
         if data is None:
             # Like PD: seconds in the upper half, so that clusters created at different times differ. Only 63 bits,
             # because Java clients read a signed number.
-            cluster_id = (int(self._time()) & 0x7FFFFFFF) << 32 | getrandbits(32)
+            cluster_id = (int(self.now_s()) & 0x7FFFFFFF) << 32 | getrandbits(32)
             member_id = getrandbits(62) | 1
             cluster = {"format": _FORMAT, "cluster_id": cluster_id, "member_id": member_id, "bootstrap_s": 0.0}
             self.storage.write({keys.CLUSTER_KEY: json.dumps(cluster).encode()}, sync=True)
@@ -140,10 +141,6 @@ class PdServer:
         """Whether the cluster has its first store and region."""
         return self.bootstrap_s > 0
 
-    def now_s(self) -> float:
-        """Return the wall clock's Unix time in seconds."""
-        return self._time()
-
     # --- for stores ---------------------------------------------------------------------------------------------------
 
     def get_ts(self, count: int = 1) -> Timestamp:
@@ -163,7 +160,7 @@ class PdServer:
             if self.is_bootstrapped:
                 raise PdError("cluster is already bootstrapped", type=pdpb.ALREADY_BOOTSTRAPPED)
             store.node_state = metapb.Serving
-            cluster = {**self._cluster, "bootstrap_s": self._time()}
+            cluster = {**self._cluster, "bootstrap_s": self.now_s()}
             self.storage.write(
                 {
                     keys.CLUSTER_KEY: json.dumps(cluster).encode(),
@@ -174,7 +171,7 @@ class PdServer:
             )
             self._cluster = cluster
             self.stores.add_first(store)
-            self.regions.add_first(region)
+            self.regions.put(RegionInfo(region))
 
     def put_store(self, store: metapb.Store) -> None:
         """Register a store, or update its addresses, labels and version. Writes to disk. Raises PdError."""
@@ -224,7 +221,7 @@ class PdServer:
     def store_state(self, store: StoreInfo) -> str:
         """Return a store's state with PD's name: Up, Disconnected, Down, Offline or Tombstone."""
         max_down_s = self.config.schedule.max_store_down_s
-        return store.state(self._time(), since_s=self.started_at_s, max_down_s=max_down_s)
+        return store.state(self.now_s(), since_s=self.started_at_s, max_down_s=max_down_s)
 
     def is_up(self, store_id: int) -> bool:
         """Return whether a store is up."""
@@ -263,7 +260,7 @@ class PdServer:
     def create_keyspace(self, name: str, config: Mapping[str, str] | None = None) -> keyspacepb.KeyspaceMeta:
         """Create a keyspace. Writes to disk. Raises PdError for an invalid or used name."""
         with self._writer:
-            meta = self._save_keyspace(self.keyspaces.make(name, int(self._time()), config))
+            meta = self._save_keyspace(self.keyspaces.make(name, int(self.now_s()), config))
         self.on_new_keyspace()
         return meta
 
@@ -296,12 +293,12 @@ class PdServer:
 
     def update_service_gc_safe_point(self, service_id: str, ttl_s: int, safe_point: int) -> ServiceSafePoint:
         """Set or remove a service's safe point. Writes to disk. Raises PdError."""
-        now_s = int(self._time())
+        now_s = int(self.now_s())
         return self._change_gc(lambda states: states.update_service(service_id, ttl_s, safe_point, now_s))
 
     def advance_txn_safe_point(self, target: int, scope: int = NULL_KEYSPACE_ID) -> Advance:
         """Raise the txn safe point as far as barriers allow. Writes to disk. Raises PdError for a lower target."""
-        now_s = int(self._time())
+        now_s = int(self.now_s())
         return self._change_gc(lambda states: states.advance_txn_safe_point(target, now_s), scope)
 
     def overwrite_txn_safe_point(self, safe_point: int) -> None:
@@ -321,12 +318,12 @@ class PdServer:
 
     def set_gc_barrier(self, barrier_id: str, ts: int, ttl_s: int, scope: int = NULL_KEYSPACE_ID) -> Barrier:
         """Set or move a barrier. Writes to disk. Raises PdError."""
-        now_s = int(self._time())
+        now_s = int(self.now_s())
         return self._change_gc(lambda states: states.set_barrier(barrier_id, ts, ttl_s, now_s), scope)
 
     def delete_gc_barrier(self, barrier_id: str, scope: int = NULL_KEYSPACE_ID) -> Barrier | None:
         """Remove a barrier and return it, or None if there is none. Writes to disk. Raises PdError."""
-        now_s = int(self._time())
+        now_s = int(self.now_s())
         return self._change_gc(lambda states: states.delete_barrier(barrier_id, now_s), scope)
 
     def _change_gc(self, change: Callable[[GcStates], _T], scope: int = NULL_KEYSPACE_ID) -> _T:

@@ -17,11 +17,6 @@ def go_time(seconds: float) -> str:
     return datetime.datetime.fromtimestamp(seconds, datetime.UTC).isoformat().replace("+00:00", "Z")
 
 
-def without_empty(fields: dict[str, Any]) -> dict[str, Any]:
-    """Remove empty fields, like PD's `omitempty`."""
-    return {name: value for name, value in fields.items() if value}
-
-
 # --- the PD -----------------------------------------------------------------------------------------------------------
 
 

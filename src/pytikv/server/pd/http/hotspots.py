@@ -9,7 +9,7 @@ Sources: PD server/api/hot_status.go, pkg/statistics/hot_regions_stat.go, pkg/st
 from __future__ import annotations
 
 import functools
-from collections.abc import Sequence
+from collections.abc import Container, Sequence
 from typing import Any, Final, NamedTuple
 
 from pytikv.server.pd.http.call import Call, Page, PageError, go_number
@@ -49,25 +49,19 @@ def _loads(call: Call, kind: str) -> dict[str, list[_Load]]:
 
 def _hot_regions(kind: str, call: Call) -> Any:
     loads = _loads(call, kind)
-    stores = _wanted(call, set(loads)) if call.values("store_id") else sorted(loads, key=int)
+    stores = [_named_store(text, loads) for text in call.values("store_id")] or sorted(loads, key=int)
     return {
         "as_peer": {store: _store(kind, loads[store]) for store in stores},
         "as_leader": {store: _store(kind, [load for load in loads[store] if load.is_leader]) for store in stores},
     }
 
 
-def _wanted(call: Call, known: set[str]) -> list[str]:
-    """Return the stores in the query. Raises PageError."""
-    wanted = []
-    for text in call.values("store_id"):
-        try:
-            store_id = go_number(text)
-        except PageError:
-            raise PageError(400, f"invalid store id: {text}") from None
-        if str(store_id) not in known:
-            raise PageError(500, f"[PD:core:ErrStoreNotFound]store {store_id} not found")
-        wanted.append(str(store_id))
-    return wanted
+def _named_store(text: str, known: Container[str]) -> str:
+    """Return the id of a store in the query. Raises PageError."""
+    store_id = str(go_number(text, error=lambda why: PageError(400, f"invalid store id: {text}")))
+    if store_id not in known:
+        raise PageError(500, f"[PD:core:ErrStoreNotFound]store {store_id} not found")
+    return store_id
 
 
 def _store(kind: str, loads: Sequence[_Load]) -> dict[str, Any]:

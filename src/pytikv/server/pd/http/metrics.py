@@ -12,6 +12,7 @@ from collections import Counter
 from collections.abc import Iterator
 
 from pytikv.codec.api import NULL_KEYSPACE_ID
+from pytikv.proto import pdpb_pb2 as pdpb
 from pytikv.server.metrics.model import Family, Labels, by, counter, gauge, histogram
 from pytikv.server.metrics.pd import PdMetrics
 from pytikv.server.pd.errors import PdError
@@ -19,7 +20,6 @@ from pytikv.server.pd.http.regions import PEER_CHECKS
 from pytikv.server.pd.members import VERSION
 from pytikv.server.pd.server import PdServer
 from pytikv.server.pd.state.regions import RegionInfo
-from pytikv.server.pd.state.stores import StoreInfo
 
 _STATES = ("Up", "Disconnected", "Down", "Offline", "Tombstone")
 
@@ -66,18 +66,16 @@ def _cluster(pd: PdServer, regions: list[RegionInfo]) -> Iterator[Family]:
     stores: list[tuple[Labels, float]] = []
     heartbeats: list[tuple[Labels, float]] = []
     for store in pd.stores.all():
-        ident, stats = store.meta.id, store.stats
-        used, capacity = (0, 0) if stats is None else (stats.used_size, stats.capacity)
-        cluster += _of_cluster(pd, store, of_store[ident], leaders[ident], used, capacity)
+        ident, stats = store.meta.id, store.stats or pdpb.StoreStats()
+        state = pd.store_state(store)
+        states = {f"store_{name.lower()}_count": int(name == state) for name in _STATES}
+        counts = {"region_count": of_store[ident], "leader_count": leaders[ident]}
+        numbers = states | counts | {"storage_size": stats.used_size, "storage_capacity": stats.capacity}
+        cluster += [({"type": name, "engine": "tikv", "store": str(ident)}, value) for name, value in numbers.items()]
+
         labels = {"address": store.meta.address, "store": str(ident)}
-        known = {
-            "region_count": of_store[ident],
-            "leader_count": leaders[ident],
-            "store_available": 0 if stats is None else stats.available,
-            "store_used": used,
-            "store_capacity": capacity,
-        }
-        stores += [({**labels, "type": name}, value) for name, value in known.items()]
+        sizes = {"store_available": stats.available, "store_used": stats.used_size, "store_capacity": stats.capacity}
+        stores += [({**labels, "type": name}, value) for name, value in (counts | sizes).items()]
         heartbeats.append(({**labels, "type": "report", "status": "ok"}, pd.region_heartbeats[ident]))
     yield gauge("pd_cluster_status", "Stores by state, with their regions, leaders and sizes.", cluster)
     yield gauge("pd_scheduler_store_status", "Regions, leaders and sizes of each store.", stores)
@@ -91,16 +89,6 @@ def _cluster(pd: PdServer, regions: list[RegionInfo]) -> Iterator[Family]:
         "region-schedule-limit": schedule.region_limit,
     }
     yield gauge("pd_config_status", "PD's configuration.", by("type", limits))
-
-
-def _of_cluster(
-    pd: PdServer, store: StoreInfo, regions: int, leaders: int, used: int, capacity: int
-) -> list[tuple[Labels, float]]:
-    state = pd.store_state(store)
-    numbers = {f"store_{name.lower()}_count": int(name == state) for name in _STATES}
-    numbers |= {"region_count": regions, "leader_count": leaders, "storage_size": used, "storage_capacity": capacity}
-    labels = {"engine": "tikv", "store": str(store.meta.id)}
-    return [({"type": name, **labels}, value) for name, value in numbers.items()]
 
 
 _CONSUMED = (

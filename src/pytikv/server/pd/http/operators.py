@@ -13,7 +13,7 @@ in the middle if there are none. Sources: PD pkg/schedule/handler/handler.go, an
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Mapping
 from typing import Any, Final
 
 from pytikv.proto import metapb_pb2 as metapb
@@ -141,8 +141,8 @@ def _scatter_region(call: Call, coordinator: Coordinator, region: RegionInfo, wa
     coordinator.scatter(region, str(wanted.get("group", "")))
 
 
-def _stores(region: RegionInfo) -> set[int]:
-    return {peer.store_id for peer in region.meta.peers}
+def _stores(region: RegionInfo) -> frozenset[int]:
+    return frozenset(peer.store_id for peer in region.meta.peers)
 
 
 def _check_target(call: Call, region: RegionInfo, store_id: int) -> None:
@@ -153,14 +153,10 @@ def _check_target(call: Call, region: RegionInfo, store_id: int) -> None:
         raise PageError(500, f"store {store_id} is not up")
 
 
-def _move(coordinator: Coordinator, region: RegionInfo, stores: Iterable[int], why: str) -> None:
-    coordinator.wish(Wish(region.meta.id, frozenset(stores), why))
-
-
 def _add_peer(call: Call, coordinator: Coordinator, region: RegionInfo, wanted: Mapping[str, Any]) -> None:
     store_id = _id(wanted, "store_id", "invalid store id to transfer peer to")
     _check_target(call, region, store_id)
-    _move(coordinator, region, _stores(region) | {store_id}, "admin-add-peer")
+    coordinator.wish(Wish(region.meta.id, _stores(region) | {store_id}, "admin-add-peer"))
 
 
 def _add_learner(call: Call, coordinator: Coordinator, region: RegionInfo, wanted: Mapping[str, Any]) -> None:
@@ -175,7 +171,7 @@ def _remove_peer(call: Call, coordinator: Coordinator, region: RegionInfo, wante
         raise PageError(500, f"region has no peer in store {store_id}")
     if len(region.meta.peers) == 1:
         raise PageError(500, "cannot remove the only peer of a region")
-    _move(coordinator, region, _stores(region) - {store_id}, "admin-remove-peer")
+    coordinator.wish(Wish(region.meta.id, _stores(region) - {store_id}, "admin-remove-peer"))
 
 
 def _transfer_peer(call: Call, coordinator: Coordinator, region: RegionInfo, wanted: Mapping[str, Any]) -> None:
@@ -184,7 +180,7 @@ def _transfer_peer(call: Call, coordinator: Coordinator, region: RegionInfo, wan
     if old not in _stores(region):
         raise PageError(500, f"region has no peer in store {old}")
     _check_target(call, region, new)
-    _move(coordinator, region, _stores(region) - {old} | {new}, "admin-move-peer")
+    coordinator.wish(Wish(region.meta.id, _stores(region) - {old} | {new}, "admin-move-peer"))
 
 
 def _transfer_region(call: Call, coordinator: Coordinator, region: RegionInfo, wanted: Mapping[str, Any]) -> None:
@@ -195,7 +191,7 @@ def _transfer_region(call: Call, coordinator: Coordinator, region: RegionInfo, w
         raise PageError(400, "missing store ids to transfer region to")
     for store_id in set(stores) - _stores(region):
         _check_target(call, region, store_id)
-    _move(coordinator, region, stores, "admin-move-region")
+    coordinator.wish(Wish(region.meta.id, frozenset(stores), "admin-move-region"))
 
 
 _Create = Callable[[Call, Coordinator, RegionInfo, Mapping[str, Any]], None]

@@ -5,6 +5,7 @@ Sources: PD server/api/store.go, server/api/label.go, pkg/response/store.go, and
 
 from __future__ import annotations
 
+import copy
 import dataclasses
 import re
 from collections import defaultdict
@@ -15,7 +16,7 @@ from pytikv.proto import metapb_pb2 as metapb
 from pytikv.proto import pdpb_pb2 as pdpb
 from pytikv.server.pd.errors import PdError
 from pytikv.server.pd.http.call import Call, Page, PageError, go_number
-from pytikv.server.pd.http.cluster import go_time, without_empty
+from pytikv.server.pd.http.cluster import go_time
 from pytikv.server.pd.http.config import go_duration
 from pytikv.server.pd.settings import EVICT_LEADER
 from pytikv.server.pd.state.regions import RegionInfo
@@ -73,28 +74,17 @@ def _shown(call: Call, stores: Iterable[StoreInfo]) -> list[dict[str, Any]]:
 
 
 def _store(call: Call, store: StoreInfo, contents: _Contents) -> dict[str, Any]:
-    meta = store.meta
-    shown = without_empty(
-        {
-            "id": meta.id,
-            "address": meta.address,
-            "state": meta.state,
-            "labels": _labels(meta),
-            "version": meta.version,
-            "peer_address": meta.peer_address,
-            "status_address": meta.status_address,
-            "git_hash": meta.git_hash,
-            "start_timestamp": meta.start_timestamp,
-            "deploy_path": meta.deploy_path,
-            "last_heartbeat": store.last_heartbeat_ns,
-            "node_state": meta.node_state,
-        }
-    )
+    meta = copy.deepcopy(store.meta)
+    meta.last_heartbeat = store.last_heartbeat_ns
+    # PD shows the message without its empty fields.
+    shown = {field.name: value for field, value in meta.ListFields()}
+    if meta.labels:
+        shown["labels"] = _labels(meta.labels)
     return {"store": {**shown, "state_name": call.pd.store_state(store)}, "status": _status(call, store, contents)}
 
 
-def _labels(meta: metapb.Store) -> list[dict[str, str]]:
-    return [{"key": label.key, "value": label.value} for label in meta.labels]
+def _labels(labels: Iterable[metapb.StoreLabel]) -> list[dict[str, str]]:
+    return [{"key": label.key, "value": label.value} for label in labels]
 
 
 def _status(call: Call, store: StoreInfo, contents: _Contents) -> dict[str, Any]:
@@ -179,7 +169,7 @@ def _progress(call: Call) -> Any:
 
 def _all_labels(call: Call) -> Any:
     found = {(label.key.lower(), label.value.lower()): label for s in call.pd.stores.all() for label in s.meta.labels}
-    return [{"key": label.key, "value": label.value} for label in found.values()] or None
+    return _labels(found.values()) or None
 
 
 def _stores_by_label(call: Call) -> Any:

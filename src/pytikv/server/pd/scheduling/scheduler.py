@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import dataclasses
 import itertools
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from typing import Any, Final
 
 from pytikv.proto import metapb_pb2 as metapb
@@ -79,7 +79,6 @@ class Scheduler:
         self._note_done(known, now)
         self._requested = _still_pending(self._requested, known, now)
         self._sent = _still_pending(self._sent, known, now)
-        self._wishes = {region_id: one for region_id, one in self._wishes.items() if now < one[1]}
         self._apply_pending(known, view)
         orders = [one.order for number, one in self._requested.items() if number in known and number not in self._sent]
         busy = {*self._sent, *self._requested}
@@ -94,13 +93,12 @@ class Scheduler:
             self._sent[order.region_id] = _Pending(order, now + RETRY_S)
         return orders
 
-    def forget(self, orders: Iterable[Order]) -> None:
-        """Drop orders that could not be sent, so that they are decided again."""
-        for order in orders:
-            self._sent.pop(order.region_id, None)
+    def forget(self, order: Order) -> None:
+        """Drop an order that could not be sent, so that it is decided again."""
+        self._sent.pop(order.region_id, None)
 
     def _note_done(self, known: Mapping[int, RegionInfo], now: float) -> None:
-        """Remember executed orders, and forget wishes that are fulfilled."""
+        """Remember executed orders, and forget wishes that are fulfilled or expired."""
         for region_id, pending in {**self._requested, **self._sent}.items():
             if region_id in known and pending.order.is_done(known[region_id]):
                 # The entry moves to the end.
@@ -108,8 +106,8 @@ class Scheduler:
                 self.done[region_id] = pending.order, now
         for region_id in list(self.done)[:-_MAX_DONE]:
             del self.done[region_id]
-        for region_id, (wish, _) in list(self._wishes.items()):
-            if region_id in known and wish.is_fulfilled(known[region_id]):
+        for region_id, (wish, until) in list(self._wishes.items()):
+            if now >= until or (region_id in known and wish.is_fulfilled(known[region_id])):
                 del self._wishes[region_id]
 
     def _apply_pending(self, known: dict[int, RegionInfo], view: ClusterView) -> None:

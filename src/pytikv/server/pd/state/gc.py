@@ -77,13 +77,8 @@ class GcStates:
         if ttl_s <= 0:
             self._barriers.pop(service_id, None)
         elif safe_point >= self.txn_safe_point:
-            self._put_barrier(Barrier(service_id, safe_point, min(now_s + ttl_s, FOREVER_S)), now_s)
+            self.set_barrier(service_id, safe_point, ttl_s, now_s)
         return ServiceSafePoint(GC_WORKER, self.txn_safe_point, FOREVER_S - now_s)
-
-    def _put_barrier(self, barrier: Barrier, now_s: int) -> None:
-        if len(self.barriers(now_s)) >= MAX_BARRIERS and barrier.service_id not in self._barriers:
-            raise PdError(f"more than {MAX_BARRIERS} service safe points")
-        self._barriers[barrier.service_id] = barrier
 
     def _advance_txn_safe_point(self, ttl_s: int, target: int, now_s: int) -> ServiceSafePoint:
         if ttl_s != FOREVER_S:
@@ -128,8 +123,10 @@ class GcStates:
                 f"[PD:gc:ErrGCBarrierTSBehindTxnSafePoint]trying to set a GC barrier on ts {ts} which is already "
                 f"behind the txn safe point {self.txn_safe_point}"
             )
+        if len(self.barriers(now_s)) >= MAX_BARRIERS and barrier_id not in self._barriers:
+            raise PdError(f"more than {MAX_BARRIERS} service safe points")
         barrier = Barrier(barrier_id, ts, min(now_s + ttl_s, FOREVER_S))
-        self._put_barrier(barrier, now_s)
+        self._barriers[barrier_id] = barrier
         return barrier
 
     def delete_barrier(self, barrier_id: str, now_s: int) -> Barrier | None:

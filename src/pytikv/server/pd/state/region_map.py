@@ -6,7 +6,7 @@ during a write. Regions are written without a sync, because the stores will repo
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Sequence
 from contextlib import AbstractContextManager
 
 from pytikv.proto import metapb_pb2 as metapb
@@ -18,36 +18,26 @@ from pytikv.server.pd.state.storage import REGION_PREFIX, MetaStorage, u64_key
 from pytikv.server.traffic import REPORT_S, Traffic
 
 
-class RegionMap:
-    """Regions by key and by id. Keys are in the form of region borders. Loads the regions in `storage`."""
+class RegionMap(RegionTree):
+    """The regions that stores have reported. Loads the regions in `storage`."""
 
     def __init__(self, storage: MetaStorage, writer: AbstractContextManager[object]) -> None:
+        super().__init__(mutex())
         self._storage = storage
         self._writer = writer
-        self._mutex = mutex()
-        self._tree = RegionTree()
         for key, data in storage.scan(REGION_PREFIX):
             try:
-                self._tree.put(RegionInfo(metapb.Region.FromString(data)))
+                self.put(RegionInfo(metapb.Region.FromString(data)))
             except StaleRegion:
                 storage.write({key: None}, sync=False)
-
-    def __len__(self) -> int:
-        return len(self._tree)
-
-    def __iter__(self) -> Iterator[RegionInfo]:
-        """Iterate over a copy of the regions, in order."""
-        with self._mutex:
-            return iter(list(self._tree))
 
     def report(self, info: RegionInfo) -> None:
         """Apply a leader's report, unless it is older than the known region. Writes to disk, unsynced."""
         region = info.meta
         with self._writer:
-            known = self._tree.get(region.id)
+            known = self.get(region.id)
             try:
-                with self._mutex:
-                    displaced = self._tree.put(info)
+                displaced = self.put(info)
             except StaleRegion:
                 return
             if known is None or displaced or known.meta != region:
@@ -58,35 +48,10 @@ class RegionMap:
     def report_traffic(self, region_id: int, traffic: Traffic) -> None:
         """Apply the traffic that a store in this process reports. Does not wait for the disk."""
         with self._mutex:
-            known = self._tree.get(region_id)
+            known = self.get(region_id)
             if known is not None:
                 known.written_bytes, known.read_bytes, known.written_keys, known.read_keys = traffic
                 known.interval_s = REPORT_S
-
-    def add_first(self, region: metapb.Region) -> None:
-        """Add the region of the bootstrap, which is already on disk."""
-        with self._mutex:
-            self._tree.put(RegionInfo(region))
-
-    def search(self, key: bytes) -> RegionInfo | None:
-        """Return the region that contains `key` (in the form of region borders), or None in a gap."""
-        with self._mutex:
-            return self._tree.search(key)
-
-    def search_prev(self, key: bytes) -> RegionInfo | None:
-        """Return the region before the region that contains `key`, or None."""
-        with self._mutex:
-            return self._tree.search_prev(key)
-
-    def get(self, region_id: int) -> RegionInfo | None:
-        """Return a region by id, or None."""
-        with self._mutex:
-            return self._tree.get(region_id)
-
-    def scan(self, start_key: bytes, end_key: bytes, limit: int = 0) -> list[RegionInfo]:
-        """Return the regions that overlap the range, in order. `limit` 0: MAX_SCAN."""
-        with self._mutex:
-            return self._tree.scan(start_key, end_key, limit)
 
     def batch_scan(self, ranges: Sequence[tuple[bytes, bytes]], limit: int, *, contain_all: bool) -> list[RegionInfo]:
         """Return up to `limit` regions that overlap any of the ranges, without repetitions.
@@ -98,7 +63,7 @@ class RegionMap:
         found: list[RegionInfo] = []
         with self._mutex:
             for start_key, end_key in ranges:
-                part = self._tree.scan(start_key, end_key, most)
+                part = self._overlapping(start_key, end_key, most)
                 if contain_all:
                     _check_gaps(part, start_key, end_key, complete=len(part) < most)
                 if found and part and found[-1] is part[0]:

@@ -5,7 +5,7 @@ than the same region. Otherwise the report removes all overlapping regions; afte
 report themselves. Source: PD pkg/core/region.go `check`, region_tree.go.
 
 The regions are in two parallel lists sorted by start key, and in a table by id. With 10^6 regions, a look-up takes a
-microsecond, and an insertion only moves pointers. Not thread-safe.
+microsecond, and an insertion only moves pointers.
 """
 
 from __future__ import annotations
@@ -13,6 +13,7 @@ from __future__ import annotations
 import bisect
 import dataclasses
 from collections.abc import Iterator
+from contextlib import AbstractContextManager, nullcontext
 from typing import Final
 
 from pytikv.proto import metapb_pb2 as metapb
@@ -60,9 +61,10 @@ class RegionInfo:
 
 
 class RegionTree:
-    """Regions by key and by id."""
+    """Regions by key and by id. Keys are in the form of region borders. Thread-safe with a reentrant `mutex`."""
 
-    def __init__(self) -> None:
+    def __init__(self, mutex: AbstractContextManager[object] | None = None) -> None:
+        self._mutex = mutex or nullcontext()
         self._starts: list[bytes] = []
         self._regions: list[RegionInfo] = []
         self._by_id: dict[int, RegionInfo] = {}
@@ -71,50 +73,56 @@ class RegionTree:
         return len(self._regions)
 
     def __iter__(self) -> Iterator[RegionInfo]:
-        return iter(list(self._regions))
+        with self._mutex:
+            return iter(list(self._regions))
 
     def get(self, region_id: int) -> RegionInfo | None:
         """Return a region by id, or None."""
-        return self._by_id.get(region_id)
+        with self._mutex:
+            return self._by_id.get(region_id)
 
     def search(self, key: bytes) -> RegionInfo | None:
         """Return the region that contains `key`, or None in a gap."""
-        index = bisect.bisect_right(self._starts, key) - 1
-        if index < 0:
-            return None
-        region = self._regions[index]
-        return region if region.contains(key) else None
+        with self._mutex:
+            index = bisect.bisect_right(self._starts, key) - 1
+            if index < 0:
+                return None
+            region = self._regions[index]
+            return region if region.contains(key) else None
 
     def search_prev(self, key: bytes) -> RegionInfo | None:
         """Return the region just before the region that contains `key`, or None if either does not exist."""
-        current = self.search(key)
-        if current is None:
-            return None
-        index = bisect.bisect_left(self._starts, current.meta.start_key) - 1
-        if index < 0 or self._regions[index].meta.end_key != current.meta.start_key:
-            return None
-        return self._regions[index]
+        with self._mutex:
+            current = self.search(key)
+            if current is None:
+                return None
+            index = bisect.bisect_left(self._starts, current.meta.start_key) - 1
+            if index < 0 or self._regions[index].meta.end_key != current.meta.start_key:
+                return None
+            return self._regions[index]
 
     def scan(self, start_key: bytes, end_key: bytes, limit: int) -> list[RegionInfo]:
         """Return the regions that overlap `[start_key, end_key)`, in order, up to `limit` (0 or less: MAX_SCAN)."""
         most = min(limit, MAX_SCAN) if limit > 0 else MAX_SCAN
-        return self._overlapping(start_key, end_key, most)
+        with self._mutex:
+            return self._overlapping(start_key, end_key, most)
 
     def put(self, region: RegionInfo) -> list[RegionInfo]:
         """Apply a report. Return the other regions that were replaced. Raises StaleRegion."""
-        overlapping = self._overlapping(region.meta.start_key, region.meta.end_key, len(self))
-        origin = self._by_id.get(region.meta.id)
-        _check(region, origin, overlapping)
-        if origin is not None:
-            self._remove(origin)
-        displaced = [other for other in overlapping if other is not origin]
-        for other in displaced:
-            self._remove(other)
-        index = bisect.bisect_left(self._starts, region.meta.start_key)
-        self._starts.insert(index, region.meta.start_key)
-        self._regions.insert(index, region)
-        self._by_id[region.meta.id] = region
-        return displaced
+        with self._mutex:
+            overlapping = self._overlapping(region.meta.start_key, region.meta.end_key, len(self))
+            origin = self._by_id.get(region.meta.id)
+            _check(region, origin, overlapping)
+            if origin is not None:
+                self._remove(origin)
+            displaced = [other for other in overlapping if other is not origin]
+            for other in displaced:
+                self._remove(other)
+            index = bisect.bisect_left(self._starts, region.meta.start_key)
+            self._starts.insert(index, region.meta.start_key)
+            self._regions.insert(index, region)
+            self._by_id[region.meta.id] = region
+            return displaced
 
     def _remove(self, region: RegionInfo) -> None:
         index = bisect.bisect_left(self._starts, region.meta.start_key)
