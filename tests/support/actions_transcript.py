@@ -335,12 +335,12 @@ class Transcript:
     def status(self, line: Line) -> str:
         """``status 10 a | caller=20 current=30 rollback force pessimistic verify``."""
         query = StatusQuery(
-            line.ts("caller"),
-            line.ts("current"),
-            "rollback" in line.options,
-            "force" in line.options,
-            "pessimistic" in line.options,
-            "verify" in line.options,
+            caller_start_ts=line.ts("caller"),
+            current_ts=line.ts("current"),
+            rollback_if_not_exist="rollback" in line.options,
+            force_sync_commit="force" in line.options,
+            resolving_pessimistic_lock="pessimistic" in line.options,
+            verify_is_primary="verify" in line.options,
         )
         key = enc(line.words[1])
         found = self.store.run(ts(line.words[0]), lambda txn, rd: check_txn_status(txn, rd, key, query))

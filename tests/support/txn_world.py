@@ -77,7 +77,7 @@ class Store:
         self.storage = TxnStorage(
             self.engine, ApiVersion(version), now_s=lambda: world.now, current_ts=lambda: int(self.now_ts())
         )
-        self.storage.use_timers(lambda seconds, callback: keeper.call_at(keeper.now() + seconds, callback))
+        self.storage.runner.use_timers(lambda seconds, callback: keeper.call_at(keeper.now() + seconds, callback))
         self.places = [Place(b"", b"")]
 
     def now_ts(self) -> Timestamp:

@@ -602,7 +602,7 @@ def test_a_request_for_many_locks_waits_for_one_of_them() -> None:
 def test_a_delay_ends_with_the_last_wait() -> None:
     async def body(rt: Any, kv: Kv, on_loop: AsyncKvService) -> None:
         waits = LockWaits(rt)
-        kv.store.txn.use_timers(waits.call_later)
+        kv.store.txn.runner.use_timers(waits.call_later)
         called: list[int] = []
         waits.call_later(0.01, lambda: called.append(1))
         await rt.sleep(0.1)

@@ -191,7 +191,7 @@ def test_a_waiter_in_normal_mode_gets_a_conflict(txns: Txns) -> None:
 
 def test_timers_delay_the_wake_up_of_the_others(txns: Txns) -> None:
     later: list[tuple[float, Any]] = []
-    txns.storage.use_timers(lambda seconds, callback: later.append((seconds, callback)))
+    txns.storage.runner.use_timers(lambda seconds, callback: later.append((seconds, callback)))
     holder, one, two = txns.ts(), txns.ts(), txns.ts()
     txns.locked(holder, b"a")
     first, second = waits(txns.lock(one, b"a")), waits(txns.lock(two, b"a"))

@@ -174,8 +174,7 @@ class Tap:
         self.lost_locks = LostLocks()
 
     def _is_watched(self, key: bytes) -> bool:
-        regions = (queue.region_bounds for queue in self.queues)
-        return any(start <= key and (not end or key < end) for start, end in regions)
+        return any(queue.region_bounds.contains(key) for queue in self.queues)
 
     def remove(self, queue: Queue) -> None:
         """Forget a subscription. The last one takes the tap away. Call this with the hub's mutex held."""

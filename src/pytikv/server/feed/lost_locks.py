@@ -31,8 +31,7 @@ class LostLocks:
 
     def oldest(self, bounds: KeyRange) -> int:
         """Return the lowest start_ts of the lost locks in a range, or TS_MAX."""
-        start, end = bounds
-        return min((ts for key, ts in self._lost.items() if start <= key and (not end or key < end)), default=TS_MAX)
+        return min((ts for key, ts in self._lost.items() if bounds.contains(key)), default=TS_MAX)
 
     def note_lock(self, key: bytes, data: bytes) -> None:
         """Note a lock that may be older than the first write."""

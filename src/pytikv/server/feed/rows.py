@@ -20,7 +20,6 @@ from pytikv.server.feed.encoding import encode_row, row_head
 from pytikv.server.mvcc.keys import TS_BYTES, TS_MAX, data_key, encode_ts, split_data_key
 from pytikv.server.mvcc.reader import MvccReader
 from pytikv.server.mvcc.records import Lock, LockType, Write, WriteType, decode_lock, decode_write, short_put_value
-from pytikv.server.mvcc.varints import Parser
 from pytikv.types import KeyRange
 
 Rows = Iterator[bytes | None]
@@ -63,20 +62,10 @@ class _LockDecoder:
             if end >= at and data[at - 1] == end - at and data.startswith(head) and data.endswith(tail):
                 return lock, data[at:end]
         lock = decode_lock(data)
-        if lock.short_value is not None and (at := _short_value_offset(data)):
-            self._last = lock, data[: at - 1], data[at + len(lock.short_value) :]
+        if lock.short_value is not None:
+            before, after = lock.frame()
+            self._last = lock, b"%c%bv" % (lock.lock_type, before), after
         return lock, lock.short_value
-
-
-def _short_value_offset(data: bytes) -> int:
-    """Return where the short value of a sound lock begins, or 0 if that is not its first optional field."""
-    parser = Parser(data, 1)
-    # The primary key, the start_ts and the TTL come first.
-    parser.compact_bytes()
-    parser.varint()
-    parser.varint()
-    has_value = parser.byte() == ord("v")
-    return parser.at + 1 if has_value else 0
 
 
 class _Context:

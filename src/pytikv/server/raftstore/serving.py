@@ -51,7 +51,7 @@ class Serving:
         regions = RegionTable(context.engine, context.store_id, [region], term=term, neighbours=neighbours)
         store = context.store(regions, through=self.engine)
         store.txn.concurrency.update_max_ts(context.clock.current())
-        store.txn.use_timers(context.call_later)
+        store.txn.runner.use_timers(context.call_later)
         self.service = KvService(store, now=context.rt.now, metrics=context.metrics, shows_pending=False)
 
     @property

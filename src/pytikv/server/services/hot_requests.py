@@ -8,6 +8,8 @@ from __future__ import annotations
 
 import functools
 
+from pytikv.codec.envelope import EnvelopeError, read_varint
+
 NOT_FOUND = b"\x20\x01"
 """The response for a missing key, in RawGetResponse and GetResponse."""
 
@@ -18,34 +20,20 @@ _FIELD_3 = 0x1A
 _FIELD_4 = 0x22
 
 
-def _length(data: bytes, pos: int) -> tuple[int, int]:
-    """Read a varint; return it and the position after it. Raises IndexError if it is truncated or too long."""
-    number = shift = 0
-    while True:
-        byte = data[pos]
-        pos += 1
-        number |= (byte & 127) << shift
-        if byte < 128:
-            return number, pos
-        shift += 7
-        if shift > 28:
-            raise IndexError
-
-
 def _context_and_key(data: bytes) -> tuple[bytes, bytes, int]:
-    """Return context and key, and the position after them. Raises IndexError for another layout."""
+    """Return context and key, and the position after them. Raises IndexError or EnvelopeError for another layout."""
     if data[0] != _CONTEXT:
         raise IndexError
     size, pos = data[1], 2
     if size > 127:
-        size, pos = _length(data, 1)
+        size, pos = read_varint(data, 1, len(data))
     end = pos + size
     if data[end] != _KEY:
         raise IndexError
     context = data[pos:end]
     size, pos = data[end + 1], end + 2
     if size > 127:
-        size, pos = _length(data, end + 1)
+        size, pos = read_varint(data, end + 1, len(data))
     end = pos + size
     return context, data[pos:end], end
 
@@ -58,9 +46,9 @@ def split_get(data: bytes) -> tuple[bytes, bytes, bytes] | None:
             return context, key, b""
         if data[end] != _FIELD_3:
             return None
-        size, pos = _length(data, end + 1)
+        size, pos = read_varint(data, end + 1, len(data))
         return (context, key, data[pos:]) if pos + size == len(data) else None
-    except IndexError:
+    except (IndexError, EnvelopeError):
         return None
 
 
@@ -72,20 +60,16 @@ def split_kv_get(data: bytes) -> tuple[bytes, bytes, int] | None:
             return None
         version = _whole_varint(data[end + 1 :])
         return None if version is None else (context, key, version)
-    except IndexError:
+    except (IndexError, EnvelopeError):
         return None
 
 
 # The cache works because a snapshot reads all of its keys with one timestamp.
 @functools.lru_cache(maxsize=1024)
 def _whole_varint(data: bytes) -> int | None:
-    """Decode a varint that fills `data`. Return None if it does not fill `data`."""
-    number = 0
-    for i, byte in enumerate(data[:10]):
-        number |= (byte & 127) << 7 * i
-        if byte < 128:
-            return number if i + 1 == len(data) and number < 1 << 64 else None
-    return None
+    """Decode a varint that fills `data`. Return None if it does not fill `data`. Raises EnvelopeError."""
+    number, end = read_varint(data, 0, len(data))
+    return number if end == len(data) else None
 
 
 def split_put(data: bytes) -> tuple[bytes, bytes, bytes, bytes] | None:
@@ -96,14 +80,14 @@ def split_put(data: bytes) -> tuple[bytes, bytes, bytes, bytes] | None:
             return context, key, b"", b""
         value = b""
         if data[end] == _FIELD_3:
-            size, pos = _length(data, end + 1)
+            size, pos = read_varint(data, end + 1, len(data))
             end = pos + size
             value = data[pos:end]
             if end == len(data):
                 return context, key, value, b""
         if data[end] != _FIELD_4:
             return None
-        size, pos = _length(data, end + 1)
+        size, pos = read_varint(data, end + 1, len(data))
         return (context, key, value, data[pos:]) if pos + size == len(data) else None
-    except IndexError:
+    except (IndexError, EnvelopeError):
         return None

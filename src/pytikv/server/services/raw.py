@@ -27,11 +27,6 @@ from pytikv.server.storage.errors import FatalRequest, InvalidKeyRanges, KeyOutO
 from pytikv.server.store import Store
 
 
-class _PluginsDisabled(StorageRefusal):
-    def __init__(self) -> None:
-        super().__init__("Coprocessor plugin is disabled!", 'Other("Coprocessor plugin is disabled!")')
-
-
 class RawCommands:
     """The raw RPCs of one store."""
 
@@ -230,7 +225,7 @@ class RawCommands:
 
     def coprocessor(self, request: kvrpcpb.RawCoprocessorRequest, response: kvrpcpb.RawCoprocessorResponse) -> None:
         """RawCoprocessor: always an error, because there are no plugins."""
-        raise _PluginsDisabled
+        raise StorageRefusal("Coprocessor plugin is disabled!", 'Other("Coprocessor plugin is disabled!")')
 
 
 def check_seek(region: RegionEntry, border: bytes) -> None:

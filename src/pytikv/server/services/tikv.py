@@ -29,7 +29,7 @@ class AsyncKvService(ServiceOnLoop[Unfinished]):
     def __init__(self, rt: Runtime, service: KvService) -> None:
         gate = DurableGate(rt, service.store.engine, service.durable, service.metrics)
         super().__init__(rt, service, gate, LockWaits(rt))
-        service.store.txn.use_timers(self.waits.call_later)
+        service.store.txn.runner.use_timers(self.waits.call_later)
 
     def complete(self, outcome: Unfinished) -> Awaitable[bytes | Durable]:
         """Finish a command; see `run_to_end`."""

@@ -35,6 +35,7 @@ from pytikv.server.mvcc.records import Lock
 from pytikv.types import LOGICAL_BITS
 
 MAX_DRIFT_MS: Final = 60_000
+_MAX_DRIFT: Final = MAX_DRIFT_MS << LOGICAL_BITS
 _TIDB: Final = kvrpcpb.RequestOrigin.RequestOriginTiDB
 
 
@@ -59,7 +60,7 @@ class ConcurrencyManager:
         self._latest_ts = latest_ts or current_ts
         self._mutex = mutex()
         self.max_ts = current_ts()
-        self.limit = self._limit_at(self.max_ts)
+        self.limit = self.max_ts + _MAX_DRIFT
         self._known_ts = self.max_ts
         """The largest timestamp received from PD."""
         self._locks: dict[bytes, Lock] = {}
@@ -67,10 +68,6 @@ class ConcurrencyManager:
     def __len__(self) -> int:
         """The number of memory locks."""
         return len(self._locks)
-
-    @staticmethod
-    def _limit_at(ts: int) -> int:
-        return ts + (MAX_DRIFT_MS << LOGICAL_BITS)
 
     def update_max_ts(self, ts: int) -> None:
         """Raise max_ts to `ts`. Raises InvalidMaxTsUpdate."""
@@ -93,7 +90,7 @@ class ConcurrencyManager:
 
     def _raise_limit(self, ts: int) -> None:
         # This runs outside the mutex, because PD may write to its disk.
-        limit = self._limit_at(self._latest_ts())
+        limit = self._latest_ts() + _MAX_DRIFT
         with self._mutex:
             self.limit = max(self.limit, limit)
         if ts > limit:

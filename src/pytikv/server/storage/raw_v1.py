@@ -27,13 +27,12 @@ class _NamedFamilies(RawStorage):
         except KeyError:
             raise InvalidCf(cf) from None
 
-    def _read(self, key: bytes, cf: str) -> bytes | None:
-        getter = self._getters.get(cf)
-        if getter is None:
-            raise InvalidCf(cf)
+    def get(self, key: bytes, cf: str = "") -> bytes | None:
+        """Return the stored value. Short, because an embedded get consists of little else (decision 0006)."""
         try:
-            return getter(key)
+            return self._getters[cf](key)
         except Exception as error:
+            self._cf(cf)
             raise self.engine.error(error) from error
 
 
@@ -41,14 +40,6 @@ class RawStorageV1(_NamedFamilies):
     """API v1: keys and values are stored unchanged."""
 
     api_version = ApiVersion.V1
-
-    def get(self, key: bytes, cf: str = "") -> bytes | None:
-        """See `RawStorage.get`. Short, because an embedded get consists of little else (decision 0006)."""
-        try:
-            return self._getters[cf](key)
-        except Exception as error:
-            self._cf(cf)
-            raise self.engine.error(error) from error
 
     def batch_get(self, keys: Sequence[bytes], cf: str = "") -> list[tuple[bytes, bytes]]:
         """See `RawStorage.batch_get`."""
@@ -90,7 +81,7 @@ class RawStorageV1Ttl(_NamedFamilies):
 
     def get(self, key: bytes, cf: str = "") -> bytes | None:
         """See `RawStorage.get`."""
-        return self._decode(self._read(key, cf))
+        return self._decode(super().get(key, cf))
 
     def batch_get(self, keys: Sequence[bytes], cf: str = "") -> list[tuple[bytes, bytes]]:
         """See `RawStorage.batch_get`."""
@@ -99,7 +90,7 @@ class RawStorageV1Ttl(_NamedFamilies):
 
     def get_ttl(self, key: bytes, cf: str = "") -> int | None:
         """See `RawStorage.get_ttl`."""
-        stored = self._read(key, cf)
+        stored = super().get(key, cf)
         return None if stored is None else seconds_left(decode_v1ttl(stored).expire_s, self._now_s())
 
     def _encode(self, value: bytes, ttl_s: int) -> bytes:

@@ -40,7 +40,7 @@ from pytikv.server.storage.limits import check_keys
 from pytikv.server.storage.request_cost import RequestCost
 from pytikv.server.storage.txn_ranges import TxnRanges
 from pytikv.server.storage.txn_reads import TxnReads
-from pytikv.server.storage.txn_runner import CallLater, TxnRunner
+from pytikv.server.storage.txn_runner import TxnRunner
 from pytikv.server.storage.txn_waits import Done, Waiting, acquire_pessimistic_lock
 from pytikv.server.storage.txn_writes import WRITES, WriteCommand, mutations_of, prewrite, simple_one_pc
 from pytikv.types import EVERYTHING, KeyRange
@@ -84,7 +84,7 @@ class TxnStorage:
             "KvScanLock": lambda request, within, _: Done(reads.kv_scan_lock(request, within)),
             "MvccGetByKey": lambda request, *_: Done(reads.mvcc_get_by_key(request)),
             "MvccGetByStartTs": lambda request, within, _: Done(reads.mvcc_get_by_start_ts(request, within)),
-            "KvPessimisticLock": lambda request, _, cost: self._pessimistic_lock(request, cost),
+            "KvPessimisticLock": lambda request, _, cost: acquire_pessimistic_lock(self.runner, request, cost),
             "KvDeleteRange": lambda request, *_: ranges.delete_range(request),
             "UnsafeDestroyRange": lambda request, *_: ranges.unsafe_destroy_range(request),
             "BroadcastTxnStatus": lambda request, *_: self._broadcast_txn_status(request),
@@ -98,10 +98,6 @@ class TxnStorage:
         ):
             commands[name] = _by_keys_or_by_scan(commands[name], by_scan)
         return commands
-
-    def use_timers(self, call_later: CallLater) -> None:
-        """See `TxnRunner.use_timers`."""
-        self.runner.use_timers(call_later)
 
     def execute(
         self, name: str, request: Message, within: KeyRange = EVERYTHING, cost: RequestCost | None = None
@@ -182,10 +178,6 @@ class TxnStorage:
                 raise
 
         return execute
-
-    def _pessimistic_lock(self, request: kvrpcpb.PessimisticLockRequest, cost: RequestCost | None) -> Done | Waiting:
-        check_keys([_encode(mutation.key) for mutation in request.mutations])
-        return acquire_pessimistic_lock(self.runner, request, cost)
 
     def _broadcast_txn_status(self, request: kvrpcpb.BroadcastTxnStatusRequest) -> Done:
         for status in request.txn_status:

@@ -32,6 +32,7 @@ from pytikv.server.storage.actions.acquire_pessimistic_lock import (
 from pytikv.server.storage.actions.commands import Blocked, lock_all
 from pytikv.server.storage.errors import FatalRequest
 from pytikv.server.storage.latches import KeysBusy
+from pytikv.server.storage.limits import check_keys
 from pytikv.server.storage.lock_waiting import Deadlocked, Effect, Expired, Resumed, Waiter, Woken, wait_limit_s
 from pytikv.server.storage.request_cost import RequestCost
 from pytikv.server.storage.txn_runner import TxnRunner
@@ -203,16 +204,16 @@ def _key_to_lock(mutation: kvrpcpb.Mutation) -> KeyToLock:
 def acquire_pessimistic_lock(
     runner: TxnRunner, request: kvrpcpb.PessimisticLockRequest, cost: RequestCost | None = None
 ) -> Done | Waiting:
-    """Execute KvPessimisticLock. Raises StorageError, RaftEntryTooLarge, FatalRequest, InvalidMaxTsUpdate."""
+    """Execute KvPessimisticLock. Raises StorageError, StorageRefusal, InvalidMaxTsUpdate."""
+    work = _LockRequest(request)
+    keys = [wanted.key for wanted in work.keys]
+    if not keys:
+        raise FatalRequest("a lock request without keys")
+    check_keys(keys)
+    if any(reads_data(work.params, wanted) for wanted in work.keys):
+        runner.concurrency.update_max_ts(work.params.for_update_ts)
     try:
-        work = _LockRequest(request)
-        if not work.keys:
-            raise FatalRequest("a lock request without keys")
-        if any(reads_data(work.params, key) for key in work.keys):
-            runner.concurrency.update_max_ts(work.params.for_update_ts)
-        result, ticket = runner.run(
-            [key.key for key in work.keys], work.params.start_ts, lambda inner: _lock(runner, work, inner), cost
-        )
+        result, ticket = runner.run(keys, work.params.start_ts, lambda inner: _lock(runner, work, inner), cost)
     except MvccError as error:
         return Done(_refusal(error))
     return result if isinstance(result, Waiting) else Done(result, ticket)

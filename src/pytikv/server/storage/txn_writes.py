@@ -29,7 +29,7 @@ from pytikv.server.mvcc.keys import TS_MAX, wire_key
 from pytikv.server.mvcc.reader import MvccReader
 from pytikv.server.mvcc.txn import MvccTxn
 from pytikv.server.storage.actions.check_secondary_locks import check_secondary_locks
-from pytikv.server.storage.actions.check_txn_status import StatusQuery, check_txn_status
+from pytikv.server.storage.actions.check_txn_status import check_txn_status, max_ts_of
 from pytikv.server.storage.actions.cleanup import cleanup, rollback_all
 from pytikv.server.storage.actions.commands import PrewriteResult, flush_all, prewrite_all
 from pytikv.server.storage.actions.commit import commit_all
@@ -227,16 +227,8 @@ def _txn_heart_beat(work: Work, keys: list[bytes], request: kvrpcpb.TxnHeartBeat
 
 
 def _check_txn_status(work: Work, keys: list[bytes], request: kvrpcpb.CheckTxnStatusRequest, response: Any) -> None:
-    query = StatusQuery(
-        request.caller_start_ts,
-        request.current_ts,
-        request.rollback_if_not_exist,
-        request.force_sync_commit,
-        request.resolving_pessimistic_lock,
-        request.verify_is_primary,
-    )
-    work.concurrency.update_max_ts_exactly(query.max_ts(request.lock_ts), request.context)
-    status = check_txn_status(work.txn, work.reader, keys[0], query)
+    work.concurrency.update_max_ts_exactly(max_ts_of(request), request.context)
+    status = check_txn_status(work.txn, work.reader, keys[0], request)
     response.action = status.action
     response.commit_version = status.commit_ts
     if status.lock is not None:

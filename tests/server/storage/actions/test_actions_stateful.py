@@ -38,7 +38,7 @@ from pytikv.server.mvcc.reader import MvccReader
 from pytikv.server.mvcc.records import Lock, LockType, WriteType, decode_lock, decode_write
 from pytikv.server.storage.actions.acquire_pessimistic_lock import KeyToLock, PessimisticLockParameters
 from pytikv.server.storage.actions.check_secondary_locks import check_secondary_locks
-from pytikv.server.storage.actions.check_txn_status import StatusQuery, check_txn_status
+from pytikv.server.storage.actions.check_txn_status import StatusQuery, check_txn_status, max_ts_of
 from pytikv.server.storage.actions.cleanup import rollback_all
 from pytikv.server.storage.actions.commands import lock_all, prewrite_all
 from pytikv.server.storage.actions.commit import commit_all
@@ -388,9 +388,14 @@ class Transactions(RuleBasedStateMachine):
         txn = next(one for one in self.txns if one.start_ts == lock.start_ts)
         expired = (lock.start_ts >> 18) + lock.ttl_ms < self.now >> 18
         query = StatusQuery(
-            caller, self.now, expired, resolving_pessimistic_lock=lock.is_pessimistic_lock, verify_is_primary=True
+            lock_ts=lock.start_ts,
+            caller_start_ts=caller,
+            current_ts=self.now,
+            rollback_if_not_exist=expired,
+            resolving_pessimistic_lock=lock.is_pessimistic_lock,
+            verify_is_primary=True,
         )
-        self.store.max_ts = max(self.store.max_ts, query.max_ts(lock.start_ts))
+        self.store.max_ts = max(self.store.max_ts, max_ts_of(query))
         primary = memcomparable.encode(lock.primary)
         try:
             status = self.store.run(lock.start_ts, lambda tx, rd: check_txn_status(tx, rd, primary, query))
@@ -435,7 +440,9 @@ class Transactions(RuleBasedStateMachine):
         return True
 
     def _resolve_fallen_back(self, txn: Txn) -> bool:
-        query = StatusQuery(0, self.now, True, force_sync_commit=True, verify_is_primary=True)
+        query = StatusQuery(
+            current_ts=self.now, rollback_if_not_exist=True, force_sync_commit=True, verify_is_primary=True
+        )
         status = self.store.run(txn.start_ts, lambda tx, rd: check_txn_status(tx, rd, txn.primary, query))
         if status.lock is not None:
             return False

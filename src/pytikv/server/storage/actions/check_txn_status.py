@@ -33,6 +33,9 @@ from pytikv.server.mvcc.txn import MvccTxn
 from pytikv.server.storage.actions.common import is_expired, is_primary
 from pytikv.server.storage.actions.rollback import prevent_commit, rollback_lock
 
+StatusQuery = kvrpcpb.CheckTxnStatusRequest
+"""`caller_start_ts` is 0 if the caller does not read, and TS_MAX if it reads the latest version."""
+
 
 @dataclasses.dataclass(frozen=True, slots=True)
 class TxnStatus:
@@ -46,24 +49,12 @@ class TxnStatus:
     """Set if the transaction is alive: its current lock."""
 
 
-@dataclasses.dataclass(frozen=True, slots=True)
-class StatusQuery:
-    """The parameters of a status query."""
+def max_ts_of(query: StatusQuery) -> int:
+    """Return the value to which the store's max_ts must be raised before the lock is read.
 
-    caller_start_ts: int = 0
-    """0 if the caller does not read; TS_MAX if it reads the latest version."""
-    current_ts: int = 0
-    rollback_if_not_exist: bool = False
-    force_sync_commit: bool = False
-    resolving_pessimistic_lock: bool = False
-    verify_is_primary: bool = False
-
-    def max_ts(self, lock_ts: int) -> int:
-        """Return the value to which the store's max_ts must be raised before the lock is read.
-
-        Otherwise a later commit could get a timestamp at or below the rollback or the caller, which ignores the lock.
-        """
-        return max([ts for ts in (lock_ts, self.current_ts, self.caller_start_ts) if ts != TS_MAX], default=0)
+    Otherwise a later commit could get a timestamp at or below the rollback or the caller, which ignores the lock.
+    """
+    return max([ts for ts in (query.lock_ts, query.current_ts, query.caller_start_ts) if ts != TS_MAX], default=0)
 
 
 def check_txn_status(txn: MvccTxn, reader: MvccReader, key: bytes, query: StatusQuery) -> TxnStatus:
