@@ -201,7 +201,7 @@ class StoreServer(StoreHost[StoreServerConfig]):
         self._serve_store(routes)
         self.ports["status"].serve(lambda: HttpProtocol(rt, pages, writes=True))
         self._worker = PdWorker(rt, pd, admin, lambda: self._stats(store, raft))
-        self._worker.start()
+        rt.spawn(self._worker.run(), name="pd reports")
         rt.spawn(remove_stale_replicas(rt, pd, raft), name="stale replicas")
         rt.spawn(report_resolved_ts(rt, pd, raft, store.txn), name="resolved ts")
         growth = Growth(rt, admin, context.engine, self._split_limits)

@@ -3,27 +3,26 @@
 from __future__ import annotations
 
 from pytikv.errors import StorageError
-from pytikv.server.services.interface import Gate, Tell
+from pytikv.server.services.durable import Gate, Tell
+from pytikv.server.services.results import Durable
 
 
 class CommitGate:
     """The `Gate` of a store in a cluster.
 
-    `note` numbers the writes of a message. `when_durable` waits for all writes since its last call, in all regions.
+    `note` collects the writes of a message. `when_durable` waits for all writes since its last call, in all regions.
     """
 
     def __init__(self) -> None:
         self._noted: dict[Gate, int] = {}
-        self._number = 0
 
-    def note(self, source: Gate, ticket: int) -> int:
-        """Record a write with a ticket of `source`, and return its number at this gate."""
-        self._noted[source] = max(ticket, self._noted.get(source, 0))
-        self._number += 1
-        return self._number
+    def note(self, source: Gate, answer: Durable) -> Durable:
+        """Record that a response waits until `source` has committed its write, and return the response."""
+        self._noted[source] = max(answer.ticket, self._noted.get(source, 0))
+        return answer
 
-    def when_durable(self, number: int, tell: Tell) -> None:
-        """Call `tell` when all writes that were noted since the last call have an outcome."""
+    def when_durable(self, ticket: int, tell: Tell) -> None:
+        """Call `tell` when all writes that were noted since the last call have an outcome, whatever `ticket` is."""
         noted, self._noted = self._noted, {}
         waiting, errors = len(noted), list[StorageError]()
 
@@ -38,5 +37,5 @@ class CommitGate:
                 is_certain = len(noted) == 1 or not errors
                 tell((errors[0] if errors else None) if is_certain else StorageError(str(errors[0])))
 
-        for source, ticket in noted.items():
-            source.when_durable(ticket, tell_one)
+        for source, last_ticket in noted.items():
+            source.when_durable(last_ticket, tell_one)

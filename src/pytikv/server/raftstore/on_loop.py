@@ -52,7 +52,8 @@ class ClusterOnLoop(ServiceOnLoop[Pending]):
     def __init__(
         self, context: StoreContext, service: ClusterService, leaders: Leaders, admin: Admin, deadlocks: Deadlocks
     ) -> None:
-        super().__init__(context.rt, service, service.gate, ClusterWaits(context.rt, deadlocks))
+        super().__init__(context.rt, service.local, service.gate, ClusterWaits(context.rt, deadlocks))
+        self.handlers = service.handlers
         context.call_later = self.waits.call_later
         self._cluster, self._leaders, self._admin = service, leaders, admin
         self._local_gate = DurableGate(context.rt, context.engine, service.local.durable, service.local.metrics)
@@ -65,12 +66,12 @@ class ClusterOnLoop(ServiceOnLoop[Pending]):
             return begun
         if not isinstance(begun, Long):
             result = await self.run_to_end(begun)
-            return self._cluster.committed(self._local_gate, result) if isinstance(result, Durable) else result
+            return self._cluster.gate.note(self._local_gate, result) if isinstance(result, Durable) else result
         result = await self.run_to_end(begun.outcome)
         if begun.peer.has_written:
             self._admin.raft.wake(begun.peer)
         if isinstance(result, Durable):
-            return self._cluster.committed(begun.serving, result)
+            return self._cluster.gate.note(begun.serving, result)
         # The leader changed during the read, so the result may be wrong.
         if begun.serving.is_over:
             return self._cluster.refused(begun.rpc, stale_command("the region's leader has changed"))

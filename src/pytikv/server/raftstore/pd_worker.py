@@ -56,15 +56,12 @@ class PdWorker:
         self._traffic_at = rt.now()
         self._is_stopping = False
 
-    def start(self) -> None:
-        """Start the reports."""
-        self._rt.spawn(self._run(), name="pd reports")
-
     def stop(self) -> None:
         """Stop the reports."""
         self._is_stopping = True
 
-    async def _run(self) -> None:
+    async def run(self) -> None:
+        """Report until `stop`."""
         while not self._is_stopping:
             try:
                 stream = await self._pd.region_heartbeats()

@@ -22,7 +22,6 @@ from pytikv.server.raftstore.store import RaftStore
 from pytikv.server.raftstore.transport import Faults
 from pytikv.server.requests import decode, encode
 from pytikv.server.services.errors import region_error_body
-from pytikv.server.services.interface import Gate
 from pytikv.server.services.kv_service import KvService
 from pytikv.server.services.results import Durable, Result, Unfinished
 from pytikv.server.services.txn import DETAILS
@@ -65,13 +64,13 @@ Outcome = bytes | Durable | Pending
 
 
 class ClusterService:
-    """The handlers of RPCs by name, and by field of BatchCommands. The counterpart of `KvService` for a cluster."""
+    """The handlers of RPCs by name. The counterpart of `KvService` for a cluster."""
 
     def __init__(self, raft: RaftStore, leaders: Leaders, local: KvService, faults: Faults) -> None:
         """`local` uses the store's engine directly, for requests without a region."""
         self._faults = faults
         self._raft, self._leaders, self.local = raft, leaders, local
-        self.clock, self.answer_metrics = local.clock, local.answer_metrics
+        self.clock = local.clock
         self.gate = CommitGate()
         self.need_sync = {"KvPrewrite", *(_RAW_VERSIONS if local.store.api_version is ApiVersion.V2 else ())}
         """The RPCs before which a `Serving` is synced."""
@@ -79,7 +78,6 @@ class ClusterService:
         self.handlers |= {name: local.handlers[name] for name in _LOCAL}
         self.handlers |= {"BroadcastTxnStatus": self._broadcast_txn_status, "GetLockWaitInfo": self._get_lock_wait_info}
         self.handlers["GetStoreSafeTS"] = lambda data: Later("GetStoreSafeTS", data, 0, self.clock.arrived)
-        self.slots = {slot: self.handlers[rpc] for slot, rpc in local.rpcs.items()}
 
     def _handler(self, rpc: str) -> Callable[[bytes], Outcome]:
         peers, now = self._raft.peers, self.clock.now
@@ -108,7 +106,7 @@ class ClusterService:
         self._leaders.renew(peer, serving)
         if isinstance(outcome, bytes):
             return outcome
-        return self.committed(serving, outcome) if isinstance(outcome, Durable) else Long(peer, serving, rpc, outcome)
+        return self.gate.note(serving, outcome) if isinstance(outcome, Durable) else Long(peer, serving, rpc, outcome)
 
     def _servings(self) -> list[Serving]:
         return [peer.serving for peer in self._raft.peers.values() if peer.serving is not None]
@@ -133,14 +131,6 @@ class ClusterService:
     def refused(self, rpc: str, error: errorpb.Error) -> bytes:
         """Return the response for a region error. It is open, see `services.exec_details`."""
         return region_error_body(error) + DETAILS.get(rpc, b"")
-
-    def committed(self, source: Gate, answer: Durable) -> Durable:
-        """Return a response that waits until `source` has committed its write."""
-        return Durable(answer.body, self.gate.note(source, answer.ticket))
-
-    def health_feedback(self) -> kvrpcpb.HealthFeedback:
-        """Return the store's next report of its health."""
-        return self.local.health_feedback()
 
 
 def _region_id(data: bytes) -> int:

@@ -22,8 +22,8 @@ from pytikv.server.engine.interface import Modify
 from pytikv.server.raftstore.context import StoreContext
 from pytikv.server.raftstore.region_engine import RegionEngine
 from pytikv.server.regions import RegionTable
+from pytikv.server.services.durable import Tell
 from pytikv.server.services.errors import ProposalLost
-from pytikv.server.services.interface import Tell
 from pytikv.server.services.kv_service import KvService
 from pytikv.server.storage.concurrency import InvalidMaxTsUpdate
 from pytikv.server.storage.latches import KeysBusy

@@ -53,13 +53,7 @@ def snapshot_source(data: bytes) -> bytes:
 class Arrival:
     """Stores the data of a snapshot while it arrives. `number` must be new for the region."""
 
-    def __init__(
-        self,
-        engine: Engine,
-        region_id: int,
-        number: int,
-        on_failure: Callable[[StorageError], object] = lambda error: None,
-    ) -> None:
+    def __init__(self, engine: Engine, region_id: int, number: int, on_failure: Callable[[StorageError], None]) -> None:
         """`on_failure` is called if the disk fails."""
         self._engine, self._region_id, self._number = engine, region_id, number
         self._on_failure = on_failure
@@ -156,10 +150,8 @@ class SnapshotViews:
         region, view = self._views.pop((region_id, index), (None, None))
         if region is None or view is None:
             raise StorageError("its data was released, and another snapshot will follow")
-        try:
+        with contextlib.closing(view):
             yield _parts(region, view)
-        finally:
-            view.close()
 
     def release(self, region_id: int, index: int) -> None:
         """Release the view of a snapshot that will not be sent."""

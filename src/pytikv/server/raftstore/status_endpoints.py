@@ -9,9 +9,8 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Awaitable, Callable
 
-from pytikv.server.http import HttpRequest, HttpResponse, json_response, text_response
+from pytikv.server.http import HttpRequest, HttpResponse, PageHandler, json_response, text_response
 from pytikv.server.raftstore.catching_up import CatchingUp
 from pytikv.server.raftstore.transport import Faults
 
@@ -19,14 +18,10 @@ _NAMES = frozenset(("isolate", "latency_ms", "disk_full"))
 _MAX_LATENCY_MS = 60_000
 
 
-def store_pages(
-    pages: Callable[[HttpRequest], HttpResponse | Awaitable[HttpResponse]],
-    catching_up: CatchingUp,
-    faults: Faults,
-) -> Callable[[HttpRequest], HttpResponse | Awaitable[HttpResponse]]:
+def store_pages(pages: PageHandler, catching_up: CatchingUp, faults: Faults) -> PageHandler:
     """Return the handler for a store's status port. It passes requests for other endpoints to `pages`."""
 
-    def handle(request: HttpRequest) -> HttpResponse | Awaitable[HttpResponse]:
+    def handle(request: HttpRequest) -> HttpResponse:
         if request.segments == (b"ready",):
             return text_response("ready") if catching_up.is_over else text_response("catching up", 503)
         if request.segments != (b"fault",):

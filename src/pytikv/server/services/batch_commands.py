@@ -55,7 +55,8 @@ class BatchCommands(StreamHandler, Generic[U]):
         self._rt = service.rt
         self._on_loop = service
         self._service = service.service
-        self._slots = {slot: handler for slot, handler in service.service.slots.items() if slot != _FEEDBACK_SLOT}
+        rpcs = service.service.rpcs
+        self._slots = {slot: service.handlers[rpc] for slot, rpc in rpcs.items() if slot != _FEEDBACK_SLOT}
         self._gate = service.gate
         self._clock = service.service.clock
         self._answer_metrics = service.service.answer_metrics

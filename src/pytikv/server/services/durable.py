@@ -8,11 +8,23 @@ because the engine is then read-only.
 from __future__ import annotations
 
 from collections.abc import Callable
+from typing import Protocol
 
 from pytikv.errors import StorageError
 from pytikv.rt.interface import Runtime
 from pytikv.server.engine.interface import Engine
 from pytikv.server.metrics.store import StoreMetrics
+
+Tell = Callable[[StorageError | None], None]
+"""Receives None when a write is durable, or the reason why it is not."""
+
+
+class Gate(Protocol):
+    """Holds responses back until their writes are durable."""
+
+    def when_durable(self, ticket: int, tell: Tell, /) -> None:
+        """Call `tell` with the outcome of the write with `ticket`, in a later turn of the loop."""
+        ...
 
 
 class DurableGate:
@@ -24,10 +36,10 @@ class DurableGate:
         self._rt = rt
         self._engine = engine
         self._on_durable = on_durable
-        self._waiting: list[tuple[int, float, Callable[[StorageError | None], None]]] = []
+        self._waiting: list[tuple[int, float, Tell]] = []
         self._is_flushing = False
 
-    def when_durable(self, ticket: int, callback: Callable[[StorageError | None], None]) -> None:
+    def when_durable(self, ticket: int, callback: Tell) -> None:
         """Call `callback(None)` later, when the change with `ticket` is durable, or `callback(error)`."""
         self._waiting.append((ticket, self._rt.now(), callback))
         if not self._is_flushing:

@@ -49,7 +49,7 @@ _LONG_SCAN = 1024  # scans of more pairs run in another thread
 
 
 class KvService:
-    """The RPCs of one store: `handlers` by name, `slots` by field number of BatchCommands.
+    """The RPCs of one store: `handlers` by name.
 
     Call `clock.arrive` before a handler. Its response may be open, see `exec_details`. It raises RpcError: INTERNAL
     (malformed request) or INVALID_ARGUMENT.
@@ -87,7 +87,6 @@ class KvService:
         self.handlers = {**self._make_handlers(), **txn_handlers, "KvGet": self._kv_get}
         self.rpcs = self._make_slots()
         """The names of the RPCs by field number of BatchCommands."""
-        self.slots = {slot: self.handlers[name] for slot, name in self.rpcs.items()}
         self.answer_metrics = AnswerMetrics(self.clock, self.metrics, self.rpcs, DETAILS)
 
     def _make_handlers(self) -> dict[str, Handler]:

@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 from abc import ABC, abstractmethod
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Mapping
 from typing import Any, Generic, TypeVar
 
 from pytikv.errors import StorageError
 from pytikv.rt.interface import Future, Runtime
+from pytikv.server.services.durable import Gate
 from pytikv.server.services.errors import not_durable_body
-from pytikv.server.services.interface import Gate, Service
+from pytikv.server.services.kv_service import KvService
 from pytikv.server.services.lock_waits import LockWaits
 from pytikv.server.services.results import Blocking, Durable, Queued, Result, Unfinished
 from pytikv.wire.errors import RpcError
@@ -19,9 +20,15 @@ U = TypeVar("U")
 
 
 class ServiceOnLoop(ABC, Generic[U]):
-    """A service on an event loop. Subclasses finish the requests for which a handler had no response."""
+    """A service on an event loop. Subclasses finish the requests for which a handler had no response.
 
-    def __init__(self, rt: Runtime, service: Service[U], gate: Gate, waits: LockWaits) -> None:
+    `U` is their type for such requests. `service` has the store's clock, metrics and health.
+    """
+
+    handlers: Mapping[str, Callable[[bytes], bytes | Durable | U]]
+    """The handlers by the name of their RPC, which a subclass sets. They take a serialized request and never wait."""
+
+    def __init__(self, rt: Runtime, service: KvService, gate: Gate, waits: LockWaits) -> None:
         self.rt = rt
         self.service = service
         self.gate = gate

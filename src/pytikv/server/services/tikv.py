@@ -29,6 +29,7 @@ class AsyncKvService(ServiceOnLoop[Unfinished]):
     def __init__(self, rt: Runtime, service: KvService) -> None:
         gate = DurableGate(rt, service.store.engine, service.durable, service.metrics)
         super().__init__(rt, service, gate, LockWaits(rt))
+        self.handlers = service.handlers
         service.store.txn.runner.use_timers(self.waits.call_later)
 
     def complete(self, outcome: Unfinished) -> Awaitable[bytes | Durable]:
@@ -44,7 +45,7 @@ def tikv_routes(rt: Runtime, service: KvService) -> dict[bytes, Route]:
 def routes_of(on_loop: ServiceOnLoop[U]) -> dict[bytes, Route]:
     """Return the routes of a service that already has an event loop."""
     routes: dict[bytes, Route] = {
-        _SERVICE + name.encode(): on_loop.unary(name, handler) for name, handler in on_loop.service.handlers.items()
+        _SERVICE + name.encode(): on_loop.unary(name, handler) for name, handler in on_loop.handlers.items()
     }
     routes[_SERVICE + b"BatchCommands"] = Streaming(lambda stream: BatchCommands(on_loop, stream))
     return routes

@@ -117,8 +117,7 @@ class _QueuedKv(AsyncKvService):
     def __init__(self, rt: SimRuntime, service: KvService, station: Station) -> None:
         super().__init__(rt, service)
         self._station = station
-        service.handlers = {name: _queued(handler) for name, handler in service.handlers.items()}
-        service.slots = {slot: _queued(handler) for slot, handler in service.slots.items()}
+        self.handlers = {name: _queued(handler) for name, handler in service.handlers.items()}
 
     async def complete(self, outcome: Unfinished) -> bytes | Durable:
         if not isinstance(outcome, _Queued):
