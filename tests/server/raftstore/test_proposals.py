@@ -2,9 +2,8 @@
 
 from __future__ import annotations
 
-import dataclasses
-
 from pytikv.errors import StorageError
+from pytikv.server.raft.step import ProposalDropped
 from pytikv.server.raftstore.peer import _MAX_ENTRY_BYTES
 from pytikv.server.raftstore.serving import ProposalLost
 from pytikv.tools.simulation.disk import Disk
@@ -13,7 +12,7 @@ from tests.support.wired_stores import REGION, Wire, run
 
 
 def test_the_writes_behind_a_refused_proposal_get_a_response() -> None:
-    """Each write fills an entry. Raft accepts the first and refuses the second, because too much is uncommitted."""
+    """Each write fills an entry. Raft accepts the first and refuses the second."""
 
     async def test(wire: Wire) -> None:
         disk = Disk()
@@ -23,8 +22,16 @@ def test_the_writes_behind_a_refused_proposal_get_a_response() -> None:
         await wire.until(leader.can_serve)
         serving = await leaders_of(wire, 1).serving(leader, wire.rt.now() + 1.0)
         assert serving is not None
-        raft = leader.node.raft
-        raft.settings = dataclasses.replace(raft.settings, max_uncommitted_size=1)
+        propose = leader.node.propose
+
+        def refuse(data: bytes) -> None:
+            raise ProposalDropped
+
+        def accept_once(data: bytes) -> None:
+            leader.node.propose = refuse
+            propose(data)
+
+        leader.node.propose = accept_once
         told: list[StorageError | None] = []
         for key in (b"a", b"b", b"c"):
             serving.when_durable(serving.engine.put("default", key, bytes(_MAX_ENTRY_BYTES)), told.append)

@@ -32,7 +32,7 @@ def tick(raft: Raft) -> None:
     if raft.role is not Role.LEADER:
         if is_promotable(raft) and raft.ticks_since_heard >= raft.election_timeout:
             raft.ticks_since_heard = 0
-            campaign(raft, Election.PRE_VOTE if raft.settings.pre_vote else Election.TIMEOUT)
+            campaign(raft)
         return
     raft.ticks_since_heartbeat += 1
     if raft.ticks_since_heard >= raft.settings.election_ticks:
@@ -60,10 +60,12 @@ def is_promotable(raft: Raft) -> bool:
     return raft.id in raft.members.voters and raft.log.waiting_snapshot is None
 
 
-def campaign(raft: Raft, election: Election) -> None:
+def campaign(raft: Raft, election: Election = Election.TIMEOUT) -> None:
     """Start an election, unless the member already leads or cannot become the leader."""
     if raft.role is Role.LEADER or not is_promotable(raft) or raft.log.has_unapplied_conf_change():
         return
+    if election is Election.TIMEOUT and raft.settings.pre_vote:
+        election = Election.PRE_VOTE
     _ask_for_votes(raft, election)
 
 

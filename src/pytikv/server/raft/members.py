@@ -8,11 +8,11 @@ Source: etcd-io/raft tracker/tracker.go, confchange/confchange.go, quorum/majori
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Mapping
+from collections.abc import Collection, Mapping
 
 from pytikv.server.raft.errors import RaftError
 from pytikv.server.raft.messages import NO_ID, ConfChange, ConfChangeKind, ConfState
-from pytikv.server.raft.progress import Inflights, Progress
+from pytikv.server.raft.progress import Progress
 
 
 def vote_result(voters: Collection[int], votes: Mapping[int, bool]) -> bool | None:
@@ -36,10 +36,10 @@ def majority(indexes: list[int]) -> int:
 class Members:
     """The members of a group, as one of them knows them. `progress` is in ascending order of ids."""
 
-    __slots__ = ("_new_inflights", "learners", "progress", "voters")
+    __slots__ = ("_max_inflight", "learners", "progress", "voters")
 
-    def __init__(self, new_inflights: Callable[[], Inflights]) -> None:
-        self._new_inflights = new_inflights
+    def __init__(self, max_inflight: int) -> None:
+        self._max_inflight = max_inflight
         self.voters: tuple[int, ...] = ()
         self.learners: tuple[int, ...] = ()
         self.progress: dict[int, Progress] = {}
@@ -78,15 +78,13 @@ class Members:
         elif member not in self.progress:
             # Where its log ends is a guess until it responds. It counts as active, so the leader does not step down
             # before then.
-            self.progress[member] = Progress(max(last_index, 1), self._new_inflights(), is_active=True)
+            self.progress[member] = Progress(max(last_index, 1), self._max_inflight, is_active=True)
             self.progress = dict(sorted(self.progress.items()))
-        if member in self.progress:
-            self.progress[member].is_learner = member in learners
 
     def reset(self, own_id: int, last_index: int) -> None:
         """Forget the progress of every member except `own_id`."""
-        for member, progress in self.progress.items():
-            fresh = Progress(last_index + 1, self._new_inflights(), is_learner=progress.is_learner)
+        for member in self.progress:
+            fresh = Progress(last_index + 1, self._max_inflight)
             if member == own_id:
                 fresh.match = last_index
             self.progress[member] = fresh

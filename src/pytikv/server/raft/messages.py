@@ -79,11 +79,6 @@ def limit_entries(entries: Sequence[Entry], max_size: int) -> list[Entry]:
     return list(entries)
 
 
-def payload_size(entries: Sequence[Entry]) -> int:
-    """Return the size of the data in `entries`, in bytes."""
-    return sum([len(entry.data) for entry in entries])
-
-
 class ConfChangeKind(enum.IntEnum):
     """What a configuration change does to a member."""
 

@@ -33,9 +33,8 @@ from pytikv.server.raft.messages import (
     MessageKind,
     ReadState,
     Snapshot,
-    payload_size,
 )
-from pytikv.server.raft.replication import broadcast_append, maybe_commit, maybe_send
+from pytikv.server.raft.replication import broadcast_append, maybe_commit, send_append
 from pytikv.server.raft.state import Role, Settings, become_follower, new_raft
 from pytikv.server.raft.step import step
 
@@ -109,7 +108,7 @@ class RaftNode:
 
     def campaign(self) -> None:
         """Start an election now."""
-        step(self.raft, Message(MessageKind.CAMPAIGN))
+        election.campaign(self.raft)
 
     def take_over(self) -> None:
         """Start an election without a pre-vote, as in a leader transfer. Voters ignore the current leader's lease."""
@@ -173,7 +172,7 @@ class RaftNode:
         else:
             for member in raft.members.progress:
                 if member != raft.id:
-                    maybe_send(raft, member, even_if_empty=False)
+                    send_append(raft, member, even_if_empty=False)
         if raft.transferee not in raft.members.voters:
             raft.transferee = NO_ID
         return raft.members.conf_state()
@@ -232,4 +231,3 @@ class RaftNode:
             log.applied_to(max(ready.snapshot.index, log.applied))
         if ready.committed:
             log.applied_to(ready.committed[-1].index)
-            self.raft.uncommitted_size = max(0, self.raft.uncommitted_size - payload_size(ready.committed))

@@ -1,7 +1,7 @@
 """What a leader knows about one member's log, and how much it may send to the member.
 
 * *PROBE*: the leader does not know where the logs match. It sends one append at a time and waits for the response.
-* *REPLICATE*: the leader sends appends without waiting for responses, up to the limits of `Inflights`.
+* *REPLICATE*: the leader sends appends without waiting for responses, up to `max_inflight` of them.
 * *SNAPSHOT*: the member needs entries that were compacted. Nothing is sent until the snapshot has arrived or failed.
 
 `match` is the last entry known to be on the member's disk and `next` the next entry to send, so match < next.
@@ -24,46 +24,12 @@ class ProgressState(enum.Enum):
     SNAPSHOT = "snapshot"
 
 
-class Inflights:
-    """Appends without a response yet: the last index of each and its size in bytes."""
-
-    __slots__ = ("_sent", "max_bytes", "max_count", "total_bytes")
-
-    def __init__(self, max_count: int, max_bytes: int) -> None:
-        self.max_count = max_count
-        self.max_bytes = max_bytes
-        self._sent: deque[tuple[int, int]] = deque()
-        self.total_bytes = 0
-
-    def __len__(self) -> int:
-        return len(self._sent)
-
-    def is_full(self) -> bool:
-        """Return whether a limit is reached. One append may exceed the byte limit."""
-        return len(self._sent) >= self.max_count or self.total_bytes >= self.max_bytes
-
-    def add(self, index: int, size: int) -> None:
-        """Add an append whose last entry is at `index`."""
-        self._sent.append((index, size))
-        self.total_bytes += size
-
-    def free_to(self, index: int) -> None:
-        """Remove the appends up to `index`, which the member has stored."""
-        while self._sent and self._sent[0][0] <= index:
-            self.total_bytes -= self._sent.popleft()[1]
-
-    def clear(self) -> None:
-        """Forget everything."""
-        self._sent.clear()
-        self.total_bytes = 0
-
-
 @dataclasses.dataclass(slots=True, eq=False)
 class Progress:
     """The progress of one member."""
 
     next: int
-    inflights: Inflights
+    max_inflight: int
     match: int = 0
     state: ProgressState = ProgressState.PROBE
     sent_commit: int = 0
@@ -73,7 +39,12 @@ class Progress:
     """Whether the member has responded since the leader last checked its quorum."""
     is_paused: bool = False
     """Whether to send nothing until the member responds to an append or a heartbeat."""
-    is_learner: bool = False
+    inflights: deque[int] = dataclasses.field(default_factory=deque)
+    """The last index of each append without a response yet."""
+
+    def is_full(self) -> bool:
+        """Return whether too many appends have no response yet."""
+        return len(self.inflights) >= self.max_inflight
 
     def _enter(self, state: ProgressState) -> None:
         self.is_paused = False
@@ -100,13 +71,13 @@ class Progress:
         self.next = index + 1
         self.sent_commit = index
 
-    def sent(self, count: int, size: int, commit: int) -> None:
+    def sent(self, count: int, commit: int) -> None:
         """Record that an append with `count` entries was sent."""
         if self.state is ProgressState.REPLICATE:
             if count:
                 self.next += count
-                self.inflights.add(self.next - 1, size)
-            self.is_paused = self.inflights.is_full()
+                self.inflights.append(self.next - 1)
+            self.is_paused = self.is_full()
         elif count:
             self.is_paused = True
         self.sent_commit = commit
@@ -120,6 +91,8 @@ class Progress:
         if index <= self.match:
             return False
         self.match = index
+        while self.inflights and self.inflights[0] <= index:
+            self.inflights.popleft()
         self.next = max(self.next, index + 1)
         self.is_paused = False
         return True

@@ -7,24 +7,18 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from pytikv.server.raft.errors import Compacted
-from pytikv.server.raft.messages import Entry, Message, MessageKind, payload_size
+from pytikv.server.raft.messages import Entry, Message, MessageKind
 from pytikv.server.raft.progress import Progress, ProgressState
 from pytikv.server.raft.reads import release_early_reads
 from pytikv.server.raft.state import Raft, send
 
 
-def append_entries(raft: Raft, entries: Sequence[Entry]) -> bool:
-    """Append proposed entries in the present term. Return False if too much is uncommitted."""
-    size = payload_size(entries)
-    if size and raft.uncommitted_size and raft.uncommitted_size + size > raft.settings.max_uncommitted_size:
-        return False
-    raft.uncommitted_size += size
+def append_entries(raft: Raft, entries: Sequence[Entry]) -> None:
+    """Append proposed entries in the present term."""
     first = raft.log.last_index() + 1
     raft.log.append([Entry(raft.term, first + i, entry.data, entry.kind) for i, entry in enumerate(entries)])
     # The leader counts its own copy once the entries are on its disk.
     send(raft, Message(MessageKind.APPEND_RESPONSE, to=raft.id, index=raft.log.last_index()))
-    return True
 
 
 def broadcast_append(raft: Raft) -> None:
@@ -34,13 +28,11 @@ def broadcast_append(raft: Raft) -> None:
             send_append(raft, member)
 
 
-def send_append(raft: Raft, to: int) -> None:
-    """Send `to` the entries that it lacks. If there are none, send the commit index."""
-    maybe_send(raft, to, even_if_empty=True)
+def send_append(raft: Raft, to: int, *, even_if_empty: bool = True) -> bool:
+    """Send one append or snapshot to `to`, if allowed. Return whether a message was sent.
 
-
-def maybe_send(raft: Raft, to: int, *, even_if_empty: bool) -> bool:
-    """Send one append or snapshot to `to`, if allowed. Return whether a message was sent."""
+    An empty append carries the commit index.
+    """
     progress = raft.members.progress[to]
     if progress.is_blocked():
         return False
@@ -51,16 +43,13 @@ def maybe_send(raft: Raft, to: int, *, even_if_empty: bool) -> bool:
         return _send_snapshot(raft, to, progress)
     entries: list[Entry] = []
     # Empty appends are sent even if the window is full. If everything in it was lost, only their responses can free it.
-    if progress.state is not ProgressState.REPLICATE or not progress.inflights.is_full():
-        try:
-            entries = log.entries(progress.next, log.last_index() + 1, raft.settings.max_message_size)
-        except Compacted:
-            return even_if_empty and _send_snapshot(raft, to, progress)
+    if progress.state is not ProgressState.REPLICATE or not progress.is_full():
+        entries = log.entries(progress.next, log.last_index() + 1, raft.settings.max_message_size)
     if not entries and not even_if_empty:
         return False
     kind = MessageKind.APPEND
     send(raft, Message(kind, to, log_term=term, index=previous, commit=log.committed, entries=entries))
-    progress.sent(len(entries), payload_size(entries), log.committed)
+    progress.sent(len(entries), log.committed)
     return True
 
 
@@ -99,11 +88,8 @@ def handle_append_response(raft: Raft, message: Message, progress: Progress) -> 
     recovers = progress.match == index and progress.state is ProgressState.PROBE
     if not progress.acknowledge(index) and not recovers:
         return
-    if progress.state is ProgressState.PROBE:
-        progress.become_replicate()
-    elif progress.state is ProgressState.REPLICATE:
-        progress.inflights.free_to(index)
-    elif progress.match + 1 >= raft.log.first_index():
+    is_past_snapshot = progress.state is ProgressState.SNAPSHOT and progress.match + 1 >= raft.log.first_index()
+    if progress.state is ProgressState.PROBE or is_past_snapshot:
         progress.become_replicate()
     if maybe_commit(raft):
         release_early_reads(raft)
@@ -111,7 +97,7 @@ def handle_append_response(raft: Raft, message: Message, progress: Progress) -> 
     elif sender != raft.id and progress.can_raise_commit(raft.log.committed):
         send_append(raft, sender)
     if sender != raft.id:
-        while maybe_send(raft, sender, even_if_empty=False):
+        while send_append(raft, sender, even_if_empty=False):
             pass
     if sender == raft.transferee and progress.match == raft.log.last_index():
         send(raft, Message(MessageKind.TIMEOUT_NOW, sender))

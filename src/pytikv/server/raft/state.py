@@ -18,7 +18,6 @@ from pytikv.server.raft.log import RaftLog
 from pytikv.server.raft.members import Members
 from pytikv.server.raft.memory_log import MemoryLog
 from pytikv.server.raft.messages import NO_ID, NO_LIMIT, HardState, Message, MessageKind, ReadState
-from pytikv.server.raft.progress import Inflights
 
 _ELECTION = frozenset(
     (MessageKind.VOTE, MessageKind.VOTE_RESPONSE, MessageKind.PRE_VOTE, MessageKind.PRE_VOTE_RESPONSE)
@@ -53,9 +52,7 @@ class Settings:
     """Refuse a configuration change while an earlier change is not applied yet."""
     max_message_size: int = 1 << 20
     max_applied_size: int = NO_LIMIT
-    max_uncommitted_size: int = NO_LIMIT
     max_inflight_messages: int = 256
-    max_inflight_size: int = NO_LIMIT
 
     def __post_init__(self) -> None:
         if not 0 < self.heartbeat_ticks < self.election_ticks:
@@ -94,7 +91,6 @@ class Raft:
     """The member that the leader is transferring leadership to."""
     pending_conf_index: int = 0
     """No configuration change is proposed until the entry at this index is applied."""
-    uncommitted_size: int = 0
     ticks_since_heard: int = 0
     """In a leader: ticks since it last checked its quorum."""
     ticks_since_heartbeat: int = 0
@@ -120,7 +116,7 @@ def new_raft(
         raise ValueError(f"{NO_ID} is not a valid member id")
     hard_state, conf = storage.initial_state()
     log = RaftLog(storage, settings.max_applied_size)
-    members = Members(lambda: Inflights(settings.max_inflight_messages, settings.max_inflight_size))
+    members = Members(settings.max_inflight_messages)
     members.restore(conf, log.last_index())
     raft = Raft(id, settings, log, members, randbelow)
     if hard_state != HardState():
@@ -159,7 +155,7 @@ def reset(raft: Raft, term: int) -> None:
     raft.election_timeout = raft.settings.election_ticks + raft.randbelow(raft.settings.election_ticks)
     raft.votes = {}
     raft.members.reset(raft.id, raft.log.last_index())
-    raft.pending_conf_index = raft.uncommitted_size = 0
+    raft.pending_conf_index = 0
     raft.reads = PendingReads()
 
 

@@ -22,7 +22,7 @@ _OF_LEADER = {
 
 
 class ProposalDropped(Exception):
-    """A proposal was not accepted: there is no leader, the leader is handing over, or too much is uncommitted."""
+    """A proposal was not accepted: there is no leader, or the leader is handing over."""
 
 
 def step(raft: Raft, message: Message) -> None:
@@ -33,8 +33,6 @@ def step(raft: Raft, message: Message) -> None:
     kind = message.kind
     if kind in _VOTES:
         answer_vote(raft, message)
-    elif kind is MessageKind.CAMPAIGN:
-        campaign(raft, Election.PRE_VOTE if raft.settings.pre_vote else Election.TIMEOUT)
     elif raft.role is Role.LEADER:
         _step_leader(raft, message)
     elif raft.role is Role.FOLLOWER:
@@ -105,8 +103,7 @@ def _propose(raft: Raft, message: Message) -> None:
                 entries[place] = Entry(0, 0)
             else:
                 raft.pending_conf_index = raft.log.last_index() + place + 1
-    if not append_entries(raft, entries):
-        raise ProposalDropped
+    append_entries(raft, entries)
     broadcast_append(raft)
 
 
@@ -121,7 +118,7 @@ def _end_snapshot(progress: Progress, *, has_failed: bool) -> None:
 
 def _transfer(raft: Raft, to: int, progress: Progress) -> None:
     """Start a transfer of leadership to `to`, which campaigns as soon as it has the whole log."""
-    if progress.is_learner or to == raft.transferee:
+    if to in raft.members.learners or to == raft.transferee:
         return
     raft.transferee = NO_ID
     if to == raft.id:

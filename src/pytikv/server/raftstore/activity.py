@@ -106,7 +106,7 @@ class Activity:
             progress = raft.members.progress[member.id]
             is_behind = progress.match < raft.log.last_index() or progress.state is not ProgressState.REPLICATE
             is_reachable = progress.is_active or self._neighbours.is_alive(member.store_id, now)
-            if is_behind and (is_reachable or progress.is_learner):
+            if is_behind and (is_reachable or member.id in raft.members.learners):
                 return True
         return False
 
