@@ -23,6 +23,7 @@ from pytikv.proto import metapb_pb2 as metapb
 from pytikv.rt.aio import AioRuntime
 from pytikv.server.pd.state.regions import RegionInfo, RegionTree
 from pytikv.server.serve import ServeConfig, Server
+from pytikv.server.traffic import Traffic
 from pytikv.tools.heat import sampling
 
 _ANY = "127.0.0.1:0"
@@ -52,7 +53,7 @@ class Regions:
         for number, (start, end) in enumerate(itertools.pairwise([b"", *keys, b""]), 1):
             region = metapb.Region(id=number, start_key=start, end_key=end, peers=peers)
             written, read = (int(1000 * rng.paretovariate(1)) for _ in range(2))
-            tree.put(RegionInfo(region, peers[0], written_bytes=written, read_bytes=read))
+            tree.put(RegionInfo(region, peers[0], traffic=Traffic(written, read)))
         return tree
 
     def scan(self, start: bytes, end: bytes, limit: int) -> list[RegionInfo]:

@@ -9,11 +9,10 @@ from __future__ import annotations
 import dataclasses
 from typing import Final
 
-from pytikv.codec.address import split_address
 from pytikv.errors import ConfigError
 from pytikv.rt.tls import TLS
 from pytikv.server.feed.hub import FeedSettings
-from pytikv.server.ports import check_exposure
+from pytikv.server.ports import check_exposure, checked_address
 
 API_VERSIONS: Final = ("1", "1ttl", "2")
 
@@ -72,15 +71,8 @@ class ServeConfig(StoreOptions):
             raise ConfigError("TLS needs both a certificate and a key: set --cert and --key")
         if self.region_split_size_bytes < 1 or self.region_split_keys < 1:
             raise ConfigError("region_split_size_bytes and region_split_keys must be positive")
-        for option, address in (("addr", self.addr), ("pd-addr", self.pd_addr), ("status-addr", self.status_addr)):
-            if address is not None:
-                self._check_address(option, address)
-
-    def _check_address(self, option: str, address: str) -> None:
-        try:
-            split_address(address)
-        except ValueError as error:
-            raise ConfigError(f"{option}: {error}") from None
         is_safe = self.tls is not None or self.insecure
         advertise = "advertise-host" if self.advertise_host is None else None
-        check_exposure(option, address, is_safe=is_safe, advertise=advertise)
+        for option, address in (("addr", self.addr), ("pd-addr", self.pd_addr), ("status-addr", self.status_addr)):
+            if address is not None:
+                check_exposure(option, checked_address(option, address), is_safe=is_safe, advertise=advertise)

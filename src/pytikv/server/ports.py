@@ -17,6 +17,7 @@ from pytikv.codec.address import join_address, split_address
 from pytikv.errors import ConfigError
 from pytikv.rt.interface import Future, Listener, Runtime, StreamProtocol, Transport
 from pytikv.rt.tls import TLS, TlsContext, load_server_tls
+from pytikv.settings.kinds import text
 
 MAX_CONNECTIONS: Final = 4096
 
@@ -29,6 +30,16 @@ class Connection(StreamProtocol, Protocol):
 
 
 Factory = Callable[[], Connection]
+
+
+def checked_address(option: str, value: object) -> str:
+    """Return the value of an option that must be ``host:port``. Raises ConfigError."""
+    address: str = text(option, value)
+    try:
+        split_address(address)
+    except ValueError as error:
+        raise ConfigError(f"{option}: {error}") from None
+    return address
 
 
 def check_exposure(option: str, address: str, *, is_safe: bool, advertise: str | None) -> None:
@@ -81,7 +92,7 @@ class Port:
 
     def __init__(self, host: str) -> None:
         self.host = host
-        self._listener: Listener | None = None
+        self._listener: Listener
         self._factory: Factory | None = None
         # The order of a set depends on memory addresses, and simulations must be repeatable.
         self._members: dict[_Member, None] = {}
@@ -101,7 +112,6 @@ class Port:
     @property
     def port(self) -> int:
         """The port that the server listens on."""
-        assert self._listener is not None
         return self._listener.port
 
     @property
@@ -123,8 +133,7 @@ class Port:
     async def close(self, rt: Runtime, deadline: float) -> None:
         """Stop accepting, let connections finish until `deadline`, then abort them."""
         self._factory = None
-        if self._listener is not None:
-            await self._listener.close()
+        await self._listener.close()
         await rt.gather(*(member.close(rt, deadline) for member in list(self._members)))
 
 

@@ -12,11 +12,10 @@ import functools
 from collections.abc import Mapping
 from typing import Final
 
-from pytikv.codec.address import split_address
 from pytikv.errors import ConfigError
 from pytikv.server.config import StoreOptions
 from pytikv.server.feed.hub import FeedSettings
-from pytikv.server.ports import check_exposure
+from pytikv.server.ports import check_exposure, checked_address
 from pytikv.server.raftstore.peer_log import LogLimits
 from pytikv.server.raftstore.timing import Timing
 from pytikv.server.store_config_names import KNOWN
@@ -75,15 +74,6 @@ class StoreServerConfig(StoreOptions):
                 check_exposure(option.replace("_", "-"), address, is_safe=is_safe, advertise=advertise)
 
 
-def _address(name: str, value: object) -> str:
-    address: str = text(name, value)
-    try:
-        split_address(address)
-    except ValueError as error:
-        raise ConfigError(f"{name}: {error}") from None
-    return address
-
-
 def _endpoints(name: str, value: object) -> tuple[str, ...]:
     return tuple(part.strip() for part in texts(name, value) if part.strip())
 
@@ -105,10 +95,10 @@ _positive: Final = functools.partial(count, least=1)
 _PLACES: Final[Options] = {
     "pd.endpoints": ("pd", _endpoints),
     "storage.data-dir": ("path", text),
-    "server.addr": ("addr", _address),
-    "server.advertise-addr": ("advertise_addr", _address),
-    "server.status-addr": ("status_addr", _address),
-    "server.advertise-status-addr": ("advertise_status_addr", _address),
+    "server.addr": ("addr", checked_address),
+    "server.advertise-addr": ("advertise_addr", checked_address),
+    "server.status-addr": ("status_addr", checked_address),
+    "server.advertise-status-addr": ("advertise_status_addr", checked_address),
     "server.labels": ("labels", _labels),
     "coprocessor.region-split-size": ("region_split_size_bytes", size_bytes),
     "coprocessor.region-split-keys": ("region_split_keys", _positive),

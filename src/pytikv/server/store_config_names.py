@@ -2,8 +2,18 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from typing import Final
 
+_DATABASE: Final = """
+    allow-concurrent-memtable-write bytes-per-sync compaction-readahead-size create-if-missing
+    enable-pipelined-write enable-snapshot-sequence-number-check enable-unordered-write info-log-dir
+    info-log-keep-log-file-num info-log-level info-log-max-size info-log-roll-time max-background-flushes
+    max-background-jobs max-manifest-file-size max-open-files max-sub-compactions max-total-wal-size
+    stats-dump-period use-direct-io-for-flush-and-compaction wal-bytes-per-sync wal-dir wal-recovery-mode
+    wal-size-limit wal-ttl-seconds writable-file-max-buffer-size
+"""
+_DATABASE_TITAN: Final = "dirname disable-gc enabled max-background-gc purge-obsolete-files-period"
 _FAMILY: Final = """
     block-based-bloom-filter block-cache-size block-size bloom-filter-bits-per-key
     bottommost-level-compression bottommost-zstd-compression-dict-size
@@ -87,16 +97,6 @@ _TABLES: Final = {
         purge-rewrite-threshold purge-threshold recovery-mode recovery-read-block-size recovery-threads
         spill-dir target-file-size
     """,
-    "raftdb": """
-        allow-concurrent-memtable-write bytes-per-sync compaction-readahead-size create-if-missing
-        enable-pipelined-write enable-unordered-write info-log-dir max-background-flushes max-background-jobs
-        max-manifest-file-size max-open-files max-sub-compactions max-total-wal-size stats-dump-period
-        use-direct-io-for-flush-and-compaction wal-bytes-per-sync wal-dir wal-recovery-mode wal-size-limit
-        wal-ttl-seconds writable-file-max-buffer-size
-    """,
-    "raftdb.defaultcf": _FAMILY,
-    "raftdb.defaultcf.titan": _FAMILY_TITAN,
-    "raftdb.titan": "dirname disable-gc enabled max-background-gc purge-obsolete-files-period",
     "raftstore": """
         abnormal-leader-missing-duration adaptive-batch-enabled adaptive-high-qps-threshold
         apply-low-priority-pool-size apply-max-batch-size apply-pool-size apply-reschedule-duration
@@ -140,23 +140,9 @@ _TABLES: Final = {
         enable-network-io-collection max-resource-groups precision receiver-address report-receiver-interval
     """,
     "rocksdb": """
-        allow-concurrent-memtable-write bytes-per-sync compaction-readahead-size create-if-missing
-        enable-multi-batch-write enable-pipelined-write enable-unordered-write info-log-dir
-        max-background-flushes max-background-jobs max-manifest-file-size max-open-files max-sub-compactions
-        max-total-wal-size rate-bytes-per-sec rate-limiter-auto-tuned rate-limiter-mode
-        rate-limiter-refill-period stats-dump-period track-and-verify-wals-in-manifest
-        use-direct-io-for-flush-and-compaction wal-bytes-per-sync wal-dir wal-recovery-mode wal-size-limit
-        wal-ttl-seconds writable-file-max-buffer-size write-buffer-limit
+        enable-multi-batch-write rate-bytes-per-sec rate-limiter-auto-tuned rate-limiter-mode
+        rate-limiter-refill-period track-and-verify-wals-in-manifest write-buffer-limit
     """,
-    "rocksdb.defaultcf": _FAMILY,
-    "rocksdb.defaultcf.titan": _FAMILY_TITAN,
-    "rocksdb.lockcf": _FAMILY,
-    "rocksdb.lockcf.titan": _FAMILY_TITAN,
-    "rocksdb.raftcf": _FAMILY,
-    "rocksdb.raftcf.titan": _FAMILY_TITAN,
-    "rocksdb.titan": "dirname disable-gc enabled max-background-gc purge-obsolete-files-period",
-    "rocksdb.writecf": _FAMILY,
-    "rocksdb.writecf.titan": _FAMILY_TITAN,
     "security": "ca-path cert-allowed-cn cert-path key-path redact-info-log",
     "security.encryption": """
         data-encryption-method data-key-rotation-period enable-file-dictionary-log
@@ -207,10 +193,6 @@ _TABLES: Final = {
 
 _NOT_SHOWN: Final = {
     "": "enable-io-snoop",
-    "raftdb": """
-        enable-snapshot-sequence-number-check info-log-keep-log-file-num info-log-level info-log-max-size
-        info-log-roll-time
-    """,
     "raftstore": """
         allow-remove-leader allow-unsafe-vote-after-start apply-yield-duration check-peers-availability-interval
         check-request-snapshot-interval check-then-compact-force-bottommost-level check-then-compact-top-n
@@ -225,16 +207,23 @@ _NOT_SHOWN: Final = {
         region-split-size report-region-flow-interval right-derive-when-split slow-trend-network-io-factor
         slow-trend-unsensitive-cause slow-trend-unsensitive-result unsafe-disable-check-quorum use-delete-range
     """,
-    "rocksdb": """
-        enable-snapshot-sequence-number-check info-log-keep-log-file-num info-log-level info-log-max-size
-        info-log-roll-time
-    """,
     "security": "cert-allowed-san",
     "server": "end-point-max-bg-concurrency",
 }
 """Options that TiKV also reads. Sources: its etc/config-template.toml and components/raftstore/src/store/config.rs."""
 
-KNOWN: Final = frozenset(
-    f"{table}.{name}".lstrip(".") for table, names in (*_TABLES.items(), *_NOT_SHOWN.items()) for name in names.split()
-)
+
+def _tables() -> Iterator[tuple[str, str]]:
+    """Yield tables with some of their options."""
+    yield from _TABLES.items()
+    yield from _NOT_SHOWN.items()
+    for database in ("raftdb", "rocksdb"):
+        yield database, _DATABASE
+        yield f"{database}.titan", _DATABASE_TITAN
+    for family in ("raftdb.defaultcf", "rocksdb.defaultcf", "rocksdb.lockcf", "rocksdb.raftcf", "rocksdb.writecf"):
+        yield family, _FAMILY
+        yield f"{family}.titan", _FAMILY_TITAN
+
+
+KNOWN: Final = frozenset(f"{table}.{name}".lstrip(".") for table, names in _tables() for name in names.split())
 """All options that a file may contain, with or without effect here."""

@@ -15,7 +15,7 @@ from collections.abc import Iterator, Mapping
 
 from pytikv.errors import StorageError
 from pytikv.proto import pdpb_pb2 as pdpb
-from pytikv.server.engine.interface import CF_DEFAULT, CF_LOCK, CF_RAFT, CF_WRITE
+from pytikv.server.engine.interface import CF_DEFAULT, CF_LOCK, CF_RAFT, CF_WRITE, Engine
 from pytikv.server.metrics.model import Family, Histogram, Labels, by, counter, gauge, histogram
 from pytikv.server.metrics.store import StoreMetrics, command_of
 from pytikv.server.store import Store
@@ -62,8 +62,8 @@ def store_families(store: Store, metrics: StoreMetrics, version: str, started_at
     yield from _rocksdb(store)
 
 
-def _histograms(label: str, values: Mapping[str, Histogram]) -> list[tuple[Labels, Histogram]]:
-    return [({label: name}, values[name]) for name in sorted(values) if values[name].count]
+def _by_type(values: Mapping[str, Histogram]) -> list[tuple[Labels, Histogram]]:
+    return [(labels, each) for labels, each in by("type", values) if each.count]
 
 
 def _cpus() -> int:
@@ -71,11 +71,11 @@ def _cpus() -> int:
 
 
 def _messages(metrics: StoreMetrics) -> Iterator[Family]:
-    times = _histograms("type", metrics.messages)
     yield histogram(
         "tikv_grpc_msg_duration_seconds",
         "Time from the arrival of a request until its answer was sent.",
-        [({**labels, "priority": "unknown"}, each) for labels, each in times],
+        _by_type(metrics.messages),
+        priority="unknown",
     )
     yield counter("tikv_grpc_msg_fail_total", "Requests that ended without an answer.", by("type", metrics.failures))
     yield histogram(
@@ -110,18 +110,16 @@ def _storage(metrics: StoreMetrics) -> Iterator[Family]:
 
 
 def _scheduler(store: Store, metrics: StoreMetrics) -> Iterator[Family]:
-    yield histogram(
-        "tikv_scheduler_command_duration_seconds", "Time to execute a command.", _histograms("type", metrics.commands)
-    )
+    yield histogram("tikv_scheduler_command_duration_seconds", "Time to execute a command.", _by_type(metrics.commands))
     yield histogram(
         "tikv_scheduler_latch_wait_duration_seconds",
         "Time that a command waited for its latches.",
-        _histograms("type", metrics.latch_waits),
+        _by_type(metrics.latch_waits),
     )
     yield histogram(
         "tikv_scheduler_kv_command_key_write",
         "Keys written by a command.",
-        _histograms("type", metrics.keys_written),
+        _by_type(metrics.keys_written),
     )
     late = [({"type": name, "stage": "error"}, value) for name, value in sorted(metrics.too_late.items())]
     done = [({"type": name, "stage": "process"}, each.count) for name, each in sorted(metrics.commands.items())]
@@ -205,7 +203,7 @@ _PER_DB = (
     ("tikv_engine_num_snapshots", "Open snapshots.", "rocksdb.num-snapshots"),
 )
 _MEMORY = {"mem-tables-all": "rocksdb.size-all-mem-tables", "mem-tables": "rocksdb.cur-size-all-mem-tables"}
-_LEVELS = 7
+_LEVELS = {str(level): f"rocksdb.num-files-at-level{level}" for level in range(7)}
 
 
 def _rocksdb(store: Store) -> Iterator[Family]:
@@ -216,22 +214,15 @@ def _rocksdb(store: Store) -> Iterator[Family]:
         yield gauge(name, help, [({"db": "kv", "cf": cf}, engine.number(cf, key) or 0) for cf in _DATA_CFS])
     for name, help, key in _PER_DB:
         yield gauge(name, help, engine.number(CF_DEFAULT, key) or 0, db="kv")
-    yield gauge(
-        "tikv_engine_memory_bytes",
-        "Size of the memtables of each column family.",
-        [
-            ({"db": "kv", "cf": cf, "type": kind}, engine.number(cf, key) or 0)
-            for cf in _DATA_CFS
-            for kind, key in _MEMORY.items()
-        ],
-    )
-    yield gauge(
-        "tikv_engine_num_files_at_level",
-        "Number of files at each level.",
-        [
-            ({"db": "kv", "cf": cf, "level": str(level)}, engine.number(cf, f"rocksdb.num-files-at-level{level}") or 0)
-            for cf in _DATA_CFS
-            for level in range(_LEVELS)
-        ],
-    )
+    memory = _properties(engine, "type", _MEMORY)
+    yield gauge("tikv_engine_memory_bytes", "Size of the memtables of each column family.", memory)
+    files = _properties(engine, "level", _LEVELS)
+    yield gauge("tikv_engine_num_files_at_level", "Number of files at each level.", files)
     yield counter("tikv_engine_wal_file_synced", "Syncs of the write-ahead log.", engine.flushes, db="kv")
+
+
+def _properties(engine: Engine, label: str, keys: Mapping[str, str]) -> Iterator[tuple[Labels, int]]:
+    """Yield properties of RocksDB for each column family. `keys`: the property for each value of `label`."""
+    for cf in _DATA_CFS:
+        for name, key in keys.items():
+            yield {"db": "kv", "cf": cf, label: name}, engine.number(cf, key) or 0

@@ -257,19 +257,14 @@ class MvccReader:
         cursor = self._cursor()
         if self._at_key == key and ts < self._at_ts:
             for _ in range(SEEK_BOUND):
-                if not cursor.next():
-                    self._at_key = b""
-                    return None
-                commit_ts = self._arrived(cursor, key)
+                commit_ts = self._arrived(cursor, key, is_valid=cursor.next())
                 if commit_ts is None or commit_ts <= ts:
                     return commit_ts
-        if not cursor.seek(data_key(key, ts)):
-            self._at_key = b""
-            return None
-        return self._arrived(cursor, key)
+        return self._arrived(cursor, key, is_valid=cursor.seek(data_key(key, ts)))
 
-    def _arrived(self, cursor: Cursor, key: bytes) -> int | None:
-        commit_ts = _commit_ts(cursor.key(), key)
+    def _arrived(self, cursor: Cursor, key: bytes, *, is_valid: bool) -> int | None:
+        """Note where a move has ended. Return the commit_ts there, or None if it is past the records of `key`."""
+        commit_ts = _commit_ts(cursor.key(), key) if is_valid else None
         if commit_ts is None:
             self._at_key = b""
             return None

@@ -40,6 +40,7 @@ from pytikv.server.pd.state.resource_groups import ResourceGroups
 from pytikv.server.pd.state.storage import MetaStorage, u64_key
 from pytikv.server.pd.state.stores import StoreInfo, StoreTable
 from pytikv.server.pd.state.tso import STEP_MS
+from pytikv.server.traffic import Traffic
 from pytikv.types import Timestamp
 
 _FORMAT: Final = 1
@@ -193,10 +194,7 @@ class PdServer:
             max(1, request.approximate_size >> 20),
             request.approximate_keys,
             request.term,
-            request.bytes_written,
-            request.bytes_read,
-            request.keys_written,
-            request.keys_read,
+            Traffic(request.bytes_written, request.bytes_read, request.keys_written, request.keys_read),
             max(0, request.interval.end_timestamp - request.interval.start_timestamp),
         )
         self.regions.report(info)

@@ -72,31 +72,22 @@ class Detector:
 
     def _path(self, start: int, goal: int, now_s: float) -> list[deadlockpb.WaitForEntry]:
         """Return the edges of a path from `start` to `goal`, or an empty list."""
-        came_from: dict[int, int] = {start: start}
+        reached_by: dict[int, deadlockpb.WaitForEntry] = {}
         stack = [start]
         while stack:
             waiter = stack.pop()
             edges = self._edges.get(waiter, {})
             for holder in [holder for holder, edge in edges.items() if self._is_expired(edge, now_s)]:
                 del edges[holder]
-            for holder in edges:
-                if holder not in came_from:
-                    came_from[holder] = waiter
+            for holder, edge in edges.items():
+                if holder not in reached_by:
+                    reached_by[holder] = next(iter(edge.entries.values()))
                     stack.append(holder)
             if goal in edges:
-                came_from[goal] = waiter
-                return self._walk_back(start, goal, came_from)
+                chain = [reached_by[goal]]
+                while chain[-1].txn != start:
+                    chain.append(reached_by[chain[-1].txn])
+                return chain[::-1]
             if not edges:
                 self._edges.pop(waiter, None)
         return []
-
-    def _walk_back(self, start: int, goal: int, came_from: dict[int, int]) -> list[deadlockpb.WaitForEntry]:
-        chain = []
-        holder = goal
-        while True:
-            waiter = came_from[holder]
-            chain.append(next(iter(self._edges[waiter][holder].entries.values())))
-            if waiter == start:
-                chain.reverse()
-                return chain
-            holder = waiter

@@ -36,7 +36,8 @@ def _loads(call: Call, kind: str) -> dict[str, list[_Load]]:
     loads: dict[str, list[_Load]] = {str(store.meta.id): [] for store in call.pd.stores.all(exclude_tombstones=True)}
     for region in call.pd.regions:
         is_read = kind == "read"
-        size, keys = (region.read_bytes, region.read_keys) if is_read else (region.written_bytes, region.written_keys)
+        written_bytes, read_bytes, written_keys, read_keys = region.traffic
+        size, keys = (read_bytes, read_keys) if is_read else (written_bytes, written_keys)
         if not size or not region.interval_s:
             continue
         for peer in region.meta.peers:

@@ -63,10 +63,7 @@ def _region(region: RegionInfo) -> dict[str, Any]:
 def _numbers(region: RegionInfo) -> dict[str, int]:
     return {
         "cpu_usage": 0,
-        "written_bytes": region.written_bytes,
-        "read_bytes": region.read_bytes,
-        "written_keys": region.written_keys,
-        "read_keys": region.read_keys,
+        **region.traffic._asdict(),
         "approximate_size": region.approximate_size_mib,
         "approximate_keys": region.approximate_keys,
         "approximate_kv_size": 0,
@@ -260,9 +257,9 @@ REGION_PAGES: Final[dict[str, Page]] = {
     "regions/store/{}": _of_store,
     "regions/keyspace/id/{}": _of_keyspace,
     "regions/sibling/{}": _siblings,
-    "regions/writeflow": _top(lambda region: region.written_bytes),
+    "regions/writeflow": _top(lambda region: region.traffic.written_bytes),
     "regions/writequery": _top(lambda region: 0),
-    "regions/readflow": _top(lambda region: region.read_bytes),
+    "regions/readflow": _top(lambda region: region.traffic.read_bytes),
     "regions/readquery": _top(lambda region: 0),
     "regions/confver": _top(lambda region: region.meta.region_epoch.conf_ver),
     "regions/version": _top(lambda region: region.meta.region_epoch.version),

@@ -35,7 +35,7 @@ class RegionMap(RegionTree):
         """Apply a leader's report, unless it is older than the known region. Writes to disk, unsynced."""
         region = info.meta
         with self._writer:
-            known = self.get(region.id)
+            known = self._by_id.get(region.id)
             try:
                 displaced = self.put(info)
             except StaleRegion:
@@ -48,9 +48,9 @@ class RegionMap(RegionTree):
     def report_traffic(self, region_id: int, traffic: Traffic) -> None:
         """Apply the traffic that a store in this process reports. Does not wait for the disk."""
         with self._mutex:
-            known = self.get(region_id)
+            known = self._by_id.get(region_id)
             if known is not None:
-                known.written_bytes, known.read_bytes, known.written_keys, known.read_keys = traffic
+                known.traffic = traffic
                 known.interval_s = REPORT_S
 
     def batch_scan(self, ranges: Sequence[tuple[bytes, bytes]], limit: int, *, contain_all: bool) -> list[RegionInfo]:

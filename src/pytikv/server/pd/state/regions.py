@@ -18,6 +18,7 @@ from typing import Final
 
 from pytikv.proto import metapb_pb2 as metapb
 from pytikv.proto import pdpb_pb2 as pdpb
+from pytikv.server.traffic import IDLE, Traffic
 
 MAX_SCAN: Final = 100_000
 """The maximum number of regions in a response, about 10 MB."""
@@ -38,10 +39,7 @@ class RegionInfo:
     approximate_size_mib: int = 0
     approximate_keys: int = 0
     term: int = 0
-    written_bytes: int = 0
-    read_bytes: int = 0
-    written_keys: int = 0
-    read_keys: int = 0
+    traffic: Traffic = IDLE
     interval_s: int = 0
     """The time in which the bytes and keys were written and read. 0: unknown."""
 
