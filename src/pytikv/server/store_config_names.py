@@ -13,6 +13,7 @@ _DATABASE: Final = """
     stats-dump-period use-direct-io-for-flush-and-compaction wal-bytes-per-sync wal-dir wal-recovery-mode
     wal-size-limit wal-ttl-seconds writable-file-max-buffer-size
 """
+"""What both RocksDB instances have, including options that ``/config`` does not show."""
 _DATABASE_TITAN: Final = "dirname disable-gc enabled max-background-gc purge-obsolete-files-period"
 _FAMILY: Final = """
     block-based-bloom-filter block-cache-size block-size bloom-filter-bits-per-key

@@ -116,7 +116,7 @@ def test_a_snapshot_is_installed_in_parts_and_again_after_a_crash(crash_after: i
     engine, log = MemoryEngine(keep_durable=True), PeerLog(7)
     engine.put("default", b"gone", b"old")
     engine.put("default", b"A", b"of the neighbour")
-    arrival, unused = Arrival(engine, 7, 1), Arrival(engine, 7, 2)
+    arrival, unused = Arrival(engine, 7, 1, pytest.fail), Arrival(engine, 7, 2, pytest.fail)
     for key in (b"b", b"c", b"d"):
         arrival.add(encode_writes([("put", "default", key, b"new")]))
     unused.add(b"")

@@ -32,10 +32,7 @@ def add_store_routes(maker: RouteMaker, pd: PdServer, coordinator: Coordinator) 
     @maker.unary("pdpb.PD/PutStore", writes=True)
     def put_store(request: pdpb.PutStoreRequest) -> pdpb.PutStoreResponse:
         _check_store(request.store)
-        try:
-            pd.put_store(request.store)
-        except PdError as error:
-            raise PdError(error.message, type=error.type or pdpb.UNKNOWN) from None
+        pd.put_store(request.store)
         return pdpb.PutStoreResponse()
 
     @maker.unary("pdpb.PD/StoreHeartbeat", writes=True)

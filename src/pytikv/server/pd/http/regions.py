@@ -19,7 +19,7 @@ from pytikv.server.pd.errors import PdError
 from pytikv.server.pd.http.call import Call, Page, PageError, bad_request, go_number, unhex
 from pytikv.server.pd.server import PdServer
 from pytikv.server.pd.state.keyspaces import keyspace_ranges
-from pytikv.server.pd.state.regions import RegionInfo
+from pytikv.server.pd.state.regions import RegionInfo, gaps
 
 _MIN_HISTOGRAM_KEYS: Final = 1000
 # Defaults of TiKV's region-max-size and region-max-keys, and of PD's max-merge-region-size and max-merge-region-keys.
@@ -205,12 +205,7 @@ def _histogram(number: Callable[[RegionInfo], int], least: int) -> Page:
 
 def _holes(call: Call) -> Any:
     """Return the ranges that no region contains."""
-    holes, position = [], b""
-    for region in call.pd.regions:
-        if region.meta.start_key > position:
-            holes.append([position.hex().upper(), region.meta.start_key.hex().upper()])
-        position = region.meta.end_key
-    return [*holes, [position.hex().upper(), ""]] if position or not len(call.pd.regions) else holes
+    return [[start.hex().upper(), end.hex().upper()] for start, end in gaps(call.pd.regions, b"", b"")]
 
 
 def _replicated(call: Call) -> Any:
@@ -222,17 +217,24 @@ def _replicated(call: Call) -> Any:
     return "REPLICATED" if all(count >= wanted for count in voters) else "INPROGRESS"
 
 
+def store_totals(regions: Iterable[RegionInfo]) -> dict[str, Counter[int]]:
+    """Return how many leaders and replicas each store has, with their sizes in MiB and their keys."""
+    names = ("leader_count", "peer_count", "leader_size", "leader_keys", "peer_size", "peer_keys")
+    totals = {name: Counter[int]() for name in names}
+    for region in regions:
+        for role, peers in (("leader", [region.leader] if region.leader else []), ("peer", region.meta.peers)):
+            for peer in peers:
+                totals[f"{role}_count"][peer.store_id] += 1
+                totals[f"{role}_size"][peer.store_id] += region.approximate_size_mib
+                totals[f"{role}_keys"][peer.store_id] += region.approximate_keys
+    return totals
+
+
 def _stats(call: Call) -> Any:
     """Return totals of a range of regions, and of the leaders and replicas by store."""
     found = call.pd.regions.scan(call.value("start_key").encode("latin-1"), call.value("end_key").encode("latin-1"))
     count_only = bool(call.values("count"))
-    tables = {f"store_{of}_{what}": Counter[str]() for what in ("count", "size", "keys") for of in ("leader", "peer")}
-    for region in () if count_only else found:
-        numbers = {"count": 1, "size": region.approximate_size_mib, "keys": region.approximate_keys}
-        for of, peers in (("leader", [region.leader] if region.leader else []), ("peer", region.meta.peers)):
-            for peer in peers:
-                for what, number in numbers.items():
-                    tables[f"store_{of}_{what}"][str(peer.store_id)] += number
+    totals = store_totals(() if count_only else found)
     shown: dict[str, Any] = {
         "count": len(found),
         "empty_count": 0 if count_only else sum(region.approximate_size_mib <= 1 for region in found),
@@ -241,8 +243,7 @@ def _stats(call: Call) -> Any:
         "user_columnar_storage_size": 0,
         "storage_keys": 0 if count_only else sum(region.approximate_keys for region in found),
     }
-    order = ("leader_count", "peer_count", "leader_size", "leader_keys", "peer_size", "peer_keys")
-    shown |= {f"store_{name}": None if count_only else tables[f"store_{name}"] for name in order}
+    shown |= {f"store_{name}": None if count_only else by_store for name, by_store in totals.items()}
     if not shown["store_peer_keys"]:
         del shown["store_peer_keys"]
     return shown

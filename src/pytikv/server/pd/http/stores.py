@@ -6,9 +6,8 @@ Sources: PD server/api/store.go, server/api/label.go, pkg/response/store.go, and
 from __future__ import annotations
 
 import copy
-import dataclasses
 import re
-from collections import defaultdict
+from collections import Counter
 from collections.abc import Iterable, Mapping
 from typing import Any, Final
 
@@ -18,8 +17,8 @@ from pytikv.server.pd.errors import PdError
 from pytikv.server.pd.http.call import Call, Page, PageError, go_number
 from pytikv.server.pd.http.cluster import go_time
 from pytikv.server.pd.http.config import go_duration
+from pytikv.server.pd.http.regions import store_totals
 from pytikv.server.pd.settings import EVICT_LEADER
-from pytikv.server.pd.state.regions import RegionInfo
 from pytikv.server.pd.state.stores import StoreInfo
 
 _PATTERN: Final = re.compile(r"\^?(?:[-\w/ .]|\.\*)*\$?")
@@ -46,62 +45,41 @@ def known_store(call: Call, store_id: int, status: int = 404) -> StoreInfo:
 # --- reading ----------------------------------------------------------------------------------------------------------
 
 
-@dataclasses.dataclass(slots=True)
-class _Contents:
-    """The regions of a store, and the regions that the store leads. Sizes are in MiB."""
-
-    regions: int = 0
-    region_size: int = 0
-    leaders: int = 0
-    leader_size: int = 0
-
-
-def _contents(regions: Iterable[RegionInfo]) -> Mapping[int, _Contents]:
-    found: defaultdict[int, _Contents] = defaultdict(_Contents)
-    for region in regions:
-        for peer in region.meta.peers:
-            found[peer.store_id].regions += 1
-            found[peer.store_id].region_size += region.approximate_size_mib
-        if region.leader is not None:
-            found[region.leader.store_id].leaders += 1
-            found[region.leader.store_id].leader_size += region.approximate_size_mib
-    return found
-
-
 def _shown(call: Call, stores: Iterable[StoreInfo]) -> list[dict[str, Any]]:
-    contents = _contents(call.pd.regions)
-    return [_store(call, store, contents.get(store.meta.id, _Contents())) for store in stores]
+    totals = store_totals(call.pd.regions)
+    return [_store(call, store, totals) for store in stores]
 
 
-def _store(call: Call, store: StoreInfo, contents: _Contents) -> dict[str, Any]:
+def _store(call: Call, store: StoreInfo, totals: Mapping[str, Counter[int]]) -> dict[str, Any]:
     meta = copy.deepcopy(store.meta)
     meta.last_heartbeat = store.last_heartbeat_ns
     # PD shows the message without its empty fields.
     shown = {field.name: value for field, value in meta.ListFields()}
     if meta.labels:
         shown["labels"] = _labels(meta.labels)
-    return {"store": {**shown, "state_name": call.pd.store_state(store)}, "status": _status(call, store, contents)}
+    return {"store": {**shown, "state_name": call.pd.store_state(store)}, "status": _status(call, store, totals)}
 
 
 def _labels(labels: Iterable[metapb.StoreLabel]) -> list[dict[str, str]]:
     return [{"key": label.key, "value": label.value} for label in labels]
 
 
-def _status(call: Call, store: StoreInfo, contents: _Contents) -> dict[str, Any]:
+def _status(call: Call, store: StoreInfo, totals: Mapping[str, Counter[int]]) -> dict[str, Any]:
     stats = store.stats or pdpb.StoreStats()
+    own = {name: by_store[store.meta.id] for name, by_store in totals.items()}
     leader_weight, region_weight = call.settings.weights(store.meta.id)
     status: dict[str, Any] = {
         "capacity": _size(stats.capacity),
         "available": _size(stats.available),
         "used_size": _size(stats.used_size),
-        "leader_count": contents.leaders,
+        "leader_count": own["leader_count"],
         "leader_weight": leader_weight,
-        "leader_score": _score(contents.leaders, leader_weight),
-        "leader_size": contents.leader_size,
-        "region_count": contents.regions,
+        "leader_score": _score(own["leader_count"], leader_weight),
+        "leader_size": own["leader_size"],
+        "region_count": own["peer_count"],
         "region_weight": region_weight,
-        "region_score": _score(contents.region_size, region_weight),
-        "region_size": contents.region_size,
+        "region_score": _score(own["peer_size"], region_weight),
+        "region_size": own["peer_size"],
         "slow_score": 1,
         "slow_trend": {"cause_value": 0, "cause_rate": 0, "result_value": 0, "result_rate": 0},
     }

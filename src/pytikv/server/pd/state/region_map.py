@@ -13,7 +13,7 @@ from pytikv.proto import metapb_pb2 as metapb
 from pytikv.proto import pdpb_pb2 as pdpb
 from pytikv.rt.locks import mutex
 from pytikv.server.pd.errors import PdError
-from pytikv.server.pd.state.regions import MAX_SCAN, RegionInfo, RegionTree, StaleRegion
+from pytikv.server.pd.state.regions import MAX_SCAN, RegionInfo, RegionTree, StaleRegion, gaps
 from pytikv.server.pd.state.storage import REGION_PREFIX, MetaStorage, u64_key
 from pytikv.server.traffic import REPORT_S, Traffic
 
@@ -86,17 +86,7 @@ def _check_ranges(ranges: Sequence[tuple[bytes, bytes]]) -> None:
 
 
 def _check_gaps(regions: Sequence[RegionInfo], start_key: bytes, end_key: bytes, *, complete: bool) -> None:
-    position = start_key
-    for region in regions:
-        if region.meta.start_key > position:
-            raise _gap(position, region.meta.start_key)
-        position = region.meta.end_key
-        if not position:
-            return
-    if complete and (not end_key or position < end_key):
-        raise _gap(position, end_key)
-
-
-def _gap(start_key: bytes, end_key: bytes) -> PdError:
-    text = f"no region holds [{start_key.hex()}, {end_key.hex()})"
-    return PdError(text, type=pdpb.REGIONS_NOT_CONTAIN_ALL_KEY_RANGE)
+    # What follows a list that was cut at its limit is not a gap.
+    checked_to = end_key if complete else regions[-1].meta.end_key
+    for start, end in gaps(regions, start_key, checked_to):
+        raise PdError(f"no region holds [{start.hex()}, {end.hex()})", type=pdpb.REGIONS_NOT_CONTAIN_ALL_KEY_RANGE)

@@ -12,7 +12,7 @@ from __future__ import annotations
 
 import bisect
 import dataclasses
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from contextlib import AbstractContextManager, nullcontext
 from typing import Final
 
@@ -99,7 +99,7 @@ class RegionTree:
                 return None
             return self._regions[index]
 
-    def scan(self, start_key: bytes, end_key: bytes, limit: int) -> list[RegionInfo]:
+    def scan(self, start_key: bytes, end_key: bytes, limit: int = 0) -> list[RegionInfo]:
         """Return the regions that overlap `[start_key, end_key)`, in order, up to `limit` (0 or less: MAX_SCAN)."""
         most = min(limit, MAX_SCAN) if limit > 0 else MAX_SCAN
         with self._mutex:
@@ -132,6 +132,19 @@ class RegionTree:
             first -= 1
         last = bisect.bisect_left(self._starts, end_key) if end_key else len(self._starts)
         return self._regions[first : min(last, first + most)]
+
+
+def gaps(regions: Iterable[RegionInfo], start_key: bytes, end_key: bytes) -> Iterator[tuple[bytes, bytes]]:
+    """Yield the parts of a range that no region contains. `regions`: those that overlap the range, in order."""
+    position = start_key
+    for region in regions:
+        if region.meta.start_key > position:
+            yield position, region.meta.start_key
+        position = region.meta.end_key
+        if not position:
+            return
+    if not end_key or position < end_key:
+        yield position, end_key
 
 
 def _check(region: RegionInfo, origin: RegionInfo | None, overlapping: list[RegionInfo]) -> None:

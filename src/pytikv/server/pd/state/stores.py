@@ -65,7 +65,8 @@ class StoreTable:
             for other in self._stores.values():
                 living = other.meta.id != store.id and other.meta.state != metapb.Tombstone
                 if living and other.meta.address == store.address:
-                    raise PdError(f"duplicated store address: {store.address} belongs to store {other.meta.id}")
+                    text = f"duplicated store address: {store.address} belongs to store {other.meta.id}"
+                    raise PdError(text, type=pdpb.UNKNOWN)
             merged = copy.deepcopy(store)
             if known is None:
                 merged.state, merged.node_state = metapb.Up, metapb.Serving
