@@ -332,10 +332,8 @@ class HttpProtocol(StreamProtocol):
     def _disarm(self) -> None:
         if self._timer is not None:
             self._timer.cancel()
-            self._timer = None
 
     def _time_out(self) -> None:
-        self._timer = None
         if (self._buffer or self._head) and self._is_writable and not self._is_closing:
             self._refuse(BadRequest(408, "the request did not arrive in time"))
         else:
@@ -376,7 +374,7 @@ class DetectingProtocol(StreamProtocol):
         if first.startswith(_TLS_HANDSHAKE):
             # A TLS client could not read an explanation in plain text.
             self._transport.abort()
-        elif first.startswith(_PREFACE[: len(first)]) or first.startswith(_PREFACE):
+        elif first.startswith(_PREFACE[: len(first)]):
             # Three bytes suffice, because "PRI" is not a method of HTTP/1. The gRPC side checks the whole preface.
             if len(first) >= 3:
                 self._choose(self._grpc)
@@ -412,7 +410,6 @@ class DetectingProtocol(StreamProtocol):
     def _stop_timer(self) -> None:
         if self._timer is not None:
             self._timer.cancel()
-            self._timer = None
 
 
 def shared_port(

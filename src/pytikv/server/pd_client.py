@@ -163,11 +163,14 @@ class PdClient:
             where = ", ".join(self._endpoints)
             raise ConfigError(f"the PD at {where} accepts no stores: start one with `pytikv pd-server`") from error
 
-    async def get_address(self, store_id: int) -> str | None:
-        """Return a store's address, or None if the store has not reported since PD started."""
+    async def get_address(self, store_id: int) -> str:
+        """Return a store's address. Raises TimeoutError if the store has not reported since PD started."""
         request = pdpb.GetStoreRequest(store_id=store_id)
         response = await self._call("GetStore", request, pdpb.GetStoreResponse)
-        return response.store.address if response.stats.store_id else None
+        if not response.stats.store_id:
+            # A store with the same id may listen at the address from PD's disk, such as that of a copied cluster.
+            raise TimeoutError(f"store {store_id} has not reported to PD yet")
+        return response.store.address
 
     async def get_all_stores(self) -> Sequence[metapb.Store]:
         """Return the stores that were not removed."""

@@ -118,7 +118,7 @@ class StoreServer(StoreHost[StoreServerConfig]):
         self.store_id = await self._identify(engine, pd)
         clock = TimestampPool(rt, pd.get_ts)
         context = StoreContext(rt, engine, self.store_id, pd.cluster_id, api, clock, self.metrics)
-        transport = self.transport = Transport(rt, self._resolve, tls)
+        transport = self.transport = Transport(rt, pd.get_address, tls)
         raft = self.raft = self.make_raft(engine, transport)
         transport.receiver = raft
         raft.on_failure = self._on_failure
@@ -173,14 +173,6 @@ class StoreServer(StoreHost[StoreServerConfig]):
         await check_other_stores(pd, self.store_id, api)
         raft.start()
         await pd.put_store(meta)
-
-    async def _resolve(self, store_id: int) -> str:
-        assert self._pd is not None
-        address = await self._pd.get_address(store_id)
-        if address is None:
-            # A store with the same id may listen at the address from PD's disk, such as that of a copied cluster.
-            raise TimeoutError(f"store {store_id} has not reported to PD yet")
-        return address
 
     def _serve(self, context: StoreContext, raft: RaftStore, transport: Transport, pd: PdClient) -> None:
         # Requests that belong to no region go to the engine directly, as a store without regions.

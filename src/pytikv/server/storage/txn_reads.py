@@ -22,6 +22,7 @@ from __future__ import annotations
 import dataclasses
 import math
 from collections.abc import Callable, Iterable, Sequence
+from contextlib import closing
 
 from pytikv.codec import memcomparable
 from pytikv.codec.columns import Columns
@@ -253,22 +254,18 @@ class TxnReads:
 
     def mvcc_get_by_key(self, request: kvrpcpb.MvccGetByKeyRequest) -> kvrpcpb.MvccGetByKeyResponse:
         """Execute MvccGetByKey: return the lock, versions and values of one key."""
-        snapshot = self._engine.snapshot()
-        info = mvcc_info(snapshot, _encode(request.key))
-        snapshot.close()
-        return kvrpcpb.MvccGetByKeyResponse(info=info)
+        with closing(self._engine.snapshot()) as snapshot:
+            return kvrpcpb.MvccGetByKeyResponse(info=mvcc_info(snapshot, _encode(request.key)))
 
     def mvcc_get_by_start_ts(
         self, request: kvrpcpb.MvccGetByStartTsRequest, within: KeyRange = EVERYTHING
     ) -> kvrpcpb.MvccGetByStartTsResponse:
         """Execute MvccGetByStartTs: return the first key in the region that the transaction wrote. Reads the region."""
-        snapshot = self._engine.snapshot()
-        key = find_key_by_start_ts(snapshot, within.start_key, within.end_key, request.start_ts)
-        if key is None:
-            return kvrpcpb.MvccGetByStartTsResponse(info=kvrpcpb.MvccInfo())
-        info = mvcc_info(snapshot, key)
-        snapshot.close()
-        return kvrpcpb.MvccGetByStartTsResponse(key=wire_key(key), info=info)
+        with closing(self._engine.snapshot()) as snapshot:
+            key = find_key_by_start_ts(snapshot, within.start_key, within.end_key, request.start_ts)
+            if key is None:
+                return kvrpcpb.MvccGetByStartTsResponse(info=kvrpcpb.MvccInfo())
+            return kvrpcpb.MvccGetByStartTsResponse(key=wire_key(key), info=mvcc_info(snapshot, key))
 
 
 def _fail(response: kvrpcpb.BatchGetResponse | kvrpcpb.ScanResponse, error: MvccError) -> None:

@@ -92,11 +92,8 @@ class TxnStorage:
         }
         for name, command in WRITES.items():
             commands[name] = self._writing(command)
-        for name, by_scan in (
-            ("KvResolveLock", ranges.resolve_lock),
-            ("KVPessimisticRollback", ranges.pessimistic_rollback),
-        ):
-            commands[name] = _by_keys_or_by_scan(commands[name], by_scan)
+        commands["KvResolveLock"] = _or_by_scan(commands["KvResolveLock"], ranges.resolve_lock)
+        commands["KVPessimisticRollback"] = _or_by_scan(commands["KVPessimisticRollback"], ranges.pessimistic_rollback)
         return commands
 
     def execute(
@@ -185,5 +182,5 @@ class TxnStorage:
         return Done(kvrpcpb.BroadcastTxnStatusResponse())
 
 
-def _by_keys_or_by_scan(by_keys: _Execute, by_scan: Callable[[Any, KeyRange], Done]) -> _Execute:
+def _or_by_scan(by_keys: _Execute, by_scan: Callable[[Any, KeyRange], Done]) -> _Execute:
     return lambda request, within, cost: by_keys(request, within, cost) if request.keys else by_scan(request, within)
