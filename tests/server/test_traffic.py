@@ -81,8 +81,8 @@ def test_a_server_reports_by_itself(monkeypatch):
     monkeypatch.setattr(serve, "REPORT_S", 0.01)
     monkeypatch.setattr(serve, "_BACKGROUND_S", 0.05)
     with Serving("2") as server, server.connect() as raw:
-        until(lambda: raw.put(b"k", VALUE) or any(region.written_bytes for region in server.server.pd.regions))
-        until(lambda: not any(region.written_bytes for region in server.server.pd.regions))
+        until(lambda: raw.put(b"k", VALUE) or any(region.traffic.written_bytes for region in server.server.pd.regions))
+        until(lambda: not any(region.traffic.written_bytes for region in server.server.pd.regions))
 
 
 @pytest.mark.long
@@ -93,10 +93,10 @@ def test_the_leader_of_a_replicated_region_reports_traffic_and_its_end(tmp_path,
     async def test(cluster):
         regions = cluster.pd.pd.regions
         async with pytikv.AsyncRawClient.connect(cluster.url) as raw, asyncio.timeout(60):
-            while not any(one.written_bytes and one.read_bytes and one.interval_s for one in regions):
+            while not any(one.traffic.written_bytes and one.traffic.read_bytes and one.interval_s for one in regions):
                 await raw.put(b"k", VALUE)
                 await raw.get(b"k")
-        await until_async(lambda: not any(one.written_bytes or one.read_bytes for one in regions))
+        await until_async(lambda: not any(one.traffic.written_bytes or one.traffic.read_bytes for one in regions))
 
     served_stores.run(test, tmp_path)
 

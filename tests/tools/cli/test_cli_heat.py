@@ -23,6 +23,7 @@ from pytikv.proto import metapb_pb2 as metapb
 from pytikv.server import serve
 from pytikv.server.pd.state.region_map import RegionMap
 from pytikv.server.pd.state.regions import RegionInfo, RegionTree
+from pytikv.server.traffic import Traffic
 from pytikv.tools.heat import sampling
 from tests.support.serving import Serving
 from tests.support.waiting import until
@@ -259,7 +260,8 @@ def test_a_hundred_thousand_regions_take_less_than_200_mb(monkeypatch):
     peers, tree = [metapb.Peer(id=n, store_id=n) for n in (1, 2, 3)], RegionTree()
     for n, (start, end) in enumerate(itertools.pairwise(borders)):
         region = metapb.Region(id=n + 1, start_key=start, end_key=end, peers=peers)
-        tree.put(RegionInfo(region, peers[0], read_bytes=n % 997, written_bytes=1 << 20 if n == 77_777 else 0))
+        traffic = Traffic(read_bytes=n % 997, written_bytes=1 << 20 if n == 77_777 else 0)
+        tree.put(RegionInfo(region, peers[0], traffic=traffic))
     # Only the pages of a sample have these regions, so that clients still find the store.
     scan = RegionMap.scan
     monkeypatch.setattr(
