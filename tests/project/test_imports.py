@@ -11,7 +11,7 @@ import sys
 import pytest
 import typer
 
-from pytikv.tools.cli.commands import COMMANDS
+from pytikv.tools.cli.commands import COMMANDS, make_app
 
 OPTIONAL = "asyncio grpc pyarrow prometheus_client opentelemetry rich rocksdict uvloop"
 RARE = """ssl tomllib pytikv.backup pytikv.cluster pytikv.k8s pytikv.client.txn.admin.gc
@@ -113,11 +113,9 @@ assert not hasattr(pytikv.model, "nonsense")
     subprocess.run([sys.executable, "-c", program], check=True)
 
 
-def test_each_module_adds_the_commands_that_are_listed_for_it():
-    for module, names in COMMANDS.items():
-        app = typer.Typer()
-        importlib.import_module(f"pytikv.tools.cli.{module}").register(app)
-        assert sorted(typer.main.get_group(app).commands) == sorted(names)
+def test_each_module_has_the_commands_that_are_listed_for_it():
+    for name in COMMANDS:
+        assert list(typer.main.get_group(make_app(name)).commands) == [name]
 
 
 def test_a_file_that_a_users_module_left_open_is_flushed_at_the_exit(tmp_path):

@@ -9,14 +9,14 @@ from __future__ import annotations
 import dataclasses
 from collections.abc import Callable
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated, Any, Literal
+from typing import TYPE_CHECKING, Annotated, Literal
 
 import typer
 
 from pytikv.tools.cli import output
-from pytikv.tools.cli.bench_points import Seed, Work, bench, point_command
+from pytikv.tools.cli.bench_points import PointFlags, Seed, Work, point_command, run_points
 from pytikv.tools.cli.failures import INTERRUPTED, Failure
-from pytikv.tools.cli.options import DEFAULT_URL, JsonOption, UrlOption, add_command, add_group
+from pytikv.tools.cli.options import DEFAULT_URL, JsonOption, UrlOption, command
 
 if TYPE_CHECKING:
     from pytikv.tools.bench.compare import Delta
@@ -70,6 +70,7 @@ class RunFlags:
 # --- workloads --------------------------------------------------------------------------------------------------------
 
 
+@command("pytikv bench ycsb e --rate 200 --duration 30 --report e.html")
 def ycsb(
     letter: Annotated[
         Literal["a", "b", "c", "d", "e", "f"],
@@ -106,6 +107,7 @@ def ycsb(
     _run(workload, prefix, _load(api, pace, flags), flags)
 
 
+@command("pytikv bench tpcb --scale 4 --threads 16 --pessimistic")
 def tpcb(
     api: ApiOption = "txn",
     pace: PaceFlags = PaceFlags(),
@@ -126,6 +128,7 @@ def tpcb(
     _run(workload, prefix, _load(api, pace, flags), flags)
 
 
+@command("pytikv bench table booking --threads 16 --pessimistic")
 def table(
     kind: Annotated[
         Literal["point", "unique", "range", "insert", "booking"],
@@ -238,6 +241,7 @@ def _print(report: Report) -> None:
 # --- compare ----------------------------------------------------------------------------------------------------------
 
 
+@command("pytikv bench compare a.json b.json --fail-over 10%")
 def compare(
     before: Annotated[Path, typer.Argument(help="First report, in JSON.", exists=True, dir_okay=False)],
     after: Annotated[Path, typer.Argument(help="Second report, in JSON.", exists=True, dir_okay=False)],
@@ -288,19 +292,21 @@ def _share(text: str) -> float:
     return share
 
 
-def register(app: typer.Typer) -> None:
-    group: Any = typer.Typer()
-    examples = [
-        "pytikv bench -n 50000 -c 16",
-        "pytikv bench ycsb a --api txn --threads 8 --duration 30 --report a.html --report a.json",
-        "pytikv bench tpcb --rate 500 --asyncio 16",
-        "pytikv bench compare before.json after.json --fail-over 10%",
-    ]
-    panel = "Measure"
-    for kind in Work:
-        add_command(group, point_command(kind), f"pytikv bench {kind.value} -c 16", panel=panel, name=kind.value)
-    add_command(group, ycsb, "pytikv bench ycsb e --rate 200 --duration 30 --report e.html", panel=panel)
-    add_command(group, tpcb, "pytikv bench tpcb --scale 4 --threads 16 --pessimistic", panel=panel)
-    add_command(group, table, "pytikv bench table booking --threads 16 --pessimistic", panel=panel)
-    add_command(group, compare, "pytikv bench compare a.json b.json --fail-over 10%", panel=panel)
-    add_group(app, group, bench, *examples, name="bench", panel="Operate")
+@command(
+    "pytikv bench -n 50000 -c 16",
+    "pytikv bench ycsb a --api txn --threads 8 --duration 30 --report a.html --report a.json",
+    "pytikv bench tpcb --rate 500 --asyncio 16",
+    "pytikv bench compare before.json after.json --fail-over 10%",
+    panels={"Measure": [*map(point_command, Work), ycsb, tpcb, table, compare]},
+)
+def bench(
+    ctx: typer.Context,
+    load: PointFlags = PointFlags(),
+    work: Annotated[list[Work] | None, typer.Option(help="What to measure. Default: everything.")] = None,
+    seed: Seed = 1,
+    url: UrlOption = DEFAULT_URL,
+    as_json: JsonOption = False,
+) -> None:
+    """Measure gets and puts of single keys, or run the benchmark of a subcommand."""
+    if ctx.invoked_subcommand is None:
+        run_points(url, work or Work, load, seed, as_json=as_json)

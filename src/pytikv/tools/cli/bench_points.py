@@ -4,14 +4,14 @@ from __future__ import annotations
 
 import dataclasses
 import enum
-from collections.abc import Callable, Iterable
+from collections.abc import Iterable
 from typing import TYPE_CHECKING, Annotated
 
 import typer
 
 from pytikv.tools.cli import output
 from pytikv.tools.cli.failures import Failure
-from pytikv.tools.cli.options import DEFAULT_URL, JsonOption, UrlOption
+from pytikv.tools.cli.options import DEFAULT_URL, Command, JsonOption, UrlOption
 from pytikv.tools.demo.latency import Latencies
 
 if TYPE_CHECKING:
@@ -39,7 +39,8 @@ class PointFlags:
     value_bytes: Annotated[int, typer.Option(min=0, help="Size of a value.")] = 100
 
 
-def _points(url: str, kinds: Iterable[Work], load: PointFlags, seed: int, *, as_json: bool) -> None:
+def run_points(url: str, kinds: Iterable[Work], load: PointFlags, seed: int, *, as_json: bool) -> None:
+    """Measure each kind of operation, and print the figures."""
     found = {kind: _measure_points(url, kind, load, seed) for kind in kinds}
     how = "asyncio" if load.use_asyncio else "threads"
     if as_json:
@@ -86,27 +87,17 @@ def _measure_points(url: str, kind: Work, load: PointFlags, seed: int) -> Latenc
     return sink.latencies
 
 
-def bench(
-    ctx: typer.Context,
-    load: PointFlags = PointFlags(),
-    work: Annotated[list[Work] | None, typer.Option(help="What to measure. Default: everything.")] = None,
-    seed: Seed = 1,
-    url: UrlOption = DEFAULT_URL,
-    as_json: JsonOption = False,
-) -> None:
-    """Measure gets and puts of single keys, or run the benchmark of a subcommand."""
-    if ctx.invoked_subcommand is None:
-        _points(url, work or Work, load, seed, as_json=as_json)
+def point_command(kind: Work) -> Command:
+    """Return the subcommand for one kind."""
 
-
-def point_command(kind: Work) -> Callable[..., None]:
-    def command(
+    def measure(
         load: PointFlags = PointFlags(),
         seed: Seed = 1,
         url: UrlOption = DEFAULT_URL,
         as_json: JsonOption = False,
     ) -> None:
-        _points(url, [kind], load, seed, as_json=as_json)
+        run_points(url, [kind], load, seed, as_json=as_json)
 
-    command.__doc__ = f"Measure {kind.value}s of existing keys."
-    return command
+    measure.__name__ = kind.value
+    measure.__doc__ = f"Measure {kind.value}s of existing keys."
+    return Command(measure, [f"pytikv bench {kind.value} -c 16"])

@@ -14,7 +14,7 @@ from typer.core import TyperCommand
 
 from pytikv.tools.cli import output
 from pytikv.tools.cli.failures import FAILED, Failure
-from pytikv.tools.cli.options import JsonOption, add_command
+from pytikv.tools.cli.options import JsonOption, command
 from pytikv.tools.cli.serve import ApiVersion
 
 if TYPE_CHECKING:
@@ -57,6 +57,11 @@ class BinariesCommand(TyperCommand):
         return super().parse_args(ctx, words)
 
 
+@command(
+    "pytikv cluster up --api-version 2",
+    "pytikv cluster up shop --api-version 2 --stores 5 --background",
+    cls=BinariesCommand,
+)
 def up(
     name: Annotated[
         str | None, typer.Argument(help="Keep data and ports under this name. Default: delete them at the end.")
@@ -171,6 +176,7 @@ def _start_in_background(timeout: float) -> None:
     output.line(line.strip())
 
 
+@command("pytikv cluster down", "pytikv cluster down shop --delete")
 def down(
     name: NameArgument = None,
     delete: Annotated[bool, typer.Option("--delete", help="Also delete the data of a named cluster.")] = False,
@@ -208,6 +214,7 @@ def _stop(home: Any, launcher: int, control: str) -> None:
 # --- show -------------------------------------------------------------------------------------------------------------
 
 
+@command("pytikv cluster ps")
 def ps(as_json: JsonOption = False) -> None:
     """List the clusters of this machine."""
     from pytikv.cluster.home import clusters
@@ -218,6 +225,7 @@ def ps(as_json: JsonOption = False) -> None:
     output.listing(records, ["cluster", "state", "url", "stores"], shown, as_json=as_json)
 
 
+@command("pytikv cluster status --watch")
 def status(
     name: NameArgument = None,
     watch: Annotated[bool, typer.Option("--watch", help="Refresh every second until interrupted.")] = False,
@@ -258,6 +266,7 @@ def _show(found: Report, as_json: bool) -> None:
         output.note(problem)
 
 
+@command("pytikv cluster logs 2 -n 50")
 def logs(
     server: Annotated[str | None, typer.Argument(metavar="STORE|pd", help="The server. Default: all.")] = None,
     lines: Annotated[int, typer.Option("--lines", "-n", min=1, help="Number of lines.")] = 20,
@@ -289,41 +298,47 @@ def logs(
 # --- faults and changes -----------------------------------------------------------------------------------------------
 
 
-def _do(flags: ClusterFlags, command: str, **options: Any) -> None:
+def _do(flags: ClusterFlags, name: str, **options: Any) -> None:
     """Send a command to the launcher and print its response."""
     from pytikv.cluster.control import command as send
     from pytikv.cluster.home import running_cluster
 
     _, description = running_cluster(flags.cluster)
-    result = send(description.control, {"command": command, **options})
+    result = send(description.control, {"command": name, **options})
     output.result({"cluster": description.name, "result": result}, result, as_json=flags.as_json)
 
 
+@command("pytikv cluster kill 2", "pytikv cluster kill pd")
 def kill(server: ServerArgument, flags: ClusterFlags = ClusterFlags()) -> None:
     """Kill a server immediately (SIGKILL)."""
     _do(flags, "kill", server=server)
 
 
+@command("pytikv cluster stop 2")
 def stop(server: ServerArgument, flags: ClusterFlags = ClusterFlags()) -> None:
     """Stop a server normally (SIGTERM)."""
     _do(flags, "stop", server=server)
 
 
+@command("pytikv cluster restart 2")
 def restart(server: ServerArgument, flags: ClusterFlags = ClusterFlags()) -> None:
     """Restart a server and wait until it has caught up."""
     _do(flags, "restart", server=server)
 
 
+@command("pytikv cluster pause 2")
 def pause(server: ServerArgument, flags: ClusterFlags = ClusterFlags()) -> None:
     """Suspend a server (SIGSTOP). Its connections stay open, but it does not respond."""
     _do(flags, "pause", server=server)
 
 
+@command("pytikv cluster resume 2")
 def resume(server: ServerArgument, flags: ClusterFlags = ClusterFlags()) -> None:
     """Resume a paused server."""
     _do(flags, "resume", server=server)
 
 
+@command("pytikv cluster cut-off 2", "pytikv cluster cut-off 2 --silently")
 def cut_off(
     server: ServerArgument,
     silently: Annotated[bool, typer.Option("--silently", help="Keep connections open, but let no data pass.")] = False,
@@ -336,6 +351,7 @@ def cut_off(
     _do(flags, "cut_off", server=server, silently=silently)
 
 
+@command("pytikv cluster delay 2 --latency 0.2")
 def delay(
     server: ServerArgument,
     latency: Annotated[float, typer.Option(min=0.0, max=60.0, help="Delay in seconds. 0 ends it.")] = 0.2,
@@ -348,11 +364,13 @@ def delay(
     _do(flags, "delay", server=server, latency=latency)
 
 
+@command("pytikv cluster isolate 2")
 def isolate(store: StoreArgument, flags: ClusterFlags = ClusterFlags()) -> None:
     """Disconnect a store from the other stores. Clients and PD can still reach the store."""
     _do(flags, "isolate", server=store)
 
 
+@command("pytikv cluster partition 1 2,3")
 def partition(
     one: Annotated[str, typer.Argument(metavar="STORE,...", help="The stores of one side.")],
     other: Annotated[str, typer.Argument(metavar="STORE,...", help="The stores of the other side.")],
@@ -362,11 +380,13 @@ def partition(
     _do(flags, "partition", one=one.split(","), other=other.split(","))
 
 
+@command("pytikv cluster heal")
 def heal(flags: ClusterFlags = ClusterFlags()) -> None:
     """End all faults, and start servers that are paused or down."""
     _do(flags, "heal")
 
 
+@command("pytikv cluster slow 2 --latency 0.1")
 def slow(
     store: StoreArgument,
     latency: Annotated[float, typer.Option(min=0.0, max=60.0, help="Delay in seconds. 0 ends it.")] = 0.05,
@@ -376,6 +396,7 @@ def slow(
     _do(flags, "slow", server=store, latency=latency)
 
 
+@command("pytikv cluster fill-disk 2", "pytikv cluster fill-disk 2 --off")
 def fill_disk(
     store: StoreArgument,
     off: Annotated[bool, typer.Option("--off", help="End the fault.")] = False,
@@ -385,16 +406,19 @@ def fill_disk(
     _do(flags, "fill_disk", server=store, full=not off)
 
 
+@command("pytikv cluster add-store")
 def add_store(flags: ClusterFlags = ClusterFlags()) -> None:
     """Add a store."""
     _do(flags, "add_store")
 
 
+@command("pytikv cluster remove-store 4")
 def remove_store(store: StoreArgument, flags: ClusterFlags = ClusterFlags()) -> None:
     """Move all data off a store, then stop it. Refused if the remaining stores cannot hold all replicas."""
     _do(flags, "remove_store", server=store)
 
 
+@command("pytikv cluster transfer-leader 2 store-3")
 def transfer_leader(
     region: Annotated[int, typer.Argument(help="Id of the region, from `pytikv regions`.")],
     store: StoreArgument,
@@ -404,6 +428,7 @@ def transfer_leader(
     _do(flags, "transfer_leader", region=region, server=store)
 
 
+@command("pytikv cluster split user_5000")
 def split(
     keys: Annotated[list[str], typer.Argument(metavar="KEY", help="Transactional keys (escaped).")],
     flags: ClusterFlags = ClusterFlags(),
@@ -420,36 +445,13 @@ def split(
     output.result({"cluster": description.name, "regions": made}, text, as_json=flags.as_json)
 
 
-def register(app: typer.Typer) -> None:
-    """Add the commands of this module."""
-    group = typer.Typer(no_args_is_help=True, help="Run a cluster on this machine, watch it, and inject faults.")
-    first, faults, change = "Start here", "Faults", "Changes"
-    add_command(
-        group,
-        up,
-        "pytikv cluster up --api-version 2",
-        "pytikv cluster up shop --api-version 2 --stores 5 --background",
-        panel=first,
-        cls=BinariesCommand,
-    )
-    add_command(group, down, "pytikv cluster down", "pytikv cluster down shop --delete", panel=first)
-    add_command(group, ps, "pytikv cluster ps", panel=first)
-    add_command(group, status, "pytikv cluster status --watch", panel=first)
-    add_command(group, logs, "pytikv cluster logs 2 -n 50", panel=first)
-    add_command(group, kill, "pytikv cluster kill 2", "pytikv cluster kill pd", panel=faults)
-    add_command(group, stop, "pytikv cluster stop 2", panel=faults)
-    add_command(group, restart, "pytikv cluster restart 2", panel=faults)
-    add_command(group, pause, "pytikv cluster pause 2", panel=faults)
-    add_command(group, resume, "pytikv cluster resume 2", panel=faults)
-    add_command(group, cut_off, "pytikv cluster cut-off 2", "pytikv cluster cut-off 2 --silently", panel=faults)
-    add_command(group, delay, "pytikv cluster delay 2 --latency 0.2", panel=faults)
-    add_command(group, isolate, "pytikv cluster isolate 2", panel=faults)
-    add_command(group, partition, "pytikv cluster partition 1 2,3", panel=faults)
-    add_command(group, slow, "pytikv cluster slow 2 --latency 0.1", panel=faults)
-    add_command(group, fill_disk, "pytikv cluster fill-disk 2", "pytikv cluster fill-disk 2 --off", panel=faults)
-    add_command(group, heal, "pytikv cluster heal", panel=faults)
-    add_command(group, add_store, "pytikv cluster add-store", panel=change)
-    add_command(group, remove_store, "pytikv cluster remove-store 4", panel=change)
-    add_command(group, transfer_leader, "pytikv cluster transfer-leader 2 store-3", panel=change)
-    add_command(group, split, "pytikv cluster split user_5000", panel=change)
-    app.add_typer(group, name="cluster", rich_help_panel=first)
+_PANELS = {
+    "Start here": [up, down, ps, status, logs],
+    "Faults": [kill, stop, restart, pause, resume, cut_off, delay, isolate, partition, slow, fill_disk, heal],
+    "Changes": [add_store, remove_store, transfer_leader, split],
+}
+
+
+@command(panels=_PANELS, needs_subcommand=True)
+def cluster() -> None:
+    """Run a cluster on this machine, watch it, and inject faults."""

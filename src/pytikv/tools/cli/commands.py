@@ -10,34 +10,30 @@ import typer
 from pytikv._version import __version__
 from pytikv.tools.cli.failures import CommandGroup
 from pytikv.tools.cli.help_pages import epilog_of, lay_out
+from pytikv.tools.cli.options import command_name
 from pytikv.tools.cli.word_order import in_usual_order
 
-COMMANDS: Final = {
-    "demo": ["demo"],
-    "serve": ["serve"],
-    "shell": ["shell"],
-    "cluster": ["cluster"],
-    "table.commands": ["table"],
-    "raw": ["get", "put", "delete", "scan"],
-    "txn": ["txn"],
-    "watch": ["watch"],
-    "mvcc": ["mvcc"],
-    "gc": ["gc"],
-    "transfer": ["import", "export"],
-    "backup.save": ["backup", "verify"],
-    "backup.listing": ["backups"],
-    "backup.restore": ["restore", "copy"],
-    "keyspace": ["keyspace"],
-    "topology": ["regions", "stores"],
-    "config": ["config"],
-    "doctor": ["doctor"],
-    "heat": ["heat"],
-    "bench": ["bench"],
-    "monitoring": ["monitoring"],
-    "k8s": ["k8s"],
-    "pd_server": ["pd-server", "tikv-server"],
+_PANELS: Final = {
+    "Start here": ["demo:demo", "serve:serve", "shell:shell", "cluster:cluster"],
+    "Tables": ["table.commands:table"],
+    "Raw keys": ["raw:get", "raw:put", "raw:delete", "raw:scan"],
+    "Transactions": ["txn:txn", "watch:watch", "mvcc:mvcc", "gc:gc"],
+    "Files": ["transfer:import_", "transfer:export"],
+    "Backup": [
+        "backup.save:backup",
+        "backup.save:verify",
+        "backup.listing:backups",
+        "backup.restore:restore",
+        "backup.restore:copy",
+    ],
+    "Cluster": ["keyspace:keyspace", "topology:regions", "topology:stores", "config:config"],
+    "Operate": ["doctor:doctor", "heat:heat", "bench:bench", "monitoring:monitoring", "k8s:k8s"],
+    "Single servers": ["pd_server:pd_server", "tikv_server:tikv_server"],
 }
-"""The commands that the `register` function of each module adds, in the order of the help."""
+"""The headings of the help, each with the places of its commands, as `module:function`."""
+
+COMMANDS: Final = {command_name(at.partition(":")[2]): (at, panel) for panel in _PANELS for at in _PANELS[panel]}
+"""The place and the heading of each command, in the order of the help."""
 
 _EXAMPLES: Final = (
     "pytikv serve --api-version 2",
@@ -56,11 +52,11 @@ class _Root(CommandGroup):
 
     def list_commands(self, ctx: Any) -> list[str]:
         """Return the commands in the order of `COMMANDS`. Typer would list all groups last."""
-        return [name for names in COMMANDS.values() for name in names if name in self.commands]
+        return [name for name in COMMANDS if name in self.commands]
 
 
 def make_app(command: str | None = None) -> typer.Typer:
-    """Return an application with the module of `command`, or with all modules if there is no such command."""
+    """Return an application with only `command`, or with all commands if there is no such command."""
     app = typer.Typer(
         cls=_Root,
         epilog=epilog_of(_EXAMPLES),
@@ -70,8 +66,10 @@ def make_app(command: str | None = None) -> typer.Typer:
         context_settings={"help_option_names": ["-h", "--help"]},
     )
     app.callback()(_options)
-    for module in [module for module, names in COMMANDS.items() if command in names] or COMMANDS:
-        importlib.import_module(f"pytikv.tools.cli.{module}").register(app)
+    for name, (place, panel) in COMMANDS.items():
+        if name == command or command not in COMMANDS:
+            module, function = place.split(":")
+            getattr(importlib.import_module(f"pytikv.tools.cli.{module}"), function).add_to(app, panel)
     return app
 
 

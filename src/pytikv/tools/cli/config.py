@@ -8,12 +8,13 @@ from typing import TYPE_CHECKING, Annotated, Any, Literal
 import typer
 
 from pytikv.tools.cli import output
-from pytikv.tools.cli.options import DEFAULT_URL, JsonOption, UrlOption, add_command
+from pytikv.tools.cli.options import DEFAULT_URL, JsonOption, UrlOption, command
 
 if TYPE_CHECKING:
     from pytikv.settings.explain import Explained
 
 
+@command("pytikv config --url 'tikv://pd1:2379?timeout=2'", "PYTIKV_CONFIG=pytikv.toml pytikv config show")
 def config(
     action: Annotated[
         Literal["show"] | None,
@@ -58,8 +59,3 @@ def _source(one: Explained) -> str:
 
 def _text(value: Any) -> str:
     return "none" if value is None or value in ("", [], {}) else str(value)
-
-
-def register(app: typer.Typer) -> None:
-    examples = ["pytikv config --url 'tikv://pd1:2379?timeout=2'", "PYTIKV_CONFIG=pytikv.toml pytikv config show"]
-    add_command(app, config, *examples, panel="Cluster")

@@ -15,7 +15,7 @@ from pytikv.tools.cli.chart import bars
 from pytikv.tools.cli.cluster import BinariesCommand, BinariesOption
 from pytikv.tools.cli.demo_cluster import demo_cluster
 from pytikv.tools.cli.failures import FAILED
-from pytikv.tools.cli.options import JsonOption, add_command
+from pytikv.tools.cli.options import JsonOption, command
 from pytikv.tools.cli.session import raw_client, transaction_client
 
 if TYPE_CHECKING:
@@ -42,6 +42,14 @@ _TITLES = {
 }
 
 
+@command(
+    "pytikv demo",
+    "pytikv demo /tmp/store --all",
+    "pytikv demo --svg contention.svg",
+    "pytikv demo --cluster",
+    "pytikv demo --url tikv://127.0.0.1:2379 --serve-metrics 9464 --keep 600",
+    cls=BinariesCommand,
+)
 def demo(
     path: Annotated[str | None, typer.Argument(help="Directory of an embedded store. Default: temporary.")] = None,
     url: Annotated[
@@ -294,14 +302,3 @@ def _summary(report: DemoReport, target: str) -> str:
         f" source, {len(report.answers.mismatches):,} mismatches, {sum(sale.sold for sale in report.sales):,} seats"
         f" sold, {report.seconds:.1f} s"
     )
-
-
-def register(app: typer.Typer) -> None:
-    examples = [
-        "pytikv demo",
-        "pytikv demo /tmp/store --all",
-        "pytikv demo --svg contention.svg",
-        "pytikv demo --cluster",
-        "pytikv demo --url tikv://127.0.0.1:2379 --serve-metrics 9464 --keep 600",
-    ]
-    add_command(app, demo, *examples, panel="Start here", cls=BinariesCommand)

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Annotated
 import typer
 
 from pytikv.tools.cli import output
-from pytikv.tools.cli.options import DEFAULT_URL, JsonOption, UrlOption, add_command
+from pytikv.tools.cli.options import DEFAULT_URL, JsonOption, UrlOption, command
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -22,6 +22,7 @@ _COLOURS = {"ok": "green", "info": "cyan", "warning": "yellow", "critical": "bol
 _SIGNS = {"ok": "✓", "info": "i", "warning": "!", "critical": "✗", "unknown": "?"}
 
 
+@command("pytikv doctor", "pytikv doctor --url 'tikv://pd1:2379?ca=ca.pem' --json")
 def doctor(
     url: UrlOption = DEFAULT_URL,
     timeout: Annotated[float, typer.Option(min=1.0, max=3600.0, help="Total time limit in seconds.")] = 30.0,
@@ -106,8 +107,3 @@ def _summary(report: Report) -> str:
     seconds = sum(check.seconds for check in report.checks)
     verdict = "healthy" if not report.exit_code else f"{critical} critical, {warnings} warning{'s' * (warnings != 1)}"
     return f"\n{report.target}: {verdict}; {len(report.checks) - unknown} checks made, {unknown} not, {seconds:.1f} s"
-
-
-def register(app: typer.Typer) -> None:
-    examples = ["pytikv doctor", "pytikv doctor --url 'tikv://pd1:2379?ca=ca.pem' --json"]
-    add_command(app, doctor, *examples, panel="Operate")

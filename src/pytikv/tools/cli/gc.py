@@ -10,7 +10,7 @@ import typer
 from pytikv.errors import TikvError
 from pytikv.settings.url import parse_target
 from pytikv.tools.cli import output
-from pytikv.tools.cli.options import DEFAULT_URL, JsonOption, UrlOption, add_command
+from pytikv.tools.cli.options import DEFAULT_URL, JsonOption, UrlOption, command
 from pytikv.tools.cli.session import transaction_client
 
 if TYPE_CHECKING:
@@ -19,6 +19,7 @@ if TYPE_CHECKING:
 _WAITING: Final = "waiting up to 100 s, until all readers know the new safe point"
 
 
+@command("pytikv gc --life-time 600", "pytikv gc --every 300 --url tikv://pd1:2379,pd2:2379 --json")
 def gc(
     life_time: Annotated[
         float, typer.Option(min=0, help="Seconds to keep old versions. Must exceed the longest transaction.")
@@ -70,8 +71,3 @@ def _show(report: GcReport, *, as_json: bool) -> None:
     )
     if report.blocker:
         output.note(f"held back by {report.blocker}; the target was {report.target}")
-
-
-def register(app: typer.Typer) -> None:
-    examples = ["pytikv gc --life-time 600", "pytikv gc --every 300 --url tikv://pd1:2379,pd2:2379 --json"]
-    add_command(app, gc, *examples, panel="Transactions")

@@ -17,12 +17,13 @@ import typer
 from pytikv._signals import handling
 from pytikv.tools.cli import output
 from pytikv.tools.cli.failures import USAGE, Failure
-from pytikv.tools.cli.options import DEFAULT_URL, JsonOption, UrlOption, add_command
+from pytikv.tools.cli.options import DEFAULT_URL, JsonOption, UrlOption, command
 
 if TYPE_CHECKING:
     from pytikv.tools.heat.recording import Recording
 
 
+@command("pytikv heat", "pytikv heat --for 600 --html heat.html", "pytikv heat --url tikv://pd1:2379/shop --json")
 def heat(
     seconds: Annotated[
         float | None,
@@ -113,12 +114,3 @@ def _print(recording: Recording) -> None:
     console = SafeConsole()
     # Long lines are left to the terminal, so that the commands in them can be copied.
     console.print(draw(recording, console, is_live=False), soft_wrap=True)
-
-
-def register(app: typer.Typer) -> None:
-    examples = [
-        "pytikv heat",
-        "pytikv heat --for 600 --html heat.html",
-        "pytikv heat --url tikv://pd1:2379/shop --json",
-    ]
-    add_command(app, heat, *examples, panel="Operate")

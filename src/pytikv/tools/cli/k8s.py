@@ -16,7 +16,7 @@ from pytikv.errors import ConnectionFailed, DeadlineExceeded, Outcome
 from pytikv.tools.cli import output
 from pytikv.tools.cli.confirmation import YesOption, require_terminal
 from pytikv.tools.cli.failures import CONNECTION, USAGE, Failure
-from pytikv.tools.cli.options import JsonOption, add_command
+from pytikv.tools.cli.options import JsonOption, command
 
 if TYPE_CHECKING:
     from pytikv.k8s import ClusterState, OperatorClient
@@ -74,6 +74,7 @@ def _advice(error: Exception) -> str:
 # --- show -------------------------------------------------------------------------------------------------------------
 
 
+@command("pytikv k8s ls -A")
 def ls(
     all_namespaces: Annotated[bool, typer.Option("--all-namespaces", "-A", help="List all namespaces.")] = False,
     flags: Flags = Flags(),
@@ -89,6 +90,7 @@ def ls(
     output.listing(map(_record, found), columns, rows, as_json=flags.as_json)
 
 
+@command("pytikv k8s status orders -n shop --json")
 def status(name: Name, flags: Flags = Flags()) -> None:
     """Show a cluster, and why it is not ready."""
     with _client(flags) as client:
@@ -128,6 +130,7 @@ def _record(state: ClusterState) -> dict[str, Any]:
 # --- change -----------------------------------------------------------------------------------------------------------
 
 
+@command("pytikv k8s create orders -n shop --api-version 2 --wait", "pytikv k8s create orders --tls")
 def create(
     name: Name,
     pd: Annotated[int, typer.Option(min=1, help="Number of PD members.")] = 3,
@@ -168,6 +171,7 @@ def create(
     _change(do, name, wait, timeout, flags)
 
 
+@command("pytikv k8s scale orders --tikv 5 --wait")
 def scale(
     name: Name,
     pd: Annotated[int | None, typer.Option(min=1, help="Number of PD members.")] = None,
@@ -180,6 +184,7 @@ def scale(
     _change(lambda client: client.scale(name, pd=pd, tikv=tikv), name, wait, timeout, flags)
 
 
+@command("pytikv k8s upgrade orders v8.5.7 --wait")
 def upgrade(
     name: Name,
     version: Annotated[str, typer.Argument(help="The new version, such as v8.5.7.")],
@@ -191,6 +196,7 @@ def upgrade(
     _change(lambda client: client.upgrade(name, version), name, wait, timeout, flags)
 
 
+@command("pytikv k8s wait orders --timeout 1200")
 def wait(
     name: Name,
     timeout: TimeoutOption = 600.0,
@@ -234,6 +240,7 @@ def _wait(client: OperatorClient, name: str, timeout: float) -> ClusterState:
         return client.wait_ready(name, timeout, on_change=report)
 
 
+@command("pytikv k8s delete orders --yes")
 def delete(
     name: Name,
     yes: YesOption = False,
@@ -281,6 +288,7 @@ def _exists(client: OperatorClient, state: ClusterState) -> bool:
 # --- connect ----------------------------------------------------------------------------------------------------------
 
 
+@command("pytikv k8s connect orders -n shop --port-forward")
 def connect(
     name: Name,
     port_forward: Annotated[
@@ -305,16 +313,6 @@ def connect(
     output.note(f"{len(stores)} stores: {', '.join(store.address for store in stores)}")
 
 
-def register(app: typer.Typer) -> None:
-    group = typer.Typer(no_args_is_help=True, help="Manage clusters of TiDB Operator in Kubernetes.")
-    panel = "Kubernetes"
-    add_command(group, ls, "pytikv k8s ls -A", panel=panel)
-    create_examples = ["pytikv k8s create orders -n shop --api-version 2 --wait", "pytikv k8s create orders --tls"]
-    add_command(group, create, *create_examples, panel=panel)
-    add_command(group, status, "pytikv k8s status orders -n shop --json", panel=panel)
-    add_command(group, scale, "pytikv k8s scale orders --tikv 5 --wait", panel=panel)
-    add_command(group, upgrade, "pytikv k8s upgrade orders v8.5.7 --wait", panel=panel)
-    add_command(group, wait, "pytikv k8s wait orders --timeout 1200", panel=panel)
-    add_command(group, connect, "pytikv k8s connect orders -n shop --port-forward", panel=panel)
-    add_command(group, delete, "pytikv k8s delete orders --yes", panel=panel)
-    app.add_typer(group, name="k8s", rich_help_panel="Operate")
+@command(panels={"Kubernetes": [ls, create, status, scale, upgrade, wait, connect, delete]}, needs_subcommand=True)
+def k8s() -> None:
+    """Manage clusters of TiDB Operator in Kubernetes."""

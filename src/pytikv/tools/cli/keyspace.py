@@ -12,7 +12,7 @@ import typer
 
 from pytikv.tools.cli import output
 from pytikv.tools.cli.failures import Failure
-from pytikv.tools.cli.options import DEFAULT_URL, JsonOption, UrlOption, add_command
+from pytikv.tools.cli.options import DEFAULT_URL, JsonOption, UrlOption, command
 from pytikv.tools.cli.session import refuse_missing
 
 if TYPE_CHECKING:
@@ -21,6 +21,7 @@ if TYPE_CHECKING:
     from pytikv.settings.url import Target
 
 
+@command("pytikv keyspace ls", "pytikv keyspace ls --url tikv://pd1:2379 --json")
 def ls(url: UrlOption = DEFAULT_URL, as_json: JsonOption = False) -> None:
     """List the keyspaces with their ids, states and times of creation in UTC."""
     found = find_keyspaces(url)
@@ -40,6 +41,7 @@ def find_keyspaces(url: str) -> list[Keyspace]:
         return _keyspaces_of(store)
 
 
+@command("pytikv keyspace create shop", "pytikv keyspace create shop --exist-ok")
 def create(
     name: Annotated[str, typer.Argument(help="Up to 64 letters, digits, - and _.")],
     exist_ok: Annotated[
@@ -116,9 +118,6 @@ def _create_embedded(url: str, name: str) -> tuple[Keyspace, bool]:
     return next(one for one in found if one.id == number), len(found) > before
 
 
-def register(app: typer.Typer) -> None:
-    group = typer.Typer(no_args_is_help=True, help="List and create keyspaces: separate sets of keys in one store.")
-    panel = "Keyspaces"
-    add_command(group, ls, "pytikv keyspace ls", "pytikv keyspace ls --url tikv://pd1:2379 --json", panel=panel)
-    add_command(group, create, "pytikv keyspace create shop", "pytikv keyspace create shop --exist-ok", panel=panel)
-    app.add_typer(group, name="keyspace", rich_help_panel="Cluster")
+@command(panels={"Keyspaces": [ls, create]}, needs_subcommand=True)
+def keyspace() -> None:
+    """List and create keyspaces: separate sets of keys in one store."""

@@ -9,13 +9,17 @@ import typer
 
 from pytikv.tools.cli import output
 from pytikv.tools.cli.failures import Failure
-from pytikv.tools.cli.options import JsonOption, add_command
+from pytikv.tools.cli.options import JsonOption, command
 
 if TYPE_CHECKING:
     from pytikv.tools.monitoring.board import Board
     from pytikv.tools.monitoring.starter_files import Kit
 
 
+@command(
+    "pytikv monitoring init watch",
+    "pytikv monitoring init watch --target app1:9464 --target app2:9464 --url tikv://127.0.0.1:2379",
+)
 def init(
     directory: Annotated[Path, typer.Argument(metavar="DIR", help="Directory to write to. Created if missing.")],
     target: Annotated[
@@ -106,6 +110,7 @@ def _servers(url: str) -> tuple[tuple[str, ...], tuple[str, ...]]:
     return tuple(map(reached, stores)), tuple(map(reached, target.endpoints))
 
 
+@command("pytikv monitoring show", "pytikv monitoring show --json")
 def show(as_json: JsonOption = False) -> None:
     """List the panels of the dashboards with their metrics, and the alerts."""
     from pytikv.tools.monitoring.board import CLIENT_BOARD, SERVER_BOARD
@@ -140,13 +145,6 @@ def _panels(board: Board) -> list[dict[str, Any]]:
     ]
 
 
-def register(app: typer.Typer) -> None:
-    group = typer.Typer(no_args_is_help=True, help="Monitor TiKV: dashboards, alerts and starter files.")
-    panel = "Operate"
-    examples = [
-        "pytikv monitoring init watch",
-        "pytikv monitoring init watch --target app1:9464 --target app2:9464 --url tikv://127.0.0.1:2379",
-    ]
-    add_command(group, init, *examples, panel=panel)
-    add_command(group, show, "pytikv monitoring show", "pytikv monitoring show --json", panel=panel)
-    app.add_typer(group, name="monitoring", rich_help_panel=panel)
+@command(panels={"Operate": [init, show]}, needs_subcommand=True)
+def monitoring() -> None:
+    """Monitor TiKV: dashboards, alerts and starter files."""

@@ -8,7 +8,7 @@ import typer
 
 from pytikv.tools.cli import output
 from pytikv.tools.cli.failures import FAILED, USAGE, Failure
-from pytikv.tools.cli.options import DEFAULT_URL, JsonOption, RawOption, UrlOption, add_command
+from pytikv.tools.cli.options import DEFAULT_URL, JsonOption, RawOption, UrlOption, command
 from pytikv.tools.cli.pairs import PairFlags
 from pytikv.tools.cli.session import transaction_client
 from pytikv.transfer.escape import escape, unescape
@@ -17,6 +17,11 @@ if TYPE_CHECKING:
     from pytikv import Consistency, MvccInfo, MvccLock, MvccVersion
 
 
+@command(
+    "pytikv mvcc account_a",
+    "pytikv mvcc --start-ts 470714451835879426 --json",
+    "pytikv mvcc --check --url embedded:///var/lib/app",
+)
 def mvcc(
     key: Annotated[str | None, typer.Argument(help=r"Key, escaped: \xNN for a byte, \\ for a backslash.")] = None,
     start_ts: Annotated[
@@ -92,12 +97,3 @@ def _version_row(version: MvccVersion, flags: PairFlags) -> tuple[object, ...]:
 
 def _value(value: bytes | None, flags: PairFlags) -> str:
     return "" if value is None else flags.value(value) or "(empty)"
-
-
-def register(app: typer.Typer) -> None:
-    examples = [
-        "pytikv mvcc account_a",
-        "pytikv mvcc --start-ts 470714451835879426 --json",
-        "pytikv mvcc --check --url embedded:///var/lib/app",
-    ]
-    add_command(app, mvcc, *examples, panel="Transactions")

@@ -13,9 +13,9 @@ import functools
 import inspect
 import os
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from pathlib import Path
-from typing import Annotated, Any, Final, Literal, get_args, get_origin, get_type_hints
+from typing import Annotated, Any, Final, Literal, NamedTuple, get_args, get_origin, get_type_hints
 
 import typer
 from typer.core import TyperCommand
@@ -73,26 +73,40 @@ def check_at(ts: int | None) -> None:
         raise Failure(f"--at {ts} is a timestamp from before any store existed", advice=advice, code=USAGE)
 
 
-def add_command(
-    app: typer.Typer,
-    function: Callable[..., None],
-    *examples: str,
-    panel: str,
-    name: str | None = None,
-    cls: type[TyperCommand] | None = None,
-) -> None:
-    """Add a command to `app`. The function's docstring and the examples become its help."""
-    add = app.command(name, cls=cls, help=_help(function), epilog=epilog_of(examples), rich_help_panel=panel)
-    add(_for_typer(function))
+class Command(NamedTuple):
+    """A function of the command line. Its docstring and the examples become its help.
+
+    `panels` has its subcommands, by their headings in the help. With `needs_subcommand`, it cannot run without one.
+    """
+
+    function: Callable[..., None]
+    examples: Sequence[str]
+    cls: type[TyperCommand] | None = None
+    panels: Mapping[str, Sequence[Command]] | None = None
+    needs_subcommand: bool = False
+
+    def add_to(self, app: typer.Typer, panel: str) -> None:
+        """Add the command to `app`, whose help lists it under the heading `panel`."""
+        name, function = command_name(self.function.__name__), _for_typer(self.function)
+        text, epilog = _help(self.function), epilog_of(self.examples)
+        if self.panels is None:
+            app.command(name, cls=self.cls, help=text, epilog=epilog, rich_help_panel=panel)(function)
+            return
+        parent = typer.Typer(no_args_is_help=self.needs_subcommand, invoke_without_command=not self.needs_subcommand)
+        for heading, subcommands in self.panels.items():
+            for subcommand in subcommands:
+                subcommand.add_to(parent, heading)
+        app.add_typer(parent, name=name, callback=function, help=text, epilog=epilog, rich_help_panel=panel)
 
 
-def add_group(
-    app: typer.Typer, group: typer.Typer, function: Callable[..., None], *examples: str, panel: str, name: str
-) -> None:
-    """Add a group of commands to `app`. `function` runs if no subcommand is given."""
-    add = group.callback(help=_help(function), epilog=epilog_of(examples), invoke_without_command=True)
-    add(_for_typer(function))
-    app.add_typer(group, name=name, rich_help_panel=panel)
+def command(*examples: str, **fields: Any) -> Callable[[Callable[..., None]], Command]:
+    """Return the decorator that makes a `Command`, with its optional `fields`."""
+    return lambda function: Command(function, examples, **fields)
+
+
+def command_name(function: str) -> str:
+    """Return how a function is called on the command line: `build-index`, or `import` for `import_`."""
+    return function.removesuffix("_").replace("_", "-")
 
 
 def _for_typer(function: Callable[..., None]) -> Callable[..., None]:
@@ -101,16 +115,16 @@ def _for_typer(function: Callable[..., None]) -> Callable[..., None]:
     groups: dict[str, Any] = {one.name: one.default for one in declared if dataclasses.is_dataclass(one.default)}
 
     @functools.wraps(function)
-    def command(**given: Any) -> None:
+    def call(**given: Any) -> None:
         for name, default in groups.items():
             fields = {field: given.pop(field) for field in vars(default)}
             given[name] = type(default)(**fields)
         function(**given)
 
     parameters = list(_parameters(function))
-    vars(command)["__signature__"] = inspect.Signature(parameters)
-    command.__annotations__ = {one.name: one.annotation for one in parameters}
-    return command
+    vars(call)["__signature__"] = inspect.Signature(parameters)
+    call.__annotations__ = {one.name: one.annotation for one in parameters}
+    return call
 
 
 def _parameters(source: Callable[..., Any]) -> Iterator[inspect.Parameter]:

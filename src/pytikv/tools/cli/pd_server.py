@@ -6,11 +6,13 @@ from typing import Annotated
 
 import typer
 
-from pytikv.tools.cli import tikv_server
-from pytikv.tools.cli.options import JsonOption, add_command
+from pytikv.tools.cli.options import JsonOption, command
 from pytikv.tools.cli.serve import CaOption, CertOption, InsecureOption, KeyOption
 
 
+@command(
+    "pytikv pd-server --data-dir /var/lib/pd-dev", "pytikv pd-server --client-urls http://127.0.0.1:0 --config pd.toml"
+)
 def pd_server(
     name: Annotated[str | None, typer.Option(metavar="NAME", help="Name of this PD. Default: pd.")] = None,
     data_dir: Annotated[str | None, typer.Option(metavar="PATH", help="Data directory. Default: default.NAME.")] = None,
@@ -59,12 +61,3 @@ def pd_server(
     gathered = gather_config(config, given, insecure=insecure)
     gathered.check()
     raise typer.Exit(main_pd(gathered, as_json=as_json))
-
-
-def register(app: typer.Typer) -> None:
-    examples = [
-        "pytikv pd-server --data-dir /var/lib/pd-dev",
-        "pytikv pd-server --client-urls http://127.0.0.1:0 --config pd.toml",
-    ]
-    add_command(app, pd_server, *examples, panel="Single servers", name="pd-server")
-    tikv_server.register(app)

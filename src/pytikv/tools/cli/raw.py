@@ -15,7 +15,7 @@ from pytikv.tools.cli import output
 from pytikv.tools.cli.confirmation import confirm_deletion, keys_text
 from pytikv.tools.cli.failures import FAILED, USAGE, Failure
 from pytikv.tools.cli.omissions import has_transactional_data, note_transactional_data
-from pytikv.tools.cli.options import DEFAULT_URL, JsonOption, UrlOption, add_command
+from pytikv.tools.cli.options import DEFAULT_URL, JsonOption, UrlOption, command
 from pytikv.tools.cli.pairs import PairFlags, scan_selected
 from pytikv.tools.cli.session import raw_client
 from pytikv.transfer.escape import escape, unescape
@@ -28,6 +28,7 @@ _DEFAULT_LIMIT = 100
 _DELETE_BATCH = 512
 
 
+@command("pytikv get user_1", r"pytikv get 'bin\x00key' --raw")
 def get(
     keys: Annotated[list[str], typer.Argument(metavar="KEY", help=_KEY_HELP)],
     flags: PairFlags = PairFlags(),
@@ -70,6 +71,7 @@ def _ttls(client: RawClient, keys: Iterable[bytes]) -> dict[bytes, int | None]:
         return {}
 
 
+@command("pytikv put user_1 Ada --ttl 60", "pytikv put picture --file me.png", r"pytikv put home 'C:\Users\ada' --raw")
 def put(
     key: Annotated[str, typer.Argument(help=_KEY_HELP)],
     value: Annotated[str | None, typer.Argument(help="Value, escaped. - reads standard input.")] = None,
@@ -114,6 +116,7 @@ def _value(value: str | None, file: Path | None, *, raw: bool) -> bytes:
     return value.encode("utf-8", "surrogateescape") if raw else unescape(value)
 
 
+@command("pytikv delete user_1 user_2", "pytikv delete --prefix user_ --yes")
 def delete(
     keys: Annotated[list[str] | None, typer.Argument(metavar="KEY", help=_KEY_HELP)] = None,
     prefix: Annotated[
@@ -144,6 +147,7 @@ def delete(
         output.print_json({"prefix": prefix} if prefix is not None else {"keys": [escape(key) for key in wanted]})
 
 
+@command("pytikv scan user_ --limit 10", "pytikv scan --start a --end b --json")
 def scan(
     prefix: Annotated[str, typer.Argument(help="Prefix of the keys (escaped). Default: all.", show_default=False)] = "",
     start: Annotated[str | None, typer.Option(metavar="KEY", help="First key (escaped), instead of PREFIX.")] = None,
@@ -169,18 +173,3 @@ def scan(
         if limit and next(iter(pairs), None) is not None:
             output.note(f"stopped after {output.amount(limit, 'pair')}; --limit 0 shows all")
         note_transactional_data(client, *selected)
-
-
-def register(app: typer.Typer) -> None:
-    panel = "Raw keys"
-    add_command(app, get, "pytikv get user_1", r"pytikv get 'bin\x00key' --raw", panel=panel)
-    add_command(
-        app,
-        put,
-        "pytikv put user_1 Ada --ttl 60",
-        "pytikv put picture --file me.png",
-        r"pytikv put home 'C:\Users\ada' --raw",
-        panel=panel,
-    )
-    add_command(app, delete, "pytikv delete user_1 user_2", "pytikv delete --prefix user_ --yes", panel=panel)
-    add_command(app, scan, "pytikv scan user_ --limit 10", "pytikv scan --start a --end b --json", panel=panel)

@@ -6,7 +6,7 @@ from typing import Annotated, Literal
 
 import typer
 
-from pytikv.tools.cli.options import add_command
+from pytikv.tools.cli.options import command
 
 ApiVersion = Literal["1", "1ttl", "2"]
 CertOption = Annotated[str | None, typer.Option(metavar="FILE", help="Certificate of the server (PEM). Enables TLS.")]
@@ -18,6 +18,11 @@ StatusOption = Annotated[
 ]
 
 
+@command(
+    "pytikv serve --api-version 2",
+    "pytikv serve /var/lib/tikv-dev --api-version 2 --pd-addr 127.0.0.1:0",
+    "pytikv serve --api-version 2 --cert server.pem --key server.key --ca ca.pem",
+)
 def serve(
     path: Annotated[str | None, typer.Argument(help="Data directory. Default: in memory.")] = None,
     addr: Annotated[
@@ -79,12 +84,3 @@ def serve(
     # Invalid options exit with code 2, and problems of the machine with code 1.
     config.check()
     raise typer.Exit(main_serve(config))
-
-
-def register(app: typer.Typer) -> None:
-    examples = [
-        "pytikv serve --api-version 2",
-        "pytikv serve /var/lib/tikv-dev --api-version 2 --pd-addr 127.0.0.1:0",
-        "pytikv serve --api-version 2 --cert server.pem --key server.key --ca ca.pem",
-    ]
-    add_command(app, serve, *examples, panel="Start here")

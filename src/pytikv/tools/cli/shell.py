@@ -17,7 +17,7 @@ import typer
 from pytikv.errors import ConfigError
 from pytikv.tools.cli import output
 from pytikv.tools.cli.failures import exit_code, fail
-from pytikv.tools.cli.options import DEFAULT_URL, UrlOption, add_command
+from pytikv.tools.cli.options import DEFAULT_URL, UrlOption, command
 from pytikv.tools.cli.session import raw_client, transaction_client
 from pytikv.tools.cli.shell_names import banner, json_value, names_of
 from pytikv.tools.cli.table.modules import TablesOption, find_tables, reflected_tables
@@ -25,6 +25,9 @@ from pytikv.tools.cli.table.modules import TablesOption, find_tables, reflected_
 _SCRIPT: Final = "<standard input>"
 
 
+@command(
+    "pytikv shell", "pytikv shell --tables shop.tables", "echo 'user.query(db, user.c.age >= 18)' | pytikv shell --json"
+)
 def shell(
     plain: Annotated[bool, typer.Option("--plain", help="Use Python's own prompt, although IPython is there.")] = False,
     tables: TablesOption = None,
@@ -119,12 +122,3 @@ def _of_the_script(frames: types.TracebackType | None) -> types.TracebackType | 
     while frames is not None and frames.tb_frame.f_code.co_filename in (__file__, ast.__file__):
         frames = frames.tb_next
     return frames
-
-
-def register(app: typer.Typer) -> None:
-    examples = [
-        "pytikv shell",
-        "pytikv shell --tables shop.tables",
-        """echo 'user.query(db, user.c.age >= 18)' | pytikv shell --json""",
-    ]
-    add_command(app, shell, *examples, panel="Start here")

@@ -6,10 +6,14 @@ from typing import Annotated
 
 import typer
 
-from pytikv.tools.cli.options import JsonOption, add_command
+from pytikv.tools.cli.options import JsonOption, command
 from pytikv.tools.cli.serve import InsecureOption, StatusOption
 
 
+@command(
+    "pytikv tikv-server --pd 127.0.0.1:2379 --data-dir /var/lib/tikv-dev",
+    "pytikv tikv-server --pd 127.0.0.1:2379 --addr 127.0.0.1:0 --config tikv.toml",
+)
 def tikv_server(
     pd_endpoints: Annotated[
         str | None,
@@ -60,11 +64,3 @@ def tikv_server(
     gathered = gather_store_config(config, given, insecure=insecure)
     gathered.check()
     raise typer.Exit(main_store_server(gathered, as_json=as_json))
-
-
-def register(app: typer.Typer) -> None:
-    examples = [
-        "pytikv tikv-server --pd 127.0.0.1:2379 --data-dir /var/lib/tikv-dev",
-        "pytikv tikv-server --pd 127.0.0.1:2379 --addr 127.0.0.1:0 --config tikv.toml",
-    ]
-    add_command(app, tikv_server, *examples, panel="Single servers", name="tikv-server")

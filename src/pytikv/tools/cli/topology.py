@@ -10,7 +10,7 @@ import typer
 
 from pytikv._version import __version__
 from pytikv.tools.cli import output
-from pytikv.tools.cli.options import DEFAULT_URL, JsonOption, UrlOption, add_command
+from pytikv.tools.cli.options import DEFAULT_URL, JsonOption, UrlOption, command
 from pytikv.tools.cli.session import raw_client
 from pytikv.transfer.escape import escape, unescape
 from pytikv.types import Peer, Region, Store
@@ -23,6 +23,7 @@ _STATES = {0: "Up", 1: "Offline", 2: "Tombstone"}
 _PAGE = 1024
 
 
+@command("pytikv regions", r"pytikv regions --key 'user\x00' --json")
 def regions(
     key: Annotated[
         str | None, typer.Option(metavar="KEY", help="Show only the region of this key (escaped, as PD has it).")
@@ -60,6 +61,7 @@ def _region_record(region: Region) -> dict[str, Any]:
     }
 
 
+@command("pytikv stores --url tikv://127.0.0.1:2379")
 def stores(url: UrlOption = DEFAULT_URL, as_json: JsonOption = False) -> None:
     """List the stores."""
     found = find_stores(url)
@@ -140,9 +142,3 @@ def _ask(url: str, of_pd: Callable[[PdClient, float], Awaitable[T]], of_embedded
             return of_embedded(str(target))
     with contextlib.closing(CallerRuntime()) as rt:
         return rt.run(ask())
-
-
-def register(app: typer.Typer) -> None:
-    panel = "Cluster"
-    add_command(app, regions, "pytikv regions", r"pytikv regions --key 'user\x00' --json", panel=panel)
-    add_command(app, stores, "pytikv stores --url tikv://127.0.0.1:2379", panel=panel)

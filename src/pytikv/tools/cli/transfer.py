@@ -27,7 +27,7 @@ from pytikv.tools.cli.file_options import (
     warn_of_formulas,
 )
 from pytikv.tools.cli.omissions import note_transactional_data, noting_expiry
-from pytikv.tools.cli.options import DEFAULT_URL, EncodingOption, JsonOption, UrlOption, add_command
+from pytikv.tools.cli.options import DEFAULT_URL, EncodingOption, JsonOption, UrlOption, command
 from pytikv.tools.cli.pairs import scan_selected
 from pytikv.tools.cli.session import raw_client
 from pytikv.transfer.checkpoint import Checkpoint
@@ -47,6 +47,11 @@ _BAD_SHOWN = 10
 OnBad = Literal["stop", "skip"]
 
 
+@command(
+    "pytikv import airports.csv --key 'airport/{icao}' --value-json",
+    "pytikv import flights.csv.zip --key 'flight/{carrier}/{flight:04}' --value-json --resume state",
+    "zcat dump.jsonl.gz | pytikv import - --format jsonl --url embedded:///var/lib/app",
+)
 def import_(
     file: Annotated[
         str,
@@ -214,6 +219,7 @@ def _describe(report: LoadReport, *, resumable: bool) -> None:
         output.note(f"{why}: rows up to {report.acknowledged:,} are safely written; to resume, {how}")
 
 
+@command("pytikv export airports.jsonl --prefix airport/", "pytikv export all.csv.gz")
 def export(
     file: Annotated[str, typer.Argument(help="File (.csv, .jsonl, also .gz or .zip). - writes standard output.")],
     prefix: Annotated[str, typer.Option(metavar="PREFIX", help="Prefix of the keys (escaped).")] = "",
@@ -256,16 +262,3 @@ def export(
         output.print_json({"pairs": count, "file": file})
     else:
         output.note(f"{output.amount(count, 'pair')} written to {'standard output' if file == '-' else file}")
-
-
-def register(app: typer.Typer) -> None:
-    """Add the commands of this module."""
-    panel = "Files"
-    examples = [
-        "pytikv import airports.csv --key 'airport/{icao}' --value-json",
-        "pytikv import flights.csv.zip --key 'flight/{carrier}/{flight:04}' --value-json --resume state",
-        "zcat dump.jsonl.gz | pytikv import - --format jsonl --url embedded:///var/lib/app",
-    ]
-    add_command(app, import_, *examples, panel=panel, name="import")
-    examples = ["pytikv export airports.jsonl --prefix airport/", "pytikv export all.csv.gz"]
-    add_command(app, export, *examples, panel=panel)

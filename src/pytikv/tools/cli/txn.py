@@ -22,7 +22,7 @@ from pytikv.errors import Outcome, TikvError
 from pytikv.tools.cli import output
 from pytikv.tools.cli.confirmation import YesOption, confirm_deletion, keys_text
 from pytikv.tools.cli.failures import FAILED, UNDETERMINED, USAGE, Failure
-from pytikv.tools.cli.options import add_command, check_at
+from pytikv.tools.cli.options import check_at, command
 from pytikv.tools.cli.pairs import PairFlags
 from pytikv.tools.cli.session import transaction_client
 from pytikv.transfer.escape import escape, unescape
@@ -50,6 +50,12 @@ _RANGE_VERBS = {"delete-prefix": ("PREFIX",), "delete-range": ("START", "END")}
 _Operation = tuple[str, list[bytes]]
 
 
+@command(
+    "pytikv txn put account_a 70 put account_b 50",
+    "pytikv txn --pessimistic lock account_a put account_a 60",
+    "pytikv txn get account_a scan account_ --json",
+    "pytikv txn delete-prefix account_ --yes",
+)
 def txn(
     operations: Annotated[
         list[str],
@@ -211,13 +217,3 @@ def _scan(txn: Transaction | Snapshot, prefix: bytes) -> list[Pair]:
     if len(pairs) > _SCAN_LIMIT:
         output.note(f"the scan of '{escape(prefix)}' stopped after {_SCAN_LIMIT} pairs; a longer prefix shows others")
     return pairs[:_SCAN_LIMIT]
-
-
-def register(app: typer.Typer) -> None:
-    examples = [
-        "pytikv txn put account_a 70 put account_b 50",
-        "pytikv txn --pessimistic lock account_a put account_a 60",
-        "pytikv txn get account_a scan account_ --json",
-        "pytikv txn delete-prefix account_ --yes",
-    ]
-    add_command(app, txn, *examples, panel="Transactions")

@@ -15,7 +15,7 @@ import typer
 from pytikv._signals import handling
 from pytikv.tools.cli import output
 from pytikv.tools.cli.failures import USAGE, Failure
-from pytikv.tools.cli.options import add_command
+from pytikv.tools.cli.options import command
 from pytikv.tools.cli.pairs import PairFlags
 from pytikv.tools.cli.session import transaction_client
 from pytikv.tools.cli.table.modules import TablesOption, readable_table
@@ -31,6 +31,7 @@ _POSITION_EVERY_S: Final = 1.0
 """The position also moves while nothing changes, so that garbage collection does not pass it."""
 
 
+@command("pytikv watch user_", "pytikv watch user_ --from 452010343211008001 --json", "pytikv watch --table order")
 def watch(
     prefix: Annotated[
         str,
@@ -135,13 +136,3 @@ def _print_json(change: Change | RecordChange[Any], members: dict[str, Any]) -> 
 def _print_line(change: Change | RecordChange[Any], key: str, value: str | None, *, raw: bool = False) -> None:
     what = f"delete\t{key}" if value is None else f"put\t{key}\t{value}"
     output.line(f"{int(change.commit_ts)}\t{what}", raw=raw)
-
-
-def register(app: typer.Typer) -> None:
-    """Add the command of this module."""
-    examples = [
-        "pytikv watch user_",
-        "pytikv watch user_ --from 452010343211008001 --json",
-        "pytikv watch --table order",
-    ]
-    add_command(app, watch, *examples, panel="Transactions")

@@ -13,12 +13,15 @@ from pytikv.tools.cli import output
 from pytikv.tools.cli.backup.runs import duration
 from pytikv.tools.cli.confirmation import YesOption, require_terminal
 from pytikv.tools.cli.failures import USAGE, Failure
-from pytikv.tools.cli.options import JsonOption, add_command
+from pytikv.tools.cli.options import JsonOption, command
 
 if TYPE_CHECKING:
     from pytikv.backup import BackupInfo
 
 
+@command(
+    "pytikv backups s3://backups/shop/nightly --max-age 26h", "pytikv backups /mnt/backups --prune --keep 7 --dry-run"
+)
 def backups(
     root: Annotated[str, typer.Argument(help="Folder that holds the backups: a path or a URL.")],
     max_age: Annotated[
@@ -107,11 +110,3 @@ def _check_age(found: list[BackupInfo], limit: datetime.timedelta, option: str, 
     newest = ends[max(ends)]
     if datetime.datetime.now(datetime.UTC) - max(ends) > limit:
         raise Failure(f"the newest complete backup, {newest.folder} of {_time(newest)} UTC, is older than {option}")
-
-
-def register(app: typer.Typer) -> None:
-    examples = [
-        "pytikv backups s3://backups/shop/nightly --max-age 26h",
-        "pytikv backups /mnt/backups --prune --keep 7 --dry-run",
-    ]
-    add_command(app, backups, *examples, panel="Backup")

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import shlex
-from collections.abc import Callable
 from typing import TYPE_CHECKING, Annotated
 
 import typer
@@ -23,7 +22,7 @@ from pytikv.tools.cli.backup.runs import (
 )
 from pytikv.tools.cli.confirmation import YesOption, confirm_deletion
 from pytikv.tools.cli.failures import FAILED, USAGE, Failure
-from pytikv.tools.cli.options import DEFAULT_URL, JsonOption, UrlOption, add_command
+from pytikv.tools.cli.options import DEFAULT_URL, JsonOption, UrlOption, command
 from pytikv.transfer.escape import escape
 
 if TYPE_CHECKING:
@@ -34,6 +33,13 @@ ReplaceOption = Annotated[
 ]
 
 
+@command(
+    "pytikv restore /mnt/nightly --url embedded:///var/lib/drill",
+    "pytikv restore /mnt/nightly --table user --as user_before",
+    "pytikv restore /mnt/nightly --table user --replace",
+    "pytikv restore s3://backups/shop/logs/week-52 --to 2026-12-25T14:30:00Z",
+    cls=RangeCommand,
+)
 def restore(
     source: SourceArgument,
     tables: Annotated[
@@ -138,6 +144,11 @@ def _show_losses(error: PartsLost, *, as_json: bool) -> None:
     output.note(f"error: the restore has finished without {output.amount(len(error.problems), what)}")
 
 
+@command(
+    "pytikv copy embedded:///var/lib/app tikv://pd1:2379/shop",
+    "pytikv copy tikv://old-pd:2379/shop tikv://new-pd:2379/shop --follow",
+    cls=RangeCommand,
+)
 def copy(
     from_url: Annotated[str, typer.Argument(help="The store to read.")],
     to_url: Annotated[str, typer.Argument(help="The store to write. Its range must be empty.")],
@@ -174,20 +185,3 @@ def copy(
             on_progress=on_progress,
         )
     summarize("copied", report, as_json=as_json)
-
-
-def register(app: typer.Typer) -> None:
-    examples: dict[Callable[..., None], list[str]] = {
-        restore: [
-            "pytikv restore /mnt/nightly --url embedded:///var/lib/drill",
-            "pytikv restore /mnt/nightly --table user --as user_before",
-            "pytikv restore /mnt/nightly --table user --replace",
-            "pytikv restore s3://backups/shop/logs/week-52 --to 2026-12-25T14:30:00Z",
-        ],
-        copy: [
-            "pytikv copy embedded:///var/lib/app tikv://pd1:2379/shop",
-            "pytikv copy tikv://old-pd:2379/shop tikv://new-pd:2379/shop --follow",
-        ],
-    }
-    for command, lines in examples.items():
-        add_command(app, command, *lines, panel="Backup", cls=RangeCommand)

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from typing import Annotated
 
 import typer
@@ -22,9 +21,16 @@ from pytikv.tools.cli.backup.runs import (
     summarize,
 )
 from pytikv.tools.cli.failures import FAILED
-from pytikv.tools.cli.options import DEFAULT_URL, JsonOption, UrlOption, add_command
+from pytikv.tools.cli.options import DEFAULT_URL, JsonOption, UrlOption, command
 
 
+@command(
+    "pytikv backup s3://backups/shop/nightly/2026-12-25 --rate 20MB",
+    "pytikv backup /mnt/nightly --kind txn",
+    "pytikv backup before-the-delete --at 5m",
+    "pytikv backup s3://backups/shop/logs/week-52 --follow",
+    cls=RangeCommand,
+)
 def backup(
     destination: Annotated[str, typer.Argument(help="New or empty folder: a path, or a URL such as s3://BUCKET/NAME.")],
     scope: SaveScopeFlags = SaveScopeFlags(),
@@ -64,6 +70,12 @@ def backup(
     summarize("saved", report, as_json=as_json)
 
 
+@command(
+    "pytikv verify /mnt/nightly",
+    "pytikv verify /mnt/nightly --against embedded:///var/lib/drill",
+    "pytikv verify tikv://old-pd:2379/shop --against tikv://new-pd:2379/shop",
+    cls=RangeCommand,
+)
 def verify(
     source: Annotated[str, typer.Argument(help="Folder of the backup, or the URL of a copy's source.")],
     against: Annotated[str | None, typer.Option(metavar="URL", help="Compare the contents with this store.")] = None,
@@ -96,21 +108,3 @@ def verify(
             output.note(f"error: {output.amount(error.count, 'problem')} found{shown}")
         raise typer.Exit(FAILED) from None
     summarize("verified", report, as_json=as_json)
-
-
-def register(app: typer.Typer) -> None:
-    examples: dict[Callable[..., None], list[str]] = {
-        backup: [
-            "pytikv backup s3://backups/shop/nightly/2026-12-25 --rate 20MB",
-            "pytikv backup /mnt/nightly --kind txn",
-            "pytikv backup before-the-delete --at 5m",
-            "pytikv backup s3://backups/shop/logs/week-52 --follow",
-        ],
-        verify: [
-            "pytikv verify /mnt/nightly",
-            "pytikv verify /mnt/nightly --against embedded:///var/lib/drill",
-            "pytikv verify tikv://old-pd:2379/shop --against tikv://new-pd:2379/shop",
-        ],
-    }
-    for command, lines in examples.items():
-        add_command(app, command, *lines, panel="Backup", cls=RangeCommand)

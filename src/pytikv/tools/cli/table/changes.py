@@ -14,6 +14,7 @@ from pytikv.errors import InvalidArgument
 from pytikv.tools.cli import output
 from pytikv.tools.cli.confirmation import YesOption, confirm_deletion
 from pytikv.tools.cli.failures import USAGE, Failure
+from pytikv.tools.cli.options import command
 from pytikv.tools.cli.session import transaction_client
 from pytikv.tools.cli.table.cells import KeyArgument, check_fields, key_of, no_row, show_row, texts_of
 from pytikv.tools.cli.table.modules import NameArgument, TableFlags, find_table, readable_table
@@ -23,6 +24,7 @@ if TYPE_CHECKING:
     from pytikv.model import Table
 
 
+@command("""pytikv table put user '{"id": 7, "email": "ann@example.com"}'""")
 def put(
     name: NameArgument,
     row: Annotated[str, typer.Argument(metavar="JSON", help="The whole row, as `table get --json` prints it.")],
@@ -77,6 +79,7 @@ def _refuse_unknown_members(table: Table[Any], name: str, value: Any) -> None:
         raise Failure(what, advice="nothing was written", code=USAGE)
 
 
+@command("pytikv table update user 7 --set city=Oslo --set age=37")
 def update(
     name: NameArgument,
     key: KeyArgument,
@@ -118,6 +121,7 @@ def _assignments(words: Sequence[str]) -> dict[str, str]:
     return found
 
 
+@command("pytikv table delete flight UA 15")
 def delete(
     name: NameArgument,
     key: KeyArgument,
@@ -135,6 +139,7 @@ def delete(
     output.result({"table": name, "deleted": 1}, "1 row deleted", as_json=flags.as_json)
 
 
+@command("pytikv table truncate user --tables shop.tables")
 def truncate(
     name: NameArgument,
     yes: YesOption = False,
@@ -165,6 +170,7 @@ def _table_to_drop(tables: str | None, name: str, url: str, prefix: str | None) 
         raise Failure(str(error)) from error
 
 
+@command("pytikv table drop user --tables shop.tables --yes")
 def drop(
     name: NameArgument,
     yes: YesOption = False,

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import functools
 import warnings
 from collections.abc import Iterable, Sequence
 from itertools import islice
@@ -11,7 +10,7 @@ from typing import TYPE_CHECKING, Annotated, Any
 import typer
 
 from pytikv.tools.cli import output
-from pytikv.tools.cli.options import add_command, add_group
+from pytikv.tools.cli.options import command
 from pytikv.tools.cli.table.cells import KeyArgument, cell, check_fields, key_of, no_row, show_row, texts_of
 from pytikv.tools.cli.table.changes import delete, drop, put, truncate, update
 from pytikv.tools.cli.table.files import export, load
@@ -30,6 +29,7 @@ FieldsOption = Annotated[
 ]
 
 
+@command("pytikv table get flight UA 15 --json")
 def get(
     name: NameArgument,
     key: KeyArgument,
@@ -67,6 +67,7 @@ def _chosen(row: dict[str, Any], fields: Sequence[str] | None) -> dict[str, Any]
     return {field: row.get(field) for field in fields} | ({VERSION: row[VERSION]} if VERSION in row else {})
 
 
+@command("pytikv table query user 'age>=18' city=Rome city=Oslo --limit 10")
 def query(
     name: NameArgument,
     conditions: Annotated[
@@ -145,7 +146,13 @@ def _show_rows(
     output.table(fields, [[cell(row.get(name)) for name in fields] for row in found], records=True)
 
 
-def tables_group(ctx: typer.Context) -> None:
+_FOR_ROWS = [get, put, update, delete, query]
+_FOR_TABLES = [truncate, drop, plan, apply, check, build_index, drop_index, migrate, split, sweep, load, export]
+_EXAMPLES = ["pytikv table ls", "pytikv table query user email^=ann", "pytikv table plan --tables shop.tables"]
+
+
+@command(*_EXAMPLES, panels={"Tables": [ls, show, *_FOR_ROWS, *_FOR_TABLES]})
+def table(ctx: typer.Context) -> None:
     """Work with tables of typed records.
 
     --tables (or PYTIKV_TABLES) names the Python module that declares them: an import path or a file. ls, show,
@@ -153,30 +160,3 @@ def tables_group(ctx: typer.Context) -> None:
     """
     if ctx.invoked_subcommand is None:
         output.line(ctx.get_help())
-
-
-def register(app: typer.Typer) -> None:
-    """Add the commands of this module."""
-    group: Any = typer.Typer()
-    add = functools.partial(add_command, group, panel="Tables")
-    add(ls, "pytikv table ls --tables shop.tables", "pytikv table ls --sizes --url tikv://pd1:2379")
-    add(show, "pytikv table show user", "pytikv table show user --tables tables.py")
-    add(get, "pytikv table get flight UA 15 --json")
-    add(put, """pytikv table put user '{"id": 7, "email": "ann@example.com"}'""")
-    add(update, "pytikv table update user 7 --set city=Oslo --set age=37")
-    add(delete, "pytikv table delete flight UA 15")
-    add(query, "pytikv table query user 'age>=18' city=Rome city=Oslo --limit 10")
-    add(truncate, "pytikv table truncate user --tables shop.tables")
-    add(drop, "pytikv table drop user --tables shop.tables --yes")
-    add(plan, "pytikv table plan --tables shop.tables")
-    add(apply, "pytikv table apply --tables shop.tables")
-    add(check, "pytikv table check user --repair")
-    add(build_index, "pytikv table build-index user age", name="build-index")
-    add(drop_index, "pytikv table drop-index user age", name="drop-index")
-    add(migrate, "pytikv table migrate user")
-    add(split, "pytikv table split order")
-    add(sweep, "pytikv table sweep login", "pytikv table sweep login --every 60")
-    add(load, "pytikv table load flight flights.csv.zip --null NA --max-errors 100 --resume state")
-    add(export, "pytikv table export flight flights.jsonl.gz")
-    examples = ["pytikv table ls", "pytikv table query user email^=ann", "pytikv table plan --tables shop.tables"]
-    add_group(app, group, tables_group, *examples, panel="Tables", name="table")

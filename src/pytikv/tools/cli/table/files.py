@@ -25,7 +25,7 @@ from pytikv.tools.cli.file_options import (
     delimiter_of,
     warn_of_formulas,
 )
-from pytikv.tools.cli.options import check_at
+from pytikv.tools.cli.options import check_at, command
 from pytikv.tools.cli.session import transaction_client
 from pytikv.tools.cli.table.modules import (
     NameArgument,
@@ -58,6 +58,7 @@ _EncodingOption = Annotated[
 ]
 
 
+@command("pytikv table load flight flights.csv.zip --null NA --max-errors 100 --resume state")
 def load(
     name: NameArgument,
     file: _SourceArgument,
@@ -166,6 +167,7 @@ def _finish(report: LoadReport, *, resumable: bool, as_json: bool) -> None:
         raise typer.Exit(FAILED)
 
 
+@command("pytikv table export flight flights.jsonl.gz")
 def export(
     name: NameArgument,
     file: Annotated[

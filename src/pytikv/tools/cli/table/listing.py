@@ -10,6 +10,7 @@ import typer
 
 from pytikv.tools.cli import output
 from pytikv.tools.cli.failures import Failure
+from pytikv.tools.cli.options import command
 from pytikv.tools.cli.table.modules import (
     NameArgument,
     PrefixOption,
@@ -30,6 +31,7 @@ if TYPE_CHECKING:
 _LOOK_S: Final = 10.0
 
 
+@command("pytikv table ls --tables shop.tables", "pytikv table ls --sizes --url tikv://pd1:2379")
 def ls(
     prefix: Annotated[
         str, typer.Option(metavar="BYTES", help="Without --tables: search only the keys that begin like this.")
@@ -210,6 +212,7 @@ def _type_name(hint: Any) -> str:
     return hint.__name__ if isinstance(hint, type) else str(hint).replace("typing.", "")
 
 
+@command("pytikv table show user", "pytikv table show user --tables tables.py")
 def show(
     name: NameArgument,
     prefix: PrefixOption = None,

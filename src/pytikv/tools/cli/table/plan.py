@@ -9,6 +9,7 @@ import typer
 
 from pytikv.tools.cli import output
 from pytikv.tools.cli.failures import FAILED, Failure, for_commands
+from pytikv.tools.cli.options import command
 from pytikv.tools.cli.table.modules import TableFlags, find_tables
 from pytikv.tools.cli.table.upkeep import PaceFlags
 
@@ -29,6 +30,7 @@ AcceptOption = Annotated[
 ]
 
 
+@command("pytikv table plan --tables shop.tables")
 def plan(
     sample: SampleOption = 10_000,
     flags: TableFlags = TableFlags(),
@@ -63,6 +65,7 @@ def _show(step: Step, *, is_accepted: bool, as_json: bool) -> None:
     output.result(record, text, as_json=as_json)
 
 
+@command("pytikv table apply --tables shop.tables")
 def apply(
     sample: SampleOption = 10_000,
     pace: PaceFlags = PaceFlags(),

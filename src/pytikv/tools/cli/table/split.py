@@ -8,6 +8,7 @@ import typer
 
 from pytikv.tools.cli import output
 from pytikv.tools.cli.failures import USAGE, Failure
+from pytikv.tools.cli.options import command
 from pytikv.tools.cli.session import transaction_client
 from pytikv.tools.cli.table.modules import (
     PrefixOption,
@@ -21,6 +22,7 @@ if TYPE_CHECKING:
     from pytikv.model import Table
 
 
+@command("pytikv table split order")
 def split(
     name: Annotated[str | None, typer.Argument(metavar="[TABLE]", help="Name of the table. Default: all.")] = None,
     prefix: PrefixOption = None,

@@ -14,6 +14,7 @@ import typer
 
 from pytikv.tools.cli import output
 from pytikv.tools.cli.failures import USAGE, Failure
+from pytikv.tools.cli.options import command
 from pytikv.tools.cli.table.modules import NameArgument, TableFlags, find_table, find_tables
 from pytikv.transfer.escape import escape
 
@@ -35,6 +36,7 @@ class PaceFlags:
     rate: Annotated[float | None, typer.Option(metavar="ROWS", min=1, help="Limit for rows per second.")] = None
 
 
+@command("pytikv table check user --repair")
 def check(
     name: Annotated[str | None, typer.Argument(metavar="[TABLE]", help="Name of the table. Default: all.")] = None,
     repair: Annotated[bool, typer.Option("--repair", help="Repair the indexes.")] = False,
@@ -120,6 +122,7 @@ def _described(problem: Problem) -> dict[str, str]:
     return described | {"reason": problem.reason} if problem.reason else described
 
 
+@command("pytikv table build-index user age")
 def build_index(
     name: NameArgument,
     index: Annotated[str, typer.Argument(help="Name of the index.")],
@@ -139,6 +142,7 @@ def build_index(
     output.result(record, text, as_json=flags.as_json)
 
 
+@command("pytikv table drop-index user age")
 def drop_index(
     name: NameArgument,
     index: Annotated[str, typer.Argument(help="Name of the index.")],
@@ -156,6 +160,7 @@ def drop_index(
     output.result(record, text, as_json=flags.as_json)
 
 
+@command("pytikv table migrate user")
 def migrate(
     name: NameArgument,
     pace: PaceFlags = PaceFlags(),
@@ -174,6 +179,7 @@ def migrate(
     output.result(record, text, as_json=flags.as_json)
 
 
+@command("pytikv table sweep login", "pytikv table sweep login --every 60")
 def sweep(
     name: NameArgument,
     every: Annotated[
