@@ -144,6 +144,12 @@ def test_the_command_hands_over_unless_it_is_told_not_to(data, folder, monkeypat
     assert [follow.hand_over for follow in given] == [hands_over]
 
 
+@pytest.mark.parametrize("flag", ["--hand-over", "--no-hand-over"])
+def test_the_choice_about_handing_over_needs_a_follower(data, folder, flag):
+    assert f"error: {flag} needs --follow" in command("backup", folder, "--url", data.new(), flag, code=2).stderr
+    assert not folder.exists()
+
+
 @pytest.mark.parametrize("function", [backup, copy])
 def test_a_follower_that_cannot_begin_does_not_hold_back_garbage_collection(data, folder, monkeypatch, function):
     def refuse(*arguments):

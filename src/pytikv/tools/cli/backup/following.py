@@ -69,6 +69,8 @@ def following(flags: FollowFlags) -> Iterator[Follow | bool]:
         for name, given in vars(flags).items():
             if given:
                 raise Failure(f"--{name.replace('_', '-')} needs --follow", code=USAGE)
+        if _keeps_log(flags):
+            raise Failure("--no-hand-over needs --follow", code=USAGE)
         yield False
         return
     options = _options(flags)
@@ -76,11 +78,14 @@ def following(flags: FollowFlags) -> Iterator[Follow | bool]:
         yield options
 
 
+def _keeps_log(flags: FollowFlags) -> bool:
+    return isinstance(flags, LogFlags) and flags.hand_over is False
+
+
 def _options(flags: FollowFlags) -> Follow:
     from pytikv.backup import Follow
 
-    keeps_log = isinstance(flags, LogFlags) and flags.hand_over is False
-    options = Follow(api_v1=flags.api_v1, any_version=flags.any_version, hand_over=not keeps_log)
+    options = Follow(api_v1=flags.api_v1, any_version=flags.any_version, hand_over=not _keeps_log(flags))
     if flags.buffer_bytes:
         options = dataclasses.replace(options, buffer_bytes=flags.buffer_bytes)
     if flags.hold_gc is None:
