@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import dataclasses
 from collections.abc import Callable
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Literal
 
@@ -54,6 +55,17 @@ class PaceFlags:
 
 
 @dataclasses.dataclass(frozen=True)
+class YcsbFlags:
+    """The records of a YCSB workload, and how they are chosen."""
+
+    records: Annotated[int, typer.Option(min=1, help="Initial number of records.")] = 10_000
+    fields: Annotated[int, typer.Option(min=0, help="Fields in a record.")] = 10
+    field_bytes: Annotated[int, typer.Option(min=0, help="Size of a field.")] = 100
+    scan_length: Annotated[int, typer.Option(min=1, help="Maximum number of records in a scan.")] = 100
+    distribution: Annotated[Distribution | None, typer.Option(help="Replaces the workload's distribution.")] = None
+
+
+@dataclasses.dataclass(frozen=True)
 class RunFlags:
     """The options that follow those of the workload."""
 
@@ -78,11 +90,7 @@ def ycsb(
     ],
     api: ApiOption = "raw",
     pace: PaceFlags = PaceFlags(),
-    records: Annotated[int, typer.Option(min=1, help="Initial number of records.")] = 10_000,
-    fields: Annotated[int, typer.Option(min=0, help="Fields in a record.")] = 10,
-    field_bytes: Annotated[int, typer.Option(min=0, help="Size of a field.")] = 100,
-    scan_length: Annotated[int, typer.Option(min=1, help="Maximum number of records in a scan.")] = 100,
-    distribution: Annotated[Distribution | None, typer.Option(help="Replaces the workload's distribution.")] = None,
+    shape: YcsbFlags = YcsbFlags(),
     flags: RunFlags = RunFlags(),
 ) -> None:
     """Run one of YCSB's core workloads, a to f.
@@ -90,21 +98,10 @@ def ycsb(
     With --rate, operations have an intended start time. Latency is then reported from the actual start (service) and
     from the intended start (response).
     """
-    from pytikv.tools.bench.running import new_prefix
-    from pytikv.tools.bench.workloads import ycsb as make
+    from pytikv.tools.bench import workloads
 
-    prefix = new_prefix()
-    workload = make(
-        letter,
-        prefix,
-        records=records,
-        fields=fields,
-        field_bytes=field_bytes,
-        scan_length=scan_length,
-        distribution=distribution,
-        seed=flags.seed,
-    )
-    _run(workload, prefix, _load(api, pace, flags), flags)
+    make = partial(workloads.ycsb, letter, **vars(shape))
+    _run(make, api, pace, flags)
 
 
 @command("pytikv bench tpcb --scale 4 --threads 16 --pessimistic")
@@ -120,12 +117,10 @@ def tpcb(
     Every transfer changes an account, a teller and a branch, so with a single branch all transfers conflict. The exit
     code is 1 if the books do not balance.
     """
-    from pytikv.tools.bench.running import new_prefix
     from pytikv.tools.bench.tpcb import TpcB
 
-    prefix = new_prefix()
-    workload = TpcB(prefix, scale=scale, accounts_a_branch=accounts, seed=flags.seed)
-    _run(workload, prefix, _load(api, pace, flags), flags)
+    make = partial(TpcB, scale=scale, accounts_a_branch=accounts)
+    _run(make, api, pace, flags)
 
 
 @command("pytikv bench table booking --threads 16 --pessimistic")
@@ -144,14 +139,10 @@ def table(
 
     After bookings, the number of sold seats is compared with the number of tickets. The exit code is 1 if they differ.
     """
-    from pytikv.tools.bench.running import new_prefix
     from pytikv.tools.bench.tables import TableWorkload
 
-    prefix = new_prefix()
-    workload = TableWorkload(
-        kind, prefix, records=records, note_bytes=note_bytes, distribution=distribution, seed=flags.seed
-    )
-    _run(workload, prefix, _load("txn", pace, flags), flags)
+    make = partial(TableWorkload, kind, records=records, note_bytes=note_bytes, distribution=distribution)
+    _run(make, "txn", pace, flags)
 
 
 def _load(api: Api, pace: PaceFlags, flags: RunFlags) -> Load:
@@ -173,14 +164,17 @@ def _load(api: Api, pace: PaceFlags, flags: RunFlags) -> Load:
     )
 
 
-def _run(workload: Workload, prefix: bytes, load: Load, flags: RunFlags) -> None:
+def _run(make: Callable[..., Workload], api: Api, pace: PaceFlags, flags: RunFlags) -> None:
+    """Run and report the workload that `make` returns for a prefix and a seed."""
     from pytikv.tools.bench.report import to_json
-    from pytikv.tools.bench.running import run
+    from pytikv.tools.bench.running import new_prefix, run
 
+    prefix = new_prefix()
+    workload = make(prefix, seed=flags.seed)
+    load = _load(api, pace, flags)
     # Invalid file names are reported before the run.
     writers = [(path, _writer(path)) for path in flags.report or ()]
-    pace = load.pace
-    with output.task(workload.name, known=pace.duration_s is not None, total=pace.duration_s) as update:
+    with output.task(workload.name, known=load.pace.duration_s is not None, total=load.pace.duration_s) as update:
         update(detail="loading")
 
         def show(interval: Interval) -> None:

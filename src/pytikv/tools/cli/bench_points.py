@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import dataclasses
 import enum
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from typing import TYPE_CHECKING, Annotated
 
 import typer
@@ -22,6 +22,8 @@ class Work(enum.StrEnum):
     GET = "get"
     PUT = "put"
 
+
+PERCENTILES = {"P50 us": 50, "P95 us": 95, "P99 us": 99}
 
 Seed = Annotated[int, typer.Option(help="Seed for random choices.")]
 
@@ -41,19 +43,22 @@ class PointFlags:
 
 def run_points(url: str, kinds: Iterable[Work], load: PointFlags, seed: int, *, as_json: bool) -> None:
     """Measure each kind of operation, and print the figures."""
-    found = {kind: _measure_points(url, kind, load, seed) for kind in kinds}
+    found = {kind.value: _measure_points(url, kind, load, seed) for kind in kinds}
     how = "asyncio" if load.use_asyncio else "threads"
     if as_json:
-        figures = {kind.value: latencies.summary() for kind, latencies in found.items()}
+        figures = {name: latencies.summary() for name, latencies in found.items()}
         output.print_json({"concurrency": load.concurrency, "runtime": how, "results": figures})
         return
-    rows = [
-        [kind.value, f"{len(one):,}", f"{one.per_second:,.0f}"]
-        + [f"{one.percentile_us(percent):,.0f}" for percent in (50, 95, 99, 100)]
-        for kind, one in found.items()
-    ]
-    columns = ["operation", "count", "a second", "P50 us", "P95 us", "P99 us", "max us"]
-    output.table(columns, rows, title=f"{load.concurrency} at once ({how})", right=1, always=True)
+    print_latencies(f"{load.concurrency} at once ({how})", "operation", found, PERCENTILES | {"max us": 100})
+
+
+def print_latencies(title: str, what: str, found: Mapping[str, Latencies], percentiles: Mapping[str, int]) -> None:
+    """Print a row for each name in `found`. `what` is the heading of these names."""
+    rows = []
+    for name, one in found.items():
+        figures = [len(one), one.per_second, *map(one.percentile_us, percentiles.values())]
+        rows.append([name, *(f"{figure:,.0f}" for figure in figures)])
+    output.table([what, "count", "a second", *percentiles], rows, title=title, right=1, always=True)
 
 
 class _Sink:

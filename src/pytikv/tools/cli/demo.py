@@ -11,6 +11,7 @@ from urllib.parse import quote
 import typer
 
 from pytikv.tools.cli import output
+from pytikv.tools.cli.bench_points import PERCENTILES, print_latencies
 from pytikv.tools.cli.chart import bars
 from pytikv.tools.cli.cluster import BinariesCommand, BinariesOption
 from pytikv.tools.cli.demo_cluster import demo_cluster
@@ -19,7 +20,7 @@ from pytikv.tools.cli.options import JsonOption, command
 from pytikv.tools.cli.session import raw_client, transaction_client
 
 if TYPE_CHECKING:
-    from rich.progress import Progress, TaskID
+    from rich.progress import Progress
 
     from pytikv.tools.demo.run import DemoReport, Plan
     from pytikv.tools.demo.seats import SaleReport
@@ -160,16 +161,15 @@ def _run(url: str, plan: Plan, keep_s: float) -> tuple[DemoReport, TrafficReport
 class _Bar:
     def __init__(self, progress: Progress) -> None:
         self._progress = progress
-        self._task: TaskID | None = None
 
     def stage(self, name: str, total: int | None) -> None:
-        if self._task is not None:
-            self._progress.remove_task(self._task)
-        self._task = self._progress.add_task(name, total=total, detail="")
+        for task in self._progress.task_ids:
+            self._progress.remove_task(task)
+        self._progress.add_task(name, total=total, detail="")
 
     def step(self, done: int) -> None:
-        if self._task is not None:
-            self._progress.update(self._task, completed=done, detail=f"{done:,}")
+        for task in self._progress.task_ids:
+            self._progress.update(task, completed=done, detail=f"{done:,}")
 
 
 # --- rendering --------------------------------------------------------------------------------------------------------
@@ -195,7 +195,8 @@ def _record(report: DemoReport, target: str) -> dict[str, Any]:
 
 def _print(report: DemoReport, traffic: TrafficReport | None, plan: Plan, target: str) -> None:
     _print_examples(report)
-    _print_latencies(report)
+    queries = {_TITLES[name]: latencies for name, latencies in report.answers.operations.items()}
+    print_latencies("Queries, one thread", "query", queries, PERCENTILES)
     _print_carriers(report)
     _print_sales(report)
     for mismatch in report.answers.mismatches[:_MISMATCHES_SHOWN]:
@@ -216,16 +217,6 @@ def _print_examples(report: DemoReport) -> None:
         output.styled(question, "cyan")
         output.line(f"    {seconds * 1000:5.1f} ms  {answer}")
     output.line("")
-
-
-def _print_latencies(report: DemoReport) -> None:
-    columns = ["query", "count", "a second", "P50 us", "P95 us", "P99 us"]
-    rows = [
-        [_TITLES[name], f"{len(found):,}", f"{found.per_second:,.0f}"]
-        + [f"{found.percentile_us(percent):,.0f}" for percent in (50, 95, 99)]
-        for name, found in report.answers.operations.items()
-    ]
-    output.table(columns, rows, title="Queries, one thread", right=1, always=True)
 
 
 def _print_carriers(report: DemoReport) -> None:

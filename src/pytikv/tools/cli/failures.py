@@ -91,13 +91,13 @@ def fail(error: BaseException, *, as_json: bool) -> int:
     """Print an error on standard error, and return its exit code."""
     # --time-zone helps only with the bad rows of a load, and `table load` prints those itself.
     message = for_commands(" ".join(_text(error).split())).replace(_FOR_FILES, "") or type(error).__name__
-    advice = _advice(error)
+    code, advice = judge(error)
     if as_json:
         line = json.dumps({"error": _describe(error, message, advice)})
     else:
         line = f"error: {message.rstrip('.')}" + (f"; {advice}" if advice else "")
     sys.stderr.write(printable(line) + "\n")
-    return exit_code(error)
+    return code
 
 
 def _text(error: BaseException) -> str:
@@ -117,6 +117,20 @@ def _describe(error: BaseException, message: str, advice: str) -> dict[str, Any]
     return record
 
 
+def judge(error: BaseException) -> tuple[int, str]:
+    """Return the exit code and the advice for an error."""
+    if isinstance(error, Failure):
+        return error.code, error.advice
+    if _is_in_doubt(error):
+        return UNDETERMINED, "the write may or may not have taken effect: read before you repeat it"
+    # With these words there is a server, and the message says what is wrong.
+    is_explained = any(word in str(error) for word in ("certificate", "TLS", "addresses="))
+    for kind, code, advice in _KINDS:
+        if isinstance(error, kind):
+            return code, "" if is_explained else advice
+    return FAILED, ""
+
+
 def _is_in_doubt(error: BaseException) -> bool:
     """Return whether the user must find out what was written.
 
@@ -126,26 +140,6 @@ def _is_in_doubt(error: BaseException) -> bool:
     if not isinstance(error, errors.TikvError) or error.code in ("RowError", "UniqueViolation"):
         return False
     return error.outcome is errors.Outcome.UNDETERMINED
-
-
-def _advice(error: BaseException) -> str:
-    if isinstance(error, Failure):
-        return error.advice
-    if _is_in_doubt(error):
-        return "the write may or may not have taken effect: read before you repeat it"
-    if any(word in str(error) for word in ("certificate", "TLS", "addresses=")):
-        # There is a server, and the message says what is wrong.
-        return ""
-    return next((advice for kind, _, advice in _KINDS if isinstance(error, kind)), "")
-
-
-def exit_code(error: BaseException) -> int:
-    """Return the exit code for an error."""
-    if isinstance(error, Failure):
-        return error.code
-    if _is_in_doubt(error):
-        return UNDETERMINED
-    return next((code for kind, code, _ in _KINDS if isinstance(error, kind)), FAILED)
 
 
 @contextlib.contextmanager

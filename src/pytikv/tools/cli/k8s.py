@@ -130,45 +130,38 @@ def _record(state: ClusterState) -> dict[str, Any]:
 # --- change -----------------------------------------------------------------------------------------------------------
 
 
-@command("pytikv k8s create orders -n shop --api-version 2 --wait", "pytikv k8s create orders --tls")
-def create(
-    name: Name,
-    pd: Annotated[int, typer.Option(min=1, help="Number of PD members.")] = 3,
-    tikv: Annotated[int, typer.Option(min=1, help="Number of TiKV stores.")] = 3,
-    storage: Annotated[str, typer.Option(metavar="SIZE", help="Volume size of each store.")] = "100Gi",
-    pd_storage: Annotated[str, typer.Option(metavar="SIZE", help="Volume size of each PD member.")] = "10Gi",
-    storage_class: Annotated[str | None, typer.Option(metavar="NAME", help="Storage class of the volumes.")] = None,
-    version: Annotated[str | None, typer.Option(metavar="VERSION", help="Version of PD and TiKV.")] = None,
-    tls: Annotated[bool, typer.Option("--tls", help="Encrypt and authenticate all connections.")] = False,
-    pd_config: Annotated[Path | None, typer.Option(help="TOML file with PD's settings.")] = None,
-    tikv_config: Annotated[Path | None, typer.Option(help="TOML file with TiKV's settings.")] = None,
-    operator: Annotated[str | None, typer.Option(metavar="v1|v2", help="v1 or v2, if both are installed.")] = None,
+@dataclasses.dataclass(frozen=True)
+class SpecFlags:
+    """What a new cluster is like. The fields are arguments of `OperatorClient.create_tikv_cluster`."""
+
+    pd: Annotated[int, typer.Option(min=1, help="Number of PD members.")] = 3
+    tikv: Annotated[int, typer.Option(min=1, help="Number of TiKV stores.")] = 3
+    storage: Annotated[str, typer.Option(metavar="SIZE", help="Volume size of each store.")] = "100Gi"
+    pd_storage: Annotated[str, typer.Option(metavar="SIZE", help="Volume size of each PD member.")] = "10Gi"
+    storage_class: Annotated[str | None, typer.Option(metavar="NAME", help="Storage class of the volumes.")] = None
+    version: Annotated[str | None, typer.Option(metavar="VERSION", help="Version of PD and TiKV.")] = None
+    tls: Annotated[bool, typer.Option("--tls", help="Encrypt and authenticate all connections.")] = False
+    pd_config: Annotated[Path | None, typer.Option(help="TOML file with PD's settings.")] = None
+    tikv_config: Annotated[Path | None, typer.Option(help="TOML file with TiKV's settings.")] = None
+    operator: Annotated[str | None, typer.Option(metavar="v1|v2", help="v1 or v2, if both are installed.")] = None
     api_version: Annotated[
         int | None,
         typer.Option(metavar="1|2", help="TiKV's API version; 2 is recommended. Fixed once there is data. Default: 1."),
-    ] = None,
+    ] = None
+
+
+@command("pytikv k8s create orders -n shop --api-version 2 --wait", "pytikv k8s create orders --tls")
+def create(
+    name: Name,
+    spec: SpecFlags = SpecFlags(),
     wait: WaitOption = False,
     timeout: TimeoutOption = 600.0,
     flags: Flags = Flags(),
 ) -> None:
     """Create a cluster of PD and TiKV."""
-    options: dict[str, Any] = {"version": version, "operator": operator, "api_version": api_version}
-    options["pd_config"] = pd_config and pd_config.read_text()
-    options["tikv_config"] = tikv_config and tikv_config.read_text()
-
-    def do(client: OperatorClient) -> ClusterState:
-        return client.create_tikv_cluster(
-            name,
-            pd=pd,
-            tikv=tikv,
-            storage=storage,
-            pd_storage=pd_storage,
-            storage_class=storage_class,
-            tls=tls,
-            **{option: value for option, value in options.items() if value is not None},
-        )
-
-    _change(do, name, wait, timeout, flags)
+    given = {option: value for option, value in vars(spec).items() if value is not None}
+    given |= {option: value.read_text() for option, value in given.items() if isinstance(value, Path)}
+    _change(lambda client: client.create_tikv_cluster(name, **given), wait, timeout, flags)
 
 
 @command("pytikv k8s scale orders --tikv 5 --wait")
@@ -181,7 +174,7 @@ def scale(
     flags: Flags = Flags(),
 ) -> None:
     """Change the number of PD members or TiKV stores."""
-    _change(lambda client: client.scale(name, pd=pd, tikv=tikv), name, wait, timeout, flags)
+    _change(lambda client: client.scale(name, pd=pd, tikv=tikv), wait, timeout, flags)
 
 
 @command("pytikv k8s upgrade orders v8.5.7 --wait")
@@ -193,7 +186,7 @@ def upgrade(
     flags: Flags = Flags(),
 ) -> None:
     """Upgrade PD and TiKV to another version, one pod at a time."""
-    _change(lambda client: client.upgrade(name, version), name, wait, timeout, flags)
+    _change(lambda client: client.upgrade(name, version), wait, timeout, flags)
 
 
 @command("pytikv k8s wait orders --timeout 1200")
@@ -207,11 +200,11 @@ def wait(
         _show(_wait(client, name, timeout), flags.as_json)
 
 
-def _change(do: Callable[[OperatorClient], ClusterState], name: str, waits: bool, timeout: float, flags: Flags) -> None:
+def _change(do: Callable[[OperatorClient], ClusterState], waits: bool, timeout: float, flags: Flags) -> None:
     with _client(flags) as client:
         where = _announce(client, flags.as_json)
         state = do(client)
-        _show(_wait(client, name, timeout) if waits else state, flags.as_json, **where)
+        _show(_wait(client, state.name, timeout) if waits else state, flags.as_json, **where)
 
 
 def _announce(client: OperatorClient, as_json: bool) -> dict[str, Any]:

@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
+from pytikv.settings.url import Target, parse_target
 from pytikv.tools.cli import output
 from pytikv.tools.cli.failures import Failure
 from pytikv.tools.cli.options import DEFAULT_URL, JsonOption, UrlOption, command
@@ -18,7 +19,6 @@ from pytikv.tools.cli.session import refuse_missing
 if TYPE_CHECKING:
     from pytikv.client.keyspaces import Keyspace
     from pytikv.embedded.store import EmbeddedStore
-    from pytikv.settings.url import Target
 
 
 @command("pytikv keyspace ls", "pytikv keyspace ls --url tikv://pd1:2379 --json")
@@ -32,7 +32,6 @@ def ls(url: UrlOption = DEFAULT_URL, as_json: JsonOption = False) -> None:
 def find_keyspaces(url: str) -> list[Keyspace]:
     """Return the keyspaces of a cluster or an embedded store. Raises Failure and TikvError, also for API v1."""
     from pytikv.client.keyspaces import list_keyspaces
-    from pytikv.settings.url import parse_target
 
     if parse_target(url).scheme != "embedded":
         return list_keyspaces(url)
@@ -55,7 +54,6 @@ def create(
     The printed URL lacks the options of the given one, such as ?ca=. A keyspace cannot be renamed.
     """
     from pytikv.client.keyspaces import create_keyspace
-    from pytikv.settings.url import parse_target
 
     target = parse_target(url)
     keyspace, is_new = _create_embedded(url, name) if target.scheme == "embedded" else create_keyspace(url, name)

@@ -104,13 +104,12 @@ def put(
 
 
 def _value(value: str | None, file: Path | None, *, raw: bool) -> bytes:
-    if value is None and file is None:
-        raise Failure("specify a value: VALUE, - for standard input, or --file", code=USAGE)
     if value is not None and file is not None:
         raise Failure("use either VALUE or --file", code=USAGE)
     if file is not None:
         return file.read_bytes()
-    assert value is not None
+    if value is None:
+        raise Failure("specify a value: VALUE, - for standard input, or --file", code=USAGE)
     if value == "-":
         return sys.stdin.buffer.read()
     return value.encode("utf-8", "surrogateescape") if raw else unescape(value)

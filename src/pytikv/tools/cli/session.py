@@ -3,27 +3,21 @@
 from __future__ import annotations
 
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
+import pytikv
 from pytikv.tools.cli.failures import USAGE, Failure
 
-if TYPE_CHECKING:
-    from pytikv import RawClient, TransactionClient
 
-
-def raw_client(url: str, *, reads: bool = False, **options: Any) -> RawClient:
+def raw_client(url: str, *, reads: bool = False, **options: Any) -> pytikv.RawClient:
     """Connect a raw client. `reads`: an embedded store must exist already."""
-    import pytikv
-
     if reads:
         refuse_missing(url)
     return pytikv.RawClient.connect(url, **options)
 
 
-def transaction_client(url: str, *, reads: bool = False, **options: Any) -> TransactionClient:
+def transaction_client(url: str, *, reads: bool = False, **options: Any) -> pytikv.TransactionClient:
     """Connect a transactional client. `reads`: an embedded store must exist already."""
-    import pytikv
-
     if reads:
         refuse_missing(url)
     return pytikv.TransactionClient.connect(url, **options)

@@ -16,7 +16,7 @@ import typer
 
 from pytikv.errors import ConfigError
 from pytikv.tools.cli import output
-from pytikv.tools.cli.failures import exit_code, fail
+from pytikv.tools.cli.failures import fail, judge
 from pytikv.tools.cli.options import DEFAULT_URL, UrlOption, command
 from pytikv.tools.cli.session import raw_client, transaction_client
 from pytikv.tools.cli.shell_names import banner, json_value, names_of
@@ -104,7 +104,8 @@ def _run_script(source: bytes, main: types.ModuleType, *, as_json: bool) -> None
         if as_json:
             raise typer.Exit(fail(error, as_json=True)) from None
         traceback.print_exception(type(error), error, _of_the_script(error.__traceback__))
-        raise typer.Exit(exit_code(error)) from None
+        code, _ = judge(error)
+        raise typer.Exit(code) from None
 
 
 def _evaluate(source: bytes, names: dict[str, Any]) -> object:

@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Annotated, Any, TypeVar
 import typer
 
 from pytikv._version import __version__
+from pytikv.settings.url import parse_target
 from pytikv.tools.cli import output
 from pytikv.tools.cli.options import DEFAULT_URL, JsonOption, UrlOption, command
 from pytikv.tools.cli.session import raw_client
@@ -64,20 +65,13 @@ def _region_record(region: Region) -> dict[str, Any]:
 @command("pytikv stores --url tikv://127.0.0.1:2379")
 def stores(url: UrlOption = DEFAULT_URL, as_json: JsonOption = False) -> None:
     """List the stores."""
-    found = find_stores(url)
-    rows = [
-        [
-            store.id,
-            store.address,
-            _STATES.get(store.state, store.state),
-            store.version,
-            store.status_address,
-            ",".join(f"{name}={text}" for name, text in store.labels),
-        ]
-        for store in found
-    ]
+    records = [_store_record(store) for store in find_stores(url)]
+    rows = []
+    for record in records:
+        *cells, labels = record.values()
+        rows.append([*cells, ",".join(map("=".join, labels.items()))])
     columns = ["store", "address", "state", "version", "status address", "labels"]
-    output.listing(map(_store_record, found), columns, rows, as_json=as_json)
+    output.listing(records, columns, rows, as_json=as_json)
 
 
 def _store_record(store: Store) -> dict[str, Any]:
@@ -96,11 +90,8 @@ def _store_record(store: Store) -> dict[str, Any]:
 
 def find_stores(url: str) -> list[Store]:
     """Return the stores of the cluster at `url`. An embedded store counts as a single store."""
-
-    def of_embedded(name: str) -> list[Store]:
-        return [Store(1, name, version=f"pytikv {__version__}")]
-
-    return _ask(url, lambda pd, deadline: pd.get_all_stores(deadline), of_embedded)
+    embedded = Store(1, str(parse_target(url)), version=f"pytikv {__version__}")
+    return _ask(url, lambda pd, deadline: pd.get_all_stores(deadline), [embedded])
 
 
 def _find_regions(url: str, start: bytes, limit: int) -> list[Region]:
@@ -119,11 +110,11 @@ def _find_regions(url: str, start: bytes, limit: int) -> list[Region]:
 
     peer = Peer(1, 1)
     whole = Region(1, b"", b"", conf_ver=1, version=1, peers=(peer,), leader=peer)
-    return _ask(url, of_pd, lambda _: [whole])
+    return _ask(url, of_pd, [whole])
 
 
-def _ask(url: str, of_pd: Callable[[PdClient, float], Awaitable[T]], of_embedded: Callable[[str], T]) -> T:
-    """Call `of_pd` with a cluster's PD and a deadline, or `of_embedded` with the name of an embedded store."""
+def _ask(url: str, of_pd: Callable[[PdClient, float], Awaitable[T]], of_embedded: T) -> T:
+    """Call `of_pd` with a cluster's PD and a deadline, or return `of_embedded` for an embedded store."""
     from pytikv.client.base import gathered_config
     from pytikv.client.requests.cluster import open_cluster
     from pytikv.rt.caller import CallerRuntime
@@ -139,6 +130,6 @@ def _ask(url: str, of_pd: Callable[[PdClient, float], Awaitable[T]], of_embedded
     if target.scheme == "embedded":
         # Connecting raises an error if the store cannot be opened.
         with raw_client(url):
-            return of_embedded(str(target))
+            return of_embedded
     with contextlib.closing(CallerRuntime()) as rt:
         return rt.run(ask())

@@ -5,7 +5,7 @@ from __future__ import annotations
 import contextlib
 import dataclasses
 import os
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from pathlib import Path
 from typing import Annotated, Any, Literal
 
@@ -13,19 +13,7 @@ import typer
 
 from pytikv.tools.cli import output
 from pytikv.tools.cli.failures import FAILED, INTERRUPTED, USAGE, Failure, fail, for_commands
-from pytikv.tools.cli.file_options import (
-    ColumnsOption,
-    DelimiterOption,
-    FormatOption,
-    ImportFormatOption,
-    ReadDelimiterOption,
-    ResumeOption,
-    SheetOption,
-    SpreadsheetOption,
-    columns_of,
-    delimiter_of,
-    warn_of_formulas,
-)
+from pytikv.tools.cli.file_options import FORMAT, CsvFlags, InputFlags, delimiter_of, warn_of_formulas
 from pytikv.tools.cli.omissions import note_transactional_data, noting_expiry
 from pytikv.tools.cli.options import DEFAULT_URL, EncodingOption, JsonOption, UrlOption, command
 from pytikv.tools.cli.pairs import scan_selected
@@ -39,7 +27,7 @@ from pytikv.transfer.formats import WORKBOOKS, input_format
 from pytikv.transfer.loader import Loader, LoadOptions, LoadReport
 from pytikv.transfer.readers import BadRow, Row, RowSource, Source, guess_format, open_source, read_rows, sheet_rows
 from pytikv.transfer.template import ENCODINGS
-from pytikv.transfer.workbooks import read_sheet
+from pytikv.transfer.workbooks import Sheet, read_sheet
 
 _BAD_SHOWN = 10
 
@@ -64,8 +52,8 @@ def import_(
     ] = "key",
     value: Annotated[str, typer.Option(metavar="SPEC", help="Column of the value, or a template.")] = "value",
     value_json: Annotated[bool, typer.Option("--value-json", help="Store the whole row as a JSON object.")] = False,
-    format_: ImportFormatOption = None,
-    sheet: SheetOption = None,
+    format_: Annotated[Literal["csv", "dump", "jsonl", "xlsx", "xls", "ods", "xlsb"] | None, FORMAT] = None,
+    reading: InputFlags = InputFlags(),
     encoding: Annotated[
         str | None,
         typer.Option(
@@ -74,14 +62,11 @@ def import_(
             "cp1252. Default: detected, with escaped for files written by export.",
         ),
     ] = None,
-    columns: ColumnsOption = None,
-    delimiter: ReadDelimiterOption = None,
     on_bad: Annotated[OnBad, typer.Option(help="After a bad row: stop, or report and skip it.")] = "stop",
     max_bad: Annotated[int, typer.Option(min=0, help="Maximum number of bad rows with --on-bad skip.")] = 1000,
     skip: Annotated[
         int, typer.Option(metavar="ROWS", min=0, help="Number of rows to skip, to resume an interrupted import.")
     ] = 0,
-    resume: ResumeOption = None,
     jobs: Annotated[int, typer.Option(min=1, max=64, help="Number of batches at once.")] = 4,
     batch_rows: Annotated[int, typer.Option(min=1, max=100_000, help="Rows in a batch.")] = 1000,
     url: UrlOption = DEFAULT_URL,
@@ -91,6 +76,7 @@ def import_(
 
     After Ctrl-C, the command prints how to resume.
     """
+    sheet, resume = reading.sheet, reading.resume
     written, charset = _encodings(encoding)
     source = RowSource(
         format=_import_format(file, format_, sheet),
@@ -98,8 +84,8 @@ def import_(
         value=value,
         whole_row=value_json,
         encoding=written,
-        delimiter=delimiter_of(delimiter) if delimiter else None,
-        columns=columns_of(columns),
+        delimiter=delimiter_of(reading.delimiter) if reading.delimiter else None,
+        columns=reading.column_names(),
     )
     place = os.path.abspath(file) if sheet is None else f"sheet {sheet!r} of {os.path.abspath(file)}"
     checkpoint = Checkpoint(resume, place, file=file, note=output.note) if resume else None
@@ -111,10 +97,10 @@ def import_(
     if source.format in WORKBOOKS:
         found = read_sheet(file, source.format, source.wanted(), output.note, sheet=sheet, columns=source.columns)
         rows = sheet_rows(found, source, output.note)
-        report = _load(file, rows, found.size_bytes, found.position, options, url, checkpoint)
+        report = _load(file, rows, found, options, url, checkpoint)
     else:
         with contextlib.closing(open_source(file, charset, keep_bytes=written == "text")) as opened:
-            report = _load(file, _rows(opened, source), opened.size_bytes, opened.position, options, url, checkpoint)
+            report = _load(file, _rows(opened, source), opened, options, url, checkpoint)
     _finish(report, checkpoint, as_json=as_json)
 
 
@@ -140,17 +126,16 @@ def _encodings(text: str | None) -> tuple[str | None, str | None]:
 def _load(
     file: str,
     rows: Iterator[Row | BadRow],
-    size_bytes: int | None,
-    position: Callable[[], int],
+    origin: Source | Sheet,
     options: LoadOptions,
     url: str,
     checkpoint: Checkpoint | None,
 ) -> LoadReport:
     name = f"import {Path(file).name}"
-    with raw_client(url) as client, output.task(name, known=bool(size_bytes), total=size_bytes) as update:
+    with raw_client(url) as client, output.task(name, known=bool(origin.size_bytes), total=origin.size_bytes) as update:
 
         def progress(report: LoadReport) -> None:
-            update(completed=position(), detail=f"{report.rows:,} rows")
+            update(completed=origin.position(), detail=f"{report.rows:,} rows")
             if checkpoint is not None:
                 checkpoint.save(report.acknowledged)
 
@@ -228,10 +213,9 @@ def export(
         str, typer.Option(metavar="KEY", help="End of the range (escaped, exclusive).", show_default=False)
     ] = "",
     limit: Annotated[int, typer.Option(min=0, help="Maximum number of pairs. 0: all.")] = 0,
-    format_: FormatOption = None,
+    format_: Annotated[Literal["csv", "jsonl"] | None, FORMAT] = None,
     encoding: EncodingOption = "escaped",
-    delimiter: DelimiterOption = None,
-    spreadsheet: SpreadsheetOption = False,
+    writing: CsvFlags = CsvFlags(),
     url: UrlOption = DEFAULT_URL,
     as_json: JsonOption = False,
 ) -> None:
@@ -242,10 +226,10 @@ def export(
     if prefix and (start or end):
         raise Failure("use either --prefix, or --start and --end", code=USAGE)
     form = format_ or ("csv" if file == "-" else guess_format(file))
-    if spreadsheet and form != "csv":
+    if writing.spreadsheet and form != "csv":
         raise Failure(f"only CSV can be written for a spreadsheet, not {form}", code=USAGE)
-    separator = delimiter_for(file, BY_NAME) if delimiter is None else delimiter_of(delimiter)
-    csv = CsvWriter(separator, spreadsheet=spreadsheet)
+    separator = delimiter_for(file, BY_NAME) if writing.delimiter is None else delimiter_of(writing.delimiter)
+    csv = CsvWriter(separator, spreadsheet=writing.spreadsheet)
     with raw_client(url, reads=True) as client, output.task(f"export {Path(file).name}") as update:
         pairs = scan_selected(client, prefix, start, end, limit=limit or None)
         count = dump(

@@ -102,14 +102,8 @@ def txn(
             snapshot = client.snapshot(at)
             pairs, end = _run(snapshot, program), {"ts": at}
         else:
-            done: list[Transaction] = []
-
-            def work(transaction: Transaction) -> list[Pair]:
-                done[:] = [transaction]
-                return _run(transaction, program)
-
-            pairs = client.run(work, attempts=attempts, pessimistic=pessimistic)
-            end = {"start_ts": done[0].start_ts, "commit_ts": done[0].commit_ts}
+            pairs, last = client.run(lambda one: (_run(one, program), one), attempts=attempts, pessimistic=pessimistic)
+            end = {"start_ts": last.start_ts, "commit_ts": last.commit_ts}
     for key, value in pairs:
         flags.show(key, value)
     if flags.as_json:

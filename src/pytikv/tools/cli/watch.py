@@ -18,6 +18,7 @@ from pytikv.tools.cli.failures import USAGE, Failure
 from pytikv.tools.cli.options import command
 from pytikv.tools.cli.pairs import PairFlags
 from pytikv.tools.cli.session import transaction_client
+from pytikv.tools.cli.table.cells import texts_of
 from pytikv.tools.cli.table.modules import TablesOption, readable_table
 from pytikv.transfer.escape import unescape
 
@@ -81,9 +82,7 @@ def watch(
         if found is None:
             _follow(db.watch(start or None, **options), partial(_print_pair, flags), limit, as_json=flags.as_json)
         else:
-            from pytikv.model.files.text_rows import TextRows
-
-            show = partial(_print_row, TextRows(found.rows.records, null=""), found.schema.key_fields, flags.as_json)
+            show = partial(_print_row, texts_of(found), found.schema.key_fields, flags.as_json)
             _follow(found.watch(db, **options), show, limit, as_json=flags.as_json)
 
 

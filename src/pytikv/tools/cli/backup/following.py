@@ -104,8 +104,7 @@ def _serve(address: str) -> contextlib.AbstractContextManager[object]:
     return metrics.serve(int(port), host.strip("[]") or "127.0.0.1")
 
 
-@contextlib.contextmanager
-def _stopping_at_signals(options: Follow) -> Iterator[None]:
+def _stopping_at_signals(options: Follow) -> contextlib.AbstractContextManager[None]:
     line = f'{{"note": "{_STOPPING}"}}\n' if WANTS_JSON.get() else f"{_STOPPING}\n"
     stopped_at = 0.0
 
@@ -120,5 +119,4 @@ def _stopping_at_signals(options: Follow) -> Iterator[None]:
         elif time.monotonic() > stopped_at + _ECHO_S:
             raise KeyboardInterrupt
 
-    with handling(stop, signal.SIGINT, signal.SIGTERM):
-        yield
+    return handling(stop, signal.SIGINT, signal.SIGTERM)

@@ -5,7 +5,7 @@ from __future__ import annotations
 import contextlib
 import json
 import re
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
@@ -21,7 +21,7 @@ from pytikv.tools.cli.table.modules import NameArgument, TableFlags, find_table,
 
 if TYPE_CHECKING:
     from pytikv import Transaction
-    from pytikv.model import Table
+    from pytikv.model import Progress, Table
 
 
 @command("""pytikv table put user '{"id": 7, "email": "ann@example.com"}'""")
@@ -153,9 +153,13 @@ def truncate(
     if not yes:
         confirm_deletion(f"all rows of table {name!r}", flags.url)
     with flags.connect() as db, output.task(f"truncate {name}") as update:
-        done = table.truncate(db, on_progress=lambda at: update(detail=output.amount(at.rows, "row")))
+        done = table.truncate(db, on_progress=_counting_rows(update))
     text = f"{output.amount(done.rows, 'row')} deleted"
     output.result({"table": name, "deleted": done.rows}, text, as_json=flags.as_json)
+
+
+def _counting_rows(update: Callable[..., None]) -> Callable[[Progress], None]:
+    return lambda at: update(detail=output.amount(at.rows, "row"))
 
 
 def _table_to_drop(tables: str | None, name: str, url: str, prefix: str | None) -> Table[Any]:
@@ -188,17 +192,12 @@ def drop(
     """
     from pytikv.model.dispatch import on_whole_table
     from pytikv.model.schema.dropping import drop_table
-    from pytikv.model.storage.walk import Progress
 
     table = _table_to_drop(flags.tables, name, flags.url, prefix)
     if not yes:
         confirm_deletion(f"table {name!r} with all its rows", flags.url)
     with flags.connect() as db, output.task(f"drop {name}") as update:
-
-        def tell(at: Progress) -> None:
-            update(detail=output.amount(at.rows, "row"))
-
-        deleted = on_whole_table(table.schema, "drop", db, drop_table, table.rows, tell)
+        deleted = on_whole_table(table.schema, "drop", db, drop_table, table.rows, _counting_rows(update))
     if deleted is None:
         raise Failure(f"the store has no table {name!r}", advice="`pytikv table ls` without --tables lists its tables")
     text = f"table {name} dropped, {output.amount(deleted, 'row')} deleted"

@@ -15,7 +15,7 @@ from pytikv.tools.cli.table.cells import KeyArgument, cell, check_fields, key_of
 from pytikv.tools.cli.table.changes import delete, drop, put, truncate, update
 from pytikv.tools.cli.table.files import export, load
 from pytikv.tools.cli.table.listing import ls, show
-from pytikv.tools.cli.table.modules import NameArgument, PrefixOption, TableFlags, readable_table
+from pytikv.tools.cli.table.modules import NameArgument, ReadFlags
 from pytikv.tools.cli.table.plan import apply, plan
 from pytikv.tools.cli.table.split import split
 from pytikv.tools.cli.table.upkeep import build_index, check, drop_index, migrate, sweep
@@ -34,11 +34,10 @@ def get(
     name: NameArgument,
     key: KeyArgument,
     field: FieldsOption = None,
-    prefix: PrefixOption = None,
-    flags: TableFlags = TableFlags(),
+    flags: ReadFlags = ReadFlags(),
 ) -> None:
     """Print a row, one field per line. The exit code is 1 if the row does not exist."""
-    table = readable_table(flags.tables, name, flags.url, prefix)
+    table = flags.table(name)
     _check_chosen(table, field)
     wanted = key_of(table, key)
     with flags.connect() as db:
@@ -89,8 +88,7 @@ def query(
     explain: Annotated[bool, typer.Option("--explain", help="Describe how the query would run.")] = False,
     analyze: Annotated[bool, typer.Option("--analyze", help="Run it, and count the rows read and returned.")] = False,
     field: FieldsOption = None,
-    prefix: PrefixOption = None,
-    flags: TableFlags = TableFlags(),
+    flags: ReadFlags = ReadFlags(),
 ) -> None:
     """Print the rows that meet all conditions, in the given order or that of the index that is used.
 
@@ -100,10 +98,10 @@ def query(
     from pytikv.model import Desc, QueryWarning
     from pytikv.tools.cli.table.conditions import conditions_of
 
-    table = readable_table(flags.tables, name, flags.url, prefix)
+    table = flags.table(name)
     _check_chosen(table, field)
     texts = texts_of(table)
-    wanted = conditions_of(table, texts, conditions or [])
+    wanted = conditions_of(table, conditions or [])
     options: dict[str, Any] = {"reverse": reverse, "scan": scan, "index": index}
     if order_by:
         columns = [(table.c[word.removesuffix(":desc")], word.endswith(":desc")) for word in order_by]

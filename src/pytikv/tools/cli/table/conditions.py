@@ -3,19 +3,16 @@
 from __future__ import annotations
 
 import datetime
-import functools
 import operator
 import re
 from collections.abc import Iterator, Sequence
-from typing import Any, Final, Generic, NamedTuple, TypeVar
+from typing import Any, Final, NamedTuple
 
 from pytikv.model import Condition, Prefix, RowError, Table
-from pytikv.model.files.text_rows import TextRows
 from pytikv.model.queries.keywords import keyword_condition
 from pytikv.tools.cli import output
 from pytikv.tools.cli.failures import USAGE, Failure
-
-R = TypeVar("R")
+from pytikv.tools.cli.table.cells import texts_of
 
 # Spaces after the operator belong to the value, unless there are some before it too.
 _WORD: Final = re.compile(r"(?P<field>\w+)(?P<gap> +)?(?P<sign>[<>!^~=]?=|[<>])(?(gap) *)(?P<text>.*)", re.DOTALL)
@@ -31,11 +28,11 @@ class _Term(NamedTuple):
     """The field, if the condition is one of several that may be given for it."""
 
 
-def conditions_of(table: Table[R], texts: TextRows[R], words: Sequence[str]) -> list[Condition]:
+def conditions_of(table: Table[Any], words: Sequence[str]) -> list[Condition]:
     """Return the conditions that a row must all meet. Raises Failure and RowError."""
     conditions = []
     choices: dict[str, Condition] = {}
-    for condition, field in _Words(table, texts, words).terms():
+    for condition, field in _Words(table, words).terms():
         if field is None:
             conditions.append(condition)
         else:
@@ -43,19 +40,18 @@ def conditions_of(table: Table[R], texts: TextRows[R], words: Sequence[str]) -> 
     return [*choices.values(), *conditions]
 
 
-class _Words(Generic[R]):
-    def __init__(self, table: Table[R], texts: TextRows[R], words: Sequence[str]) -> None:
+class _Words:
+    def __init__(self, table: Table[Any], words: Sequence[str]) -> None:
         self._table = table
-        self._texts = texts
+        self._texts = texts_of(table)
         self._left = list(reversed(words))
 
     def terms(self) -> Iterator[_Term]:
         while self._left:
-            terms = [self._term()]
+            term = self._term()
             while self._skip("or"):
-                terms.append(self._term())
-            either = functools.reduce(operator.or_, [term.condition for term in terms])
-            yield terms[0] if len(terms) == 1 else _Term(either, None)
+                term = _Term(term.condition | self._term().condition, None)
+            yield term
 
     def _skip(self, word: str) -> bool:
         return self._left[-1:] == [word] and bool(self._left.pop())

@@ -2,38 +2,18 @@
 
 from __future__ import annotations
 
+import dataclasses
 import logging
-from typing import TYPE_CHECKING, Annotated
+from typing import TYPE_CHECKING, Annotated, Literal
 
 import typer
 
 from pytikv.tools.cli import output
 from pytikv.tools.cli.failures import FAILED, INTERRUPTED, USAGE, Failure, fail, for_commands
-from pytikv.tools.cli.file_options import (
-    ColumnsOption,
-    DateFormatOption,
-    DecimalOption,
-    DelimiterOption,
-    LoadFormatOption,
-    ReadDelimiterOption,
-    ResumeOption,
-    SheetOption,
-    SpreadsheetOption,
-    TableExportFormatOption,
-    TimeZoneOption,
-    columns_of,
-    delimiter_of,
-    warn_of_formulas,
-)
+from pytikv.tools.cli.file_options import FORMAT, CsvFlags, InputFlags, delimiter_of, warn_of_formulas
 from pytikv.tools.cli.options import check_at, command
 from pytikv.tools.cli.session import transaction_client
-from pytikv.tools.cli.table.modules import (
-    NameArgument,
-    PrefixOption,
-    TableFlags,
-    find_table,
-    readable_table,
-)
+from pytikv.tools.cli.table.modules import NameArgument, ReadFlags, TableFlags, find_table
 
 if TYPE_CHECKING:
     from pytikv.model.bulk import LoadReport
@@ -49,30 +29,42 @@ _SourceArgument = Annotated[
         "- reads standard input."
     ),
 ]
-_NullOption = Annotated[
-    str | None, typer.Option(help="The only text that means None. Default: an empty cell, NULL or \\N.")
-]
 
-_EncodingOption = Annotated[
-    str | None, typer.Option(metavar="NAME", help="Character encoding of the file, such as cp1252. Default: detected.")
-]
+
+@dataclasses.dataclass(frozen=True)
+class CellFlags:
+    """How the texts of a file become values. The fields are arguments of `pytikv.model.bulk.load`."""
+
+    null: Annotated[
+        str | None, typer.Option(help="The only text that means None. Default: an empty cell, NULL or \\N.")
+    ] = None
+    encoding: Annotated[
+        str | None,
+        typer.Option(metavar="NAME", help="Character encoding of the file, such as cp1252. Default: detected."),
+    ] = None
+    decimal: Annotated[
+        str | None,
+        typer.Option(metavar="point|comma", help="Decimal mark, point or comma. Default: detected per column."),
+    ] = None
+    date_format: Annotated[
+        str | None, typer.Option(metavar="FORMAT", help="DD/MM/YYYY or MM/DD/YYYY. Default: detected per column.")
+    ] = None
+    time_zone: Annotated[
+        str | None,
+        typer.Option(
+            metavar="ZONE", help="Time zone of times without an offset: Europe/Berlin or +01:00. Default: none."
+        ),
+    ] = None
 
 
 @command("pytikv table load flight flights.csv.zip --null NA --max-errors 100 --resume state")
 def load(
     name: NameArgument,
     file: _SourceArgument,
-    format_: LoadFormatOption = None,
-    sheet: SheetOption = None,
-    delimiter: ReadDelimiterOption = None,
-    columns: ColumnsOption = None,
-    null: _NullOption = None,
-    encoding: _EncodingOption = None,
-    decimal: DecimalOption = None,
-    date_format: DateFormatOption = None,
-    time_zone: TimeZoneOption = None,
+    format_: Annotated[Literal["csv", "dump", "jsonl", "parquet", "xlsx", "xls", "ods", "xlsb"] | None, FORMAT] = None,
+    reading: InputFlags = InputFlags(),
+    cells: CellFlags = CellFlags(),
     max_errors: Annotated[int, typer.Option(min=0, help="Number of bad rows to report and skip.")] = 0,
-    resume: ResumeOption = None,
     split: Annotated[
         int, typer.Option(metavar="REGIONS", min=0, max=1024, help="Number of regions to create before loading.")
     ] = 0,
@@ -110,25 +102,21 @@ def load(
                 table,
                 file,
                 format=format_,
-                delimiter=delimiter_of(delimiter) if delimiter else None,
-                columns=columns_of(columns),
-                null=null,
-                encoding=encoding,
-                decimal=decimal,
-                date_format=date_format,
-                time_zone=time_zone,
-                sheet=sheet,
+                delimiter=delimiter_of(reading.delimiter) if reading.delimiter else None,
+                columns=reading.column_names(),
+                sheet=reading.sheet,
+                **vars(cells),
                 max_errors=max_errors,
-                checkpoint=resume,
+                checkpoint=reading.resume,
                 split=split,
                 concurrency=jobs,
                 on_progress=tell,
             )
         except KeyboardInterrupt:
-            how = "run the same command again to resume" if resume else _NOT_RESUMABLE
+            how = "run the same command again to resume" if reading.resume else _NOT_RESUMABLE
             output.note(f"interrupted: rows up to {written:,} are safely written; {how}")
             raise typer.Exit(INTERRUPTED) from None
-    _finish(report, resumable=resume is not None, as_json=flags.as_json)
+    _finish(report, resumable=reading.resume is not None, as_json=flags.as_json)
 
 
 def _finish(report: LoadReport, *, resumable: bool, as_json: bool) -> None:
@@ -173,9 +161,8 @@ def export(
     file: Annotated[
         str, typer.Argument(help="File (.parquet; .csv, .jsonl, also .gz or .zip), directory for parts (DIR/), or -.")
     ],
-    format_: TableExportFormatOption = None,
-    delimiter: DelimiterOption = None,
-    spreadsheet: SpreadsheetOption = False,
+    format_: Annotated[Literal["csv", "jsonl", "parquet"] | None, FORMAT] = None,
+    writing: CsvFlags = CsvFlags(),
     null: Annotated[str, typer.Option(help="Text for None.")] = "",
     types: Annotated[
         list[str] | None,
@@ -187,8 +174,7 @@ def export(
     ] = None,
     at: Annotated[int | None, typer.Option(metavar="TIMESTAMP", help="Timestamp of the data. Default: now.")] = None,
     jobs: Annotated[int, typer.Option(min=1, max=64, help="Number of parts to read at once.")] = 4,
-    prefix: PrefixOption = None,
-    flags: TableFlags = TableFlags(),
+    flags: ReadFlags = ReadFlags(),
 ) -> None:
     """Write all rows of a table, as of one timestamp, into a file. The file appears only when it is complete.
 
@@ -198,7 +184,7 @@ def export(
     from pytikv.transfer.csv_writer import BY_NAME
 
     check_at(at)
-    table = readable_table(flags.tables, name, flags.url, prefix)
+    table = flags.table(name)
     with flags.connect() as db, output.task(f"export {name}", known=True) as update:
         start_ts = db.current_timestamp()
         report = export_rows(
@@ -206,8 +192,8 @@ def export(
             table,
             file,
             format=format_,
-            delimiter=BY_NAME if delimiter is None else delimiter_of(delimiter),
-            spreadsheet=spreadsheet,
+            delimiter=BY_NAME if writing.delimiter is None else delimiter_of(writing.delimiter),
+            spreadsheet=writing.spreadsheet,
             null=null,
             types=_types(types or []),
             ts=at,

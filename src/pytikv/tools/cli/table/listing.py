@@ -11,13 +11,7 @@ import typer
 from pytikv.tools.cli import output
 from pytikv.tools.cli.failures import Failure
 from pytikv.tools.cli.options import command
-from pytikv.tools.cli.table.modules import (
-    NameArgument,
-    PrefixOption,
-    TableFlags,
-    find_tables,
-    readable_table,
-)
+from pytikv.tools.cli.table.modules import NameArgument, ReadFlags, TableFlags, find_tables
 from pytikv.transfer.escape import escape, unescape
 
 if TYPE_CHECKING:
@@ -215,11 +209,10 @@ def _type_name(hint: Any) -> str:
 @command("pytikv table show user", "pytikv table show user --tables tables.py")
 def show(
     name: NameArgument,
-    prefix: PrefixOption = None,
-    flags: TableFlags = TableFlags(),
+    flags: ReadFlags = ReadFlags(),
 ) -> None:
     """Show the fields, key and indexes of a table, and the state of the indexes in the store."""
-    table = readable_table(flags.tables, name, flags.url, prefix)
+    table = flags.table(name)
     described = _declaration(table)
     with flags.connect() as db:
         if flags.tables:

@@ -36,10 +36,6 @@ TablesOption = Annotated[
     ),
 ]
 NameArgument = Annotated[str, typer.Argument(metavar="TABLE", help="Name of the table.")]
-PrefixOption = Annotated[
-    str | None,
-    typer.Option(metavar="BYTES", help="Without --tables: the prefix of the table's keys. Default: searched for."),
-]
 
 _ADVICE = "set --tables or PYTIKV_TABLES to a module: shop.tables, shop.tables:users or tables.py"
 
@@ -55,6 +51,20 @@ class TableFlags:
     def connect(self) -> TransactionClient:
         """Connect to a store that exists."""
         return transaction_client(self.url, reads=True)
+
+
+@dataclasses.dataclass(frozen=True)
+class ReadFlags(TableFlags):
+    """The options of the commands that also work without a module."""
+
+    prefix: Annotated[
+        str | None,
+        typer.Option(metavar="BYTES", help="Without --tables: the prefix of the table's keys. Default: searched for."),
+    ] = None
+
+    def table(self, name: str) -> Table[Any]:
+        """Return a table like `readable_table`."""
+        return readable_table(self.tables, name, self.url, self.prefix)
 
 
 def find_tables(spec: str | None) -> dict[str, Table[Any]]:

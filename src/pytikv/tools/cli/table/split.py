@@ -9,14 +9,7 @@ import typer
 from pytikv.tools.cli import output
 from pytikv.tools.cli.failures import USAGE, Failure
 from pytikv.tools.cli.options import command
-from pytikv.tools.cli.session import transaction_client
-from pytikv.tools.cli.table.modules import (
-    PrefixOption,
-    TableFlags,
-    find_tables,
-    readable_table,
-    reflected_tables,
-)
+from pytikv.tools.cli.table.modules import ReadFlags, find_tables, readable_table, reflected_tables
 
 if TYPE_CHECKING:
     from pytikv.model import Table
@@ -25,8 +18,7 @@ if TYPE_CHECKING:
 @command("pytikv table split order")
 def split(
     name: Annotated[str | None, typer.Argument(metavar="[TABLE]", help="Name of the table. Default: all.")] = None,
-    prefix: PrefixOption = None,
-    flags: TableFlags = TableFlags(),
+    flags: ReadFlags = ReadFlags(),
 ) -> None:
     """Split regions so that the rows, each index and each shard of a table have their own, and spread the new ones.
 
@@ -35,7 +27,7 @@ def split(
     """
     from pytikv.tools.heat.parts import split_keys_of
 
-    chosen = _chosen(name, prefix, flags.tables, flags.url)
+    chosen = _chosen(name, flags)
     with flags.connect() as db:
         for label, table in chosen.items():
             made = db.split(split_keys_of(table), scatter=True)
@@ -43,16 +35,16 @@ def split(
             output.result({"table": label, "new_regions": made}, text, as_json=flags.as_json)
 
 
-def _chosen(name: str | None, prefix: str | None, module: str | None, url: str) -> dict[str, Table[Any]]:
+def _chosen(name: str | None, flags: ReadFlags) -> dict[str, Table[Any]]:
     """Return the named table, or else all of the module or the store."""
     if name is not None:
         # A prefix wins over PYTIKV_TABLES, so that the commands that `heat` prints work in every shell.
-        return {name: readable_table(module if prefix is None else None, name, url, prefix)}
-    if prefix is not None:
+        return {name: readable_table(flags.tables if flags.prefix is None else None, name, flags.url, flags.prefix)}
+    if flags.prefix is not None:
         raise Failure("--prefix needs a table", code=USAGE)
-    if module:
-        return find_tables(module)
-    with transaction_client(url, reads=True) as db:
+    if flags.tables:
+        return find_tables(flags.tables)
+    with flags.connect() as db:
         found = reflected_tables(db)
     if not found:
         raise Failure("the store has no tables", advice="check the keyspace in the URL")
