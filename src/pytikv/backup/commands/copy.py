@@ -99,7 +99,7 @@ def _copy_snapshot(origin: Store, store: Store, entry: Entry, follower: Follower
     if raw and origin.has_ttl():
         writer.refuse_expiry(block for span in raw for block in Reader(origin, raw, None, job).read(span))
     # The marker goes last, because only the end of `copying` shows that garbage collection has removed nothing.
-    with writer, copying(origin, spans, "copy", writer.marker.ts, job) as reader:
+    with writer.finishing(), copying(origin, spans, "copy", writer.marker.ts, job) as reader:
         name, ts = _follower_id(store, writer.marker), reader.ts or 0
         if follower and not follower.note.register(name, ts, is_new=not entry.continues):
             raise ChangesLost(f"a range delete has removed keys of {origin} since the copy began: {Mirror.remedy}")

@@ -123,7 +123,7 @@ def run_restore(request: RestoreRequest, on_progress: OnProgress | None) -> Repo
                 _check(plan, source, writer, job)
             if target.identity != backup.manifest.plan.origin.identity:
                 _warn_of_sequences(selection, source)
-            with writer:
+            with writer.finishing():
                 _write(plan, source, writer, job)
         return _result(plan, source, job)
 

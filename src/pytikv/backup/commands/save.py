@@ -117,7 +117,9 @@ def _save(run: _Run, at: Timestamp | None, *, start_over: bool) -> None:
     """Make the full backup, and warn of what it lacks."""
     _warn_of_cut_tables(run.source, run.spans)
     parts = run.save(at, start_over=start_over)
-    _warn_if_empty(run)
+    if not run.job.report.pairs:
+        problem = f"{run.source} had no data among {' and '.join(map(str, run.spans))}"
+        warn(f"THE BACKUP IN {run.folder} IS EMPTY: {problem}. Check the URL, the keyspace and the range")
     catalogs = [key for part in parts for key in part.catalogs]
     warn(*lost_sequences(run.source.scan, catalogs, run.spans))
 
@@ -153,16 +155,6 @@ def _hand_over(log: LogWriter, follower: Follower) -> None:
         logger.warning("%s has ended for good, because the newer backup %r beside it has taken over", log, successor)
 
 
-def _warn_if_empty(run: _Run) -> None:
-    if not run.job.report.pairs:
-        logger.warning(
-            "THE BACKUP IN %s IS EMPTY: %s had no data among %s. Check the URL, the keyspace and the range",
-            run.folder,
-            run.source,
-            " and ".join(map(str, run.spans)),
-        )
-
-
 def _spans(source: Store, keys: KeyRange, kind: Kind | None, at: Timestamp | None) -> list[Span]:
     if at is None:
         return source.spans_to_read(kind, keys)
@@ -170,7 +162,7 @@ def _spans(source: Store, keys: KeyRange, kind: Kind | None, at: Timestamp | Non
         raise InvalidArgument("raw data has no past moments: save either raw data as it is now, or transactional data")
     spans = source.spans_to_read(kind or "txn", keys)
     clocks.require_past(source, at)
-    if kind is None and source.holds_both and source.first_key(Span("raw", *keys)) is not None:
+    if kind is None and source.holds_both and source.has_data(Span("raw", *keys)):
         logger.warning("the raw data of %s is left out, because it has no past moments", source)
     return spans
 

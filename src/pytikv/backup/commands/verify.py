@@ -139,9 +139,9 @@ def _compare_stores(source: ConnectTarget, copy: ConnectTarget, keys: KeyRange, 
         if origin.origin == store.origin:
             raise InvalidArgument(f"both sides are {store}: give the source first, and its copy with --against")
         check = _Check(f"the copy in {store}", job, ("source", "copy"))
-        with both_sides(origin, store, keys, kind, job) as sides:
-            check.readers = {span.kind: sides.copy for span in sides.spans}
-            job.run(lambda span: check.examine(span, sides.source.read(span)), origin.regions(sides.spans))
+        with both_sides(origin, store, keys, kind, job) as (original, copied):
+            check.readers = {span.kind: copied for span in original.spans}
+            job.run(lambda span: check.examine(span, original.read(span)), origin.regions(original.spans))
     return check.conclude()
 
 

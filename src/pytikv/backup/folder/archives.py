@@ -11,13 +11,13 @@ from pytikv.backup.errors import BackupDamaged, BackupError
 from pytikv.backup.folder.documents import find_manifest, size_problem
 from pytikv.backup.folder.encryption import Identity
 from pytikv.backup.folder.folders import Folder
-from pytikv.backup.folder.log_reader import Log, Reading
+from pytikv.backup.folder.log_reader import Log
 from pytikv.backup.folder.overlays import Overlay
 from pytikv.backup.folder.salvage import salvage
 from pytikv.backup.format import logs, manifests
 from pytikv.backup.format.logs import Extent
 from pytikv.backup.format.manifests import MANIFEST, Manifest, NewerFormat, Outline
-from pytikv.backup.format.parts import Block, Cipher, Part, unpack
+from pytikv.backup.format.parts import Block, Cipher, Part, as_damage, unpack
 from pytikv.backup.job import Job, logger
 from pytikv.backup.moments import show
 from pytikv.backup.plan.moment_plan import LogFacts
@@ -105,10 +105,8 @@ class Archive:
         def add(segment: Extent, data: bytes) -> int:
             return overlay.add(logs.unpack(self.plan.id, segment, data, self._decrypt), ts)
 
-        self._judge(self.log.read(ts, add, self._job), ts)
+        reading = self.log.read(ts, add, self._job)
         self.ts, self.catalogs = ts, overlay.catalogs(self.catalogs)
-
-    def _judge(self, reading: Reading, ts: int) -> None:
         self._job.report.changes = reading.changes
         for after, until, problem in reading.losses:
             if not self.skip_damaged:
@@ -185,13 +183,11 @@ class Archive:
         """Like `read`, without the changes of the log."""
         if part in self._lost:
             raise BackupDamaged(self._lost[part])
-        try:
+        with as_damage(self.folder.path(part.file)):
             found, blocks = unpack(part.file, self.folder.read(part.file, part.size), self.plan.id, self._decrypt)
             # Manifests of earlier releases list no catalogs.
             if replace(found, catalogs=part.catalogs) != part:
                 raise ValueError("it is not what the manifest describes")
-        except (ValueError, RecursionError) as error:
-            raise BackupDamaged(f"{self.folder.path(part.file)} is damaged: {error}") from None
         for block in blocks:
             if not block.end or block.end > span.start:
                 block = block.within(span)

@@ -44,10 +44,10 @@ class Chains:
             self._job.run(lambda region: self._adopt(region, by_stem), regions)
         for part in self._all():
             self._job.report.add(part.span.kind, part.pairs, part.payload)
-        left = [region for region in regions if self._rest(region) is not None]
+        left = [(region, rest) for region in regions if (rest := self._rest(region))]
         # Jobs that have no region of their own compress and write parts, while the next parts are read.
         ahead = min(self._job.jobs // max(len(left), 1) - 1, _MAX_AHEAD)
-        self._job.run(lambda region: self._extend(region, ahead), left)
+        self._job.run(lambda task: self._extend(*task, ahead), left)
         return self._all()
 
     def _all(self) -> list[Part]:
@@ -80,12 +80,12 @@ class Chains:
         except (ValueError, BackupDamaged):
             return None
 
-    def _extend(self, region: int, ahead: int) -> None:
+    def _extend(self, region: int, rest: Span, ahead: int) -> None:
         """Read the rest of a region. Up to `ahead` parts are stored in the background meanwhile."""
         chain = self._parts[region]
         pending: deque[Future[Part]] = deque()
         with ThreadPoolExecutor(max(ahead, 1), "pytikv-backup") as pool:
-            for number, builder in enumerate(self._read(region), len(chain)):
+            for number, builder in enumerate(self._read(rest), len(chain)):
                 if ahead < 1:
                     chain.append(self._store(self._stem(region, number), builder))
                     continue
@@ -94,9 +94,7 @@ class Chains:
                 pending.append(pool.submit(self._store, self._stem(region, number), builder))
         chain += [future.result() for future in pending]
 
-    def _read(self, region: int) -> Iterator[PartBuilder]:
-        rest = self._rest(region)
-        assert rest is not None
+    def _read(self, rest: Span) -> Iterator[PartBuilder]:
         builder = PartBuilder(self._plan.id, rest)
         for block in self._read_span(rest):
             builder.add(block)

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Mapping, Sequence
+import contextlib
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from typing import Final, NamedTuple
 
 from pytikv.backup.errors import BackupDamaged
@@ -10,7 +11,7 @@ from pytikv.backup.folder.folders import Folder
 from pytikv.backup.format import logs, manifests
 from pytikv.backup.format.logs import HEAD_NAME, Extent, Head
 from pytikv.backup.format.manifests import NewerFormat
-from pytikv.backup.format.parts import MAX_PART_BYTES
+from pytikv.backup.format.parts import MAX_PART_BYTES, as_damage
 from pytikv.backup.job import Job
 from pytikv.backup.plan import log_layout
 from pytikv.backup.plan.log_layout import Gap
@@ -167,42 +168,38 @@ class _Progress:
         return not any(file in self.failed for file in files)
 
     def _read_file(self, file: Extent) -> None:
-        try:
-            data = self._folder.read(file.file, MAX_PART_BYTES)
-        except BackupDamaged as error:
-            self.failed[file] = str(error)
-            return
         segments: list[logs.Packed] = []
-        try:
+        with self._noting_damage(file):
+            data = self._folder.read(file.file, MAX_PART_BYTES)
             segments = logs.segments_in(file, data)
             logs.check_hash(file.file, data)
-        except (ValueError, RecursionError) as error:
-            # Each segment has its own hash, so the others in a damaged bundle are still good.
-            self._fail(file, error)
+        # Each segment has its own hash, so the others in a damaged bundle are still good.
         self._new.extend(log_layout.coalesced(self._read_segments(file, segments)))
 
     def _read_segments(self, file: Extent, segments: list[logs.Packed]) -> list[Extent]:
         sound: list[Extent] = []
         changes = 0
         for name, data in segments:
-            try:
+            with self._noting_damage(file):
                 logs.check_hash(name, data)
                 extent = logs.extent_of(name, 0)
                 if extent is None or not _holds(file, extent):
                     raise ValueError("it holds a segment from another place in the log")
                 if not any(_holds(known, extent) for known in self.sound):
                     changes += self._on_segment(extent, data)
-            except (ValueError, RecursionError) as error:
-                self._fail(file, error)
-                continue
-            if extent.first > (sound[-1].last + 1 if sound else file.first):
-                self.after_damage.append(extent)
-            sound.append(extent)
+                if extent.first > (sound[-1].last + 1 if sound else file.first):
+                    self.after_damage.append(extent)
+                sound.append(extent)
         self._step.advance("txn", changes, 0)
         return sound
 
-    def _fail(self, file: Extent, error: Exception) -> None:
-        self.failed.setdefault(file, f"{self._folder.path(file.file)} is damaged: {error}")
+    @contextlib.contextmanager
+    def _noting_damage(self, file: Extent) -> Iterator[None]:
+        try:
+            with as_damage(self._folder.path(file.file)):
+                yield
+        except BackupDamaged as error:
+            self.failed.setdefault(file, str(error))
 
 
 def _holds(outer: Extent, inner: Extent) -> bool:

@@ -10,7 +10,7 @@ from pytikv.backup.folder.documents import read_plan
 from pytikv.backup.folder.folders import Folder
 from pytikv.backup.format import manifests, parts
 from pytikv.backup.format.manifests import PLAN, Label, Manifest, Origin, Plan
-from pytikv.backup.format.parts import MAX_PART_BYTES, PART_NAME, Cipher, Part
+from pytikv.backup.format.parts import MAX_PART_BYTES, PART_NAME, Cipher, Part, as_damage
 from pytikv.backup.job import Job
 from pytikv.backup.spans import KINDS, Span
 
@@ -47,13 +47,12 @@ def _read_parts(folder: Folder, names: list[str], decrypt: Cipher | None, job: J
 
     def examine(name: str) -> None:
         try:
-            data = folder.read(name, MAX_PART_BYTES)
-            owner = parts.backup_id_of(data, decrypt)
-            part, _ = parts.unpack(name, data, owner, decrypt)
+            with as_damage(folder.path(name)):
+                data = folder.read(name, MAX_PART_BYTES)
+                owner = parts.backup_id_of(data, decrypt)
+                part, _ = parts.unpack(name, data, owner, decrypt)
         except BackupDamaged as error:
             problems.append(str(error))
-        except (ValueError, RecursionError) as error:
-            problems.append(f"{folder.path(name)} is damaged: {error}")
         else:
             sound[part] = owner
             step.advance(part.span.kind, part.pairs, 0)

@@ -12,7 +12,7 @@ from pytikv.backup.folder.folders import Folder
 from pytikv.backup.folder.log_reader import Log
 from pytikv.backup.format import logs
 from pytikv.backup.format.logs import Extent, Packed, Write
-from pytikv.backup.format.parts import MAX_PART_BYTES, Cipher
+from pytikv.backup.format.parts import MAX_PART_BYTES, Cipher, as_damage
 from pytikv.backup.job import logger
 from pytikv.backup.plan import log_layout
 
@@ -69,13 +69,11 @@ class Merger:
         files = list(log.layout.files)
         while groups := log_layout.merges([file for file in files if file not in self._damaged], open_run):
             for group in groups:
-                bundle = yield from self._merge(group)
-                if bundle is not None:
-                    files.append(bundle)
+                files += yield from self._merge(group)
             files = log_layout.layout(log.head, log.start, files).files
 
-    def _merge(self, group: Sequence[Extent]) -> Generator[None, None, Extent | None]:
-        """Write a bundle in place of some files, and return it. None: one of them is damaged."""
+    def _merge(self, group: Sequence[Extent]) -> Generator[None, None, list[Extent]]:
+        """Write a bundle in place of some files, and return the new files: none if one of them is damaged."""
         segments: list[Packed] = []
         for is_remembered, some in groupby(group, lambda file: file.file in self._remembered):
             if is_remembered:
@@ -83,7 +81,7 @@ class Merger:
                 continue
             for file in some:
                 if (data := self._read(file)) is None:
-                    return None
+                    return []
                 segments += logs.segments_in(file, data)
                 yield
         extent = logs.joined(group)
@@ -92,7 +90,7 @@ class Merger:
         yield
         bundle = extent._replace(file=name, size=len(data))
         yield from self._retire(group, bundle)
-        return bundle
+        return [bundle]
 
     def _repack(self, files: Sequence[Extent]) -> Packed:
         changes = [change for file in files for change in self._remembered.pop(file.file)]
@@ -120,14 +118,11 @@ class Merger:
     def _read(self, file: Extent) -> bytes | None:
         """Return the contents of a file, or None if it is damaged. Such a file is left as it is."""
         try:
-            data = self._folder.read(file.file, MAX_PART_BYTES)
-            logs.check_hash(file.file, data)
+            with as_damage(self._folder.path(file.file)):
+                data = self._folder.read(file.file, MAX_PART_BYTES)
+                logs.check_hash(file.file, data)
         except BackupDamaged as error:
-            problem = str(error)
-        except ValueError as error:
-            problem = f"{self._folder.path(file.file)} is damaged: {error}"
-        else:
-            return data
-        self._damaged.add(file)
-        logger.warning("%s; `pytikv verify` tells whether the log is still whole", problem)
-        return None
+            self._damaged.add(file)
+            logger.warning("%s; `pytikv verify` tells whether the log is still whole", error)
+            return None
+        return data

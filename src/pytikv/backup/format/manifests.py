@@ -11,8 +11,8 @@ from typing import Annotated, Final, TypeVar
 
 import msgspec
 
-from pytikv.backup.errors import BackupDamaged, BackupError
-from pytikv.backup.format.parts import Count, Part, PartName, PartSize
+from pytikv.backup.errors import BackupError
+from pytikv.backup.format.parts import Count, Part, PartName, PartSize, as_damage
 from pytikv.backup.spans import Kind, Span
 
 FORMAT: Final = 1
@@ -188,7 +188,7 @@ def decode_head(kind: type[PlainT], data: bytes, where: str) -> PlainT:
 def _decode(
     data: bytes, plain: type[PlainT], encrypted: type[EncryptedT], where: str, newest: int = ENCRYPTED_FORMAT
 ) -> PlainT | EncryptedT:
-    try:
+    with as_damage(where):
         version = msgspec.json.decode(data, type=_Version).format
         if version > newest:
             raise NewerFormat(
@@ -202,5 +202,3 @@ def _decode(
         if version == FORMAT:
             return msgspec.json.decode(envelope.content, type=plain)
         return msgspec.json.decode(envelope.content, type=encrypted)
-    except (ValueError, RecursionError) as error:
-        raise BackupDamaged(f"{where} is damaged: {error}") from None

@@ -5,6 +5,7 @@ A part holds *blocks*. A block is what one request reads and one transaction wri
 
 from __future__ import annotations
 
+import contextlib
 import hashlib
 import io
 import operator
@@ -17,7 +18,7 @@ import msgspec
 import zstandard
 from msgspec import Meta
 
-from pytikv.backup.errors import BackupError
+from pytikv.backup.errors import BackupDamaged, BackupError
 from pytikv.backup.markers import MARKER_PREFIX
 from pytikv.backup.spans import Span
 from pytikv.errors import format_key
@@ -182,6 +183,15 @@ def _name(stem: str, sha256: str, *, is_encrypted: bool) -> str:
 def stem_of(name: str) -> str:
     """Return the name of a part without its hash."""
     return name.rpartition("-")[0]
+
+
+@contextlib.contextmanager
+def as_damage(where: str) -> Iterator[None]:
+    """Raise BackupDamaged if the block cannot decode the file `where`."""
+    try:
+        yield
+    except (ValueError, RecursionError) as error:
+        raise BackupDamaged(f"{where} is damaged: {error}") from None
 
 
 def unpack(name: str, data: bytes, backup_id: str, decrypt: Cipher | None = None) -> tuple[Part, Iterator[Block]]:

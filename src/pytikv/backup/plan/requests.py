@@ -61,6 +61,7 @@ class RestoreRequest:
     to: LogMoment | None = None
 
     def __post_init__(self) -> None:
+        _check_names(self.tables, self.rename)
         scope = self.scope
         if self.names and (scope.start is not None or scope.end is not None or scope.kind == "raw"):
             raise InvalidArgument("a table is restored as a whole, so give no start, end or kind with it")
@@ -72,19 +73,17 @@ class RestoreRequest:
     @property
     def names(self) -> dict[str, str]:
         """The name that each table gets. Empty if a range is restored."""
-        return _new_names(self.tables, self.rename)
+        return {name: name for name in self.tables or ()} | dict(self.rename or {})
 
 
-def _new_names(tables: Sequence[str] | None, rename: Mapping[str, str] | None) -> dict[str, str]:
-    """Return the name that each table gets. Raises WrongType and InvalidArgument."""
+def _check_names(tables: Sequence[str] | None, rename: Mapping[str, str] | None) -> None:
+    """Raise WrongType or InvalidArgument unless the tables can get these names."""
     if tables is not None and (not isinstance(tables, (list, tuple)) or not all(isinstance(t, str) for t in tables)):
         raise WrongType(f"tables must be a list of names, such as ['user'], not {tables!r}")
     if rename is not None and (not isinstance(rename, Mapping) or not all(isinstance(n, str) for n in rename.values())):
         raise WrongType(f"rename must map names to new names, not {rename!r}")
     if tables is not None and not tables:
         raise InvalidArgument("tables is empty: name a table, or leave the argument out to restore everything")
-    names = {name: name for name in tables or ()}
     for name in rename or ():
-        if name not in names:
+        if name not in (tables or ()):
             raise InvalidArgument(f"rename has {name!r}, which is not among the tables to restore: add it to tables")
-    return names | dict(rename or {})

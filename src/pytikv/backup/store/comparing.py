@@ -7,7 +7,6 @@ import itertools
 import time
 from collections.abc import Iterable, Iterator, Sequence
 from functools import partial
-from typing import NamedTuple
 
 from pytikv.backup.errors import BackupError, RangeChanged
 from pytikv.backup.format.parts import BLOCK_PAIRS, Block
@@ -23,17 +22,14 @@ from pytikv.errors import format_key
 from pytikv.types import KeyRange, Timestamp
 
 
-class Sides(NamedTuple):
-    """The readers of a source and of its copy, and what both should have."""
-
-    source: Reader
-    copy: Reader
-    spans: Sequence[Span]
-
-
 @contextlib.contextmanager
-def both_sides(source: Store, copy: Store, keys: KeyRange, kind: Kind | None, job: Job) -> Iterator[Sides]:
-    """Read a copy as it is now. If it follows, read the source at the copy's position, and otherwise now too."""
+def both_sides(
+    source: Store, copy: Store, keys: KeyRange, kind: Kind | None, job: Job
+) -> Iterator[tuple[Reader, Reader]]:
+    """Yield the readers of a source and of its copy. That of the source has the spans to compare.
+
+    The copy is read as it is now. If it follows, the source is read at the copy's position, and otherwise now too.
+    """
     spans = copy.spans_to_write(source.spans_to_read(kind, keys), source.has_data)
     with reading(copy, spans, "verify", None, job) as ours:
         position = None
@@ -48,7 +44,7 @@ def both_sides(source: Store, copy: Store, keys: KeyRange, kind: Kind | None, jo
             spans = list(filter(None, map(followed.overlap, spans)))
         with reading(source, spans, "verify", position, job) as theirs:
             job.report.ts = theirs.ts
-            yield Sides(theirs, ours, spans)
+            yield theirs, ours
 
 
 def _entries(block: Block) -> Iterator[tuple[bytes, tuple[bytes, int]]]:

@@ -36,6 +36,7 @@ class Reader:
     """Reads `spans` of a store, transactional spans as of `ts`. Threads may share a reader."""
 
     def __init__(self, store: Store, spans: Sequence[Span], ts: Timestamp | None, job: Job) -> None:
+        self.spans = spans
         self.ts = ts
         self._views = {span.kind: store.view(span.kind, ts) for span in spans}
         self._large = threading.Lock()

@@ -205,15 +205,11 @@ class Store:
     def _family_has(self, cf: str, span: Span) -> bool:
         return edge_key(self.raw.with_options(cf=cf), span) is not None
 
-    def first_key(self, span: Span) -> bytes | None:
-        """Return the first key in `span` now, or None if there is none."""
-        return edge_key(self.view(span.kind), span)
-
     def first_data(self, spans: Iterable[Span], ignored: Sequence[Span] = ()) -> tuple[Span, bytes] | None:
         """Return the first of `spans` that has a key now, and that key. Reserved and `ignored` keys do not count."""
         for span in spans:
             for rest in span.without([*RESERVED, *ignored]):
-                if (key := self.first_key(rest)) is not None:
+                if (key := edge_key(self.view(rest.kind), rest)) is not None:
                     return span, key
         return None
 

@@ -61,7 +61,7 @@ _ADVICE: Final[tuple[tuple[type[BaseException], str], ...]] = (
 class Writer:
     """One run of a restore or a copy. Threads may share `write`.
 
-    It carries out `entry`, and changes nothing before `begin`. The end of the `with` block checks the whole range. Then
+    It carries out `entry`, and changes nothing before `begin`. The end of `finishing` checks the whole range. Then
     it removes the marker, or gives it its first position if a follower goes on. Raises BackupError.
     """
 
@@ -85,19 +85,16 @@ class Writer:
         if not entry.continues:
             self.marker = replace(entry.marker, began=time.time(), txn_digest=0, raw_digest=0)
 
-    def __enter__(self) -> Writer:
-        return self
-
-    def __exit__(self, kind: object, error: BaseException | None, traceback: object) -> None:
+    @contextlib.contextmanager
+    def finishing(self) -> Iterator[None]:
+        """Finish the run after the block, or leave it so that it can be continued if anything fails."""
         try:
-            if error is None:
-                self._finish()
-        except BaseException as late:
-            error = late
-            raise
-        finally:
-            if error is not None and self._has_begun:
+            yield
+            self._finish()
+        except BaseException as error:
+            if self._has_begun:
                 self._stop(error)
+            raise
 
     def refuse_expiry(self, blocks: Iterable[Block]) -> None:
         """Raise BackupError if the store has no TTL and a key of these blocks expires. With TTL, no block is read."""
