@@ -7,13 +7,13 @@ import yaml
 from typer.testing import CliRunner
 
 from pytikv.backup import backup
-from pytikv.tools.cli.app import app
+from tests.support.command_line import app_for
 from tests.support.paths import ROOT
 
 
 def command(*words, code=0, **options):
     """Run `pytikv` in this process, and check its exit code."""
-    done = CliRunner().invoke(app, list(map(str, words)), catch_exceptions=False, **options)
+    done = CliRunner().invoke(app_for(words[0]), list(map(str, words)), catch_exceptions=False, **options)
     assert done.exit_code == code, done.output
     return done
 

@@ -9,13 +9,13 @@ import pytest
 from typer.testing import CliRunner
 
 import pytikv
-from pytikv.tools.cli.app import app
 from pytikv.tools.cli.backup import runs as commands
+from tests.support.command_line import app_for
 from tests.support.older_tikv import OWN_REGIONS
 
 
 def run(*words, env=None):
-    return CliRunner().invoke(app, list(map(str, words)), env=env, catch_exceptions=False)
+    return CliRunner().invoke(app_for(words[0]), list(map(str, words)), env=env, catch_exceptions=False)
 
 
 @pytest.mark.needs(OWN_REGIONS)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import dataclasses
+import functools
 import json
 from collections.abc import Callable
 from pathlib import Path
@@ -11,7 +12,10 @@ from typing import Any
 import pytest
 from typer.testing import CliRunner
 
-from pytikv.tools.cli.app import app
+from pytikv.tools.cli.commands import make_app
+
+app_for = functools.cache(make_app)
+"""The application that `main` would make for a first word. Typer converts all its commands again for each run."""
 
 
 @dataclasses.dataclass
@@ -45,7 +49,7 @@ def run(url: str) -> Run:
 
     def run(*words: str, stdin: str | bytes = b"", env: dict[str, str] | None = None) -> Done:
         result = CliRunner().invoke(
-            app, list(words), input=stdin, env={"PYTIKV_URL": url, "COLUMNS": "200"} | (env or {})
+            app_for(*words[:1]), list(words), input=stdin, env={"PYTIKV_URL": url, "COLUMNS": "200"} | (env or {})
         )
         if result.exception is not None and not isinstance(result.exception, SystemExit):
             raise result.exception
