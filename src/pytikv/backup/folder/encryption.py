@@ -69,6 +69,8 @@ class Identity:
         is_key = _SECRET in text.upper() or "PRIVATE KEY" in text
         try:
             self._keys = _secret_keys(text.encode() if is_key else _read(text))
+        except OSError as error:
+            raise InvalidArgument(f"cannot read the identity file {text!r}: {error.strerror}") from None
         except (ValueError, _pyrage().IdentityError):
             raise InvalidArgument(
                 f"{'the identity' if is_key else text} is neither an age identity ({_SECRET}1...) "
@@ -85,11 +87,8 @@ class Identity:
 
 
 def _read(path: str) -> bytes:
-    try:
-        with Path(os.path.expanduser(path)).open("rb") as file:
-            return file.read(_MAX_IDENTITY_BYTES)
-    except OSError as error:
-        raise InvalidArgument(f"cannot read the identity file {path!r}: {error.strerror}") from None
+    with Path(os.path.expanduser(path)).open("rb") as file:
+        return file.read(_MAX_IDENTITY_BYTES)
 
 
 def _secret_keys(data: bytes) -> list[Any]:
