@@ -127,3 +127,29 @@ def keyspaces(new_place):
 def in_family(url, cf):
     """Return a URL with a column family. Only the URLs of some stores have options already."""
     return f"{url}{'&' if '?' in url else '?'}cf={cf}"
+
+
+class Clock:
+    """Stands in for the module `time`. It moves only by `sleep`."""
+
+    def __init__(self, monkeypatch):
+        self._monkeypatch = monkeypatch
+        self.now = 0.0
+
+    def install(self, *modules, at=0.0):
+        self.now = at
+        for module in modules:
+            self._monkeypatch.setattr(module, "time", self)
+
+    def time(self):
+        return self.now
+
+    monotonic = time
+
+    def sleep(self, seconds):
+        self.now += seconds
+
+
+@pytest.fixture
+def clock(monkeypatch):
+    return Clock(monkeypatch)
