@@ -20,6 +20,7 @@ from pytikv import (
 )
 from pytikv.client.regions.errors import TABLE
 from pytikv.client.resilience.admission import StillQueued
+from pytikv.client.resilience.guard import Refused
 from pytikv.proto import errorpb_pb2 as errorpb
 from pytikv.types import Store
 from pytikv.wire.errors import ConnectFailed, ConnectionLost, MessageTooLarge, RpcError, Status
@@ -817,3 +818,41 @@ def test_a_request_stays_in_the_queue_of_the_client_until_its_deadline(model, kv
     with pytest.raises(StillQueued):
         kv.with_options(timeout=10.0).get(b"k")
     assert len(model.calls) == 10 / waited_s
+
+
+def test_a_read_that_the_limits_of_the_client_refuse_goes_to_another_replica_if_it_may(model, kv) -> None:
+    model.fault = lambda address, name, request: Refused(Overloaded("full")) if address.startswith("store1") else None
+    with pytest.raises(Overloaded, match="full"):
+        kv.get(b"k")
+    assert kv.with_options(replica_read="prefer_leader").get(b"k") is None
+    assert (len(model.calls), model.rt.slept) == (3, [])
+
+
+@pytest.mark.parametrize(
+    ("trouble", "reason", "seconds"),
+    [
+        ("silent", "health check", 5),
+        ("leader", "another leader", 5),
+        ("address", "another leader", 5),
+        ("pd", "health", 15),
+    ],
+)
+def test_a_late_store_is_waited_for_while_it_lives_and_may_lead(model, trouble, reason, seconds) -> None:
+    async def shows_life(way, until):
+        if trouble == "address":
+            model.cluster.stores.put(Store(1, "store1:9"))
+        return trouble != "silent" and until < began + 15
+
+    async def fail(*arguments):
+        raise ConnectionFailed("PD is down")
+
+    kv, began = model.client(rpc_timeout=5.0), model.rt.now()
+    kv.get(b"k")
+    model.shows_life = shows_life
+    if trouble == "leader":
+        model.regions[0].leader = 2
+    elif trouble == "pd":
+        model.get_region = fail
+    region = model.cluster.regions.locate(b"k", began)
+    assert reason in str(model.rt.run(kv.core._backend._sender._watch(region, region.leader.store)))
+    assert model.rt.now() - began == seconds

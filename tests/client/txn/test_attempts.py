@@ -13,6 +13,7 @@ import pytikv
 from pytikv.client.txn.attempts import CAP_S, Attempts, falls_through, may_retry
 from pytikv.errors import Outcome
 from pytikv.settings.client_config import ClientConfig
+from tests.support.txn_world import simulated
 
 
 class Clock:
@@ -398,3 +399,12 @@ def test_a_commit_in_code_that_cannot_be_read_is_not_retried():
     assert not tries.commit_failed(pytikv.WriteConflict("x"), None, None)
     assert not tries.begin()
     assert not falls_through(attempts.__code__, -1)
+
+
+@simulated
+async def test_an_asyncio_client_does_not_retry_wrong_arguments(node):
+    async with await pytikv.AsyncTransactionClient._open(node.rt, "embedded://:memory:", {}) as db:
+        with pytest.raises(pytikv.WrongType, match="needs an async function"):
+            await db.run(7)
+        with pytest.raises(pytikv.InvalidArgument, match="future"):
+            await anext(db.attempts(start_ts=2**63))

@@ -4,8 +4,11 @@ from __future__ import annotations
 
 import subprocess
 import sys
+from types import SimpleNamespace
 
 import pytikv
+from pytikv.client.txn import background
+from pytikv.settings.url import Target
 
 PROGRAM = """
 import sys
@@ -41,3 +44,28 @@ def test_the_exit_releases_the_locks_of_a_block_that_it_ended(clean_tikv_server)
 
 def test_the_exit_does_not_wait_for_work_that_hangs(clean_tikv_server) -> None:
     exit_with_a_lock(clean_tikv_server.url, delay_s=3600, limit_s=0.1)
+
+
+def test_the_exit_waits_only_for_blocking_clients_of_a_cluster(monkeypatch):
+    def connection(rt, scheme, shared):
+        return SimpleNamespace(rt=rt, place=Target(scheme), backend=SimpleNamespace(shared=shared))
+
+    def unanswered(name):
+        async def job():
+            done.append(name)
+
+        work = background.Background(db._rt, 1)
+        work.unanswered[name] = job, name
+        return {background.Background: work}
+
+    done = []
+    with pytikv.TransactionClient.connect("embedded://:memory:") as db:
+        connections = [
+            connection(db._rt, "tikv", {}),
+            connection(db._rt, "embedded", unanswered("embedded")),
+            connection(object(), "tikv", unanswered("asyncio")),
+            connection(db._rt, "tikv", unanswered("blocking")),
+        ]
+        monkeypatch.setattr(background, "open_connections", lambda: connections)
+        background._drain_at_exit()
+        assert done == ["blocking"]

@@ -6,8 +6,10 @@ from typing import Any
 
 import pytest
 
+from pytikv.client.connections.shared_loads import SharedLoads
 from pytikv.client.txn.background import Background
 from pytikv.client.txn.locks.decisions import LITE_BELOW_KEYS
+from pytikv.client.txn.locks.joint_resolve import JointResolve
 from pytikv.client.txn.locks.removal import TOGETHER
 from pytikv.client.txn.writes.prewrite import settle_locks
 from pytikv.errors import ConnectionFailed, KeyLocked, Outcome, ServerError
@@ -659,3 +661,21 @@ def test_only_a_writer_removes_other_pessimistic_locks_and_does_so_later(world: 
         assert list(store.locks) == ([] if who == "writer" else [b"b"])
 
     world.run(body())
+
+
+def test_callers_that_come_during_a_joint_request_share_the_next_one(world: Any, store: Any) -> None:
+    rt, sent = store.rt, []
+    began = rt.now()
+
+    async def send(region: Any, request: Any, call: Any) -> None:
+        sent.append((round(rt.now() - began), [info.txn for info in request.txn_infos]))
+        await rt.sleep(3)
+
+    joint = JointResolve(rt, SharedLoads(rt, "test"), send)
+
+    async def come(second: int) -> None:
+        await rt.sleep(second)
+        await joint.resolve("region", {second: 0}, store.call())
+
+    world.run(rt.gather(*map(come, (0, 1, 2, 4, 10))))
+    assert sent == [(0, [0]), (3, [1, 2]), (6, [4]), (10, [10])]

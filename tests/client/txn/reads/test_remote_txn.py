@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -15,6 +16,7 @@ from pytikv.client.regions.stores import StoreCache
 from pytikv.client.requests.by_region import Piece
 from pytikv.client.requests.cluster import Cluster
 from pytikv.client.requests.sender import RegionStale
+from pytikv.client.resilience.admission import StillQueued
 from pytikv.client.resilience.guard import Refused
 from pytikv.client.txn.backend import DEFAULT_CONTEXT, GcState, RequestContext
 from pytikv.client.txn.options import ReadOptions
@@ -844,3 +846,35 @@ def test_the_outcome_of_a_request_to_a_store_that_keeps_failing(make, failure, r
     ((_, error),) = model.rt.run(backend.send_to_all_stores(rpcs.UNSAFE_DESTROY_RANGE, request, backend.call()))
     assert (type(error), error.outcome) == (kind, outcome)
     assert model.calls[0][2].context.max_execution_duration_ms == 1000
+
+
+def test_a_pd_without_etcd_has_no_tidb() -> None:
+    def refuse(request: Any) -> None:
+        raise UnsupportedByServer("no etcd")
+
+    pd: Any = Pd()
+    pd.Range = refuse
+    assert run(PdGc(pd, NULL_KEYSPACE_ID).advance_txn_safe_point(140, 9.0)) == GcState(140, 50)
+
+
+@pytest.mark.parametrize("obstacle", [None, "doubted store", "own stream", ConnectionFailed("x"), StillQueued("x")])
+def test_a_request_is_posted_only_on_a_shared_stream_to_a_healthy_store(make, obstacle) -> None:
+    async def channel(address: str, deadline: float) -> Any:
+        if isinstance(obstacle, Exception):
+            raise obstacle
+        return SimpleNamespace(post=post)
+
+    def post(slot: int, data: bytes, deadline: float, tell: Any) -> bool:
+        assert deadline - model.rt.now() == 2
+        assert kvrpcpb.ResolveLockRequest.FromString(data).context.max_execution_duration_ms == 2000
+        return True
+
+    model, backend = make(rpc_timeout=2.0)
+    send(model, backend)
+    model.channel, call = channel, backend.call()
+    region = model.rt.run(backend.find(b"k", call))
+    call.needs_own_stream = obstacle == "own stream"
+    if obstacle == "doubted store":
+        region.leader.store.doubt()
+    is_posted = model.rt.run(backend.post(rpcs.KV_RESOLVE_LOCK, region, RESOLVE, call, DEFAULT_CONTEXT, print))
+    assert is_posted is (obstacle is None)

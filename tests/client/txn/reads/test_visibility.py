@@ -54,3 +54,21 @@ def test_only_a_later_safe_point_restarts_the_wait_for_readers(world, store):
         assert ends == pytest.approx([-math.inf, 101, 101, 101, 104])
 
     world.run(body())
+
+
+def test_an_interrupted_refresh_does_not_prevent_the_next(world, store):
+    def interrupt(coroutine, name):
+        del store.rt.spawn
+        coroutine.close()
+        raise KeyboardInterrupt
+
+    async def body():
+        store.rt.spawn = interrupt
+        with pytest.raises(KeyboardInterrupt):
+            Visibility.of(store).allows(5)
+        await store.rt.sleep(11)
+        Visibility.of(store).allows(5)
+        await store.rt.sleep(1)
+        assert Visibility.of(store).allows(5)
+
+    world.run(body())

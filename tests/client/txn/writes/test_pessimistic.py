@@ -955,3 +955,13 @@ async def test_half_of_the_connections_of_a_blocking_client_may_wait_for_locks(n
     assert node.requests("KvPessimisticLock")[0].wait_timeout == 1
     places.leave(0)
     assert await wait_for_place(places, "late", rt.now(), began + 60)
+
+
+@simulated
+async def test_a_prewrite_names_only_the_fair_locks_that_were_granted(node):
+    async with node.begin(pessimistic=True, fair_locking=True) as txn:
+        await txn.put(b"a", b"1")
+        assert await txn.get_for_update(b"b", only_if_exists=True) is None
+        await txn.batch_put({b"c": b"1", b"d": b"1"})
+        assert not await txn.exists_for_update(b"e")
+    assert [one.index for one in node.requests("KvPrewrite")[0].for_update_ts_constraints] == [0, 3]

@@ -6,9 +6,11 @@ from typing import Any
 
 import pytest
 
+import pytikv
 from pytikv.client.txn.background import Background
 from pytikv.client.txn.portions import flush_portion
 from pytikv.errors import InvalidArgument, KeyExists, Outcome, TransactionAborted, WriteConflict
+from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
 from tests.support.txn_world import Fault, Store, error_of, simulated
 
 SMALL: dict[str, Any] = {"pipelined": True, "flush_keys": 4, "flush_bytes": 8}
@@ -404,3 +406,23 @@ async def test_a_lost_flush_has_applied_nothing_and_is_named_later(node):
     assert (await error_of(txn.put(b"a", b"1"))).outcome is Outcome.NOT_APPLIED
     with pytest.raises(TransactionAborted, match="the answer was lost"):
         await txn.commit()
+
+
+@pytest.mark.parametrize("fields", [{"error": {"abort": "no"}}, {"pairs": [{"error": {"abort": "no"}}]}])
+@simulated
+async def test_a_flushed_key_that_cannot_be_read_is_not_missing(node, fields):
+    async with node.begin(**EACH_KEY) as txn:
+        await txn.put(b"a", b"1")
+        node.respond("KvBufferBatchGet", kvrpcpb.BufferBatchGetResponse(**fields))
+        assert str(await error_of(txn.get(b"a"))) == "no"
+
+
+@simulated
+async def test_a_flush_names_the_entry_that_is_too_large(node):
+    def refuse():
+        raise InvalidArgument("raft entry is too large")
+
+    node.faults = [Fault("KvFlush", refuse)]
+    with pytest.raises(pytikv.TransactionTooLarge, match="b'a' and its value"):
+        async with node.begin(**EACH_KEY) as txn:
+            await txn.put(b"a", b"1")

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 from collections.abc import Iterator
 from typing import Any
 
@@ -11,7 +12,9 @@ import pytest
 import pytikv
 from pytikv.client.txn.background import Background
 from pytikv.client.txn.writes.secondaries import Post
+from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
 from pytikv.server.engine.interface import CF_LOCK
+from tests.support.txn_world import Fault, simulated
 from tests.support.waiting import until
 
 KEYS = [b"a", b"m", b"z"]
@@ -172,3 +175,37 @@ def test_a_call_with_several_transactions_does_not_wait_for_its_own_locks(new_pl
     with place.connect() as db:
         db._rt.run(job())
         assert db.snapshot().batch_get(KEYS) == dict.fromkeys(KEYS, b"value")
+
+
+@pytest.mark.parametrize(
+    ("response", "is_repeated"),
+    [({}, False), ({"commit_version": 7}, False), ({"error": {"abort": "x"}}, True), ({"region_error": {}}, True)],
+)
+@simulated
+async def test_a_commit_that_nobody_waits_for_is_repeated_only_after_a_refusal(node, response, is_repeated):
+    async def post(*arguments):
+        tell = arguments[-1]
+        tell(kvrpcpb.CommitResponse(**response).SerializeToString())
+        return True
+
+    node.shared[Post] = post
+    async with node.begin(one_pc=False) as txn:
+        await txn.put(b"a", b"1")
+    await Background.of(node).drain(node.rt.now() + 1)
+    assert node.names().count("KvCommit") == is_repeated
+
+
+@pytest.mark.parametrize("fails", [False, True])
+@simulated
+async def test_a_client_that_closes_during_a_commit_leaves_its_locks_to_readers(node, caplog, fails):
+    def refuse(job):
+        raise pytikv.ClientClosed("closed")
+
+    caplog.set_level("INFO", "pytikv")
+    Background.of(node).start = refuse
+    node.faults = [Fault("KvPrewrite", "fail")] if fails else []
+    with contextlib.suppress(pytikv.ConnectionFailed):
+        async with node.begin(one_pc=False) as txn:
+            await txn.put(b"a", b"1")
+    assert (txn.commit_ts is None) is fails
+    assert caplog.messages == [f"the client is closed: readers resolve the locks of transaction {int(txn.start_ts)}"]

@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+import concurrent.futures
 import gc
 from typing import Any
 
 import pytest
 
 import pytikv
+from pytikv.client.txn.lifecycle import OPEN, Lifecycle
 from pytikv.errors import (
     InvalidArgument,
     KeyExists,
@@ -450,3 +452,41 @@ async def test_a_limited_scan_asks_for_one_more_pair_for_each_own_deletion(node,
         await txn.batch_delete(deleted)
         assert [key async for key, _ in txn.scan(limit=limit)] == keys[len(deleted) : asked]
     assert node.requests("KvScan")[0].limit == asked
+
+
+def test_a_turn_is_passed_on_by_waiters_that_give_up():
+    life = Lifecycle(OPEN)
+    cancelled, left, too_late, patient = turns = [concurrent.futures.Future() for _ in range(4)]
+    life.enter()
+    for turn in turns:
+        life.join(turn)
+    cancelled.cancel()
+    life.give_up(left)
+    life.leave()
+    life.give_up(cancelled)
+    assert (left.done(), too_late.done(), patient.done()) == (False, True, False)
+    life.give_up(too_late)
+    assert patient.done()
+    with pytest.raises(pytikv.InvalidArgument, match="still running"):
+        life.enter()
+
+
+def test_a_transaction_has_no_start_ts_before_it_begins(node):
+    with pytest.raises(pytikv.InvalidArgument, match="has not begun"):
+        _ = node.begin().start_ts
+
+
+@simulated
+async def test_a_commit_that_is_interrupted_before_its_first_request_releases_its_locks_later(node):
+    def interrupt():
+        del node.call
+        raise KeyboardInterrupt
+
+    txn = await node.begin(pessimistic=True)
+    await txn.put(b"a", b"1")
+    node.call = interrupt
+    with pytest.raises(KeyboardInterrupt):
+        await txn.commit()
+    assert node.store.locks() == 1
+    await node.rt.sleep(1)
+    assert node.store.locks() == 0
