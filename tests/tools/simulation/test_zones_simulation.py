@@ -9,7 +9,8 @@ import pytest
 from pytikv.client.connections.rpcs import Rpc
 from pytikv.client.requests.failures import FailureHandler
 from pytikv.errors import ConnectionFailed
-from pytikv.tools.simulation.zones_simulation import run_zones_raw, run_zones_txn
+from pytikv.tools.simulation.raw_simulation import RawOptions
+from pytikv.tools.simulation.zones_simulation import _ZonesRaw, run_zones_raw, run_zones_txn
 from tests.support.recording_sink import recorder
 
 __all__ = ["recorder"]
@@ -19,6 +20,19 @@ def test_a_run_passes_and_replays_exactly():
     first, second = run_zones_raw(0), run_zones_raw(0)
     assert first.ok, first.describe()
     assert first.digest == second.digest
+
+
+@pytest.mark.parametrize(("is_healed_meanwhile", "paused"), [(False, 1), (True, 0)])
+def test_a_forwarder_freezes_in_later_storms_too(is_healed_meanwhile, paused):
+    run = _ZonesRaw(0, RawOptions())
+    with run.world as world:
+        here, *servers = map(world.process, ("main", "pd", *run.cluster.stores))
+        run.nemesis.heal()
+        run.nemesis._freeze_forwarder(here)
+        if is_healed_meanwhile:
+            run.nemesis.heal()
+        world.run(here.sleep(2.0))
+        assert sum(server.paused for server in servers) == paused
 
 
 @pytest.mark.long

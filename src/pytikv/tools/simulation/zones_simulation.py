@@ -82,6 +82,7 @@ class _ZonesNemesis(ClusterNemesis):
         """Leave the clients one store as their forwarder. Then pause it, and let the other links return."""
         forwarder, *others = self.rng.sample(self._stores, len(self._stores))
         frozen_s = self.rng.uniform(*_FROZEN_S)
+        self._is_healed = False
 
         def freeze() -> None:
             self.world.network.heal()
