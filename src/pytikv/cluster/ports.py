@@ -60,13 +60,12 @@ def place(members: Sequence[Member], reserved: set[int]) -> list[str]:
 
     Port 0 means any port.
     """
-    old = [port for member in members for port in member.ports]
-    new = choose_ports([port or None for port in old], reserved)
+    chosen = iter(choose_ports([port or None for member in members for port in member.ports], reserved))
     notes = []
-    for index, member in enumerate(members):
-        pair = new[2 * index : 2 * index + 2]
-        member.address, member.second = (f"127.0.0.1:{port}" for port in pair)
-        for before, after in zip(old[2 * index : 2 * index + 2], pair, strict=True):
+    for member in members:
+        pair = next(chosen), next(chosen)
+        for before, after in zip(member.ports, pair, strict=True):
             if before not in (0, after):
                 notes.append(f"port {before} is taken; {member.name} uses {after}")
+        member.address, member.second = (f"127.0.0.1:{port}" for port in pair)
     return notes

@@ -76,8 +76,8 @@ def find_cycles(graph: Graph) -> list[Finding]:
     """Return the anomalies of a graph. There are none if the history is serializable in real time."""
     found: list[Finding] = []
     if _has_forbidden(graph):
+        found += _Search(graph, frozenset({WW})).through(WW, Anomaly.G0)
         plain = _Search(graph, _FLOW)
-        found += plain.through(WW, Anomaly.G0, kinds={WW})
         found += plain.through(WR, Anomaly.G1C)
         found += plain.skews(Anomaly.G_SINGLE, Anomaly.G_NONADJACENT)
         timed = _Search(graph, _FLOW | {RT})
@@ -104,11 +104,10 @@ class _Search:
         self._graph = graph
         self._kinds = kinds
 
-    def through(self, need: str, anomaly: Anomaly, *, kinds: set[str] | None = None) -> Iterator[Finding]:
-        """Find cycles over `kinds` that contain an edge of kind `need`."""
-        allowed = frozenset(kinds or self._kinds)
-        for inside in self._components(allowed):
-            cycles = (self._close(edge, allowed, inside) for edge in self._edges(inside, need))
+    def through(self, need: str, anomaly: Anomaly) -> Iterator[Finding]:
+        """Find cycles that contain an edge of kind `need`."""
+        for inside in self._components(self._kinds):
+            cycles = (self._close(edge, self._kinds, inside) for edge in self._edges(inside, need))
             yield from self._shortest(anomaly, cycles)
 
     def skews(self, single: Anomaly, several: Anomaly, *, need: str | None = None) -> Iterator[Finding]:

@@ -147,8 +147,6 @@ def _major(version: str) -> int | None:
 
 def clocks(found: Sequence[ev.ClockSample]) -> list[Finding]:
     """Compare this machine's clock with PD's, using the sample with the shortest round trip."""
-    if not found:
-        return []
     best = min(found, key=lambda one: one.after_ms - one.before_ms)
     round_trip_ms = best.after_ms - best.before_ms
     # PD's time was read at some point of the round trip, and advances in steps of up to 50 ms.

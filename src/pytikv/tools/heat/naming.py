@@ -7,6 +7,7 @@ repeated for tables that appear later, but rarely enough to take only a hundredt
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import itertools
 import time
 from collections import Counter
@@ -105,10 +106,8 @@ def _user_keys(codec: api.KeyCodec, spans: Sequence[Span]) -> list[bytes]:
     """Return those borders of the spans that are keys of a keyspace."""
     keys = []
     for border in (border for span in spans for border in span.borders):
-        try:
+        with contextlib.suppress(ValueError):
             keys.append(codec.decode_key(memcomparable.decode(border)[0]))
-        except ValueError:
-            continue
     return keys
 
 

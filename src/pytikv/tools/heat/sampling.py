@@ -44,7 +44,6 @@ async def sample(get: Get, ranges: Sequence[tuple[bytes, bytes]], heartbeat_s: f
     borders: list[bytes] = []
     spans: list[Span] = []
     with_buckets: list[Span] = []
-    regions = 0
     try:
         async for start, end, region in _regions(get, ranges):
             written, read = _rate(region["written_bytes"], heartbeat_s), _rate(region["read_bytes"], heartbeat_s)
@@ -52,7 +51,7 @@ async def sample(get: Get, ranges: Sequence[tuple[bytes, bytes]], heartbeat_s: f
             span = Span(start, end, written, read, written, read, 1, int(region["id"]), store_id)
             (with_buckets if region.get("buckets") else spans).append(repeats.fresh(span))
             borders += (start, end)
-            regions += 1
+        regions = len(spans) + len(with_buckets)
         hot = await _hot_buckets(get, with_buckets)
         for span in with_buckets:
             spans += _by_buckets(span, hot.get(str(span.region_id), ()))

@@ -94,19 +94,15 @@ class _Disk(MemoryLog):
         self.sync()
 
     def sync(self) -> None:
-        self._durable = self.hard_state, self.saved_snapshot, self.base, list(self.log)
+        self.durable = self.hard_state, self.saved_snapshot, self.base, list(self.log)
 
     def crash(self, rng: random.Random) -> None:
         """Return to the synced state, with some of the later writes."""
         written = self.log, self.base
-        self.hard_state, self.saved_snapshot, self.base, self.log = self._durable
+        self.hard_state, self.saved_snapshot, self.base, self.log = self.durable
         if written[1] == self.base and written[0][: len(self.log)] == self.log:
             self.log = written[0][: rng.randint(len(self.log), len(written[0]))]
         self.sync()
-
-    def has_durably(self, index: int, term: int) -> bool:
-        _, _, (base, _), log = self._durable
-        return index <= base or (index - base <= len(log) and log[index - base - 1].term == term)
 
 
 class _Member:
@@ -125,7 +121,8 @@ class _Member:
         self.node = RaftNode(self.id, self.disk, self.run.settings, self.run.rng.randrange, applied=self.applied)
 
     def has_durably(self, index: int, term: int) -> bool:
-        return self.disk.has_durably(index, term)
+        _, _, (base, _), log = self.disk.durable
+        return index <= base or (index - base <= len(log) and log[index - base - 1].term == term)
 
     def crash(self) -> None:
         """Lose unsynced data, and apply entries again from the last snapshot."""
