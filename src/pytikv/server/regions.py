@@ -260,8 +260,8 @@ class RegionTable:
         """
         with self._splitting:
             self.splits_tried += 1
-            if self._by_id.get(region.id) is not region:
-                current = self._by_id.get(region.id)
+            current = self._by_id.get(region.id)
+            if current is not region:
                 raise RegionError(self._epoch_not_match(current or region, region.version))
             keys = split_borders(region, keys)
             parts = split_parts(region.meta, keys, pd.ask_batch_split(region.meta, len(keys)))

@@ -171,7 +171,7 @@ class Server(StoreHost[ServeConfig]):
 
     async def _send_heartbeat(self, pd: PdServer, store: Store) -> None:
         try:
-            pd.store_heartbeat(await self.rt.run_blocking(store_stats, store))
+            pd.stores.heartbeat(await self.rt.run_blocking(store_stats, store))
             self.metrics.heartbeats += 1
         except (TikvError, OSError) as error:
             # The disk may be full, for example. The next report may succeed.

@@ -51,20 +51,20 @@ def status_handler(
     return handle
 
 
-def _size(number: int) -> str:
-    for unit, factor in (("GiB", 1 << 30), ("MiB", 1 << 20), ("KiB", 1 << 10)):
-        if number % factor == 0 and number:
-            return f"{number // factor}{unit}"
-    return f"{number}B"
+def _size(size_bytes: int) -> str:
+    return _with_unit(size_bytes, "B", {"GiB": 1 << 30, "MiB": 1 << 20, "KiB": 1 << 10})
 
 
 def _duration(seconds: float) -> str:
-    """Format a duration like TiKV: a whole number of the largest possible unit."""
-    ms = round(seconds * 1000)
-    for unit, factor in (("h", 3_600_000), ("m", 60_000), ("s", 1000)):
-        if ms % factor == 0 and ms:
-            return f"{ms // factor}{unit}"
-    return f"{ms}ms"
+    return _with_unit(round(seconds * 1000), "ms", {"h": 3_600_000, "m": 60_000, "s": 1000})
+
+
+def _with_unit(number: int, unit: str, larger: dict[str, int]) -> str:
+    """Format a number of `unit` like TiKV: as a whole number of the largest possible unit."""
+    for name, factor in larger.items():
+        if number % factor == 0 and number:
+            return f"{number // factor}{name}"
+    return f"{number}{unit}"
 
 
 def shown_config(

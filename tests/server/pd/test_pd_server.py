@@ -112,8 +112,8 @@ def test_stores():
     assert [store.meta.id for store in pd.stores.all()] == [1, 5]
     assert pd.stores.get(1).meta.node_state == metapb.Serving
     with pytest.raises(PdError, match="not found"):
-        pd.store_heartbeat(pdpb.StoreStats(store_id=8))
-    pd.store_heartbeat(pdpb.StoreStats(store_id=1, capacity=7))
+        pd.stores.heartbeat(pdpb.StoreStats(store_id=8))
+    pd.stores.heartbeat(pdpb.StoreStats(store_id=1, capacity=7))
     assert pd.stores.get(1).stats.capacity == 7
     pd.put_store(metapb.Store(id=1, address="127.0.0.1:30001"))
     assert pd.stores.get(1).stats.capacity == 7
@@ -127,7 +127,7 @@ def test_a_tombstone_is_final():
     with pytest.raises(PdError, match="tombstone"):
         pd.put_store(metapb.Store(id=4, address="y:1"))
     with pytest.raises(PdError, match="tombstone"):
-        pd.store_heartbeat(pdpb.StoreStats(store_id=4))
+        pd.stores.heartbeat(pdpb.StoreStats(store_id=4))
     pd.put_store(metapb.Store(id=6, address="x:1"))
     assert [store.meta.id for store in pd.stores.all(exclude_tombstones=True)] == [6]
     assert [store.meta.id for store in pd.stores.all()] == [4, 6]

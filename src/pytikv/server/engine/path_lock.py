@@ -51,8 +51,6 @@ class PathLock:
         file_path = os.path.join(self._real_path, _FILE_NAME)
         try:
             fd = os.open(file_path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
-        except NotADirectoryError:
-            raise StorageError(f"{path} is a file, not a directory") from None
         except OSError as error:
             raise StorageError(f"cannot write in {path}: {_reason(error)}") from error
         try:

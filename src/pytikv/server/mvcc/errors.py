@@ -107,10 +107,6 @@ class KeyIsLocked(_Struct):
     def key_error(self) -> kvrpcpb.KeyError:
         return kvrpcpb.KeyError(locked=self.lock_info)
 
-    def _inner(self) -> str:
-        info = self.lock_info
-        return f"KeyIsLocked(primary_lock: {_bytes(info.primary_lock)} lock_version: {info.lock_version})"
-
 
 class WriteConflictError(_Struct):
     """Another transaction has written the key since, or this transaction was rolled back there."""
@@ -287,9 +283,5 @@ class LockIfExistsFailedError(_Struct):
     key: bytes
 
 
-class GenerationOutOfOrderError(_Struct):
+class GenerationOutOfOrderError(MvccError):
     """A flush older than the last one of the same key. The server ignores the mutation; no client sees this error."""
-
-    _message = "generation {generation} is older than {lock_generation}"
-    generation: int
-    lock_generation: int

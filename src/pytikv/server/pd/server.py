@@ -178,10 +178,6 @@ class PdServer:
         """Register a store, or update its addresses, labels and version. Writes to disk. Raises PdError."""
         self.stores.put(store)
 
-    def store_heartbeat(self, stats: pdpb.StoreStats) -> None:
-        """Record a store's statistics. Raises PdError if the store is unknown or a tombstone."""
-        self.stores.heartbeat(stats)
-
     def take_report(self, request: pdpb.RegionHeartbeatRequest) -> None:
         """Apply a leader's report from the network. Writes to disk, unsynced, if the region has changed."""
         self.region_heartbeats[request.leader.store_id] += 1

@@ -37,7 +37,7 @@ def add_store_routes(maker: RouteMaker, pd: PdServer, coordinator: Coordinator) 
 
     @maker.unary("pdpb.PD/StoreHeartbeat", writes=True)
     def store_heartbeat(request: pdpb.StoreHeartbeatRequest) -> pdpb.StoreHeartbeatResponse:
-        pd.store_heartbeat(request.stats)
+        pd.stores.heartbeat(request.stats)
         state = pd.stores.get(request.stats.store_id).meta.node_state
         return pdpb.StoreHeartbeatResponse(cluster_version=VERSION, state=state)
 

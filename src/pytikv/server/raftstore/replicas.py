@@ -49,7 +49,7 @@ class Replicas:
             complete_install(self._engine, log)
             if log.region.peers and meta is None and not log.is_removed:
                 # Earlier versions removed replicas in two steps, and a crash has prevented the second step.
-                self._forget(log)
+                self._destroy(log, WriteBatch())
             if log.is_removed:
                 self._removed[log.region_id] = log.region.region_epoch.conf_ver
             elif meta is None:
@@ -134,11 +134,10 @@ class Replicas:
             region.region_epoch.conf_ver = max(region.region_epoch.conf_ver, without.conf_ver - 1)
         # The write may fail, and messages still arrive while the store stops.
         self._removed[peer.region_id] = region.region_epoch.conf_ver
-        peer.log.destroy(batch)
-        self._engine.write(batch)
+        self._destroy(peer.log, batch)
 
-    def _forget(self, log: PeerLog) -> None:
-        batch = WriteBatch()
+    def _destroy(self, log: PeerLog, batch: WriteBatch) -> None:
+        """Delete a log together with the changes in `batch`."""
         log.destroy(batch)
         self._engine.write(batch)
 

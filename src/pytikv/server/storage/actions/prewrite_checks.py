@@ -99,7 +99,7 @@ class Prewriting:
         if lock.is_pessimistic_lock:
             self._check_own_pessimistic_lock(lock)
         elif 0 < self.generation <= lock.generation:
-            raise GenerationOutOfOrderError(self.generation, lock.generation)
+            raise GenerationOutOfOrderError(f"generation {self.generation} is older than {lock.generation}")
         elif lock.generation and mutation.should_not_exist and lock.lock_type is LockType.PUT:
             raise AlreadyExistError(wire_key(mutation.key), lock.start_ts)
         else:
