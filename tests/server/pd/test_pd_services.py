@@ -250,6 +250,15 @@ def test_safe_points(with_server):
     with_server(body)
 
 
+def test_a_barrier_that_outlasts_the_calendar_blocks_like_any_other(with_server):
+    async def body(calls):
+        await calls.pd("SetGCBarrier", pdpb.SetGCBarrierRequest(barrier_id="b", barrier_ts=5, ttl_seconds=10**12))
+        blocked = await calls.pd("AdvanceTxnSafePoint", pdpb.AdvanceTxnSafePointRequest(target=9))
+        assert blocked.blocker_description == 'GCBarrier { BarrierID: "b", BarrierTS: 5, ExpirationTime: "<nil>" }'
+
+    with_server(body)
+
+
 def test_gc_states_and_barriers(with_server):
     async def body(calls):
         barrier = await calls.pd(

@@ -153,6 +153,7 @@ def _info(barrier: Barrier, now_s: int) -> pdpb.GCBarrierInfo:
 
 def _describe(barrier: Barrier) -> str:
     end = "<nil>"
-    if barrier.expires_at_s != FOREVER_S:
+    # A later end has no date, and counts as never.
+    if barrier.expires_at_s < datetime.max.replace(tzinfo=UTC).timestamp():
         end = f"{datetime.fromtimestamp(barrier.expires_at_s, UTC):%Y-%m-%d %H:%M:%S %z} UTC"
     return f'GCBarrier {{ BarrierID: "{barrier.service_id}", BarrierTS: {barrier.ts}, ExpirationTime: "{end}" }}'

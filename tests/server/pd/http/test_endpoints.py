@@ -59,6 +59,23 @@ def create_three_regions(calls) -> None:
         pd.regions.report(RegionInfo(region, region.peers[0], approximate_size_mib=1, approximate_keys=7))
 
 
+def test_holes_and_totals_after_a_part_of_a_split_has_reported(with_server):
+    async def body(calls):
+        assert await page(calls, "regions/range-holes") == []
+        regions = calls.server.pd.regions
+        part = metapb.Region.FromString(regions.search(b"").meta.SerializeToString())
+        part.start_key, part.end_key, part.region_epoch.version = b"g", b"p", 2
+        regions.report(RegionInfo(part, part.peers[0], approximate_size_mib=3, approximate_keys=7))
+        store = str(part.peers[0].store_id)
+        assert await page(calls, "regions/range-holes") == [["", "67"], ["70", ""]]
+        assert (await page(calls, "stats/region"))["store_leader_keys"] == {store: 7}
+        status = (await page(calls, f"store/{store}"))["status"]
+        assert [status[name] for name in ("leader_count", "leader_size", "region_count", "region_size")] == [1, 3, 1, 3]
+        assert list((await page(calls, f"hotspot/regions/read?store_id=0{store}"))["as_peer"]) == [store]
+
+    with_server(body)
+
+
 def test_responses_have_the_fields_of_pd(with_server, tmp_path):
     pages = {path.stem: json.loads(path.read_text()) for path in sorted(RECORDED.glob("*.json"))}
     assert len(pages) == 17

@@ -415,6 +415,7 @@ def test_the_level_of_the_log(run):
             [
                 ('POST admin/log "error"', 200, "The log level is updated."),
                 ('POST admin/log "bogus"', 400, "log level bogus is illegal"),
+                ('POST config {"log.level": []}', 400, "log level [] is illegal"),
             ],
         )
         assert not log.isEnabledFor(logging.WARNING)

@@ -133,9 +133,9 @@ def _change(call: Call) -> str:
 
 def _set_level(level: object) -> None:
     """Change the level of this process's log until the process ends."""
-    if level not in _LEVELS:
+    if not isinstance(level, str) or level not in _LEVELS:
         raise PageError(400, f"log level {level} is illegal")
-    _log.setLevel(_LEVELS[str(level)])
+    _log.setLevel(_LEVELS[level])
 
 
 def _change_level(call: Call) -> str:

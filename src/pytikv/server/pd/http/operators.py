@@ -7,8 +7,8 @@
     POST  /pd/api/v1/regions/split   {"split_keys": ["61"]}
 
 Also `transfer-region`, `add-peer`, `add-learner`, `remove-peer` and `scatter-regions`. Regions cannot be merged. Fields
-and texts are PD's. Split keys are region borders in hex. Without a policy, `split-region` splits at the given keys, or
-in the middle if there are none. Sources: PD pkg/schedule/handler/handler.go, and responses of a real PD.
+and texts are PD's. Split keys are region borders in hex. Our stores split only at given keys, so `split-region`
+without keys has no effect. Sources: PD pkg/schedule/handler/handler.go, and responses of a real PD.
 """
 
 from __future__ import annotations
