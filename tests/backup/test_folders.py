@@ -5,6 +5,7 @@ from __future__ import annotations
 import datetime
 import errno
 import os
+import threading
 import uuid
 
 import fsspec
@@ -12,11 +13,13 @@ import pytest
 
 import pytikv
 from pytikv.backup import BackupDamaged, BackupError
+from pytikv.backup.folder.chains import Chains
 from pytikv.backup.folder.claims import Claim
 from pytikv.backup.folder.folders import Entry, Folder
 from pytikv.backup.folder.locations import path_mistake, url_mistake, without_secrets
-from pytikv.backup.format import manifests
+from pytikv.backup.format import manifests, parts
 from pytikv.backup.format.manifests import MANIFEST, Manifest
+from pytikv.backup.job import Job
 from tests.backup.test_formats import PART, PLAN
 
 
@@ -170,3 +173,41 @@ def test_a_change_right_after_the_manifest_was_written_fails_the_run(name, data,
     with pytest.raises(BackupError, match=refusal):
         claim.finish(manifests.encode(Manifest(PLAN, [PART])), [PART])
     assert set(place.files()) == left
+
+
+def test_of_two_runs_that_found_a_folder_empty_only_the_first_begins():
+    place = in_memory()
+    first, second = Claim(place), Claim(place)
+    first.begin(PLAN)
+    with pytest.raises(BackupError, match="has taken over"):
+        second.begin(manifests.label(PLAN, []))
+    starting_over = Claim(place)
+    first.finish(b"manifest", [])
+    with pytest.raises(BackupError, match="already holds a complete backup"):
+        starting_over.begin(PLAN)
+
+
+# --- chains of parts --------------------------------------------------------------------------------------------------
+
+
+@pytest.mark.parametrize(("jobs", "ahead"), [(1, 0), (2, 1), (3, 2), (9, 3)])
+def test_spare_jobs_write_up_to_three_parts_while_the_next_is_read(monkeypatch, jobs, ahead):
+    monkeypatch.setattr(parts, "PART_BYTES", 1)
+    place, writers, unwritten = in_memory(), [], []
+    together = threading.Barrier(max(ahead, 1), timeout=60)
+    ends = [b"a", b"b", b"c", b"d", b"e", b""]
+
+    def write(name, data):
+        together.wait()
+        writers.append(threading.current_thread())
+
+    def read(span):
+        for number, end in enumerate(ends):
+            unwritten.append(number - len(writers))
+            yield parts.Block(end, [], [], [])
+
+    place.write = write
+    written = Chains(place, PLAN, read, Job(jobs, None, None), None).complete([])
+    assert [part.span.end for part in written] == ends
+    assert max(unwritten) <= ahead
+    assert len(set(writers) - {threading.current_thread()}) == ahead

@@ -15,13 +15,14 @@ from pytikv.backup import (
     backup,
     copy,
     list_backups,
+    prune_backups,
     restore,
     verify,
 )
 from pytikv.backup.folder.encryption import Identity, Recipients
 from pytikv.backup.folder.folders import Folder
 from pytikv.backup.folder.salvage import salvage
-from pytikv.backup.format import manifests
+from pytikv.backup.format import logs, manifests
 from pytikv.backup.format.parts import Block, PartBuilder
 from pytikv.backup.job import Job
 from pytikv.backup.spans import Span
@@ -160,6 +161,47 @@ def test_an_error_about_a_key_says_which_one_and_why(tmp_path):
     (tmp_path / "key").write_text("# only a comment\n\n")
     with pytest.raises(pytikv.InvalidArgument, match="key is neither an age identity"):
         Identity(tmp_path / "key")
+
+
+def test_the_timestamp_of_a_backup_is_compared_only_with_its_own_store(source, place):
+    place.write(manifests.MANIFEST, manifests.encode(manifests.Manifest(PLAN, [])))
+    with pytest.raises(pytikv.InvalidArgument, match="needs a store"):
+        verify(place.name, same_ts=True)
+    with pytest.raises(pytikv.InvalidArgument, match="belongs to tikv://pd, not to"):
+        verify(place.name, source, same_ts=True)
+
+
+def test_a_damaged_manifest_is_ours_if_a_part_lies_beside_it(place):
+    place.write(manifests.MANIFEST, b"")
+    assert list_backups(place.name) == []
+    place.write(f"txn-000000-000000-{'0' * 16}.zst.age", b"")
+    assert [info.state for info in list_backups(place.name)] == ["unreadable"]
+    with pytest.raises(BackupError, match="the parts are encrypted"):
+        restore(place.name, "embedded://:memory:", skip_damaged=True)
+
+
+def test_pruning_needs_the_confirmation_and_spares_a_log_whose_head_cannot_tell_its_stop(place):
+    for ts, name in enumerate(["old", "torn", "new"], 1):
+        folder = place.child(name)
+        manifest = manifests.Manifest(replace(PLAN, id=name, ts=ts), [add_part(folder, b"", b"", name)])
+        folder.write(manifests.MANIFEST, manifests.encode(manifest))
+        head = logs.encode_head(logs.Head(name, 9, [], is_stopped=True))
+        folder.write(logs.head_name("0" * 12), b"" if name == "torn" else head)
+    assert prune_backups(place.name, keep=1, confirm=lambda expired: False) == []
+    assert [info.folder for info in prune_backups(place.name, keep=1)] == [place.path("old")]
+
+
+def test_a_damaged_part_counts_as_data_for_a_store_that_takes_one_kind(data, source, place):
+    data.put(source, {b"a": b"1"})
+    backup(source, place.name)
+    for name, size in place.files().items():
+        if name.startswith("raw"):
+            place.write(name, bytes(size))
+    with pytikv.TransactionClient.connect("embedded://:memory:") as db:
+        with pytest.raises(BackupError, match="cannot hold raw and transactional data together"):
+            restore(place.name, db)
+        with pytest.raises(BackupError, match="no access to raw data"):
+            restore(place.name, db, kind="raw")
 
 
 # --- without a manifest -----------------------------------------------------------------------------------------------

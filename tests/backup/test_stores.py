@@ -9,8 +9,8 @@ from msgspec.structs import replace
 
 import pytikv
 from pytikv import Timestamp
-from pytikv.backup import BackupError, RangeChanged, TakenOver, Unfinished, unfinished
-from pytikv.backup.follow import other_writers
+from pytikv.backup import BackupError, Follow, RangeChanged, TakenOver, Unfinished, unfinished
+from pytikv.backup.follow import following, other_writers
 from pytikv.backup.follow.mirror import Mirror
 from pytikv.backup.follow.notes import FollowerNote, Standing
 from pytikv.backup.follow.steps import Step
@@ -18,12 +18,15 @@ from pytikv.backup.format.parts import Block
 from pytikv.backup.job import Job
 from pytikv.backup.markers import MARKER_PREFIX, Event
 from pytikv.backup.plan.entry import Entry
+from pytikv.backup.plan.requests import Scope
 from pytikv.backup.spans import Span
 from pytikv.backup.store import clocks, comparing, occupancy, reader, writer
 from pytikv.backup.store.marking import Markers
 from pytikv.backup.store.stores import open_store, patiently
-from pytikv.errors import CommitUndetermined, InvalidArgument, TikvError
+from pytikv.errors import CommitUndetermined, InvalidArgument, TikvError, UnsupportedByServer
 from pytikv.types import EVERYTHING
+from tests.backup.test_folders import failing
+from tests.backup.test_merging import Files, start
 
 pytestmark = pytest.mark.own_server("the tests replace clocks and single calls")
 
@@ -326,3 +329,85 @@ def test_the_keys_of_other_writers_are_known_up_to_their_limit(store, monkeypatc
             assert others.keys() == known
     assert caplog.text.count("has written the key") == caplog.text.count("has written the key b'a'") == 1
     assert others.untouched_until < store.txn.mvcc(b"a").versions[0].commit_ts
+
+
+def test_without_pipelined_transactions_each_portion_is_applied_at_once(store, mirror, monkeypatch, caplog):
+    monkeypatch.setattr("pytikv.backup.follow.mirror.flush_portion", failing(UnsupportedByServer("too old")))
+    for key in (b"a", b"b"):
+        mirror.write(Step([(20, key, b"v")], 10, is_whole=False))
+        assert store.txn.snapshot().get(key) == b"v"
+    assert caplog.text.count("has no pipelined transactions") == 1
+
+
+@pytest.fixture
+def follow(store, clock, monkeypatch):
+    """Return a function that follows into a log. `steps` gets the start and the options, and stands for the watch."""
+    clock.install(following, at=1000)
+
+    def follow(steps, on_progress=None):
+        options, since = Follow(), int(store.txn.current_timestamp())
+        monkeypatch.setattr(following, "steps_of", lambda watch: steps(since, options))
+        follower = following.Follower(store, Scope(), options, Job(1, None, on_progress))
+        follower.note.register("id", since, is_new=True)
+        follower.follow(start(Files(), ts=since), "id", since)
+
+    return follow
+
+
+def test_a_log_is_stored_every_five_seconds_and_at_the_end(follow, clock):
+    def steps(since, options):
+        for second in range(8):
+            yield Step([], since + 1 + second)
+            clock.sleep(1)
+
+    positions = []
+    follow(steps, lambda report: positions.append(report.position))
+    assert [position - positions[0] for position in positions] == [0, 0, 0, 0, 0, 5, 5, 5, 7]
+
+
+def test_a_follower_that_gets_no_further_gives_up_ten_minutes_after_its_stop(follow, clock):
+    def steps(since, options):
+        for wait_s in (0, 5000):
+            clock.sleep(wait_s)
+            yield None
+        options.stop()
+        for wait_s in (0, 599, 1, 1):
+            clock.sleep(wait_s)
+            yield None
+
+    with pytest.raises(pytikv.DeadlineExceeded, match=r"cannot catch up: \w"):
+        follow(steps)
+    assert clock.now == 1000 + 5000 + 600
+
+
+@pytest.mark.parametrize(
+    ("error", "attempts"),
+    [
+        (TikvError("", retryable=True), 2),
+        (CommitUndetermined(""), 2),
+        (pytikv.SnapshotTooOld(""), 2),
+        (RangeChanged(), 1),
+    ],
+)
+def test_a_follower_tries_again_only_after_an_error_that_may_pass(follow, clock, error, attempts):
+    began = []
+
+    def steps(since, options):
+        began.append(clock.now)
+        clock.sleep(600)
+        raise error
+
+    with pytest.raises(type(error)):
+        follow(steps)
+    assert began == [1000, 1602][:attempts]
+
+
+def test_two_copies_that_follow_are_not_compared_at_once(store):
+    for span in (Span("txn", b"a", b"b"), Span("txn", b"b", b"c")):
+        marker = replace(MARKER, spans=[span], identity=f"{store.origin.identity} follow", position=5)
+        Markers(store, [span]).change(None, Event.CLAIM, marker)
+    with (
+        pytest.raises(BackupError, match="several copies"),
+        comparing.both_sides(store, store, EVERYTHING, None, job()),
+    ):
+        pass
