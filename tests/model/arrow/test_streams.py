@@ -7,6 +7,8 @@ import dataclasses
 import gc
 import subprocess
 import sys
+import types
+import weakref
 
 import duckdb
 import pandas as pd
@@ -18,6 +20,7 @@ import pytikv
 from pytikv.client.txn.snapshot import AsyncSnapshot
 from pytikv.errors import ConfigError, InvalidArgument, WrongType
 from pytikv.model import Desc, Not, RowError, Table
+from pytikv.model.arrow import exported
 from pytikv.model.bulk import load
 from pytikv.model.regions import arrow_part, regions
 from tests.support.bulk_tables import flights, made, sharded
@@ -236,3 +239,38 @@ def test_the_libraries_are_imported_only_when_they_are_used():
         "assert not {'pyarrow', 'pandas', 'python_calamine'} & set(sys.modules)"
     )
     subprocess.run([sys.executable, "-c", code], check=True, timeout=60)
+
+
+def test_a_list_within_fields_is_refused(db):
+    (part,) = regions(db, flights)
+    for read in (
+        lambda fields: arrow_part(db, flights, part, fields=fields),
+        lambda fields: flights.query(db, fields=fields),
+        lambda fields: flights.get(db, ("AX", 0), fields=fields),
+    ):
+        with pytest.raises(RowError, match=r"has no field \['number'\]; it has carrier"):
+            read([["number"]])
+
+
+def test_the_exit_stops_unfinished_streams_also_within_a_batch(monkeypatch):
+    pauses = []
+    monkeypatch.setattr(exported, "_unfinished", weakref.WeakValueDictionary())
+    monkeypatch.setattr(exported, "_STOP_S", 0)
+    monkeypatch.setattr(exported, "time", types.SimpleNamespace(monotonic=lambda: 0, sleep=pauses.append))
+    finished = exported.ExportedBatches(iter([1]))
+    assert list(finished) == [1]
+    exported._stop_streams()
+    assert not pauses
+
+    def exiting():
+        exported._stop_streams()
+        yield 1
+
+    for stream in (exported.ExportedBatches(exiting()), exported.ExportedBatches(iter([1]))):
+        with pytest.raises(pytikv.TikvError, match="the program exits"):
+            next(stream)
+    assert (len(pauses), list(finished)) == (1, [])
+
+
+def test_a_stream_shows_its_columns(db):
+    assert repr(flights.arrow(db, fields=["number", "origin"])) == "<ArrowRows number: int64, origin: string>"

@@ -55,6 +55,7 @@ class Columns:
         self._texts = TextRows(records)
         self._types = types or {}
         self._may_lose_members = fields is None and records.kind == "reflected"
+        records.check_fields(name for name in self._types if name not in _BY_CLASS)
         self._usual = dict(self._class_type(name) for name in self._types if name not in records.fields)
         names = list(dict.fromkeys(records.fields if fields is None else fields))
         if not names:
@@ -76,8 +77,6 @@ class Columns:
 
     def _class_type(self, name: str) -> tuple[type, Any]:
         records = self._records
-        if name not in _BY_CLASS:
-            raise records.error(f"has no field {name!r}; it has {', '.join(records.fields)}")
         kind = self._given_type(name)
         if scalar_shape(_BY_CLASS[name], kind) is None:
             raise records.error(f"cannot have the Arrow type {kind} for {name}, which would change its values")

@@ -46,7 +46,7 @@ async def _put_version(txn: AsyncTransaction, table: Table[R], record: R, field:
     rows = table.rows
     if rows.revisions is not None and (field == rows.revisions.field or field not in rows.records.fields):
         return await rows.put_one(txn, record)
-    rows.check_fields([field])
+    rows.records.check_fields([field])
     versions = Revisions(field, rows.records)
     version = versions.of(record)
     row = rows.new_row(record)

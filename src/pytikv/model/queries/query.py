@@ -238,9 +238,7 @@ class Parser(Generic[R]):
         if isinstance(fields, (str, bytes)) or not isinstance(fields, (tuple, list, Iterable)):
             raise WrongType(f"fields must be a list of names, not {shown(fields)}")
         names = tuple([one.name if isinstance(one, Column) else one for one in fields])
-        for name in names:
-            if name not in self._records.fields:
-                raise self._records.error(f"has no field {name!r}; it has {', '.join(self._records.fields)}")
+        self._records.check_fields(names)
         return names
 
 

@@ -324,8 +324,13 @@ class Records(ABC, Generic[R]):
 
     def refuse_unknown(self, changes: Mapping[str, Any]) -> None:
         """Raise RowError for an unknown field, unless records may have extra ones."""
-        for name in changes:
-            if name not in self.fields and not self.has_extras:
+        if not self.has_extras:
+            self.check_fields(changes)
+
+    def check_fields(self, names: Iterable[object]) -> None:
+        """Raise RowError unless each name is that of a field."""
+        for name in names:
+            if not isinstance(name, str) or name not in self.fields:
                 raise self.error(f"has no field {name!r}; it has {', '.join(self.fields)}")
 
 

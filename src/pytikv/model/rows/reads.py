@@ -120,7 +120,7 @@ class RowReads(Generic[R]):
 
     async def get_fields(self, txn: Reader, keys: Sequence[Any], fields: Sequence[str]) -> list[dict[str, Any] | None]:
         """Return some fields of rows, and read only the values that contain them."""
-        self.check_fields(fields)
+        self.records.check_fields(fields)
         encoded = [self.layout.encoded(key) for key in keys]
         if self.has_exact_fields:
             return await self.load_fields(txn, txn.batch_get, encoded, fields)
@@ -186,12 +186,6 @@ class RowReads(Generic[R]):
         except RowError as error:
             raise stored.named(error, self.layout.row_key(encoded_key(at))) from error.__cause__
         return rows
-
-    def check_fields(self, fields: Sequence[str]) -> None:
-        """Raise RowError if `fields` does not name fields of the table."""
-        for field in fields:
-            if field not in self.records.fields:
-                raise self.records.error(f"has no field {field!r}; it has {', '.join(self.records.fields)}")
 
     def groups_of(self, fields: Sequence[str]) -> list[str | None]:
         """Return the groups that contain some fields. None stands for the main value."""
