@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
+import concurrent.futures
 import os
 import signal
 import threading
-import time
 from collections.abc import Iterator, Mapping
 
 import pytest
@@ -250,13 +250,25 @@ def test_resuming_at_the_acknowledged_row_equals_one_complete_run(
     assert data == expected
 
 
-def test_waiting_for_a_slow_batch_takes_no_processor_time_when_a_later_one_is_done() -> None:
+def test_waiting_for_a_slow_batch_takes_no_processor_time_when_a_later_one_is_done(monkeypatch) -> None:
+    later_is_done, may_finish = threading.Event(), threading.Event()
+    blocks = []
+
     def put(pairs: Mapping[bytes, bytes]) -> None:
         if first.key in pairs:
-            # This is the slow batch itself: a loader that spins would use this much processor time.
-            time.sleep(0.5)
+            assert may_finish.wait(60)
+        elif others[-1].key in pairs:
+            # The same worker has finished the second batch.
+            later_is_done.set()
 
+    def wait(futures, **options):
+        assert later_is_done.wait(60)
+        # A loader that waits for a finished batch would spin.
+        blocks.append(options["timeout"] > 0 and not any(future.done() for future in futures))
+        may_finish.set()
+        return concurrent.futures.wait(futures, **options)
+
+    monkeypatch.setattr("pytikv.transfer.loader.wait", wait)
     first, *others = rows(3)
-    began = time.thread_time()
-    assert Loader(put, LoadOptions(batch_rows=1)).run([first, *others]).acknowledged == 3
-    assert time.thread_time() - began < 0.05
+    assert Loader(put, LoadOptions(batch_rows=1, jobs=2)).run([first, *others]).acknowledged == 3
+    assert blocks[0]
