@@ -8,7 +8,7 @@ import decimal
 import itertools
 import json
 import uuid
-from typing import Annotated, Literal
+from typing import Annotated, Literal, NewType
 
 import msgspec
 import pydantic
@@ -266,3 +266,32 @@ def test_current_rows_are_decoded_without_records(db, monkeypatch):
     rows = values_of(table, db.snapshot())
     for limit in (None, 0, 1, 33, 101):
         assert table.arrow(db.snapshot(), limit=limit).read_all().to_pylist() == rows[:limit]
+
+
+def test_the_reader_takes_the_usual_forms_up_to_their_limits():
+    positive = NewType("positive", Annotated[int, msgspec.Meta(ge=1)])
+    for hint, kind, taken, left in [
+        (datetime.date, None, "0001-01-01", "0000-12-31"),
+        (datetime.datetime, "timestamp[us]", "2026-03-04T12:00:00", "2026-03-04T12:00:00Z"),
+        (decimal.Decimal, "decimal(3,1)", "-99.9", "100"),
+        (decimal.Decimal, "decimal(3,0)", "999", "1.5"),
+        (decimal.Decimal, "decimal(1,1)", None, "0.5"),
+        (int, "decimal(3,0)", None, 1),
+        (Literal[2**63 - 1], None, 2**63 - 1, 1),
+        (Literal[1, 2**63], None, None, 1),
+        (list[int], None, [1], [None]),
+        (set[int], None, None, [1, 1]),
+        (positive, None, None, 0),
+    ]:
+        table = Table(f"t{next(numbers)}", class_with("pydantic", [("a", hint, REQUIRED)]), key="id")
+        decoder = BatchFormat(table.rows, None, kind and {"a": kind}).json_pages
+        assert (decoder is None) == (taken is None), hint
+        for member in (taken, left) if decoder else ():
+            batch = decoder.batch([table.rows.codec.head + msgspec.json.encode({"id": 1, "a": member})], None)
+            assert (batch is None) == (member is left), member
+
+
+def test_only_the_codec_can_check_the_tag_of_a_whole_record():
+    table = Table("row", msgspec.defstruct("Row", [("id", int)], tag=True), key="id")
+    assert not is_decoded_alike(table, None, [b'{"type":"Other","id":1}'])
+    assert is_decoded_alike(table, ["id"], [b'{"type":"Row","id":1}'])

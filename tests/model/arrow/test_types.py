@@ -18,8 +18,11 @@ import pytest
 from google.protobuf import descriptor_pb2, descriptor_pool, message_factory, timestamp_pb2
 
 from pytikv.model import RowError, Table
+from pytikv.model.arrow.columns import Columns
+from pytikv.model.arrow.shapes import hint_shape
 from pytikv.model.bulk import load
 from pytikv.model.export import export
+from pytikv.model.records.kinds import records_of
 from tests.support.generated_classes import Colour, Rights
 
 D = decimal.Decimal
@@ -215,3 +218,79 @@ def test_protobuf_messages(db, tmp_path):
     db.run(table.put, cls(id=2, at={"nanos": 1}))
     with pytest.raises(RowError, match=r"(?s)field 'at'.*the key 2.*nanoseconds"):
         table.arrow(db.snapshot()).read_all()
+
+
+def columns_of(hint, types=None):
+    cls = msgspec.defstruct("Row", [("id", int), ("value", hint)])
+    return cls, Columns(records_of(cls, "row"), ["id"], None, types)
+
+
+def test_which_types_have_a_shape():
+    def places(count):
+        return Annotated[D, pydantic.Field(decimal_places=count)]
+
+    for hint, name in [
+        (tuple[int, ...], "list<item: int64>"),
+        (dict[datetime.date, bool], "map<date32[day], bool>"),
+        (Literal[1, None], "int64"),
+        (places(0), "decimal128(38, 0)"),
+        (places(38), "decimal128(38, 38)"),
+        (places(39), "decimal128(38, 9)"),
+        (Annotated[datetime.time, msgspec.Meta(tz=False)], "time64[us]"),
+        (pydantic.AwareDatetime, "timestamp[us, tz=UTC]"),
+        (pydantic.create_model("Inner", x=places(2)), "struct<x: decimal128(38, 2)>"),
+        (msgspec.defstruct("Inner", [("x", int)], rename="upper"), "struct<X: int64>"),
+    ]:
+        assert str(hint_shape(hint, (), (), {}).type) == name
+    for hint in [
+        *(tuple[int], list, list[Any], Literal[1, "a"], Literal[b"a"], pydantic.RootModel[int]),
+        *(dict, dict[float, int], dict[int | None, int], dict[str, Any], dict[Any, int]),
+        msgspec.defstruct("Empty", []),
+        msgspec.defstruct("Partly", [("x", int), ("y", Any)]),
+        msgspec.defstruct("Array", [("x", int)], array_like=True),
+        pydantic.create_model("Open", __config__={"extra": "allow"}, x=int),
+        pydantic.create_model("Encoded", x=pydantic.Base64Bytes),
+    ]:
+        assert hint_shape(hint, (), (), {}) is None, hint
+
+
+def test_a_chosen_type_must_keep_the_values():
+    for hint, given, expected in [
+        (int, "uint8", pa.uint8()),
+        (D, "decimal(38,2)", pa.decimal128(38, 2)),
+        (D, "decimal(39,2)", pa.decimal256(39, 2)),
+        (list[int], pa.list_(pa.int64()), pa.list_(pa.int64())),
+    ]:
+        assert columns_of(hint, {"value": given})[1].schema.field("value").type == expected
+    for hint, given in [(datetime.datetime, "timestamp[ms]"), (float, "int64"), (float, "decimal(9,2)"), (Any, "int8")]:
+        with pytest.raises(RowError, match="would change its values"):
+            columns_of(hint, {"value": given})
+
+
+def test_a_value_of_another_class_than_the_declared_one_is_not_converted():
+    for hint, value, words in [
+        (int, 1.5, "declared type int"),
+        (Literal[1], "1", "declared type int"),
+        (float, "1", "declared type float"),
+        (D, 0.5, "declared type Decimal"),
+        (datetime.date, NOON, "declared type date"),
+        (list[str], "ab", "not a list"),
+        (int, None, "not declared to allow None"),
+        (Any, object(), "cannot be written as JSON"),
+    ]:
+        cls, columns = columns_of(hint)
+        with pytest.raises(RowError, match=words) as caught:
+            columns.batch([cls(7, value)])
+        assert (caught.value.field, caught.value.key) == ("value", 7)
+
+
+def test_zeros_and_sets_of_any_kind_fit():
+    for hint, value, expected in [
+        (D, D("0e100"), 0),
+        (D, 5, 5),
+        (set[int], {10, 9}, [9, 10]),
+        (set[int | None], {None, 1}, [1, None]),
+        (set[tuple[int | None, ...]], {(None,), (1,)}, [[1], [None]]),
+    ]:
+        cls, columns = columns_of(hint)
+        assert columns.batch([cls(1, value)])["value"].to_pylist() == [expected]

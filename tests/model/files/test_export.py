@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import csv
+import dataclasses
 import gzip
 import json
 import multiprocessing
@@ -198,3 +199,53 @@ def test_a_folder_never_has_parts_of_two_exports(db, tmp_path, monkeypatch):
 def test_a_null_that_would_need_quotes_is_refused(db, tmp_path, null):
     with pytest.raises(InvalidArgument, match="text for None"):
         export(db, flights, tmp_path / "out.csv", null=null)
+
+
+def test_wrong_arguments_of_an_export(db, tmp_path):
+    for options, words in [
+        ({"concurrency": 0}, "concurrency"),
+        ({"concurrency": 65}, "concurrency"),
+        ({"spreadsheet": True}, "only CSV"),
+        ({"types": {"number": "int8"}}, "only Parquet"),
+    ]:
+        with pytest.raises(InvalidArgument, match=words):
+            export(db, flights, tmp_path / "out.jsonl", **options)
+    assert export(db, flights, tmp_path / "out.jsonl", concurrency=64).rows == 0
+
+
+def test_the_report_of_standard_output(db, capfdbinary):
+    load(db, flights, [dataclasses.replace(row, origin="=1") for row in made(2)])
+    ts = db.current_timestamp()
+    load(db, flights, made(3))
+    report = export(db, flights, "-", format="csv", ts=ts)
+    assert (report.ts, report.rows, report.formulas, report.done_parts) == (ts, 2, 2, report.parts)
+    assert len(capfdbinary.readouterr().out.splitlines()) == 3
+
+
+def test_a_resumed_export_counts_the_rows_and_formulas_of_both_runs(db, tmp_path):
+    load(db, sharded, [dataclasses.replace(row, origin="=1") for row in made(30)])
+    target = tmp_path / "out.csv"
+    with pytest.raises(ZeroDivisionError):
+        export(db, sharded, target, concurrency=1, on_progress=lambda report: report.done_parts and 1 / 0)
+    with pytest.raises(InvalidArgument, match="unfinished export of other data"):
+        export(db, sharded, target, ts=db.current_timestamp())
+    report = export(db, sharded, target)
+    assert (report.rows, report.formulas, report.done_parts) == (30, 30, report.parts)
+
+
+def test_a_working_directory_may_be_empty_but_its_manifest_must_be_valid(db, tmp_path):
+    manifest = tmp_path / ".out.csv.export" / "manifest.json"
+    manifest.parent.mkdir()
+    for text in ("{", "{}", "[]"):
+        manifest.write_text(text)
+        with pytest.raises(InvalidArgument, match="not a valid export manifest"):
+            export(db, flights, tmp_path / "out.csv")
+    manifest.unlink()
+    assert export(db, flights, tmp_path / "out.csv").formulas == 0
+
+
+def test_the_first_part_after_those_of_an_export_is_a_surplus_one(db, tmp_path):
+    parts = export(db, flights, tmp_path, format="csv").parts
+    (tmp_path / f"{parts:05}.csv").touch()
+    with pytest.raises(InvalidArgument, match="part of an earlier export"):
+        export(db, flights, tmp_path, format="csv")

@@ -11,6 +11,7 @@ import uuid
 from typing import Any
 
 import duckdb
+import numpy as np
 import pandas as pd
 import polars as pl
 import pyarrow as pa
@@ -20,7 +21,7 @@ import pytest
 from pytikv.errors import ConfigError, InvalidArgument
 from pytikv.model import Table
 from pytikv.model.bulk import load
-from pytikv.model.files.arrow_input import _of_batches
+from pytikv.model.files.arrow_input import _of_batches, arrow_values, open_frame
 from tests.model.files.notes import notes_of
 
 NOON = datetime.datetime(2026, 3, 4, 12, tzinfo=datetime.UTC)
@@ -268,3 +269,43 @@ def test_a_duration_within_a_day_loads_as_a_time_of_day(db):
     table = Table("shop", cls, key="id")
     load(db, table, pa.table({"id": [1], "opens": [datetime.timedelta(hours=9, minutes=30)]}))
     assert table.get(db, 1).opens == datetime.time(9, 30)
+
+
+def test_nanoseconds_become_microseconds_at_any_depth():
+    nanos, micro = pa.duration("ns"), datetime.timedelta(microseconds=1)
+    for kind, values, expected in [
+        (pa.time64("ns"), [1000], [datetime.time(microsecond=1)]),
+        (pa.map_(pa.string(), pa.list_(nanos)), [{"a": [1000]}], [{"a": [micro]}]),
+        (pa.month_day_nano_interval(), [None, (0, 0, 10**9)], [None, datetime.timedelta(seconds=1)]),
+        (pa.decimal128(38, 9), [None, 100, decimal.Decimal("1.50")], [None, *map(decimal.Decimal, ("100", "1.5"))]),
+    ]:
+        assert repr(arrow_values(pa.array(values, kind))) == repr(expected)
+    assert "nanoseconds" in arrow_values(pa.array([(0, 0, 1)], pa.month_day_nano_interval()))[0].reason
+    values = arrow_values(pa.array([1000] * 5 + [1] + [1000] * 5, nanos))
+    assert [value == micro for value in values] == [True] * 5 + [False] + [True] * 5
+
+
+def test_objects_of_pandas_and_numpy_become_those_of_python():
+    micro = datetime.timedelta(microseconds=1)
+    exact = [pd.Timedelta(1000), np.int8(1), np.array([1, 2]), np.timedelta64(1, "us"), np.array([1000], "m8[ns]")]
+    too_fine = [pd.Timedelta(1), np.array([1000, 1], "m8[ns]")]
+    with open_frame(pd.DataFrame({"a": pd.Series(exact + too_fine, dtype=object)})) as frame:
+        (columns,) = frame.read([0])
+    assert repr(columns[0][:5]) == repr([micro, 1, [1, 2], micro, [micro]])
+    assert all("nanoseconds" in value.reason for value in columns[0][5:])
+
+
+def test_an_empty_array_of_numpy_times_is_an_empty_list():
+    with open_frame(pd.DataFrame({"a": [np.array([], "M8[us]"), None]})) as frame:
+        assert list(frame.read([0])) == [{0: [[], None]}]
+
+
+def test_each_named_level_of_an_index_is_a_column(loaded):
+    frame = pd.DataFrame({"id": [1], "count": [2], "name": ["a"]}).set_index(["count", "id"])
+    assert loaded(frame.set_index("name", drop=False, append=True)) == [Row(1, "a", 2)]
+
+
+def test_a_text_in_a_frame_is_null_only_if_the_caller_says_so(loaded):
+    frame = pa.table({"id": [1, 2], "other": ["NULL", "NA"]})
+    assert [row.other for row in loaded(frame)] == ["NULL", "NA"]
+    assert [row.other for row in loaded(frame, null="NA")] == ["NULL", None]

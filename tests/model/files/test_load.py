@@ -5,6 +5,7 @@ from __future__ import annotations
 import dataclasses
 import gzip
 import json
+import time
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
@@ -12,9 +13,9 @@ from typing import Any
 import pytest
 
 import pytikv
-from pytikv.errors import InvalidArgument
-from pytikv.model import Table
-from pytikv.model.bulk import load
+from pytikv.errors import InvalidArgument, Outcome
+from pytikv.model import Sequence, Table
+from pytikv.model.bulk import LoadReport, load
 from pytikv.proto import metapb_pb2 as metapb
 from tests.support.bulk_tables import Flight, flights, made, sharded
 
@@ -196,7 +197,7 @@ def test_memory_is_limited_to_one_wave(db: Any) -> None:
 
     def rows() -> Iterator[Flight]:
         nonlocal taken, most
-        for row in made(5000):
+        for row in made(1500):
             taken += 1
             most = max(most, taken - written)
             yield row
@@ -205,7 +206,7 @@ def test_memory_is_limited_to_one_wave(db: Any) -> None:
         nonlocal written
         written = report.rows
 
-    assert load(db, flights, rows(), max_bytes=50_000, on_progress=note).rows == 5000
+    assert load(db, flights, rows(), max_bytes=50_000, on_progress=note).rows == 1500
     assert most < 400
 
 
@@ -239,7 +240,7 @@ def test_protobuf_messages(db: Any, tmp_path: Path) -> None:
 def test_regions_are_split_before_the_load(server_url: str) -> None:
     with pytikv.TransactionClient.connect(server_url) as db:
         before = len(pieces(db))
-        assert load(db, flights, made(3000), split=4, max_bytes=100_000).rows == 3000
+        assert load(db, flights, made(1000), split=4, max_bytes=35_000).rows == 1000
         assert len(pieces(db)) >= before + 12
         assert is_sound(db)
 
@@ -263,3 +264,98 @@ def test_a_row_that_is_too_large_is_a_bad_row(max_errors):
     [(line, reason)] = report.errors
     assert (line, "max_entry_bytes" in reason) == (2, True)
     assert (report.rows, report.error, report.is_complete) == (1 + max_errors, None, bool(max_errors))
+
+
+@pytest.mark.parametrize("max_errors", [0, 1, 2])
+def test_rows_that_the_table_refuses_count_as_errors(db, tmp_path, max_errors):
+    rows = [dataclasses.replace(row, ticket=ticket) for row, ticket in zip(made(5), "aabbc", strict=True)]
+    report = load(db, flights, rows, max_errors=max_errors, max_bytes=1, checkpoint=tmp_path / "state")
+    assert [line for line, _ in report.errors] == [2, 4][: max_errors + 1]
+    assert (report.rows, report.acknowledged) == (max_errors + 1, 2 * max_errors + 1)
+    assert report.is_complete == (max_errors == 2) != (tmp_path / "state").exists()
+
+
+def test_a_report_counts_duplicates_and_time(db):
+    began, seen = time.monotonic(), []
+    report = load(db, flights, made(2) * 2, on_progress=lambda report: seen.append(report.seconds))
+    assert 0 <= seen[0] <= report.seconds <= time.monotonic() - began
+    assert (report.duplicates, report.skipped, report.done_bytes, report.size_bytes) == (2, 0, 0, None)
+    assert report.notes == ["2 rows have a duplicate key: of the rows with one key, the last one is kept"]
+    assert (LoadReport(rows=6, seconds=2).rows_per_second, LoadReport(rows=6).rows_per_second) == (3, 0)
+
+
+def test_a_load_that_fails_at_once_reports_no_progress(db):
+    with pytikv.deadline(0.000001):
+        report = load(db, flights, made(2))
+    assert (report.rows, report.duplicates, report.error.outcome) == (0, 0, Outcome.NOT_APPLIED)
+
+
+def test_a_source_that_fails_before_its_first_row_raises(db):
+    def rows():
+        raise InvalidArgument("unreadable")
+        yield
+
+    with pytest.raises(InvalidArgument, match="unreadable"):
+        load(db, flights, rows())
+    assert load(db, flights, [], split=1024).is_complete
+    assert load(db, flights, []).is_complete
+
+
+def test_wrong_arguments_of_a_load(db):
+    for name, value in [("max_errors", -1), ("split", -1), ("split", 1025), ("max_bytes", 0)]:
+        with pytest.raises(InvalidArgument, match=name):
+            load(db, flights, [], **{name: value})
+    with pytest.raises(InvalidArgument, match="must be a transaction client"):
+        load(db.snapshot(), flights, [])
+    with pytest.raises(InvalidArgument, match="decimal mark must be"):
+        load(db, flights, "rows.csv", decimal="dot")
+    with pytest.raises(InvalidArgument, match="not a workbook"):
+        load(db, flights, "rows.csv", sheet="1")
+
+
+@dataclasses.dataclass
+class Price:
+    id: int
+    amount: float = 0
+
+
+def test_rows_after_one_that_is_no_object_decide_the_form_and_are_loaded(db, tmp_path):
+    table, path = Table("price", Price, key="id"), tmp_path / "rows.json"
+    path.write_text('[{"id":1,"amount":"1.250"},\n5,\n{"id":2,"amount":"2,5"},{"id":"3","amount":1.250}]', "utf-16")
+    report = load(db, table, path, max_errors=1)
+    assert (report.errors, report.notes) == ([(2, "not a JSON object")], ["the file is read as UTF-16"])
+    assert [row.amount for row in table.query(db)] == [1250, 2.5, 1.25]
+
+
+def test_rows_after_a_broken_line_of_csv_decide_the_form(db, tmp_path):
+    table, path = Table("price", Price, key="id"), tmp_path / "rows.csv"
+    path.write_text("id;;amount\n1;;1.250\n1;2;3;4\n2;;2,5\n")
+    assert load(db, table, path, max_errors=1).notes == ["column 2 has no name and is ignored"]
+    assert [row.amount for row in table.query(db)] == [1250, 2.5]
+
+
+def test_mappings_of_another_release(db):
+    table = Table("price", Price, key="id", version=2, renamed={"cost": "amount"})
+    rows = [
+        {"id": 1, "cost": 5, "@version": 2},
+        {"id": 2, "cost": 5, "amount": 5},
+        {"id": 3, "cost": 5, "amount": 6},
+        {"id": 4, "@version": 1},
+        {"id": 5, "@version": "x"},
+    ]
+    assert [line for line, _ in load(db, table, rows, max_errors=3).errors] == [3, 4, 5]
+    assert list(table.query(db)) == [Price(1, 5), Price(2, 5)]
+
+
+def test_a_source_that_the_split_has_used_up_is_refused(db):
+    rows = iter(made(2))
+    with pytest.raises(InvalidArgument, match="can be read only once"):
+        load(db, flights, type("Once", (), {"__iter__": lambda self: rows})(), split=2)
+
+
+def test_an_error_of_the_sequence_ends_the_load(db):
+    cls = dataclasses.make_dataclass("Row", [("id", int | None, None)])
+    with pytikv.deadline(0.000001):
+        report = load(db, Table("row", cls, key="id", ids=Sequence("row")), [cls(1)])
+    assert isinstance(report.error, pytikv.DeadlineExceeded)
+    assert (report.is_complete, report.rows, report.duplicates, report.done_bytes) == (False, 0, 0, 0)

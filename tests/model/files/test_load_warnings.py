@@ -73,3 +73,10 @@ def test_complete_loads_and_batches_log_nothing(db, users, caplog):
     with db.batch() as batch:
         batch.put(users, User(2, "b"))
     assert warnings_of(caplog) == []
+
+
+@pytest.mark.parametrize(("max_errors", "line"), [(2, 3), (3, 1)])
+def test_the_warning_names_the_row_that_stopped_the_load_or_else_the_first(db, users, caplog, max_errors, line):
+    load(db, users, [ROWS[1]] * 3, max_errors=max_errors)
+    [warning] = warnings_of(caplog)
+    assert f"in line {line}:" in warning

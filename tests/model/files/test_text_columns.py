@@ -64,3 +64,23 @@ def test_many_rows_are_like_each_one(name: str, cells: Any, null: str | None, fo
         found = reader.many(rows)
         assert found is not None
         assert repr(found) == repr(expected)
+
+
+@pytest.mark.parametrize("name", KINDS)
+def test_each_text_is_read_alike_alone_and_in_a_column(name):
+    texts = TextRows(records_of(CLASSES[f"{name}_or_none"], "one"))
+    for form in (Form(), Form(",", "mdy", datetime.UTC)):
+        reader = texts.columns(("other", f"{name}_or_none"), {f"{name}_or_none": form})
+        for text in TEXTS:
+            rows = [["a", text], ["b", ""]]
+            try:
+                expected = list(map(reader.one, rows))
+            except InvalidArgument:
+                expected = None
+            assert repr(reader.many(rows)) == repr(expected), (text, form)
+
+
+def test_thousands_are_read_if_the_program_has_turned_off_the_errors_of_decimal():
+    reader = TextRows(records_of(CLASSES["decimal"], "one")).columns(["decimal"])
+    with decimal.localcontext(traps=[]):
+        assert [row.decimal for row in reader.many([["1,234.5"], ["1"]])] == [1234.5, 1]

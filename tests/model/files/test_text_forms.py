@@ -13,12 +13,14 @@ from pytikv.model.files.notations import (
     Form,
     date_order,
     decimal_mark,
+    orders_of,
     read_bool,
     read_date,
     read_datetime,
     read_float,
     read_int,
     read_time,
+    time_zone,
 )
 
 NOON = datetime.datetime(2026, 3, 25, 12, 30)
@@ -165,3 +167,69 @@ def test_texts_that_would_be_misread_are_refused(read, text):
 @pytest.mark.parametrize(("text", "value"), [("0,125", 0.125), ("-0,125", -0.125), ("1,5E-03", 0.0015)])
 def test_a_comma_that_cannot_separate_thousands_is_a_decimal_mark(text, value):
     assert read_float(text) == read_float(text, Form(decimal=",")) == value
+
+
+def test_the_edges_of_times_and_dates():
+    time, date = datetime.time, datetime.date
+    for read, text, value in [
+        (read_time, "12:05 AM", time(0, 5)),
+        (read_time, "12:05pm", time(12, 5)),
+        (read_time, "1:05 am", time(1, 5)),
+        (read_time, "9:05:07.25", time(9, 5, 7, 250000)),
+        (read_time, "9:05+02", time(7, 5, tzinfo=datetime.UTC)),
+        (read_date, "13/12/2026", date(2026, 12, 13)),
+        (read_date, "12/13/2026", date(2026, 12, 13)),
+        (read_date, "04.04.2026", date(2026, 4, 4)),
+        (read_date, "Dec 1, 2026", date(2026, 12, 1)),
+        (read_date, "2 January 2026", date(2026, 1, 2)),
+        (read_datetime, "20260325123000", NOON),
+    ]:
+        assert read(text) == value, text
+    for text in ("0:30 AM", "13:30 PM"):
+        with pytest.raises(ValueError, match="must be 1 to 12"):
+            read_time(text)
+    with pytest.raises(ValueError, match="write a date as"):
+        read_date("soon")
+    assert [read_date("03/04/2026", Form(order=order)).month for order in ("dmy", "mdy")] == [4, 3]
+    assert not any(map(orders_of, ["100/3/2026", "1/3/26", "13/13/2026", "soon"]))
+
+
+def test_an_exponent_is_accepted_for_an_int_only_with_all_digits():
+    assert list(map(read_int, ["1.25E+2", "-1,250e2", "5e0"])) == [125, -125, 5]
+    for text, words in [("1.25e3", "shortened"), ("1.25e1", "not a whole"), ("five", "write a whole")]:
+        with pytest.raises(ValueError, match=words):
+            read_int(text)
+
+
+def test_a_given_decimal_mark_decides():
+    point, comma = Form("."), Form(",")
+    assert [read_float(text, comma) for text in ("1.250", "1,250", "1e3")] == [1250, 1.25, 1000]
+    assert [read_float(text, point) for text in ("1.250", "1,250", "1e3")] == [1.25, 1250, 1000]
+    assert (read_int("1.000", point), read_int("1.000", comma)) == (1, 1000)
+    for text, form, words in [("1.5", comma, "1234,5"), ("1,5", point, "1,234"), ("1.2.3", point, "1,234")]:
+        with pytest.raises(ValueError, match=f"write a number as .*{words}"):
+            read_float(text, form)
+
+
+def test_a_time_zone_is_added_only_where_that_is_clear():
+    berlin = Form(zone=time_zone("Europe/Berlin"))
+    assert read_datetime("2026-07-01 12:00", berlin).isoformat() == "2026-07-01T12:00:00+02:00"
+    assert read_datetime("2026-07-01 12:00Z", berlin).isoformat() == "2026-07-01T12:00:00+00:00"
+    with pytest.raises(ValueError, match=r"twice: add \+02:00 or \+01:00$"):
+        read_datetime("2026-10-25 02:30", berlin)
+    with pytest.raises(ValueError, match="does not exist in Europe/Berlin"):
+        read_datetime("2026-03-29 02:30", berlin)
+    for text in ("+25:00", "Europe/Atlantis"):
+        with pytest.raises(ValueError, match="write the time zone as"):
+            time_zone(text)
+
+
+def test_the_first_doubtful_value_is_the_example():
+    with pytest.raises(ValueError, match="contains '1,234'"):
+        form_of("1.250", "1,234", "5,678")
+    column = ColumnForm("x", has_dates=False)
+    column.look(["9,999", "1.250", "2.500"])
+    column.check_stream()
+    column.look(["2,5"])
+    with pytest.raises(ValueError, match=r"contains '1\.250' and '2,5'"):
+        column.check_stream()

@@ -1,5 +1,6 @@
 """A value of another class than the declared one is converted with all that it holds, or it is refused."""
 
+import collections
 import dataclasses
 import datetime
 import decimal
@@ -15,6 +16,8 @@ import pydantic
 import pytest
 
 from pytikv.model import RowError, Sequence, Table
+from pytikv.model.records.codecs import RowCodec
+from pytikv.model.records.kinds import records_of
 
 # Both are valid base64, so JSON can take each for the other.
 TEXT, BYTES = "abcd", b"abcd"
@@ -229,3 +232,61 @@ def test_a_validator_that_refuses_the_stored_form_is_named_as_the_cause(db):
     cls = class_with("model", typing.Annotated[datetime.date, pydantic.BeforeValidator(parsed)])
     with pytest.raises(RowError, match=r"field 'value'.*validator must also accept the stored form"):
         Table("row", cls, key="id").put(db, cls(id=1, value="01.02.1990"))
+
+
+class Cat(pydantic.BaseModel):
+    kind: typing.Literal["cat"] = "cat"
+    data: str
+
+
+class Dog(pydantic.BaseModel):
+    kind: typing.Literal["dog"] = "dog"
+    data: bytes
+
+
+class Tagged(typing.NamedTuple):
+    name: str
+    data: bytes
+
+
+class Name(str):
+    __slots__ = ()
+
+
+def test_a_model_finds_bytes_and_members_within_unions_and_containers():
+    level, raw = enum.Enum("Level", "LOW"), b"\xff"
+    for hint, values in [
+        (Cat | Dog, [Cat(data=TEXT), Dog(data=raw)]),
+        (dict[str, str] | Dog, [{"data": TEXT, "other": TEXT}]),
+        (Cat | dict[str, bytes], [{"a": raw}]),
+        (bytes | str, [TEXT]),
+        (bytes | typing.Literal[State.NEW] | None, [State.NEW, raw, None]),
+        (int | bytes, [1, raw]),
+        (str | dict[str, str] | list[bytes], [[raw], {"a": TEXT}]),
+        (bytes | list[bytes], [[raw], raw]),
+        (tuple[str, bytes, str], [(TEXT, raw, TEXT)]),
+        (tuple[bytes, ...], [(raw, raw, raw)]),
+        (Tagged, [Tagged(TEXT, raw)]),
+        (dict[level, str], [{level.LOW: TEXT}]),
+        (dict[bytes, str], [{raw: TEXT}]),
+        (pydantic.Secret[bytes], [raw]),
+        (pydantic.RootModel[list[bytes]], [[raw]]),
+        (pydantic.InstanceOf[Name] | int, [Name("a"), 1]),
+    ]:
+        cls = class_with("model", hint)
+        codec = RowCodec(records_of(cls, "row"), "json")
+        for record in (cls(id=1, value=value) for value in values):
+            assert codec.decode_one(codec.encode(record)) == record, hint
+
+
+def test_number_keys_are_read_in_ascending_order_at_any_depth():
+    given, ordered = {100: 0, 20: 0}, {20: 0, 100: 0}
+    for hint, value, expected in [
+        (list[dict[int, int] | None], [given, None], [ordered, None]),
+        (dict[str, dict[int, int]], {"100": given, "20": given}, {"100": ordered, "20": ordered}),
+        (collections.OrderedDict[int, int], given, given),
+        (pydantic.RootModel[dict[int, int]], given, ordered),
+    ]:
+        cls = class_with("model", hint)
+        codec = RowCodec(records_of(cls, "row"), "json")
+        assert repr(codec.decode_one(codec.encode(cls(id=1, value=value)))) == repr(cls(id=1, value=expected))

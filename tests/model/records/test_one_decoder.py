@@ -70,6 +70,10 @@ class Checked:
 PLAIN = {
     "containers": dataclass(dict[str, list[Decimal | None]], dataclasses.field(default_factory=dict)),
     "nested": dataclass(tuple[Frozen, Point, Box[int], Any]),
+    "remark": dataclass(Annotated[int | msgspec.UnsetType, "a remark"], msgspec.UNSET),
+    "nested default": model(Any, {"a": [enum.Enum("Size", "SMALL").SMALL]}),
+    "aware time": model(pydantic.AwareDatetime),
+    "serializer for JSON": model(Annotated[int, pydantic.PlainSerializer(str, when_used="json")]),
     "generic base": Owned,
     "constraint": dataclass(Annotated[int, msgspec.Meta(ge=0)], 1),
     "struct": msgspec.defstruct("Row", [("id", int), ("tags", list[str], [])], rename="camel", frozen=True),
@@ -92,6 +96,9 @@ UNKNOWN = {
     "converting constraint": model(Annotated[str, pydantic.StringConstraints(to_lower=True)]),
     "setting": model(str, str_to_lower=True),
     "validated default": model(int, pydantic.Field("1", validate_default=True)),
+    "factory that reads fields": model(int, pydantic.Field(default_factory=lambda data: data["id"])),
+    "serializer": model(Annotated[int, pydantic.PlainSerializer(str)]),
+    "unknown class within a default": model(Any, {"a": [object()]}),
     "type of pydantic": model(pydantic.IPvAnyAddress),
 }
 
