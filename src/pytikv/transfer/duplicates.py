@@ -27,9 +27,7 @@ class Duplicates:
 
     @property
     def note(self) -> str:
-        """A remark for the user, or an empty text if no key occurred twice."""
-        if not self.count:
-            return ""
+        """A remark for the user, if `count` is not 0."""
         rows = "1 row has" if self.count == 1 else f"{self.count:,} rows have"
         bound = "" if self._is_complete else "at least "
         return f"{bound}{rows} a duplicate key: of the rows with one key, the last one is kept"

@@ -17,7 +17,7 @@ from typing import Any, Final, NamedTuple
 import msgspec
 import pyarrow as pa
 
-from pytikv.model.records.fields import is_repeated, protobuf_class
+from pytikv.model.records.fields import is_repeated, message_values, protobuf_class
 from pytikv.model.records.hints import (
     arms,
     arms_but_none,
@@ -266,14 +266,8 @@ def _nested_message(message: Any, within: tuple[Any, ...]) -> Shape | None:
     # The other well-known types have JSON forms of their own.
     if message in within or message.full_name.startswith("google.protobuf."):
         return None
-
-    def values_of(held: Any) -> list[Any]:
-        return [
-            None if one.has_presence and not held.HasField(one.name) else getattr(held, one.name)
-            for one in message.fields
-        ]
-
-    return _struct_shape({one.name: message_shape(one, (*within, message)) for one in message.fields}, values_of)
+    members = {one.name: message_shape(one, (*within, message)) for one in message.fields}
+    return _struct_shape(members, lambda held: message_values(held).values())
 
 
 def _microseconds(moment: Any) -> int:

@@ -211,7 +211,7 @@ class RowCodec(Framing[R]):
         return body
 
     def updated(
-        self, stored: Sequence[bytes | None], old: R, new: R, parts: Sequence[Sequence[str]], version: int | None = None
+        self, stored: Sequence[bytes | None], old: R, new: R, parts: Sequence[Sequence[str]], version: int
     ) -> list[bytes]:
         """Return the values of a row after a change. What did not change keeps its stored bytes; see `merging`.
 
@@ -220,10 +220,8 @@ class RowCodec(Framing[R]):
             old: The record that was decoded from them.
             new: The record to write.
             parts: The fields of each value.
-            version: The version to write. None: the declared or the stored one, whichever is higher.
+            version: The version to write.
         """
-        if version is None:
-            version = max(self.version, self.version_of(stored[0] or b""))
         bodies = [None if value is None else self.opened(value) for value in stored]
         before, after = (
             [self._encoded(record, names, at > 0) for at, names in enumerate(parts)] for record in (old, new)

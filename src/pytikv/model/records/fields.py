@@ -191,6 +191,14 @@ def is_repeated(field: Any) -> bool:
     return bool(field.is_repeated if hasattr(field, "is_repeated") else field.label == field.LABEL_REPEATED)
 
 
+def message_values(message: Any) -> dict[str, Any]:
+    """Return the fields of a protobuf message by name. One that is not set is None."""
+    return {
+        field.name: None if field.has_presence and not message.HasField(field.name) else getattr(message, field.name)
+        for field in message.DESCRIPTOR.fields
+    }
+
+
 def protobuf_class(field: Any) -> type:
     """Return the class of the values in a protobuf field that has no messages."""
     classes: dict[int, type] = {field.TYPE_BYTES: bytes, field.TYPE_STRING: str, field.TYPE_BOOL: bool}

@@ -13,7 +13,7 @@ from pytikv.model.errors import explained, read_only
 from pytikv.model.records.bodies import REFUSALS, Body
 from pytikv.model.records.classes import Records
 from pytikv.model.records.codecs import RowCodec
-from pytikv.model.records.fields import ClassView, Field, classes_of
+from pytikv.model.records.fields import ClassView, Field, classes_of, message_values
 from pytikv.model.records.framing import BODY
 from pytikv.model.records.renames import resolved
 from pytikv.model.reflection.typed_values import TypedValues, hint_of
@@ -112,16 +112,11 @@ class DictBody(Body[Row]):
 
 
 def _of_message(message: Any) -> Row:
-    return {
-        field.name: None
-        if field.has_presence and not message.HasField(field.name)
-        else _of_value(getattr(message, field.name))
-        for field in message.DESCRIPTOR.fields
-    }
+    return {name: _of_value(value) for name, value in message_values(message).items()}
 
 
 def _of_value(value: Any) -> Any:
-    if isinstance(value, (int, float, str, bytes)):
+    if value is None or isinstance(value, (int, float, str, bytes)):
         return value
     if hasattr(value, "ListFields"):
         return _of_message(value)
