@@ -80,7 +80,9 @@ def test_each_text_is_read_alike_alone_and_in_a_column(name):
             assert repr(reader.many(rows)) == repr(expected), (text, form)
 
 
-def test_thousands_are_read_if_the_program_has_turned_off_the_errors_of_decimal():
+def test_numbers_are_read_alike_if_the_program_has_turned_off_the_errors_of_decimal():
     reader = TextRows(records_of(CLASSES["decimal"], "one")).columns(["decimal"])
     with decimal.localcontext(traps=[]):
         assert [row.decimal for row in reader.many([["1,234.5"], ["1"]])] == [1234.5, 1]
+        with pytest.raises(InvalidArgument, match="write a number"):
+            reader.one(["ten"])

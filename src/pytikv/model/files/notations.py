@@ -7,6 +7,7 @@ fits them all, or reports that it is ambiguous. No I/O. Invalid text raises Valu
 from __future__ import annotations
 
 import datetime
+import decimal
 import re
 import unicodedata
 import zoneinfo
@@ -64,6 +65,8 @@ _THOUSANDS: Final = re.compile(r"[+-]?\d{1,3}\.\d{3}")
 _NEGATIVE: Final = re.compile(r"\((\d[^()+-]*)\)|(\d[^()+-]*)-")
 _CUT: Final = re.compile(r"[+-]?\d([.,]\d+)?[eE]\+?\d+")
 
+STRICT_CONTEXT: Final = decimal.Context(traps=[decimal.InvalidOperation])
+"""In the program's own context, a text that is no number may become NaN. The constructor ignores its precision."""
 
 WHICH_MARK: Final = "the separator may mean thousands or a fraction: pass decimal='point' or decimal='comma'"
 _NUMBER_FORMS: Final = {
@@ -147,11 +150,18 @@ def read_float(text: str, form: Form = ANY_FORM) -> float:
     """Parse a number with a fraction."""
     if form.decimal != "," and text.isascii() and text.replace(".", "", 1).isdigit():
         return float(text)
+    number = read_number(text, form)
     try:
-        return float(read_number(text, form))
-    except ValueError as error:
-        if str(error) == WHICH_MARK:
-            raise
+        return float(number)
+    except ValueError:
+        raise ValueError(_NUMBER_FORMS[form.decimal]) from None
+
+
+def read_decimal(text: str, form: Form) -> decimal.Decimal:
+    """Parse a number with all its digits."""
+    try:
+        return decimal.Decimal(read_number(text, form), STRICT_CONTEXT)
+    except decimal.InvalidOperation:
         raise ValueError(_NUMBER_FORMS[form.decimal]) from None
 
 

@@ -25,6 +25,7 @@ from collections.abc import Callable, Collection, Sequence
 from typing import Any, Final
 
 from pytikv.model.files.notations import (
+    STRICT_CONTEXT,
     TRUTH,
     Form,
     check_iso,
@@ -32,9 +33,9 @@ from pytikv.model.files.notations import (
     read_bool,
     read_date,
     read_datetime,
+    read_decimal,
     read_float,
     read_int,
-    read_number,
     read_time,
 )
 from pytikv.model.records.fields import Field
@@ -44,17 +45,6 @@ from pytikv.transfer.csv_rows import FILE_NULLS
 
 Reader = Callable[[str], Any]
 ColumnReader = Callable[[Sequence[str]], list[Any]]
-
-_STRICT: Final = decimal.Context(traps=[decimal.InvalidOperation])
-"""In the program's own context, a text that is no number may become NaN."""
-
-
-def _decimal(text: str, form: Form) -> decimal.Decimal:
-    try:
-        return decimal.Decimal(read_number(text, form))
-    except decimal.InvalidOperation:
-        read_float("", form)  # raises an error that names the accepted forms
-        raise
 
 
 def _in_any_form(read: Reader) -> Callable[[str, Form], Any]:
@@ -66,7 +56,7 @@ _READERS: Final[dict[type, Callable[[str, Form], Any]]] = {
     bool: _in_any_form(read_bool),
     int: read_int,
     float: read_float,
-    decimal.Decimal: _decimal,
+    decimal.Decimal: read_decimal,
     datetime.datetime: read_datetime,
     datetime.date: read_date,
     datetime.time: read_time,
@@ -169,7 +159,7 @@ _COLUMN_READERS: Final[dict[type | None, ColumnReader]] = {
     str: lambda texts: list(map(str, texts)),
     int: lambda texts: list(map(int, texts)),
     float: lambda texts: list(map(float, texts)),
-    decimal.Decimal: lambda texts: [decimal.Decimal(text, _STRICT) for text in texts],
+    decimal.Decimal: lambda texts: [decimal.Decimal(text, STRICT_CONTEXT) for text in texts],
     bool: lambda texts: list(map(TRUTH.__getitem__, texts)),
     datetime.date: lambda texts: list(map(datetime.date.fromisoformat, texts)),
     datetime.datetime: _many_datetimes,
