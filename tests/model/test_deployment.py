@@ -5,16 +5,19 @@ from __future__ import annotations
 import asyncio
 import dataclasses
 import enum
+import operator
+from typing import Any
 
 import pytest
 
 import pytikv
 from pytikv.errors import InvalidArgument, WrongType
-from pytikv.model import Index, SchemaError, Table, apply, plan
+from pytikv.model import Index, RowError, SchemaError, Table, apply, plan, samples
 from pytikv.model.dispatch import in_client
 from pytikv.model.patterns import Counter
 from pytikv.model.schema import discovery
 from pytikv.model.storage.tuples import encode
+from tests.model.catalog.test_memory import edit_catalog
 
 
 def release(*fields, **options):
@@ -187,3 +190,108 @@ def test_the_tables_of_a_store_are_found_without_reading_their_rows(db, monkeypa
     found, is_complete = in_client(db, discovery.stored_tables)
     assert (len(found), is_complete) == (3, False)
     assert in_client(db, discovery.stored_tables, b"shop/") == ([("visit", b"shop/", "tuple", ["id"], {})], True)
+
+
+def test_the_search_for_tables_ends_after_its_limit_of_other_keys(db, monkeypatch):
+    db.run(lambda txn: txn.batch_put(dict.fromkeys([b"a", b"b", b"c"], b"1")))
+    for limit, is_complete in [(2, False), (3, True)]:
+        monkeypatch.setattr(discovery, "MAX_OTHER_KEYS", limit)
+        assert in_client(db, discovery.stored_tables) == ([], is_complete)
+
+
+def sampled(db, table, size):
+    async def read(core):
+        sample = samples.Sample(core, table, size)
+        return sorted([row.key[0] async for _, page in sample.pages() for row in page]), sample.has_all_rows
+
+    return in_client(db, read)
+
+
+def test_a_sample_has_equally_many_rows_of_both_ends_and_knows_if_these_are_all(db, monkeypatch):
+    monkeypatch.setattr(samples, "_PAGE", 2)
+    table = release()
+    fill(db, table, 8)
+    assert sampled(db, table, 1) == ([0, 7], False)
+    assert sampled(db, table, 7) == ([0, 1, 2, 5, 6, 7], False)
+    for size in (8, 10, None):
+        assert sampled(db, table, size) == (list(range(8)), True)
+    assert plan(db, [table], sample=1) == []
+
+
+def test_a_sample_is_spread_over_a_limited_number_of_parts(db, monkeypatch):
+    table = release(shards=3)
+    fill(db, table, 30)
+    layout = table.rows.layout
+    shards = [[layout.key_of_row(key)[0] for key, _ in db.snapshot().scan(*span)] for span in layout.ranges(None)]
+    assert sampled(db, table, 12) == (sorted(key for keys in shards for key in keys[:2] + keys[-2:]), False)
+    monkeypatch.setattr(samples, "_MAX_PARTS", 2)
+    assert sampled(db, table, 100) == (sorted(shards[0] + shards[2]), False)
+
+
+def test_a_step_is_an_immutable_value_that_says_when_it_is_due(db):
+    fill(db, release(), 1)
+    step = plan(db, [release(version=1)])[-1]
+    assert str(step).startswith("migrate person: rows may be older than version 1; without an upgrade function")
+    assert str(step).endswith("[after the deployment]")
+    assert step in {dataclasses.replace(step)}
+
+
+def test_apply_fails_for_a_row_outside_the_sample_that_it_cannot_repair(db):
+    table = release(unique=["city"])
+    fill(db, table, 5)
+    first, duplicate = (table.rows.new_row(table.cls(*values)) for values in [(0, "city 0"), (2, "city 3")])
+    with db.begin() as txn:
+        txn.batch_delete(first.puts.keys() - {first.row_key})
+        txn.put(duplicate.row_key, duplicate.puts[duplicate.row_key])
+    with pytest.raises(SchemaError, match="'person': 1 rows cannot be repaired"):
+        apply(db, [table], sample=2)
+    assert table.by(db, city="city 0").id == 0
+
+
+def test_one_check_repairs_all_indexes_and_lost_entries_are_no_change_of_code(db):
+    table, seen = release(index=["city", Index("id", where=bool, name="some")]), []
+    fill(db, table, 1)
+    row = table.rows.new_row(table.cls(0, "city 0"))
+    db.run(lambda txn: txn.batch_delete(row.puts.keys() - {row.row_key}))
+    assert listed(plan(db, [table])) == [("repair", "city"), ("repair", "some")]
+    apply(db, [table], on_progress=lambda step, at: seen.append((step.name, at.changed, at.position)))
+    assert seen[-2:] == [("city", 2, None), ("some", 2, None)]
+
+
+def test_a_condition_may_keep_out_the_rows_whose_entries_cannot_be_computed(db):
+    members = {"upper": property(lambda row: row.city.upper()), "first": property(lambda row: row.city[0])}
+    cls = dataclasses.make_dataclass("Person", [("id", int), ("city", str | None), ("note", Any)], namespace=members)
+    index = [Index(name, where=operator.attrgetter("city")) for name in ("upper", "first", "note")]
+    table = Table("person", cls, key="id", index=index)
+    table.put(db, cls(1, None, {"no": "key"}))
+    assert plan(db, [table]) == []
+
+
+def test_rows_after_an_unreadable_one_are_tried_too(db):
+    old = release(("size", int | str))
+    old.put_many(db, [old.cls(key, "Oslo", size) for key, size in enumerate(["large", 1, 2])])
+    assert listed(plan(db, [release(("size", int), unique=["city"])]))[:2] == [("unsafe", "size"), ("unsafe", "city")]
+
+
+def test_an_upgrade_that_fills_a_field_of_a_ready_index_stops_its_queries(db):
+    fill(db, release(), 1)
+    new = release(("level", int, 0), index=["level"], version=1, upgrade={0: lambda row: row | {"level": 1}})
+    edit_catalog(db, new, lambda row: row["indexes"].update(level="ready"))
+    step = plan(db, [new])[0]
+    assert (step.action, step.name, step.when) == ("unsafe", "level", "stopped")
+    assert "an upgrade changes its entries" in step.reason
+
+
+def test_an_upgrade_converts_in_place_unless_it_only_sets_new_nested_fields(db):
+    before, after = (dataclasses.make_dataclass("Line", [("a", int), *more]) for more in ([], [("b", int, 0)]))
+    fill(db, release(("lines", list[before])), 1, lines=[before(1)])
+    for lines, is_in_place in [([{"a": 1, "b": 2}], False), ([{"a": 2}], True), ([{"a": 1}] * 2, True)]:
+        new = release(("lines", list[after]), version=1, upgrade={0: lambda row, lines=lines: row | {"lines": lines}})
+        assert (("unsafe", "lines") in listed(plan(db, [new]))) == is_in_place
+
+
+def test_a_migration_names_a_row_whose_version_is_damaged(db):
+    table = release(version=1)
+    db.run(lambda txn: txn.put(encode(("person", 0, 7)), b"\x01\xff"))
+    with pytest.raises(RowError, match="the row with the key 7"):
+        table.migrate(db)

@@ -237,7 +237,8 @@ def test_only_silent_errors_count_as_misreads():
     assert reason(text, declared([*binary, {"version": 2, "upgrade": {1: dict}}])) == ""
     for example in EXAMPLES:
         if example.change not in (Change.SHARDS_CHANGED, Change.CODEC_CHANGED):
-            assert reason(*releases(example)) == reason(*reversed(releases(example))) == ""
+            old, new = releases(example)
+            assert reason(old, new) == reason(new, old) == ""
 
 
 def test_apply_refuses_a_declaration_that_would_misread(db):

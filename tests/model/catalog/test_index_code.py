@@ -62,8 +62,10 @@ def releases_are_separate_programs(monkeypatch):
 )
 def test_apply_repairs_the_entries_of_other_code_outside_the_sample(db, declare):
     old, new = declare(str.strip), declare(str.lower)
-    events = itertools.product((old, new), ("write", "apply"))
-    for *history, last in itertools.product(*[list(events)] * 2, (old, new)):
+    events = list(itertools.product((old, new), ("write", "apply")))
+    # Each history follows an apply of the old release, so none needs to begin with another one.
+    first_events = [event for event in events if event != (old, "apply")]
+    for *history, last in itertools.product(first_events, events, (old, new)):
         old.put_many(db, [old.cls(id=key) for key in range(ROWS)])
         apply(db, [old])
         for key, (table, event) in enumerate(history, start=5):

@@ -1,5 +1,7 @@
 """A description refuses a program only if the stored rows do not prove that program right."""
 
+import enum
+
 import pytest
 
 from pytikv.client.txn.access import backend_of, core_of
@@ -105,3 +107,41 @@ def test_rows_that_an_earlier_release_has_given_another_codec_are_read(db):
     assert other.get(db, 0) == row
     other.put(db, row)
     assert stored(db) == other.description
+
+
+def is_refused(db, table):
+    try:
+        table.exists(db, 0)
+    except SchemaError:
+        return True
+    return False
+
+
+def test_a_proof_reads_as_many_rows_as_it_may_and_remembers_earlier_pages(db, monkeypatch):
+    monkeypatch.setattr(misread_rows, "FIRST_ROWS", 4)
+    monkeypatch.setattr(misread_rows, "_PAGE", 2)
+    for values, wanted in [([None, b"", None, None], False), ([b"abc", None], True), ([None] * 5, True)]:
+        filled(db, release(BINARY), values)
+        assert is_refused(db, release(TEXT)) == wanted, values
+
+
+def test_another_codec_needs_more_than_half_of_the_rows(db):
+    filled(db, release(TEXT), "abcd")
+    for at, wanted in enumerate([True, True, False]):
+        other = release(TEXT, codec="msgpack")
+        with db.begin() as txn:
+            txn.batch_put(other.rows.new_row(other.cls(id=at)).puts)
+        assert is_refused(db, other) == wanted
+
+
+def test_a_bare_upgrade_need_not_convert_members_that_no_older_row_has(db):
+    before, after = enum.Enum("Status", "A B C"), enum.Enum("Status", "A C B")
+
+    def later():
+        return release(("data", dict[str, after]), version=1, upgrade={0: dict})
+
+    old = filled(db, release(("data", dict[str, before])), [{"key": before.A}] * 3)
+    filled(db, later(), [{"key": after.B}])
+    assert not is_refused(db, later())
+    old.put(db, old.cls(id=1, data={"key": before.B}))
+    assert is_refused(db, later())

@@ -7,12 +7,12 @@ import pytest
 
 import pytikv
 from pytikv.client.txn.access import backend_of, core_of, runtime_of
-from pytikv.model import SchemaError, Table, plan
+from pytikv.model import SchemaError, Table, apply, plan
 from pytikv.model.catalog import comparisons, leases
 from pytikv.model.catalog.descriptions import save_description
 from pytikv.model.catalog.row import CatalogRow
 from pytikv.model.description.misreads import Misread
-from pytikv.model.description.stored_form import decode, description_key, digest_of
+from pytikv.model.description.stored_form import decode, description_key, digest_of, encode
 from pytikv.model.export import export
 from pytikv.model.storage import registry
 
@@ -186,3 +186,25 @@ def test_reads_ask_for_the_catalog_once_in_a_lease(db, ts, monkeypatch):
     monkeypatch.setattr(leases.Leases, "read", None)
     monkeypatch.setattr(leases, "now_ts", None)
     assert [users.get(db.snapshot(ts), 1).name for _ in range(3)] == ["Ada"] * 3
+
+
+def test_plan_reports_a_damaged_description_and_apply_replaces_it(db, caplog):
+    users = release(NAME)
+    write(db, users)
+    db.run(lambda txn: txn.put(KEY, b"{"))
+    assert [(step.action, step.when) for step in plan(db, [users])] == [("describe", "before")]
+    assert "compared only with the rows" in caplog.text
+    apply(db, [users])
+    assert stored(db) == users.description
+
+
+def test_a_description_lists_the_last_64_that_it_replaced_but_not_itself(db):
+    def save(description):
+        return runtime_of(db).run(save_description(backend_of(core_of(db)), description))
+
+    old, new = release().description, release(NAME).description
+    earlier = list(map(str, range(64)))
+    db.run(lambda txn: txn.put(KEY, encode(old, [*earlier, digest_of(new)])))
+    assert [save(old), save(new)] == [False, True]
+    ((key, value),) = db.snapshot().scan()
+    assert (key, decode(value, "user", b"", "tuple").earlier) == (KEY, (*earlier[1:], digest_of(old)))

@@ -1,7 +1,14 @@
 """A fingerprint changes with what a function does, and not with its looks or the version of Python."""
 
 import dataclasses
+import enum
+import functools
 import itertools
+import operator
+import pathlib
+import re
+import threading
+import types
 import uuid
 
 import pytest
@@ -170,8 +177,9 @@ def test_a_constant_counts_by_its_value_however_it_is_built_and_read(tmp_path, m
 
     for build, read, name in itertools.product(WAYS_TO_BUILD, WAYS_TO_READ, ["ACTIVE", "active"]):
         source = f"{build}\n{read}".format(name=name)
-        assert printed(source, "held") == printed(source, "held"), source
-        assert changed_labels(printed(source, "held"), printed(source, "held", "late")) == ["f"], source
+        first = printed(source, "held")
+        assert first == printed(source, "held"), source
+        assert changed_labels(first, printed(source, "held", "late")) == ["f"], source
 
 
 @pytest.mark.parametrize(
@@ -200,3 +208,99 @@ def test_the_code_of_a_library_class_does_not_count(monkeypatch):
     before = fingerprint(short, owner)
     monkeypatch.setattr(uuid.UUID, "hex", property(lambda token: "another release of Python"))
     assert fingerprint(short, owner) == before
+
+
+@dataclasses.dataclass
+class Limit:
+    size: int = 0
+
+
+def test_values_that_differ_have_different_fingerprints():
+    values = [None, 1, "1", 1.0, [1], {1}, {1: 1}, {1: 2}, re.compile("a"), re.compile("a", re.IGNORECASE)]
+    values += [*enum.Enum("Kind", "A B"), int, float, abs, len, Limit(), Limit(1), threading.Event(), object()]
+    values += [functools.partial(round, ndigits=digits) for digits in (1, 2)]
+    values += [operator.itemgetter(1), operator.itemgetter(2), pathlib.PurePath("a"), pathlib.PurePath("b")]
+    values += [property(abs), property(abs, len), staticmethod(min), classmethod(max), functools.cache(sum)]
+    assert len(set(map(fingerprint, values))) == len(values)
+
+
+def test_order_private_attributes_and_further_defaults_do_not_count():
+    @dataclasses.dataclass
+    class Later(Limit):
+        _cache: int = 0
+        note: str | None = ""
+        unit: str = "m"
+
+    assert fingerprint(Limit(1)) == fingerprint(Later(1, 2, None))
+    assert fingerprint({"a": 0, "b": 0}) == fingerprint({"b": 0, "a": 0})
+    assert fingerprint(types.MethodType(abs, 1)) == fingerprint(functools.cached_property(abs)) == fingerprint(abs)
+
+
+def test_an_object_that_cannot_be_looked_at_counts_by_its_class():
+    class Proxy:
+        def __getattr__(self, name):
+            raise RuntimeError("outside of a request")
+
+    assert fingerprint(Proxy()) == fingerprint(Proxy()) != fingerprint(None)
+
+
+def test_a_function_may_use_itself_and_a_variable_that_has_no_value_yet():
+    def count(number):
+        return number and count(number - step)
+
+    before = fingerprint(count)
+    step = 1
+    assert fingerprint(count) != before
+
+
+def test_without_an_owner_only_what_is_fixed_counts():
+    def closure(value):
+        return fingerprint(lambda: value)
+
+    def with_global(name, value):
+        return fingerprint(eval(f"lambda: {name}", {name: value}))
+
+    assert closure((1,)) != closure((2,))
+    assert closure([1]) == closure([2]) == closure(int)
+    assert with_global("LIMIT", [1]) != with_global("LIMIT", [2])
+    assert with_global("limit", 1) == with_global("limit", 2)
+    assert with_global("helper", abs) == with_global("helper", len)
+
+
+def test_a_function_whose_file_is_damaged_counts_by_its_bytecode_without_its_docstring(tmp_path):
+    def printed(docstring, result):
+        names = {}
+        exec(compile(f"def f():\n '{docstring}'\n return {result}", tmp_path / "edited.py", "exec"), names)
+        return fingerprint(names["f"])
+
+    (tmp_path / "edited.py").write_text("def f(:")
+    assert printed("One.", 1000) == printed("Other.", 1000) != printed("One.", 2000)
+    assert changed_labels({"f": "0"}, {"f": printed("", 1)}) == changed_labels({"f": printed("", 1)}, {}) == ["f"]
+
+
+CALLABLE = '''\
+import dataclasses
+class Base(Exception):
+    def clean(self, text, *, width=8): return text.strip()
+@dataclasses.dataclass(order=False)
+class Rule(Base):
+    """A rule."""
+    limit = 10
+    unset = None
+    @property
+    def double(self): return self.limit * 2
+    @staticmethod
+    def half(number): return number / 3
+    def __call__(self, text): return text
+'''
+
+
+def test_a_class_of_the_program_counts_with_its_own_members_and_its_bases(tmp_path, monkeypatch):
+    def printed(old, new):
+        return fingerprint(load(CALLABLE.replace(old, new), tmp_path, monkeypatch).Rule)
+
+    unchanged = printed("", "")
+    for edit in [("strip", "lower"), ("=8", "=9"), ("10", "11"), ("* 2", "* 4"), ("/ 3", "/ 5"), ("Exception", "dict")]:
+        assert printed(*edit) != unchanged, edit
+    for edit in [("A rule", "A check"), ("order=False", "order=True"), ("unset", "other")]:
+        assert printed(*edit) == unchanged, edit

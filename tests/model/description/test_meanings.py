@@ -341,3 +341,32 @@ def test_a_factory_that_is_nested_beyond_the_limit_counts_as_computed():
         factory = functools.partial(collections.defaultdict, factory)
     assert is_constant(factory)
     assert not is_constant(functools.partial(collections.defaultdict, factory))
+
+
+def test_a_factory_that_may_run_other_code_or_change_something_is_not_constant():
+    def remember():
+        NAMES[0] = "a"
+
+    whole = {"__validators__": {"check": pydantic.model_validator(mode="after")(lambda row: row)}}
+    models = [pydantic.create_model("Inner", value=(int, 0), **code) for code in (whole, checked(lambda value: value))]
+    hooked = dataclasses.make_dataclass("Inner", [], namespace={"__post_init__": print})
+    partials = [functools.partial(uuid.uuid4), functools.partial(list, counter)]
+    methods = [NAMES.pop, [counter].copy]
+    functions = [remember, lambda fields: fields, lambda source=counter: source]
+    assert list(filter(is_constant, [object, hooked, *models, *partials, *methods, *functions])) == []
+
+
+def test_a_constant_factory_may_use_members_time_zones_and_enclosing_variables():
+    size = 3
+    assert is_constant(lambda count=2: [size] * count)
+    assert is_constant(lambda: (OLD(1), OLD.NEW.value, datetime.date.min))
+    assert is_constant(lambda: datetime.datetime(2026, 1, 1, tzinfo=datetime.UTC))
+    assert is_constant(pydantic.create_model("Inner", value=(list, pydantic.Field(default_factory=lambda: [1]))))
+
+
+def test_factories_that_call_each_other_count_as_computed_beyond_the_limit():
+    for wrap in (lambda inner: lambda: inner(), lambda inner: record(("a", list, factory(inner)))):
+        made = bytearray
+        for _ in range(_MAX_DEPTH):
+            made = wrap(made)
+        assert (is_constant(made), is_constant(wrap(made))) == (True, False)

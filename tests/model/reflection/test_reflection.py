@@ -16,13 +16,14 @@ from pyarrow import parquet
 
 from pytikv import WrongType
 from pytikv.client.txn.access import backend_of, core_of, runtime_of
-from pytikv.model import Desc, Index, ReflectedTable, SchemaError, Table, apply, plan
+from pytikv.model import Desc, Index, ReflectedTable, RowError, SchemaError, Table, apply, plan
 from pytikv.model.batch import multi_get
 from pytikv.model.bulk import load
 from pytikv.model.catalog.descriptions import save_description
 from pytikv.model.description.stored_form import description_key
 from pytikv.model.export import export
 from pytikv.proto import metapb_pb2
+from tests.model.catalog.test_memory import NAME, filled, release
 from tests.model.description.classes import ID, KINDS, NOON, REFLECTED, VALUES
 from tests.support.released_rows import SAMPLES
 
@@ -252,3 +253,55 @@ def test_a_table_that_began_after_its_upgrades_exports_no_column_for_waiting_row
     Table("item", cls, key="id", version=2, upgrade={1: lambda row: row | {"size": 3}}).put(db, cls(1, 5))
     export(db, Table.reflect(db, "item"), tmp_path / "items.csv")
     assert (tmp_path / "items.csv").read_text().splitlines() == ["id,size", "1,5"]
+
+
+def test_a_missing_table_is_named_with_its_prefix(db):
+    with pytest.raises(WrongType, match="prefix must be bytes, not str"):
+        Table.reflect(db, "user", prefix="shop/")
+    db.run(lambda txn: txn.batch_put({b"user_1": b"{}", b"catalog_user": b"prices"}))
+    for prefix, text in [(b"", "no table 'user':"), (b"shop/", "no table 'user' with the prefix b'shop/':")]:
+        with pytest.raises(SchemaError, match=text):
+            Table.reflect(db, "user", prefix=prefix)
+
+
+@pytest.mark.parametrize("options", [{"key": Desc("id")}, {"shards": 2}, {"groups": {"large": ["name"]}}], ids=str)
+def test_a_reflected_table_notices_that_its_rows_are_stored_elsewhere_by_now(db, options):
+    filled(db, release(NAME), 1).truncate(db)
+    reflected = Table.reflect(db, "user")
+    filled(db, release(NAME, **options), 1, name="Ann")
+    with pytest.raises(SchemaError, match="reflect it again"):
+        reflected.get(db, 0)
+    assert Table.reflect(db, "user").get(db, 0) == {"id": 0, "name": "Ann"}
+
+
+def test_a_damaged_row_of_any_version_is_named(db):
+    filled(db, release(), 1)
+    for version in (1, 2):
+        table = release(version=version)
+        with db.begin() as txn:
+            txn.batch_put({key: value[:-1] for key, value in table.rows.new_row(table.cls(7)).puts.items()})
+        with pytest.raises(RowError, match="the row with the key 7"):
+            Table.reflect(db, "user").get(db, 7)
+
+
+def test_without_a_description_keys_and_indexes_show_the_types_of_their_fields(db):
+    fields = ("name", str | None), ("tags", list[str]), ("size", float)
+    table = release(*fields, key=Desc("id"), index=["name", "id", Index("tags", each="tags")], shards=2)
+    table.put_many(db, [table.cls(1, None, [], 0.5), table.cls(2, "Ann", ["a"], 1.5)])
+    db.run(lambda txn: txn.delete(description_key("user", b"", "tuple")))
+    bare = Table.reflect(db, "user")
+    types = [bare.description.type_text(field.schema) for field in bare.description.fields.values()]
+    assert (types, bare.seen_types["name"]) == (["int", "str | None", "Any", "Any"], ["str", "None"])
+    assert [row["id"] for row in bare.query(db)] == [2, 1]
+
+
+def test_without_a_catalog_the_parts_of_a_key_are_numbered(db):
+    table = release(NAME, key=("name", Desc("id")))
+    db.run(lambda txn: txn.batch_put(table.rows.new_row(table.cls(7, "Ann")).puts))
+    bare = Table.reflect(db, "user")
+    assert (bare.get(db, ("Ann", 7))["@key2"], bare.seen_types["@key1"], bare.seen_types["@key2"]) == (
+        7,
+        ["str"],
+        ["int"],
+    )
+    assert "Unknown are the names of its key" in bare.missing

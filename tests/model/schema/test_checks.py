@@ -5,7 +5,7 @@ import dataclasses
 import pytest
 
 from pytikv.errors import InvalidArgument, WrongType
-from pytikv.model import Table
+from pytikv.model import Index, Table
 from pytikv.model.schema import checks
 from pytikv.model.schema.claims import Claims
 
@@ -163,3 +163,29 @@ def test_a_check_does_not_continue_at_a_key_of_something_else(db, people):
         people.check(db, after=b"other")
     with pytest.raises(WrongType, match="after must be bytes"):
         people.check(db, after="ab")
+
+
+def test_a_report_counts_all_problems_and_keeps_the_first_hundred(db, people):
+    dangling = [entry_of(people, Person(number, 50)) for number in range(102)]
+    db.run(lambda txn: txn.batch_put({entry.key: entry.value for entry in dangling}))
+    report = people.check(db, batch=64)
+    assert (report.entries, report.found, report.repaired, len(set(report.problems))) == (142, 102, 0, 100)
+
+
+def test_a_continued_check_counts_what_follows_its_position(db, people):
+    layout = people.rows.layout
+    ((first_entry, _),), ((_, end_of_rows),) = layout.ranges("age"), layout.ranges(None)
+    positions = [layout.row_key(layout.encoded(29)), first_entry, entry_of(people, PEOPLE[0]).key]
+    reports = [people.check(db, after=after) for after in positions]
+    assert [(one.rows, one.entries) for one in reports] == [(10, 40), (0, 40), (0, 39)]
+    with pytest.raises(InvalidArgument, match="is no position"):
+        people.check(db, after=end_of_rows)
+
+
+def test_a_covering_entry_that_cannot_be_read_is_wrong(db):
+    table = Table("covered", Person, key="id", index=[Index("id", covering=["age"])])
+    table.put(db, PEOPLE[3])
+    entry = entry_of(table, PEOPLE[3])
+    db.run(lambda txn: txn.put(entry.key, entry.value.replace(b"}", b"]")))
+    assert [one.kind for one in table.check(db, repair=True).problems] == ["wrong"]
+    assert db.snapshot().get(entry.key) == entry.value

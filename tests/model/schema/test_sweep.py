@@ -13,12 +13,14 @@ import pytikv
 from pytikv.client.txn.snapshot import AsyncSnapshot
 from pytikv.errors import InvalidArgument, WriteConflict, WrongType
 from pytikv.model import Index, SchemaError, Sweeper, apply, plan
+from pytikv.model.patterns import Lease
 from pytikv.model.rows.expiring import ExpiringRows
 from pytikv.model.schema.sweep import Position
 from pytikv.server.config import ServeConfig
 from pytikv.server.serve import Server
 from pytikv.testing.sim import World
 from pytikv.types import Timestamp
+from tests.model.schema.test_leases import simulated
 from tests.support.expiry import Login, at, logins, stored_ids, sweep_keys
 from tests.support.waiting import until
 
@@ -160,6 +162,33 @@ def test_the_next_hour_finds_the_rows_of_a_slow_transaction_and_of_a_release_wit
     db.run(logins(expires=None).put, Login(3, None, at(at.now - 100)))
     at.now += HOUR
     assert table.sweep(db).changed == 3
+
+
+def test_a_sweep_begins_at_its_position_two_hours_earlier_or_at_the_beginning():
+    hour = Timestamp.compose(HOUR * 1000)
+    first = 100 * hour
+    for swept, now, wanted in [
+        (0, 0, first),
+        (5, hour - 1, first + 5),
+        (5, hour, 0),
+        (hour, 2 * hour, 0),
+        (4 * hour, 5 * hour - 1, first + 4 * hour),
+        (4 * hour, 5 * hour, first + 2 * hour),
+        (7 * hour, 8 * hour, 0),
+    ]:
+        assert Position(first + swept, first).advanced(first + now, built=0) == (wanted, (first + now, first))
+
+
+def test_a_position_from_before_the_build_or_from_the_future_is_not_used():
+    for position, built in [(Position(), 0), (Position(6, 5), 5), (Position(5, 6), 0), (Position(10, 5), 0)]:
+        assert position.advanced(9, built) == (0, (9, 9))
+
+
+def test_a_sweep_reads_each_entry_once_from_the_microsecond_at_which_it_expires(db, at):
+    table = logins()
+    db.run(table.put_many, [Login(1, None, at(20)), Login(2, None, at(20.000001))])
+    for at.now, left in [(20, [2]), (21, [])]:
+        assert (table.sweep(db).rows, stored_ids(db, table)) == (1, left)
 
 
 def test_the_sweeps_of_a_year_cross_each_deletion_a_few_times():
@@ -323,3 +352,44 @@ def test_one_sweeper_at_a_time_and_another_after_a_crash(caplog):
 
     with World(1) as world, caplog.at_level(logging.WARNING, "pytikv"):
         world.run(main(world), 1000)
+
+
+def test_a_sweeper_needs_a_client_and_runs_once_at_a_time(db):
+    with pytest.raises(WrongType, match="needs a transaction client, not str"):
+        Sweeper("memory://", [])
+    with pytest.raises(InvalidArgument, match="every_s"):
+        Sweeper(db, [], every_s=12 * HOUR + 1)
+    sweeper = Sweeper(db, [], every_s=12 * HOUR)
+    for _ in range(2):
+        with sweeper, pytest.raises(InvalidArgument, match="running already"):
+            sweeper.__enter__()
+
+
+def test_a_sweeper_goes_on_each_minute_and_logs_a_traceback_only_for_a_bug(caplog):
+    table, times = logins(), []
+
+    async def main(rt, one, other):
+        def fail(*result):
+            times.append(rt.now())
+            raise [KeyError("a bug"), InvalidArgument("no bug")][len(times) - 1]
+
+        async with Sweeper(one, [table], on_sweep=fail):
+            await rt.sleep(62)
+
+    simulated(main)
+    assert 60 <= times[1] - times[0] < 61
+    assert [bool(one.exc_info) for one in caplog.records if "retried in 60 s" in one.message] == [True, False]
+
+
+def test_a_long_sweep_renews_its_lease(monkeypatch):
+    monkeypatch.setattr("pytikv.model.sweeper._POLL_S", 6)
+    table, past = logins(), datetime.datetime(1970, 1, 1, tzinfo=datetime.UTC)
+
+    async def main(rt, one, other):
+        await table.put_many(one, [Login(key, None, past) for key in range(8)])
+        async with Sweeper(one, [table], every_s=1, batch=1):
+            await rt.sleep(35)
+            assert not await Lease("sweep login", ttl_s=1).acquire(other)
+        assert await Lease("sweep login", ttl_s=1).acquire(other)
+
+    simulated(main)

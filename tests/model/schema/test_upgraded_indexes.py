@@ -7,8 +7,10 @@ import dataclasses
 import pytest
 
 import pytikv
+from pytikv.errors import DeadlineExceeded, TikvError
 from pytikv.model import Index, RowError, SchemaError, Table, Upgrade, apply, plan
 from pytikv.model.bulk import load
+from pytikv.model.catalog import upgrade_proofs
 from pytikv.model.storage.tuples import encode, prefix_range
 
 
@@ -163,3 +165,20 @@ def test_a_plan_reads_only_its_sample_and_finds_duplicates_that_an_upgrade_makes
     db.run(OLD.put_many, [Shop(key, "Rome", rank=key) for key in range(300)])
     apply(db, [Table("shop", Shop, key="id", index=unique)])
     assert ("unsafe", "rank") in [(step.action, step.name) for step in plan(db, [upgraded(function, unique)])]
+
+
+@pytest.mark.parametrize(("error", "calls"), [(DeadlineExceeded, 300), (TikvError, 256 + 300)])
+def test_a_proof_continues_after_a_deadline_and_begins_again_after_another_error(db, monkeypatch, error, calls):
+    function, snapshot, read_batch = Renaming(), db.snapshot(), upgrade_proofs.read_batch
+    new = upgraded(function)
+
+    async def fail_after_first_page(reader, spans, after, limit):
+        if after is not None:
+            raise error("planted")
+        return await read_batch(reader, spans, after, limit)
+
+    with monkeypatch.context() as patch:
+        patch.setattr(upgrade_proofs, "read_batch", fail_after_first_page)
+        with pytest.raises(error):
+            new.count(snapshot, city="Oslo")
+    assert (new.count(snapshot, city="Oslo"), function.calls) == (0, calls)
