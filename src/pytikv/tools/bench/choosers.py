@@ -16,7 +16,6 @@ SkewedLatestGenerator,HotspotIntegerGenerator}.java and Utils.java (FNV-1a, 64 b
 from __future__ import annotations
 
 from collections.abc import Callable
-from random import Random
 from typing import Final, Protocol
 
 from pytikv.errors import ConfigError
@@ -30,10 +29,22 @@ _FNV_PRIME: Final = 0x100000001B3
 _MASK: Final = (1 << 64) - 1
 
 
+class RandomSource(Protocol):
+    """The methods of `random.Random` that choosers use."""
+
+    def random(self) -> float:
+        """Return a number of [0, 1)."""
+        ...
+
+    def randrange(self, stop: int, /) -> int:
+        """Return an integer of [0, stop)."""
+        ...
+
+
 class Chooser(Protocol):
     """Chooses records for one worker. Not thread-safe."""
 
-    def choose(self, rng: Random, count: int) -> int:
+    def choose(self, rng: RandomSource, count: int) -> int:
         """Return the number of a record, below `count`."""
         ...
 
@@ -50,7 +61,7 @@ def scattered(number: int) -> int:
 class Uniform:
     """All records have the same probability."""
 
-    def choose(self, rng: Random, count: int) -> int:
+    def choose(self, rng: RandomSource, count: int) -> int:
         return rng.randrange(count)
 
 
@@ -64,7 +75,7 @@ class ZipfianRank:
         self._first_two = 1.0 + 0.5**ZIPFIAN_EXPONENT
         self._alpha = 1.0 / (1.0 - ZIPFIAN_EXPONENT)
 
-    def choose(self, rng: Random, count: int) -> int:
+    def choose(self, rng: RandomSource, count: int) -> int:
         if count != self._count:
             self._resize(count)
         where = rng.random()
@@ -87,14 +98,14 @@ class ZipfianRank:
 class Zipfian(ZipfianRank):
     """Zipfian popularity, spread over all records."""
 
-    def choose(self, rng: Random, count: int) -> int:
+    def choose(self, rng: RandomSource, count: int) -> int:
         return scattered(super().choose(rng, count)) % count
 
 
 class Latest(ZipfianRank):
     """Newer records are more popular."""
 
-    def choose(self, rng: Random, count: int) -> int:
+    def choose(self, rng: RandomSource, count: int) -> int:
         return count - 1 - super().choose(rng, count)
 
 
@@ -105,7 +116,7 @@ class Hotspot:
         self._set_share = set_share
         self._operations_share = operations_share
 
-    def choose(self, rng: Random, count: int) -> int:
+    def choose(self, rng: RandomSource, count: int) -> int:
         hot = max(1, int(count * self._set_share))
         if rng.random() < self._operations_share or hot == count:
             return rng.randrange(hot)
