@@ -171,9 +171,12 @@ class RowCodec(Framing[R]):
 
     def _loses_nan(self, value: Any) -> bool:
         """Tell whether a value contains NaN or an infinite number, and the codec would write null for it."""
+        if self.name != "json":
+            return False
+        # The import is here because tables of protobuf messages work without msgspec.
         from pytikv.model.records.plain import has_nan
 
-        return self.name == "json" and has_nan(value)
+        return has_nan(value)
 
     def _changed(self, change: Change) -> RowError:
         name, given, back = change
