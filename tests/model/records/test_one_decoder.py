@@ -197,7 +197,8 @@ def test_a_validator_that_takes_only_texts_leaves_stored_values_alone(db):
 @pytest.mark.parametrize("hint", [Any, list[Any]])
 def test_a_value_that_is_nested_too_deeply_is_refused(db, hint):
     table, value = Table("row", dataclass(hint), key="id"), []
-    for _ in range(5000):
+    # Python 3.14 allows as many levels as fit into the stack.
+    for _ in range(200_000):
         value = [value]
     with pytest.raises(RowError):
         table.put(db, table.cls(1, value))

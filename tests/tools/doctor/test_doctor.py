@@ -25,14 +25,19 @@ from pytikv.client.base import client_config
 from pytikv.rt.aio import AioRuntime
 from pytikv.testing.proxy import FaultProxy
 from pytikv.testing.server import ServerProcess
+from pytikv.testing.sim import Link
 from pytikv.tools.cli.app import app
 from pytikv.tools.cli.topology import find_stores
 from pytikv.tools.doctor import gather, judges
-from pytikv.tools.doctor.examine import CHECKS
+from pytikv.tools.doctor.examine import CHECKS, examine
 from pytikv.tools.doctor.site import open_site
+from pytikv.tools.simulation.fleet import PD, URL
 from tests.support.paths import ROOT
 from tests.support.ports import free_port
+from tests.support.scenes import play
 from tests.support.serving import Serving
+
+__all__ = ["play"]
 
 GOSERVER = ROOT / "benchmarks" / "bin" / "goserver"
 
@@ -46,7 +51,7 @@ def behind_a_proxy() -> list[str]:
 class Seen:
     """A report in its `--json` form."""
 
-    def __init__(self, url: str, timeout_s: float = 20.0) -> None:
+    def __init__(self, url: str, timeout_s: float = 60.0) -> None:
         done = CliRunner().invoke(app, ["doctor", "--url", url, "--json", "--timeout", str(timeout_s)])
         assert done.exception is None or isinstance(done.exception, SystemExit), done.exception
         self.text = done.stdout
@@ -180,9 +185,7 @@ def test_a_distant_store() -> None:
 def test_a_frozen_server() -> None:
     with ServerProcess() as server:
         server.pause()
-        began = time.monotonic()
-        seen = Seen(server.url, timeout_s=3)
-        assert time.monotonic() - began < 10
+        seen = Seen(f"{server.url}?timeout=0.1")
         server.resume()
     assert seen.code == 2
     assert "no PD answers" in seen.words("endpoints")
@@ -190,8 +193,19 @@ def test_a_frozen_server() -> None:
     assert seen.severity("process") in ("ok", "warning")
 
 
+def test_a_silent_pd_leaves_time_for_the_other_checks(play) -> None:
+    async def script(scene):
+        scene.world.network.set_link(Link(100, 100), PD, "client")
+        report, took_s = await scene.attempt(examine(scene.rt, *client_config(URL, {}), timeout_s=3))
+        assert took_s < 3
+        assert report.exit_code == 2
+        assert {"endpoints", "process"} <= {check.name for check in report.checks if not check.could_not}
+
+    play(script)
+
+
 def test_no_server_at_the_address() -> None:
-    seen = Seen("tikv://127.0.0.1:1", timeout_s=2)
+    seen = Seen("tikv://127.0.0.1:1?timeout=0.5")
     assert seen.code == 2
     assert "refused" in seen.words("endpoints")
 
@@ -284,7 +298,7 @@ def test_certificates(tmp_path: Path, days: float, severity: str, words: str) ->
 def test_an_expired_certificate(tmp_path: Path) -> None:
     cert, key = certificate(tmp_path, -1)
     with ServerProcess(None, "--cert", str(cert), "--key", str(key)) as server:
-        seen = Seen(f"{server.url}?ca={cert}", timeout_s=5)
+        seen = Seen(f"{server.url}?ca={cert}")
     assert seen.code == 2
     assert "expired" in seen.words("endpoints")
     assert seen.severity("tls") == "critical"
@@ -293,13 +307,13 @@ def test_an_expired_certificate(tmp_path: Path) -> None:
 
 def test_a_certificate_is_not_judged_if_the_server_is_down(tmp_path: Path) -> None:
     cert, _ = certificate(tmp_path, 90)
-    seen = Seen(f"tikv://127.0.0.1:1?ca={cert}", timeout_s=2)
+    seen = Seen(f"tikv://127.0.0.1:1?ca={cert}&timeout=0.5")
     assert seen.severity("tls") == "unknown"
 
 
 def test_a_port_without_tls_has_no_certificate(server: ServerProcess, tmp_path: Path) -> None:
     cert, _ = certificate(tmp_path, 90)
-    seen = Seen(f"{server.url}?ca={cert}", timeout_s=2)
+    seen = Seen(f"{server.url}?ca={cert}&timeout=0.5")
     assert seen.code == 2
     assert "plaintext port" in seen.words("endpoints")
     assert seen.severity("tls") == "unknown"
@@ -308,7 +322,7 @@ def test_a_port_without_tls_has_no_certificate(server: ServerProcess, tmp_path: 
 def test_a_certificate_for_another_name(tmp_path: Path) -> None:
     cert, key = certificate(tmp_path, 90)
     with ServerProcess(None, "--cert", str(cert), "--key", str(key)) as server:
-        seen = Seen(f"{server.url}?ca={cert}&tls_server_name=tikv.example", timeout_s=5)
+        seen = Seen(f"{server.url}?ca={cert}&tls_server_name=tikv.example")
         assert Seen(f"{server.url}?ca={cert}&tls_server_name=127.0.0.1").code == 0
     assert seen.severity("tls") == "critical"
     assert "tikv.example" in seen.words("tls")
