@@ -31,7 +31,7 @@ ROOT = Path(__file__).resolve().parent.parent
 WORK = ROOT / ".cache" / "mutate"
 COPY = WORK / "repository"
 PARTS = ["client/txn", "client/requests", "model", "backup"]
-TESTS = ["tests/client", "tests/embedded", "tests/model", "tests/backup", "tests/tools/cli"]
+TESTS = [f"tests/{part}" for part in ("client", "calls", "embedded", "model", "backup", "observe", "tools/cli")]
 # Faults such as `**` in place of `+` crash at once, and would only raise the score.
 OPERATORS = re.compile(
     r"core/(AddNot|NumberReplacer|ExceptionReplacer|ZeroIterationForLoop|Replace(True|False|And|Or|Break|Continue).*"
