@@ -263,7 +263,7 @@ def test_a_condition_may_keep_out_the_rows_whose_entries_cannot_be_computed(db):
     cls = dataclasses.make_dataclass("Person", [("id", int), ("city", str | None), ("note", Any)], namespace=members)
     index = [Index(name, where=operator.attrgetter("city")) for name in ("upper", "first", "note")]
     table = Table("person", cls, key="id", index=index)
-    table.put(db, cls(1, None, {"no": "key"}))
+    table.put_many(db, [cls(1, None, {"no": "key"}), cls(2, "", None)])
     assert plan(db, [table]) == []
 
 
