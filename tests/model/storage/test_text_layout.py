@@ -246,3 +246,41 @@ def test_every_accepted_row_is_found_again(rows: dict[int, tuple[str, int, str]]
         assert table.check(driver.db).is_sound
     finally:
         driver.close()
+
+
+@dataclass
+class Door:
+    id: int
+    names: list[str]
+    codes: list[int]
+    levels: tuple[Level, ...] = ()
+
+
+def test_a_range_of_elements_uses_the_index_only_if_they_sort_like_their_texts(db: Any) -> None:
+    unique = [Index(field, each=field) for field in ("names", "codes", "levels")]
+    doors = Table("door", Door, key="id", keys="text", unique=unique)
+    front, back = doors.put_many(db, [Door(1, ["front", "main"], [10]), Door(2, ["back"], [3])])
+    assert list(doors.query(db, names=("c", None))) == [front]
+    assert list(doors.query(db, names=Prefix("b"))) == list(doors.query(db, codes=3)) == [back]
+    assert list(doors.query(db, codes=(5, 20), scan=True)) == [front]
+    with pytest.raises(RowError, match="do not sort like codes"):
+        doors.query(db, codes=(5, 20))
+    with pytest.raises(RowError, match="do not sort like levels"):
+        doors.query(db, levels=(Level.HIGH, None))
+
+
+def test_a_named_index_finds_the_values_beside_none(db: Any) -> None:
+    table = users()
+    rows = table.put_many(db, [User(1, None), User(2, "a"), User(3, "b")])
+    assert list(table.query(db, index="email", email=[None, "a", "b"])) == rows[1:]
+    assert list(table.query(db, ~table.c.email.in_([None, "a"]))) == rows[2:]
+
+
+def test_keys_without_a_text_or_with_too_few_parts_are_refused(db: Any) -> None:
+    table = Table("user", User, key=("email", "id"), keys="text")
+    with pytest.raises(RowError, match="in the key: it has no text form"):
+        table.get(db, (None, 1))
+    with pytest.raises(RowError, match="in the key: it is not valid Unicode"):
+        table.get(db, ("\ud800", 1))
+    with pytest.raises(RowError, match="should have 2 parts"):
+        table.rows.layout.key_of_row(b"user_a")

@@ -35,7 +35,8 @@ def explain_plan(rows: Rows[R], plan: Plan, query: Query, ran: RowPages[R] | Non
     if rows.schema.expires is not None:
         text += ", without expired rows"
     if plan.index is not None:
-        needs = needs_of(rows, plan, query) if ran is None else ran.needs
+        # With a limit of 0 the query never begins, so it does not decide what to read.
+        needs = needs_of(rows, plan, query) if ran is None or query.limit == 0 else ran.needs
         text += f"; {'entries alone' if needs.from_entries else 'rows'} are read"
     if ran is not None:
         text = f"table {rows.schema.name!r}: {text}; rows read: {ran.rows_read}, returned: {ran.rows_returned}"

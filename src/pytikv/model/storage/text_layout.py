@@ -69,6 +69,13 @@ def _text_class(records: Records[Any], field: str, *, is_each: bool = False) -> 
     return None
 
 
+def _has_int_elements(records: Records[Any], field: str) -> bool:
+    """Tell whether the type of a field declares elements that are ints, or members of an Enum with such values."""
+    classes = records.type_of(field).element(is_computed=field not in records.fields).classes or ()
+    members = [member for one in classes if issubclass(one, enum.Enum) for member in one]
+    return int in classes or any(type(member.value) is int for member in members)
+
+
 def overlap(one: str, other: str) -> bool:
     """Tell whether entries of two indexes could be confused."""
     return f"{one}_".startswith(f"{other}_") or f"{other}_".startswith(f"{one}_")
@@ -256,7 +263,9 @@ class TextLayout(Layout):
 
     def serves_range(self, index: IndexSchema | None, part: Part) -> bool:
         """Implements `Layout.serves_range`."""
-        kind = _text_class(self._records, part.field, is_each=index is not None and part.field == index.each)
+        if index is not None and part.field == index.each:
+            return self._is_last(index, part) and not _has_int_elements(self._records, part.field)
+        kind = _text_class(self._records, part.field)
         if kind is str:
             return self._is_last(index, part)
         return kind in _FORMS and _FORMS[kind].is_sorted

@@ -1,0 +1,155 @@
+"""The choice between the key and the indexes, the limits of a plan, and the advice if there is none."""
+
+import dataclasses
+import re
+
+import pytest
+
+from pytikv.model import Desc, Index, Not, Prefix, RowError, SchemaError, Table
+from pytikv.model.queries import planner
+
+
+@dataclasses.dataclass
+class Row:
+    id: int
+    a: int | None = 0
+    b: int = 0
+    name: str = ""
+    tags: list[str] = dataclasses.field(default_factory=list)
+
+    @property
+    def twice(self) -> int:
+        return 2 * self.b
+
+
+def table_of(**options):
+    return Table("row", Row, key="id", **options)
+
+
+TAGS = Index("tags", each="tags")
+PARTIAL = Index("a", "b", where=lambda row: row.b > 0)
+
+
+def test_the_best_path_is_chosen():
+    for declared, query, wanted in [
+        ({"index": ["a", ("a", "b")]}, {"a": 1, "b": (1, 2)}, "a_b"),
+        ({"index": [("a", "b"), "a"]}, {"a": 1}, "a"),
+        ({"index": ["a", "b"]}, {"a": (1, 2), "b": 1}, "b"),
+        ({"index": ["a"]}, {"id": (1, 2), "a": 1}, "a"),
+        ({"unique": ["a"]}, {"id": (1, 2), "a": (1, 2)}, None),
+        ({"index": ["a"], "unique": [("b", "name")]}, {"a": 1, "b": 1}, "b_name"),
+        ({"index": ["a", "b"]}, {"a": [1, 2], "b": 1, "order_by": "id"}, "b"),
+        ({"index": [("a", "b")], "unique": ["a"]}, {"a": 1, "b": 1}, "a"),
+        ({"index": [("a", "b")], "unique": ["a"]}, {"a": None, "b": 1}, "a_b"),
+        ({"index": [("a", "b")], "unique": ["a"]}, {"a": [1, 2], "b": 1}, "a"),
+        ({"index": [("b", "a")], "unique": ["a"]}, {"a": [1, 2], "b": [1, 2]}, "b_a"),
+        ({"index": [("a", "b")]}, {"b": 1, "scan": True}, None),
+        ({"index": [(Desc("name"), "b")]}, {"name": Prefix("x"), "b": 1, "scan": True}, None),
+        ({"index": [PARTIAL]}, {"a": 1, "scan": True}, None),
+        ({"index": [Index("a", "tags", each="tags")]}, {"a": 1, "scan": True}, None),
+    ]:
+        assert table_of(**declared).explain(**query).index_name == wanted, (declared, query)
+
+
+def test_a_negation_counts_half():
+    table = table_of(index=["a", "b", ("name", "a")])
+    c = table.c
+    assert table.explain(c.a != 1, c.b > 1).index_name == "b"
+    assert table.explain(c.a != 1, c.a > 0, c.b > 1).index_name == "a"
+    assert table.explain(c.a != 1, c.name == "x", c.b == 1).index_name == "name_a"
+
+
+def test_an_error_has_the_advice_that_helps():
+    for declared, query, text in [
+        ({}, {"a": 1, "b": Not(1)}, "begins with a: add an index, or pass scan=True to read the whole table$"),
+        ({"index": [PARTIAL]}, {"b": 1}, "has no key or index that begins with b"),
+        ({"index": [Desc("name")]}, {"name": Prefix("x")}, "has no key or index that begins with name"),
+        ({}, {"twice": 1}, "must depend on the record alone"),
+        ({}, {"index": "a"}, "has no index 'a'; it has none"),
+        ({}, {"a": 1, "order_by": "a"}, "has no key or index that begins with a"),
+        ({}, {"a": 1, "order_by": "id"}, re.escape("declare Index('a', 'id'), or pass scan=True")),
+        ({}, {"a": 1, "order_by": "b"}, re.escape("declare Index('a', 'b'). For a small")),
+        ({}, {"a": [1, 2], "order_by": "a"}, re.escape("declare Index('a'). For a small")),
+        ({}, {"a": (1, 2), "order_by": "b"}, re.escape("in this order, and declare Index('b').")),
+        ({}, {"a": (1, 2), "order_by": "id"}, re.escape("in this order. For a small")),
+        ({"index": [TAGS]}, {"tags": "x", "order_by": "b"}, re.escape("Index('tags', 'b', each='tags')")),
+        ({"index": [PARTIAL]}, {"order_by": "a"}, "only a partial index with the order 'a'"),
+        ({"index": [PARTIAL]}, {"a": 1, "order_by": "b"}, "only a partial index with the order 'b'"),
+        ({"index": [PARTIAL]}, {"name": "x", "order_by": "a"}, re.escape("declare Index('name', 'a')")),
+    ]:
+        with pytest.raises(RowError, match=text):
+            table_of(**declared).explain(**query)
+
+
+def test_the_limits_of_a_plan_are_inclusive(monkeypatch):
+    for name, limit in {"MAX_RANGES": 4, "MAX_COMBINATIONS": 6, "MAX_SHARDS": 6}.items():
+        monkeypatch.setattr(planner, name, limit)
+    table = table_of(index=["name"], unique=[("a", "b")], shards=2)
+    assert table.explain(name=list("abcd")).startswith("8 ranges")
+    with pytest.raises(RowError, match="more than 4 ranges"):
+        table.explain(name=list("abcde"))
+    assert table.explain(name=list("abc"), order_by="id").startswith("6 ranges")
+    with pytest.raises(RowError, match="merge more than 6 ranges"):
+        table.explain(name=list("abcd"), order_by="id")
+    assert table.explain(a=[1, 2], b=[1, 2, 3]).startswith("6 ranges of index 'a_b';")
+    assert table.explain(a=[1, 2], b=[1, 2, 3, 4]).startswith("4 ranges of index 'a_b', filtered by b")
+    # Single keys do not count as ranges, but None does.
+    assert table.explain(a=[*range(7), None], b=1).startswith("9 ranges")
+
+
+def test_ranges_that_touch_are_joined_and_empty_ones_left_out():
+    table = table_of()
+    id = table.c.id
+    for condition, count in [((id < 5) | (id >= 5), 1), ((id < 5) & (id >= 5), 0), (~(id < 5) & ~(id >= 5), 1)]:
+        assert table.explain(condition).startswith(f"{count} range")
+    assert table.explain(id=(5, 5)).startswith("0 ranges")
+
+
+def test_a_plan_holds_the_keys_of_its_half_open_ranges():
+    table = table_of()
+    id, queries, layout = table.c.id, table.queries, table.rows.layout
+    plan = queries.planner.plan(queries.parser.parse("query", [((id >= 2) & (id < 4)) | (id > 6)], {}))
+    assert [at for at in range(9) if plan.holds(layout.row_key(layout.encoded(at)))] == [2, 3, 7, 8]
+    assert not plan.holds(b"x" + layout.row_key(layout.encoded(2))[1:])
+
+
+def test_a_query_passes_over_all_indexes_that_are_not_built(db, new_prefix):
+    prefix, rows = new_prefix(), [Row(at, a=at % 2) for at in range(6)]
+    table_of(prefix=prefix).put_many(db, rows)
+    table = table_of(prefix=prefix, index=["a", ("a", "b")])
+    with pytest.raises(SchemaError, match="'a_b'"):
+        table.page(db, a=1, b=0, limit=2)
+    first = table.page(db, a=1, b=0, scan=True, limit=2)
+    assert first.rows == [rows[1], rows[3]]
+    assert table.page(db, a=1, b=0, scan=True, limit=2, cursor=first.cursor) == ([rows[5]], None)
+
+
+def test_by_takes_the_unique_index_that_is_built(db, new_prefix):
+    prefix, built, missing = new_prefix(), Index("a", name="built"), Index("a", name="missing")
+    table_of(prefix=prefix, unique=[built]).put(db, Row(1, a=5))
+    for unique in ([built, missing], [missing, built]):
+        assert table_of(prefix=prefix, unique=unique).by(db, a=5) == Row(1, a=5)
+    with pytest.raises(RowError, match="several rows with None"):
+        table_of(prefix=prefix, unique=[built]).by(db, a=None)
+
+
+def test_the_entries_of_a_lost_row_hide_no_other_row(db, new_prefix):
+    table = table_of(prefix=new_prefix(), unique=["a"], index=[TAGS])
+    lost, kept = table.put_many(db, [Row(1, 1, tags=["x"]), Row(2, 2, tags=["x"])])
+    with db.begin() as txn:
+        txn.delete(table.rows.new_row(lost).row_key)
+    assert list(table.query(db, tags="x")) == list(table.query(db, a=[1, 2])) == [kept]
+    assert table.by(db, a=1) is None
+    assert db.run(lambda txn: table.by_for_update(txn, a=1)) is None
+
+
+def test_a_query_reads_no_more_rows_than_its_limit_needs(db, new_prefix):
+    table = table_of(prefix=new_prefix(), index=["a"])
+    table.put_many(db, [Row(at, b=at % 2) for at in range(20)])
+    for limit in (0, 1, 3):
+        ran = table.explain(db, a=0, limit=limit)
+        assert (ran.rows_read, ran.rows_returned, table.count(db, limit=limit)) == (limit, limit, limit)
+    # With a filter, the first page has the size of the limit, and each further page twice that of the last.
+    assert table.explain(db, a=0, b=0, limit=1).rows_read == 1
+    assert table.explain(db, a=0, b=1, limit=1).rows_read == 1 + 2
+    assert table.explain(db, a=0, b=1, limit=3).rows_read == 3 + 6
