@@ -1,5 +1,6 @@
 """A release encoded some keys and entries from other values than it read back. Its rows stay reachable."""
 
+import dataclasses
 import datetime
 import json
 from decimal import Decimal
@@ -7,7 +8,7 @@ from uuid import UUID
 
 import pytest
 
-from pytikv.model import RowError, RowExists, apply, plan
+from pytikv.model import RowError, RowExists, Table, apply, plan
 from tests.support.unconverted_rows import HOST, OPENED, SAMPLES, TABLES, Account, Tile, accounts, halves, hosts, tiles
 
 
@@ -116,3 +117,18 @@ def test_apply_moves_a_row_to_its_proper_key(db):
 def test_plan_lists_the_repair(db):
     assert {step.name for step in plan(db, [accounts]) if step.action == "repair"} == {"balance", "review"}
     assert [step.action for step in plan(db, [hosts])] == ["describe"]
+
+
+def test_repair_does_not_move_a_row_onto_another(db):
+    other = tiles.rows.new_row(Tile((1, 2), "other", 1))
+    with db.begin() as txn:
+        txn.batch_put(other.puts)
+    assert not tiles.check(db, repair=True).is_sound
+    assert [tile.name for tile in tiles.get_many(db, [(1, 2), (1.0, 2.0)])] == ["b", "other"]
+
+
+def test_a_row_that_expires_is_found_under_its_former_key(db):
+    cls = dataclasses.make_dataclass("Tile", [("until", datetime.datetime | None, None)], bases=(Tile,))
+    expiring = Table("tile", cls, key="corner", unique=["name"], revision="rev", expires="until")
+    assert expiring.update(db, (1, 2), until=OPENED.replace(year=2000)).name == "b"
+    assert expiring.get_many(db, [(1, 2), (52, 13)]) == [None, cls((52, 13), "a", 1)]

@@ -227,3 +227,15 @@ def test_wrong_arguments_are_named(db):
 def test_a_table_takes_all_options_of_the_client():
     parameters = set(inspect.signature(pytikv.TransactionClient.watch).parameters)
     assert WatchOptions.__optional_keys__ == parameters - {"self", "prefix", "start", "end"}
+
+
+@embedded
+def test_a_stored_key_that_is_no_member_of_its_enum_stays_a_value(db):
+    plan = enum.Enum("Plan", {"FREE": "free"})
+    older, newer = (release(dataclasses.make_dataclass("Price", [("id", hint)])) for hint in (str, plan | None))
+    with newer.watch(db) as changes:
+        commit_ts = commit(db, (older.put, older.cls("free")), (older.put, older.cls("gone")))
+        first, last = take(changes, 2)
+    assert (first.key, last.key) == (plan.FREE, "gone")
+    assert (first.resume_ts, last.resume_ts) == (commit_ts - 1, commit_ts)
+    assert repr(last).endswith(f"commit_ts={int(commit_ts)})")

@@ -563,3 +563,62 @@ def test_a_held_lease_that_another_task_acquires_gives_a_warning():
 @pytest.mark.parametrize("ttl_s", [0.1, 86_400])
 def test_a_lease_takes_the_limits_that_its_error_names(db: pytikv.TransactionClient, ttl_s: float) -> None:
     assert Lease("l", ttl_s=ttl_s).acquire(db)
+
+
+def test_a_counter_adds_one_by_default_and_takes_the_limits_of_its_shards(db):
+    Counter("c", shards=1).add(db)
+    Counter("c", shards=1024).add_now(db)
+    assert Counter("c").value(db) == 2
+    with pytest.raises(InvalidArgument, match="shards"):
+        Counter("c", shards=1025)
+    for amount in (True, 1.5):
+        with pytest.raises(WrongType, match="amount must be an int"):
+            Counter("c").add_now(db, amount)
+
+
+def conflicting(times, ways):
+    """Return a transaction that conflicts so many times, and notes in `ways` whether each attempt locks."""
+
+    def work(txn):
+        ways.append(txn.is_pessimistic)
+        if len(ways) <= times:
+            raise WriteConflict("another was faster")
+
+    return work
+
+
+def test_adaptive_judges_near_keys_together_once_they_had_a_conflict(db):
+    for near, known in [(0, [b"ab"]), (1, [b"ab", b"ac"]), (5, [b"ab", b"ac", b"xb"])]:
+        adaptive = Adaptive(db, near=near, attempts=1000)
+        adaptive.run(conflicting(0, []), keys=[b"xb"])
+        adaptive.run(conflicting(1, []), keys=[b"ab"])
+        assert [key for key in (b"ab", b"ac", b"xb") if adaptive.is_pessimistic([key]) is not None] == known
+        assert adaptive.is_pessimistic() is None
+    for options in ({"near": -1}, {"attempts": 1001}):
+        with pytest.raises(InvalidArgument, match="must be"):
+            Adaptive(db, **options)
+
+
+def test_each_strategy_keeps_to_its_attempts(db):
+    for run, wanted in [
+        (lambda work: optimistic(db, work, attempts=2), [False, False]),
+        (lambda work: pessimistic(db, work, attempts=2), [True, True]),
+        (Adaptive(db, attempts=2).run, [False, True]),
+    ]:
+        ways = []
+        with pytest.raises(WriteConflict):
+            run(conflicting(2, ways))
+        assert ways == wanted
+
+
+def test_a_released_lease_has_no_token_and_did_not_expire(db):
+    lease = Lease("l")
+    assert lease.token == 0
+    lease.acquire(db)
+    Lease("l").release(db)
+    with pytest.raises(LeaseLost, match="held by another program"):
+        Lease("l").renew(db)
+    lease.release(db)
+    assert lease.token == 0
+    with pytest.raises(LeaseLost, match=r"is not held\. Acquire"):
+        lease.renew(db)

@@ -4,6 +4,8 @@ import dataclasses
 
 import pytest
 
+from pytikv.client.txn.access import core_of
+from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import WrongType
 from pytikv.model import Desc, Index, RowError, Table, UniqueViolation
 
@@ -136,3 +138,17 @@ def test_an_option_with_the_name_of_a_field_can_still_be_given(db):
     readings.put_many(db, [Reading(at) for at in range(3)])
     assert readings.delete_where(db, id=0, scan=True, index="scan").changed == 1
     assert readings.delete_where(db, readings.c.id > 0, readings.c.batch != None, batch=1).changed == 2  # noqa: E711
+
+
+@pytest.mark.parametrize("query", [{"where": lambda job: job.state == "old"}, {"index": "old"}], ids=["where", "index"])
+def test_a_locked_row_is_judged_again_by_a_function(db, jobs, monkeypatch, query):
+    lock, waiting = AsyncTransaction.batch_get_for_update, [0]
+
+    async def change_first(txn, keys, **options):
+        if waiting:
+            await jobs.update(core_of(db), waiting.pop(), state="new")
+        return await lock(txn, keys, **options)
+
+    monkeypatch.setattr(AsyncTransaction, "batch_get_for_update", change_first)
+    assert jobs.delete_where(db, jobs.c.id < 2, batch=1, **query).changed == 1
+    assert [jobs.exists(db, id) for id in (0, 1)] == [True, False]

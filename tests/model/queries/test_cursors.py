@@ -144,25 +144,26 @@ def test_a_cursor_survives_a_release_with_another_index(
         other.page(db.snapshot(), limit=3, year=1990, cursor=cursor)
 
 
-@given(data=st.data())
-def test_changed_cursors_are_refused(db: pytikv.TransactionClient, books: Table[Book], data: st.DataObject) -> None:
+def test_changed_cursors_are_refused(db: pytikv.TransactionClient, books: Table[Book]) -> None:
     with db.begin() as txn:
         cursor = books.page(txn, limit=3).cursor
         assert cursor is not None
-        raw = bytearray(base64.urlsafe_b64decode(cursor + "=" * (-len(cursor) % 4)))
-        at = data.draw(st.integers(0, len(raw) - 1))
-        raw[at] ^= data.draw(st.integers(1, 255))
-        changed = base64.urlsafe_b64encode(bytes(raw)).decode().rstrip("=")
-        cut = cursor[: data.draw(st.integers(0, len(cursor) - 1))]
-        for bad in (changed, cut, data.draw(st.text(max_size=80)), cursor + "A", cursor + cursor):
-            if bad not in (cursor, ""):
-                with pytest.raises(CursorError, match="cursor"):
-                    books.page(txn, limit=3, cursor=bad)
+        raw = base64.urlsafe_b64decode(cursor + "=" * (-len(cursor) % 4))
+        flipped = [raw[:at] + bytes([byte ^ (1 << at % 8)]) + raw[at + 1 :] for at, byte in enumerate(raw)]
+        changed = [base64.urlsafe_b64encode(one).decode().rstrip("=") for one in flipped]
+        cut = [cursor[:size] for size in range(1, len(cursor))]
+        for bad in (*changed, *cut, cursor + "A", cursor + cursor, "    " + cursor, "ü", "\0", "\ud800", "===="):
+            with pytest.raises(CursorError, match="cursor"):
+                books.page(txn, limit=3, cursor=bad)
+        with pytest.raises(CursorError, match="was changed"):
+            books.page(txn, limit=3, cursor="A" * MAX_CURSOR_CHARS)
 
 
 @given(st.binary(max_size=300), st.text(max_size=30), st.binary(max_size=40))
 def test_cursors_round_trip(key: bytes, query: str, position: bytes) -> None:
     assert open_cursor(key, query, seal_cursor(key, query, position)) == position
+    with pytest.raises(CursorError):
+        open_cursor(key, query, cursor=query)
 
 
 def test_the_identity_of_a_query_does_not_depend_on_earlier_queries_of_other_tables() -> None:

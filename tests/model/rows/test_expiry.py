@@ -14,7 +14,9 @@ from pytikv.model.bulk import load
 from pytikv.model.export import export
 from pytikv.model.patterns import StaleRow, put_version
 from pytikv.model.regions import regions, scan_part
-from pytikv.types import MAX_TIMESTAMP
+from pytikv.model.rows.expiry import late_notes, noted_entries
+from pytikv.model.storage.layout import Entry
+from pytikv.types import MAX_TIMESTAMP, Timestamp
 from tests.support.expiry import Login, at, logins, stored_ids
 from tests.support.model_tables import MessageUser
 
@@ -285,3 +287,13 @@ def test_the_index_on_the_time_is_a_declared_one_or_added():
     assert list(logins(index=[Index("until", name="by_time")]).schema.indexes) == ["token", "by_time"]
     texts = [Table(name, Login, key="id", keys="text", expires="until", prefix=b"t") for name in ("one", "other")]
     assert [table.schema.expiry_index for table in texts] == ["one-until", "other-until"]
+
+
+def test_notes_list_each_entry_that_expires_within_ten_seconds_once():
+    layout, start_ts = logins().rows.layout, Timestamp.compose(5000)
+    name, limit = layout.schema.expiry_index, datetime.datetime.fromtimestamp(15, datetime.UTC)
+    soon = [Entry(b"%d" % number, b"", name, (limit,), False) for number in range(600)]
+    later = Entry(b"later", b"", name, (limit + datetime.timedelta(microseconds=1),), False)
+    other = Entry(b"other", b"", "other", (limit,), False)
+    notes = late_notes(layout, start_ts, [*soon, later, other])
+    assert [key for note in notes.values() for key in noted_entries(note)] == [entry.key for entry in soon]

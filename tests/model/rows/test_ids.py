@@ -211,3 +211,44 @@ def test_bad_declarations():
         Table("order", Order, key="id", ids="order")
     with pytest.raises(SchemaError, match="for the key field 'source'"):
         Table("order", Order, key="source", ids=Sequence("order"))
+
+
+def test_a_load_looks_past_bad_rows_for_an_id(db):
+    cls = dataclasses.make_dataclass("Ticket", [("id", int, 0), ("seat", str, "")])
+    tickets = Table("ticket", cls, key="id", ids=Sequence("ticket"))
+    bulk.load(db, tickets, [])
+    bulk.load(db, tickets, [{"seat": []}, cls(0, "a"), {"seat": []}, cls(5, "b")], max_errors=2)
+    assert stored(db, tickets) == [cls(0, "a"), cls(5, "b")]
+    assert tickets.put(db, cls()).id == 6
+
+
+@pytest.mark.parametrize(("loaded", "following"), [(-1, 0), (0, 1)])
+def test_a_load_moves_a_sequence_that_begins_at_zero(db, loaded, following):
+    sequence = Sequence("order", first=0)
+    bulk.load(db, Table("order", Order, key=("source", "id"), ids=sequence), [Order(loaded)])
+    assert sequence.next(db) == following
+
+
+def test_a_sequence_reserves_one_block_or_what_the_call_lacks(db):
+    one, other = Sequence("order", block=3), Sequence("order", block=1)
+    assert (one.next_many(db, 1), other.next(db)) == ([1], 4)
+    assert (one.next_many(db, 6), other.next(db)) == ([2, 3, 5, 6, 7, 8], 9)
+    assert one.next(db) == 10
+    one.advance(db, 11)
+    one.advance(db, 0)
+    assert one.next(db) == 12
+    assert [Sequence("default").next(db) for _ in range(2)] == [1, 101]
+
+
+def test_a_sequence_refuses_numbers_beyond_its_limits(db):
+    sequence = Sequence("order", first=2**62, block=2**31)
+    for call in (
+        lambda: Sequence("order", first=-1),
+        lambda: Sequence("order", first=2**62 + 1),
+        lambda: Sequence("order", block=0),
+        lambda: Sequence("order", block=2**31 + 1),
+        lambda: sequence.next_many(db, 0),
+        lambda: sequence.advance(db, -1),
+    ):
+        with pytest.raises(pytikv.InvalidArgument, match="must be between"):
+            call()

@@ -6,7 +6,7 @@ import dataclasses
 
 import pytest
 
-from pytikv.model import Table
+from pytikv.model import RowError, Table
 from pytikv.model.patterns import put_version
 
 
@@ -97,3 +97,28 @@ def test_a_kept_row_has_a_change_under_its_old_name_too(db):
     db.run(renaming.put, Item(1, "tea", 3))
     rewrite(db, later, READS["get"])
     assert renaming.get(db.snapshot(), 1).note == "seen"
+
+
+@pytest.mark.parametrize(("remembered", "price"), [(1, 700), (2, 70_000)])
+def test_a_transaction_that_has_read_too_many_rows_keeps_all_versions(db, monkeypatch, caplog, remembered, price):
+    monkeypatch.setattr("pytikv.model.rows.other_versions._MAX_KEYS", remembered)
+    old, new = declared(db, Item), declared(db, LaterItem, version=1, upgrade={0: to_cents})
+    new.put_many(db, [LaterItem(1, "tea", 500), LaterItem(2, "milk", 700)])
+    earlier = old.get(db, 2)
+    with db.begin() as txn:
+        old.get(txn, 1)
+        old.put(txn, earlier)
+    assert new.get(db, 2).price == price
+    assert caplog.text.count("has rows of version 1, and this program has version 0") == 1
+
+
+def test_a_row_that_could_not_be_read_is_replaced_and_the_next_one_keeps_its_version(db):
+    loose = dataclasses.make_dataclass("Item", [("id", int), ("name", str), ("price", int | None)])
+    declared(db, loose).put_many(db, [loose(1, "tea", None), loose(2, "milk", 7)])
+    new = declared(db, Item, version=1)
+    with db.begin() as txn:
+        with pytest.raises(RowError):
+            new.get(txn, 1)
+        new.put_many(txn, [Item(1, "tea", 500), new.get(txn, 2)])
+    new.migrate(db, convert=lambda item: dataclasses.replace(item, price=item.price * 100))
+    assert [item.price for item in new.query(db)] == [500, 700]

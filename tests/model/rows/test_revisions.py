@@ -200,3 +200,18 @@ def test_a_batch_judges_the_writes_of_one_row_in_their_order(db, pages, max_item
         batch.put(pages, Page(2, "new"))
     assert {item: type(error) for item, error in batch.result.errors.items()} == {("page", 1): StaleRow}
     assert list(pages.query(db)) == [Page(1, "saved", 2), Page(2, "new", 1)]
+
+
+def test_an_upgrade_decides_the_revision_of_an_old_row(db, pages):
+    stale = pages.put(db, Page(1))
+    newer = Table("page", Page, key="id", revision="rev", version=1, upgrade={0: lambda row: row | {"rev": 7}})
+    with pytest.raises(StaleRow) as caught:
+        newer.put(db, stale)
+    assert caught.value.stored == 7
+
+
+@pytest.mark.parametrize(("field", "revision"), [(("rev", int), 0), (("rev", int, 0), 0), (("rev", int, 4), 4)])
+def test_a_row_without_the_field_has_its_default_revision(db, field, revision):
+    old, new = (dataclasses.make_dataclass("Page", [("id", int), *more]) for more in ([], [field]))
+    Table("page", old, key="id").put(db, old(1))
+    assert Table("page", new, key="id", revision="rev").put(db, new(1, revision)).rev == revision + 1

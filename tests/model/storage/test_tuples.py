@@ -171,3 +171,39 @@ def test_depth_is_bounded() -> None:
         encode(deep)
     with pytest.raises(InvalidArgument):
         decode(b"\x05" * 2000)
+
+
+def test_ints_change_their_form_after_8_and_255_bytes() -> None:
+    for size, positive, negative in [
+        (8, "1c", "0c"),
+        (9, "1d09", "0bf6"),
+        (255, "1dff", "0b00"),
+        (256, "1e00000100", "0afffffeff"),
+    ]:
+        number = 256**size - 1
+        data = bytes.fromhex(positive + "ff" * size + negative + "00" * size)
+        assert encode((number, -number)) == data
+        assert decode(data) == (number, -number)
+
+
+def test_tuples_can_be_nested_32_deep() -> None:
+    data = b"\x05" * 32 + b"\0" * 32
+    assert encode(decode(data)) == data
+    with pytest.raises(InvalidArgument, match="at most 32 deep"):
+        encode((decode(data),))
+    with pytest.raises(InvalidArgument):
+        decode(b"\x05" + data + b"\0")
+
+
+def test_a_part_that_is_cut_off_is_refused_with_its_position() -> None:
+    for part in (256, -256, 1 << 70, 1.5, "ab", Desc("ab"), (1,), decimal.Decimal(5), uuid.UUID(int=1)):
+        with pytest.raises(InvalidArgument, match="error at byte 2"):
+            decode(encode((1, part))[:-1])
+
+
+def test_a_subclass_of_a_number_is_stored_as_that_number() -> None:
+    assert encode((type("Meters", (float,), {})(1.5),)) == encode((1.5,))
+
+
+def test_descending_parts_are_equal_by_their_values() -> None:
+    assert [other == Desc(1) for other in (Desc(1), Desc(2), 1)] == [True, False, False]

@@ -1,0 +1,192 @@
+"""Conditions as values: which rows they match, how they print, and what they refuse. No store is needed."""
+
+import copy
+import dataclasses
+import datetime
+import enum
+import functools
+import math
+import operator
+import re
+from decimal import Decimal
+from typing import Any
+
+import pytest
+
+from pytikv.errors import InvalidArgument, WrongType
+from pytikv.model import Index, Not, QueryWarning, RowError, Table
+from pytikv.model.queries.conditions import MAX_DEPTH, RowValues
+from pytikv.model.queries.keywords import keyword_condition
+from pytikv.model.queries.values import equal_numbers, wider_bounds
+
+Size = enum.Enum("Size", ["S", "L"])
+NOON = datetime.datetime(2026, 1, 1, 12)
+
+
+@dataclasses.dataclass
+class Thing:
+    id: int
+    name: str
+    data: bytes
+    tags: list[str | None]
+    any: Any
+    number: int | Decimal
+    size: Size
+    fit: Size | None
+
+
+things = Table("thing", Thing, key="id", index=[Index("tags", each="tags")], prefix=b"conditions/")
+c, types = things.c, things.queries.types
+keyword = functools.partial(keyword_condition, types)
+
+
+@pytest.mark.parametrize(
+    ("condition", "matching", "others"),
+    [
+        (c.data.startswith(b"a"), [b"a", b"ab"], [b"ba", "a", None]),
+        (c.name.contains("b"), ["abc"], ["a", None]),
+        (c.any.in_([[1], [2]]), [[2]], [[3], 1]),
+        (c.any.in_([1, 2]), [2, 1.0], [[1], None]),
+        (c.any.in_([math.nan]), [], [math.nan]),
+        (c.any > 1, [2], [1, Decimal("NaN"), "2", None]),
+        (c.any < math.nan, [], [1]),
+        (c.tags.contains("a"), [["b", "a"], [[], "a"]], [["b"], [[]], [], None]),
+        ((c.id > 1) & (c.id <= 3), [2, 3], [1, 4]),
+        (~~((c.id > 1) & (c.id < 5)) & (c.id != 3), [2, 4], [1, 3, 5]),
+        (keyword("any", (1, 2.5)), [1, 2], [0, 2.5, ["a"]]),
+        (keyword("any", (1, Decimal("NaN"))), [], [1]),
+        (keyword("any", (None, None)), [None, 1], []),
+    ],
+    ids=repr,
+)
+def test_the_values_that_match(condition, matching, others):
+    (field,) = {subject.field for subject in condition.subjects()}
+    for wanted, values in ((True, matching), (False, others)):
+        for value in values:
+            read = {field: value}.get
+            assert condition.matches(read) is wanted
+            assert condition.matches(RowValues(read)) is wanted
+
+
+def test_a_value_that_cannot_be_judged_is_named():
+    for condition, value, text in [
+        (c.any < NOON, NOON.replace(tzinfo=datetime.UTC), "give both a time zone, or neither"),
+        (c.any > {"a": 1}, {}, "has the value {}, not comparable with {'a': 1}"),
+        (c.any.contains("a"), 5, "has the value 5, which cannot contain 'a'"),
+        (c.tags.contains("a"), 5, "has the value 5, which has no elements"),
+    ]:
+        with pytest.raises(RowError, match=re.escape(text)):
+            condition.matches({"any": value, "tags": value}.get)
+    assert not (c.any < NOON).matches({"any": 5}.get)
+
+
+def test_a_condition_prints_as_its_expression():
+    for text in [
+        "c.id == 1",
+        "c.id.in_([1, 2])",
+        "(c.id > 1) & (c.id <= 2)",
+        "(c.id >= 2) | (c.id < 1)",
+        "~(c.data.startswith(b'a'))",
+        "c.name.contains('a')",
+        "c.tags.contains('a') | c.tags.contains('b')",
+        "c.any == {'a', 'b'}",
+    ]:
+        assert repr(eval(text)) == text
+    assert repr(keyword("tags", ("a", "c"))) == "any((c.tags >= 'a') & (c.tags < 'c'))"
+    assert repr(keyword("tags", [])) == "any(c.tags.in_([]))"
+    assert repr((c.id == 2) | (c.id == 1)) == "c.id.in_([1, 2])"
+    both = (c.id > 1) & (c.id < 5)
+    assert repr(both & both) == repr(both)
+
+
+def test_a_cursor_takes_a_keyword_and_its_expression_for_the_same():
+    assert (c.id == 1).identity() == keyword("id", 1).identity()
+    assert c.id.in_([2, 1]).identity() == keyword("id", [1, 2]).identity()
+
+
+def test_conditions_that_are_the_same_for_all_rows_are_recognized():
+    never, always, depends = c.id.in_([]), ~c.name.in_([]), c.id > 1
+    pairs = [(never, always), (never, depends), (always, depends), (always, ~never), (never, ~always)]
+    assert [(one & other).constant() for one, other in pairs] == [False, False, None, True, False]
+    assert [(one | other).constant() for one, other in pairs] == [True, None, True, True, False]
+
+
+def test_not_can_be_nested_exactly_to_the_limit():
+    deepest = functools.reduce(lambda inner, _: Not(inner), range(MAX_DEPTH), 1)
+    with pytest.raises(InvalidArgument, match="nested at most"):
+        Not(deepest)
+
+
+def test_each_change_of_the_operator_is_one_level():
+    deepest = ~(c.id > 0)
+    for level in range(1, MAX_DEPTH):
+        deepest = (operator.and_, operator.or_)[level % 2](deepest, c.id > level)
+    deepest |= c.id > 0
+    with pytest.raises(InvalidArgument, match="nested at most"):
+        operator.and_(deepest, c.id > 0)
+
+
+def test_columns_can_be_listed_hashed_and_copied():
+    names = [field.name for field in dataclasses.fields(Thing)]
+    assert [column.name for column in c] == names
+    assert dir(c) == sorted(names)
+    assert repr(c).startswith("<Columns id, name, ")
+    assert hash(copy.copy(c.id)) == hash(c["id"])
+
+
+def test_wrong_operands_and_options_are_named():
+    for mistake, error, text in [
+        (lambda: c[0], WrongType, "must be a str, not int"),
+        (lambda: c.tags[0], WrongType, "c.tags has no items"),
+        (lambda: c.id.in_(1), WrongType, "takes a list of values"),
+        (lambda: c.name.startswith(b"a"), RowError, "contains str, so it cannot be b'a'"),
+        (lambda: c.data.startswith("a"), RowError, "contains bytes, so it cannot be 'a'"),
+        (lambda: keyword("any", (1, "a")), RowError, "bounds of different types"),
+        (lambda: things.explain(index=1), WrongType, "the name of an index, not int"),
+        (lambda: things.explain(limit=True), WrongType, "an int or None, not bool"),
+        (lambda: things.explain(fields=1), WrongType, "a list of names"),
+        (lambda: things.explain(order_by="tags"), RowError, "is indexed by its elements"),
+        (lambda: things.delete(None, 1), WrongType, "a transaction or a snapshot, not NoneType"),
+    ]:
+        with pytest.raises(error, match=text):
+            mistake()
+
+
+@pytest.mark.parametrize(
+    ("keywords", "text"),
+    [
+        ({"tags": None}, "stands for the field itself"),
+        ({"tags": Not(Not(["a", None]))}, "stands for the field itself"),
+        ({"size": Not((Size.S, Size.L))}, "a range and not two values"),
+        ({"fit": (Size.S, None)}, "a range and not two values"),
+    ],
+)
+def test_an_unclear_keyword_warns_at_the_call_and_changes_no_rows(db, keywords, text):
+    with pytest.warns(QueryWarning, match=text) as caught:
+        things.explain(scan=True, **keywords)
+    assert [one.filename for one in caught] == [__file__]
+    with pytest.raises(RowError, match="does not guess"):
+        things.delete_where(db, scan=True, **keywords)
+
+
+def test_similar_keywords_are_clear():
+    things.explain(scan=True, tags=["a"], size=(Size.S, None), fit=(None, None), name=("a", None), any=[], id=[])
+
+
+def test_a_number_is_searched_in_each_class_that_can_equal_it():
+    for field, value, classes in [
+        ("any", 1, {bool, int, float, Decimal}),
+        ("any", 2, {int, float, Decimal}),
+        ("any", 0.5, {float, Decimal}),
+        ("any", 10**500, {int, Decimal}),
+        ("any", math.inf, {float, Decimal}),
+        ("any", -math.inf, {float, Decimal}),
+        ("any", 1e300, {int, float, Decimal}),
+        ("number", 1, {int, Decimal}),
+    ]:
+        assert set(map(type, equal_numbers(value, types.of(field)))) == classes
+
+
+def test_bounds_are_rounded_outward_for_ints():
+    bounds = {type(sample): ends for sample, *ends in wider_bounds(-1.5, 2.5, types.of("number"))}
+    assert bounds == {int: [-2, 3], Decimal: [-1.5, 2.5]}

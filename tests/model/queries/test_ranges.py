@@ -1,0 +1,82 @@
+"""A query opens its ranges in waves, which begin with what it needs and then grow."""
+
+import dataclasses
+
+import pytest
+
+from pytikv.client.txn.access import ParallelReads
+from pytikv.model import Table
+from pytikv.model.queries import ranges
+
+Row = dataclasses.make_dataclass("Row", [("id", int), ("kind", int)])
+NO_ROWS = list(range(1000, 1030))
+
+
+@pytest.fixture(scope="module")
+def table(db, new_prefix):
+    table = Table("row", Row, key="id", index=["kind"], prefix=new_prefix())
+    table.put_many(db, [Row(at, at % 3) for at in range(150)])
+    return table
+
+
+def sizes_of(monkeypatch, method):
+    """Return a list that gets the number of keys of each `get`, or of requests of each `run`."""
+    sizes, real = [], getattr(ParallelReads, method)
+    monkeypatch.setattr(ParallelReads, method, lambda reads, given: sizes.append(len(given)) or real(reads, given))
+    return sizes
+
+
+def test_waves_of_keys_begin_with_twice_the_limit_and_grow_fourfold(db, table, monkeypatch):
+    keys = sizes_of(monkeypatch, "get")
+    assert table.first(db, id=NO_ROWS) is None
+    assert keys == [2, 8, 20]
+
+
+def test_waves_of_scans_begin_with_the_limit_and_grow_up_to_a_bound(db, table, monkeypatch):
+    monkeypatch.setattr(ranges, "_MAX_SCANS", 10)
+    requests = sizes_of(monkeypatch, "run")
+    assert table.first(db, kind=NO_ROWS) is None
+    assert requests == [1, 4, 10, 10, 5]
+
+
+def test_after_large_pairs_a_wave_has_a_single_range(db, table, monkeypatch):
+    monkeypatch.setattr(ranges, "LARGE_PAGE_BYTES", 1)
+    keys = sizes_of(monkeypatch, "get")
+    assert table.first(db, id=[0, 1, 2, 3], where=lambda row: row.id == 3) == Row(3, 0)
+    assert keys == [2, 1, 1]
+
+
+def test_first_pages_are_shared_with_room_for_an_uneven_spread(db, table, monkeypatch):
+    firsts, scan = [], ParallelReads.scan
+
+    def noting(reads, *bounds, **options):
+        firsts.append(options["paging"].first)
+        return scan(reads, *bounds, **options)
+
+    monkeypatch.setattr(ParallelReads, "scan", noting)
+    for options, wanted in [
+        ({"kind": 0, "limit": 60}, [32]),
+        # The first range may have all rows, unless the ranges are merged.
+        ({"kind": [0, 1, 2], "limit": 60}, [60, 40, 40]),
+        ({"kind": [0, 1, 2], "limit": 60, "order_by": "id"}, [40, 40, 40]),
+        ({"kind": [0, 1, 2], "limit": 5, "order_by": "id"}, [5, 5, 5]),
+        ({"kind": [0, 1, 2]}, [64, 64, 64]),
+    ]:
+        firsts.clear()
+        list(table.query(db, **options))
+        assert firsts == wanted, options
+
+
+@pytest.mark.parametrize(
+    ("bounds", "together"),
+    [({}, 3), ({"_EARLY_PAIRS": 64}, 2), ({"_EARLY_PAIRS_OF_RANGE": 32}, 1), ({"LARGE_PAGE_BYTES": 100}, 1)],
+    ids=str,
+)
+def test_later_ranges_fetch_along_until_they_hold_enough(db, table, monkeypatch, bounds, together):
+    """Each of the three ranges has 50 entries, and a first page of 32."""
+    monkeypatch.setattr("pytikv.model.queries.pages.FIRST_PAGE", 16)
+    for name, value in bounds.items():
+        monkeypatch.setattr(ranges, name, value)
+    requests = sizes_of(monkeypatch, "run")
+    assert table.count(db, kind=[0, 1, 2]) == 150
+    assert requests[:2] == [3, together]

@@ -1,0 +1,58 @@
+"""What the functions of an upgrade may change, and which rows they get."""
+
+import dataclasses
+
+import pytest
+from google.protobuf.duration_pb2 import Duration
+
+from pytikv.model import Index, RowError, Table, Upgrade
+
+Row = dataclasses.make_dataclass("Row", [("id", int), ("name", str, ""), ("note", str | None, None)])
+
+
+def read(record, stored_version=0, key="id", **options):
+    """Encode a record with one version, and decode it with version 3."""
+    row = Table("row", type(record), key=key, version=stored_version).rows.new_row(record)
+    newer = Table("row", type(record), key=key, version=3, **options)
+    return newer.rows.stored.record(row.row_key, [row.puts[row.row_key]])
+
+
+@pytest.mark.parametrize("renamed", [None, {"title": "name"}])
+def test_a_row_gets_the_functions_from_its_version_on_in_order(renamed):
+    upgrade = {old: lambda row, old=old: row | {"name": f"{row['name']}{old}"} for old in (2, 0, 1)}
+    assert [read(Row(1), old, upgrade=upgrade, renamed=renamed).name for old in range(4)] == ["012", "12", "2", ""]
+
+
+def test_a_renamed_field_is_removed_only_with_all_its_names():
+    for kept, name in [({"name": "a"}, "a"), ({"title": "a"}, "a"), ({}, "")]:
+        upgrade = {0: lambda row, kept=kept: {"id": 1, **kept}}
+        assert read(Row(1, "a"), upgrade=upgrade, renamed={"title": "name"}).name == name
+
+
+def test_adding_or_removing_none_is_a_change():
+    for function, field in [(lambda row: {"id": 1}, "note"), (lambda row: row | {"more": None}, "more")]:
+        with pytest.raises(RowError, match=f"changed '{field}'"):
+            read(Row(1), upgrade={0: Upgrade(function, changes=["name"])})
+
+
+def test_the_changes_of_a_message_are_checked_too():
+    def set_nanos(message):
+        message.nanos = 5
+        return message
+
+    assert read(Duration(seconds=1), key="seconds", upgrade={0: Upgrade(set_nanos, changes="nanos")}).nanos == 5
+    with pytest.raises(RowError, match="changed 'nanos'"):
+        read(Duration(seconds=1), key="seconds", upgrade={0: Upgrade(set_nanos, changes=[])})
+
+
+def test_an_index_may_change_if_it_can_see_a_changed_field():
+    index = [
+        "name",
+        "note",
+        Index("id", "name", covering="note", name="covers"),
+        Index("id", where=bool, name="partial"),
+        Index("id", "name", name="apart"),
+    ]
+    table = Table("row", Row, key="id", index=index, version=1, upgrade={0: Upgrade(dict, changes="note")})
+    changing = [name for name, one in table.schema.indexes.items() if table.upgrades.may_change(one)]
+    assert changing == ["note", "covers", "partial"]
