@@ -25,7 +25,6 @@ import dataclasses
 from bisect import bisect_left, bisect_right
 from collections import defaultdict
 from collections.abc import Iterator
-from itertools import accumulate
 from typing import Any
 
 from pytikv.testing.isolation.observations import Observations, Seen
@@ -182,7 +181,10 @@ def _real_time(history: TxnHistory) -> Iterator[Finding]:
     ended = sorted((t for t in history if t.ended is not None and not t.stale), key=lambda t: t.ended or 0)
     moments = [txn.ended or 0 for txn in ended]
     # The highest bound among the first n that ended.
-    highest = list(accumulate(map(_least_later_start, ended), lambda top, new: new if new[0] > top[0] else top))
+    highest: list[tuple[int, str, Txn]] = []
+    for bound in map(_least_later_start, ended):
+        is_higher = not highest or bound[0] > highest[-1][0]
+        highest.append(bound if is_higher else highest[-1])
     for txn in history:
         position = bisect_left(moments, txn.begun) - 1
         if txn.stale or txn.start_ts is None or position < 0:

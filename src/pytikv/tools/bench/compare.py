@@ -75,8 +75,8 @@ def regressions(deltas: Sequence[Delta], limit: float) -> list[Delta]:
 
 
 def _are_apart(name: str, figure: str, before: Report, after: Report) -> bool:
-    one = [getattr(interval, figure)[name] for interval in before.intervals]
-    other = [getattr(interval, figure)[name] for interval in after.intervals]
+    one: list[float] = [getattr(interval, figure)[name] for interval in before.intervals]
+    other: list[float] = [getattr(interval, figure)[name] for interval in after.intervals]
     if min(len(one), len(other)) < _INTERVALS_MIN:
         return False
     low, _, high = statistics.quantiles(one, n=4)
