@@ -172,31 +172,20 @@ class _SharedClock:
 
 def _own_times(calls: Sequence[Call], began: float, ended: float) -> list[list[Span]]:
     """Return when each call is running without a nested call."""
-    whole = [_clip(call.began, ended if call.ended is None else call.ended, began, ended) for call in calls]
-    within: defaultdict[int, list[Span]] = defaultdict(list)
+    whole = [(max(call.began, began), ended if call.ended is None else min(call.ended, ended)) for call in calls]
+    within: defaultdict[int | None, list[Span]] = defaultdict(list)
     for call, span in zip(calls, whole, strict=True):
-        if call.parent is not None and span is not None:
-            within[call.parent].append(span)
-    own = []
-    for call, span in zip(calls, whole, strict=True):
-        own.append([] if span is None else list(_without(span, within.get(call.number, ()))))
-    return own
-
-
-def _clip(begin: float, end: float, low: float, high: float) -> Span | None:
-    begin, end = max(begin, low), min(end, high)
-    return (begin, end) if begin < end else None
+        within[call.parent].append(span)
+    return [list(_without(span, within[call.number])) for call, span in zip(calls, whole, strict=True)]
 
 
 def _without(span: Span, taken: Iterable[Span]) -> Iterator[Span]:
-    """Yield the parts of a span that are not in `taken`."""
+    """Yield the parts of a span that are not in `taken`. A span that ends before it begins has none."""
     at, end = span
     for low, high in sorted(taken):
-        if low > at:
+        if at < min(low, end):
             yield at, min(low, end)
         at = max(at, high)
-        if at >= end:
-            return
     if at < end:
         yield at, end
 

@@ -52,12 +52,10 @@ def grow(shares: Mapping[tuple[str, ...], float], name: str) -> Node:
     for path, seconds in shares.items():
         node = root
         node.seconds += seconds
-        colour = _PLAIN
         for step in path:
-            colour = _COLOURS.get(step, colour)
             child = next((child for child in node.children if child.name == step), None)
             if child is None:
-                child = Node(step, colour=colour)
+                child = Node(step, colour=_COLOURS.get(step, node.colour))
                 node.children.append(child)
             child.seconds += seconds
             node = child

@@ -36,7 +36,7 @@ from typing import Any, Final
 from pytikv._interrupts import pass_interrupt
 from pytikv.errors import format_key
 from pytikv.observe.rpc_facts import is_store_rpc, region_of_step
-from pytikv.observe.tables import operation_around, query_facts, table_of
+from pytikv.observe.tables import query_facts, table_around
 from pytikv.observe.telemetry import CallRecord, ids_of
 from pytikv.settings.kinds import is_secret
 
@@ -215,7 +215,7 @@ def call_facts(record: CallRecord) -> dict[str, Any]:
     noted = record.attributes or {}
     found = call_ids(record)
     found["method"] = record.method
-    found["table"] = table_of(record) or table_of(operation_around(record) or record)
+    found["table"] = table_around(record)
     found |= query_facts(record)
     rpcs = [step for step in record.steps if is_store_rpc(step)]
     if rpcs:

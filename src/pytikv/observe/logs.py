@@ -16,6 +16,7 @@ Each line has the trace id and the tenant of its call, or of the surrounding `py
 
 from __future__ import annotations
 
+import contextlib
 import logging
 import sys
 from collections.abc import Callable
@@ -100,29 +101,22 @@ class JsonLogging:
     """The result of `install`. `close`, or leaving a `with` block, restores the previous logging."""
 
     def __init__(self, target: logging.Logger, handler: logging.Handler, level: int, sink: CallLog | None) -> None:
-        self._target = target
-        self._handler = handler
-        self._sink = sink
-        self._before = (target.level, target.propagate)
-        self._is_open = True
+        self._undo = undo = contextlib.ExitStack()
+        undo.callback(handler.close)
+        undo.callback(target.setLevel, target.level)
+        undo.callback(setattr, target, "propagate", target.propagate)
+        undo.callback(target.removeHandler, handler)
         target.addHandler(handler)
         target.setLevel(level)
         if target.parent is not None:
             target.propagate = False
         if sink is not None:
+            undo.callback(telemetry.remove, sink)
             telemetry.install(sink)
 
     def close(self) -> None:
         """Remove the handler and restore the logger's level. Idempotent. Does not close the stream."""
-        if not self._is_open:
-            return
-        self._is_open = False
-        if self._sink is not None:
-            telemetry.remove(self._sink)
-        self._target.removeHandler(self._handler)
-        level, self._target.propagate = self._before
-        self._target.setLevel(level)
-        self._handler.close()
+        self._undo.close()
 
     def __enter__(self) -> JsonLogging:
         return self

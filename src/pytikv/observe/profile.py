@@ -22,9 +22,8 @@ from __future__ import annotations
 import threading
 import time
 from collections import defaultdict
-from collections.abc import Callable
-from contextvars import ContextVar, Token
-from typing import Any, Final
+from contextvars import ContextVar
+from typing import Final
 
 from pytikv._context_vars import reset_variable
 from pytikv.observe import telemetry
@@ -41,20 +40,22 @@ class _Cpu:
     """The CPU time of one thread while calls that started in it are running."""
 
     def __init__(self) -> None:
-        self.thread = threading.get_ident()
-        self._under_way = 0
+        self._thread = threading.get_ident()
+        self._under_way: set[CallRecord] = set()
         self._from = 0.0
         self._seconds = 0.0
 
-    def begin(self) -> None:
-        if not self._under_way:
-            self._from = time.thread_time()
-        self._under_way += 1
+    def begin(self, record: CallRecord) -> None:
+        if threading.get_ident() == self._thread:
+            if not self._under_way:
+                self._from = time.thread_time()
+            self._under_way.add(record)
 
-    def end(self) -> None:
-        self._under_way -= 1
-        if not self._under_way:
-            self._seconds += time.thread_time() - self._from
+    def end(self, record: CallRecord) -> None:
+        if record in self._under_way and threading.get_ident() == self._thread:
+            self._under_way.remove(record)
+            if not self._under_way:
+                self._seconds += time.thread_time() - self._from
 
     def leave_out(self, seconds: float) -> None:
         """Subtract CPU time that the profile itself used."""
@@ -68,15 +69,16 @@ class _Cpu:
 class _Collector(Sink):
     """Receives calls and adds up their times."""
 
-    def __init__(self, began: float, now: Callable[[], float], *, everywhere: bool) -> None:
-        self._now = now
+    def __init__(self, *, everywhere: bool) -> None:
+        self.report = Report()
+        self._now = ambient_clock.get()
         self._everywhere = everywhere
         self._lock = mutex()
-        self._from = began
+        self._cpu_before = time.thread_time(), time.process_time()
+        self._began = self._from = self._now()
         self._number = 0
-        self.cpu = _Cpu()
+        self._cpu = _Cpu()
         self._open: dict[int, tuple[CallRecord, int, int | None]] = {}
-        self._in_thread: set[int] = set()
         self._done: list[Call] = []
         self.shares: defaultdict[Slot, float] = defaultdict(float)
         self.methods: defaultdict[str, MethodStats] = defaultdict(MethodStats)
@@ -89,9 +91,7 @@ class _Collector(Sink):
                 self._number += 1
                 around = self._open.get(id(record.parent)) if record.parent is not None else None
                 self._open[id(record)] = (record, self._number, around[1] if around else None)
-                if threading.get_ident() == self.cpu.thread:
-                    self._in_thread.add(self._number)
-                    self.cpu.begin()
+                self._cpu.begin(record)
 
     def on_end(self, record: CallRecord) -> None:
         """Save the data of a finished call."""
@@ -101,13 +101,11 @@ class _Collector(Sink):
                 return
             self._done.append(Call.of(*found))
             self._count(record)
-            if found[1] in self._in_thread and threading.get_ident() == self.cpu.thread:
-                self._in_thread.discard(found[1])
-                self.cpu.end()
+            self._cpu.end(record)
             if len(self._done) >= KEPT_CALLS and record.ended is not None:
                 began = time.thread_time()
                 self._add_up(record.ended)
-                self.cpu.leave_out(time.thread_time() - began)
+                self._cpu.leave_out(time.thread_time() - began)
                 spent = self._now() - record.ended
                 if spent > 0:
                     self.shares[Slot("", Part.PROFILE)] += spent
@@ -120,10 +118,20 @@ class _Collector(Sink):
             if step.kind == "rpc" and step.store:
                 self.stores[step.store].add(step.ended - step.began, is_failed=step.status != "ok")
 
-    def finish(self, ended: float) -> None:
-        """Add up all times, including those of running calls."""
+    def finish(self) -> None:
+        """Fill the report with all times, including those of running calls."""
+        ended, cpu_s = self._now(), self._cpu.seconds
         with self._lock:
             self._add_up(ended)
+        report = self.report
+        report.seconds = ended - self._began
+        report.thread_cpu_seconds = time.thread_time() - self._cpu_before[0]
+        report.process_cpu_seconds = time.process_time() - self._cpu_before[1]
+        # With several threads, or in virtual time, CPU time cannot be compared with the duration.
+        is_comparable = not self._everywhere and self._now is time.monotonic
+        report.shares = move_cpu(self.shares, cpu_s) if is_comparable else dict(self.shares)
+        report.methods = dict(self.methods)
+        report.stores = dict(self.stores)
 
     def _add_up(self, until: float) -> None:
         under_way = [Call.of(*entry) for entry in self._open.values()]
@@ -143,34 +151,18 @@ class profile:
     block. Costs a few microseconds per call while the block runs.
     """
 
-    __slots__ = ("_began", "_collector", "_cpu", "_everywhere", "_now", "_report", "_token")
+    __slots__ = ("_collector", "_everywhere", "_token")
 
     def __init__(self, *, everywhere: bool = False) -> None:
         self._everywhere = everywhere
-        self._token: Token[Any] | None = None
 
     def __enter__(self) -> Report:
-        self._now = ambient_clock.get()
-        self._cpu = time.thread_time(), time.process_time()
-        self._report = Report()
-        self._began = self._now()
-        self._collector = _Collector(self._began, self._now, everywhere=self._everywhere)
+        self._collector = _Collector(everywhere=self._everywhere)
         self._token = _present.set((*_present.get(), self._collector))
         telemetry.install(self._collector)
-        return self._report
+        return self._collector.report
 
     def __exit__(self, *_: object) -> None:
         telemetry.remove(self._collector)
-        if self._token is not None:
-            reset_variable(self._token)
-        ended, cpu_s = self._now(), self._collector.cpu.seconds
-        collector, report = self._collector, self._report
-        collector.finish(ended)
-        report.seconds = ended - self._began
-        report.thread_cpu_seconds = time.thread_time() - self._cpu[0]
-        report.process_cpu_seconds = time.process_time() - self._cpu[1]
-        # With several threads, or in virtual time, CPU time cannot be compared with the duration.
-        is_comparable = not self._everywhere and self._now is time.monotonic
-        report.shares = move_cpu(collector.shares, cpu_s) if is_comparable else dict(collector.shares)
-        report.methods = dict(collector.methods)
-        report.stores = dict(collector.stores)
+        reset_variable(self._token)
+        self._collector.finish()

@@ -151,29 +151,21 @@ def slow_facts(record: CallRecord) -> dict[str, Any]:
         record = whole
     kinds = Counter(step.kind for step in record.steps)
     causes: dict[str, None] = {}
+    txn_phases: defaultdict[str, float] = defaultdict(float)
     for step in record.steps:
         if step.kind == "rpc" and step.status != "ok":
             causes[f"{step.name} {step.store} {step.status}"] = None
         elif step.kind == "backoff":
             causes[step.name] = None
+        elif step.kind == "phase":
+            txn_phases[step.name] += (step.ended - step.began) * 1e3
     found = call_facts(record)
     found["phases"] = phases(record)
-    found["txn_phases"] = _sums(record, "phase") or None
+    found["txn_phases"] = {name: round(ms, 3) for name, ms in txn_phases.items()} or None
     found["rpcs"] = kinds["rpc"]
-    if kinds["backoff"]:
-        found["retries"] = kinds["backoff"]
-    if causes:
-        found["causes"] = list(causes)[:MAX_CAUSES]
+    found["retries"] = kinds["backoff"] or None
+    found["causes"] = list(causes)[:MAX_CAUSES] or None
     return {name: value for name, value in found.items() if value is not None}
-
-
-def _sums(record: CallRecord, kind: str) -> dict[str, float]:
-    """Return the milliseconds of the call's steps of a kind by their names."""
-    sums: defaultdict[str, float] = defaultdict(float)
-    for step in record.steps:
-        if step.kind == kind:
-            sums[step.name] += (step.ended - step.began) * 1e3
-    return {name: round(ms, 3) for name, ms in sums.items()}
 
 
 def phases(record: CallRecord) -> dict[str, float]:

@@ -26,12 +26,11 @@ def table_of(record: CallRecord) -> str | None:
     return None if record.attributes is None else record.attributes.get("table")
 
 
-def operation_around(record: CallRecord) -> CallRecord | None:
-    """Return the innermost table operation that a call is a part of."""
-    found = record.parent
-    while found is not None and table_of(found) is None:
-        found = found.parent
-    return found
+def table_around(record: CallRecord) -> str | None:
+    """Return the table of an operation, or of the innermost operation that a call is a part of."""
+    while table_of(record) is None and record.parent is not None:
+        record = record.parent
+    return table_of(record)
 
 
 def query_facts(record: CallRecord) -> dict[str, Any]:

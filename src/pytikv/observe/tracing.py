@@ -59,8 +59,7 @@ except ImportError:
 
 
 _SCHEMA_URL: Final = "https://opentelemetry.io/schemas/1.45.0"
-_SPANS: Final = frozenset({"rpc", "tso", "lock_wait"})
-_KINDS: Final = {"rpc": SpanKind.CLIENT, "tso": SpanKind.CLIENT}
+_SPANS: Final = {"rpc": SpanKind.CLIENT, "tso": SpanKind.CLIENT, "lock_wait": SpanKind.INTERNAL}
 _NOWHERE: Final = Context()
 _TRACE: Final = "trace"
 _STATE: Final = "tracing"
@@ -109,7 +108,11 @@ class Tracing(Sink):
 
     def close(self) -> None:
         """Switch tracing off for the process. No effect if another `Tracing` has replaced this one."""
-        _switch_off(self)
+        global _on
+        with _lock:
+            telemetry.remove(self)
+            if _on is self:
+                _on = None
 
     def __enter__(self) -> Tracing:
         return self
@@ -164,7 +167,7 @@ class Tracing(Sink):
         child = self._tracer.start_span(
             step_name(step),
             open_span.context,
-            _KINDS.get(step.kind, SpanKind.INTERNAL),
+            _SPANS[step.kind],
             step_attributes(step),
             start_time=began,
         )
@@ -251,12 +254,4 @@ def enable(tracer_provider: TracerProvider | None = None) -> Tracing:
 def disable() -> None:
     """Switch tracing off. Does nothing if tracing is already off."""
     if (on := _on) is not None:
-        _switch_off(on)
-
-
-def _switch_off(tracing: Tracing) -> None:
-    global _on
-    with _lock:
-        telemetry.remove(tracing)
-        if _on is tracing:
-            _on = None
+        on.close()

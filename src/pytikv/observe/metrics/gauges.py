@@ -136,7 +136,6 @@ class SharedGauges:
         """`in_flight` returns the number of running calls."""
         self._in_flight = in_flight
         self._metrics = {figure: _shared_metric(figure) for figure in _ALL}
-        self._is_due = False
         self.forget()
 
     def on_end(self) -> None:

@@ -9,6 +9,7 @@ With several processes, values must go to files at once, so a cell is then prome
 
 from __future__ import annotations
 
+import math
 import threading
 import time
 from bisect import bisect_left, bisect_right
@@ -33,8 +34,9 @@ class Cell(list[float]):
 
     def __init__(self, bounds: Sequence[float]) -> None:
         super().__init__()
-        self._bounds = bounds
-        self._counts = [0] * (len(bounds) + 1)
+        self._bounds = (*bounds, math.inf)
+        # As in Prometheus, each bucket includes all lower ones.
+        self._counts = [0] * len(self._bounds)
         self._sum = 0.0
         self._exemplars: dict[int, Exemplar] = {}
         self._lock = threading.Lock()
@@ -51,28 +53,22 @@ class Cell(list[float]):
             # Other threads may have appended values meanwhile.
             del self[:size]
             values.sort()
-            below = 0
             for place, bound in enumerate(self._bounds):
-                upto = bisect_right(values, bound)
-                self._counts[place] += upto - below
-                below = upto
-            self._counts[-1] += size - below
+                self._counts[place] += bisect_right(values, bound)
             self._sum += sum(values)
 
     def total(self) -> int:
         """Return the number of observed values."""
         self.settle()
-        return sum(self._counts)
+        return self._counts[-1]
 
     def buckets(self) -> tuple[list[Any], float]:
         """Return the buckets in prometheus_client's form, and the sum."""
         self.settle()
         with self._lock:
             found: list[Any] = []
-            total = 0
-            for place, bound in enumerate((*self._bounds, float("inf"))):
-                total += self._counts[place]
-                found.append((_text_of(bound), total, self._exemplars.get(place)))
+            for place, bound in enumerate(self._bounds):
+                found.append((_text_of(bound), self._counts[place], self._exemplars.get(place)))
             return found, self._sum
 
 
@@ -115,11 +111,11 @@ class CellHistogram:
         """Return the series with these label values. Creates it if necessary."""
         found = self.cells.get(values)
         if found is None:
-            made = (
-                Cell(self._bounds)
-                if self._shared is None
-                else SharedCell(self._shared.labels(*values) if values else self._shared)
-            )
+            made: Cell | SharedCell
+            if self._shared is None:
+                made = Cell(self._bounds)
+            else:
+                made = SharedCell(self._shared.labels(*values) if values else self._shared)
             # `setdefault` is atomic, so two threads get the same cell.
             found = self.cells.setdefault(values, made)
         return found

@@ -10,7 +10,6 @@ child can simply create new metrics.
 
 from __future__ import annotations
 
-import threading
 import weakref
 from collections.abc import Callable, Iterable, Iterator
 from typing import Any, Final
@@ -27,7 +26,8 @@ from pytikv.observe.metrics.gauges import SharedGauges, families_of_state
 from pytikv.observe.metrics.histogram import FULL, Cell, SharedCell
 from pytikv.observe.tables import METHOD_PREFIX
 from pytikv.observe.telemetry import CallRecord, Sink, Step, ids_of
-from pytikv.rt.forks import in_every_child, notice_fork
+from pytikv.rt.forks import in_child, notice_fork
+from pytikv.rt.locks import mutex
 
 _CONFLICTS: Final = frozenset(
     {"WriteConflict", "KeyExists", "Deadlock", "KeyLocked", "LockTimeout", "TransactionAborted", "AssertionFailed"}
@@ -48,8 +48,16 @@ class Metrics(Sink, Collector):
         if self._shared is not None:
             state.watch(self._on_close)
         self._reset()
-        notice_fork()
-        _all.add(self)
+        in_child(self, Metrics._leave_to_parent, first=True)
+
+    def _leave_to_parent(self) -> None:
+        """Start with no counts in a forked child."""
+        if self._shared is None:
+            self._reset()
+        else:
+            # prometheus_client notices the new process id and opens new files.
+            self._live.clear()
+            self._shared.forget()
 
     def _reset(self) -> None:
         self._families = families = Families(self.buckets)
@@ -236,9 +244,8 @@ def _mark(cell: Cell | SharedCell, seconds: float, record: CallRecord) -> None:
 
 # --- the metrics of each registry -------------------------------------------------------------------------------------
 
-_all: weakref.WeakSet[Metrics] = weakref.WeakSet()
 _by_registry: weakref.WeakKeyDictionary[CollectorRegistry, Metrics] = weakref.WeakKeyDictionary()
-_lock = threading.Lock()
+_lock = mutex()
 
 
 def install(registry: CollectorRegistry | None = None, *, buckets: Iterable[float] | None = None) -> Metrics:
@@ -288,19 +295,3 @@ def _register(registry: CollectorRegistry, metrics: Metrics) -> None:
         registry.register(metrics)
     except ValueError as error:
         raise ConfigError(f"the registry already has other metrics with these names: {error}") from None
-
-
-def _after_fork_in_child() -> None:
-    global _lock
-    # A thread of the parent may hold the old lock.
-    _lock = threading.Lock()
-    for metrics in list(_all):
-        metrics._live = {}
-        if metrics._shared is not None:
-            metrics._shared.forget()
-        # In multiprocess mode, prometheus_client notices the new process id and opens new files.
-        if not IS_MULTIPROCESS:
-            metrics._reset()
-
-
-in_every_child(_after_fork_in_child)
