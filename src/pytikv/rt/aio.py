@@ -24,7 +24,7 @@ from typing import Any, Final, NoReturn, TypeVar, cast
 from pytikv.errors import ClientClosed, InvalidArgument
 from pytikv.rt.aio_sockets import AioListener, AioTransport, listen, open_connection
 from pytikv.rt.forks import FORKED, in_child, is_same_process, notice_fork
-from pytikv.rt.interface import Extend, Future, SharedFutureLike, StreamProtocol
+from pytikv.rt.interface import Extend, Future, SharedFutureLike, StreamProtocol, WithoutLeases, wake
 from pytikv.rt.tls import TlsContext
 
 T = TypeVar("T")
@@ -112,10 +112,9 @@ class _Limit:
             self.task.uncancel()
 
 
-class AioRuntime:
+class AioRuntime(WithoutLeases):
     """`Runtime` on the running asyncio loop (or `loop`). Not thread-safe."""
 
-    exclusive_connections = False
     Cancelled: type[BaseException] = asyncio.CancelledError
 
     def __init__(self, loop: asyncio.AbstractEventLoop | None = None) -> None:
@@ -150,15 +149,10 @@ class AioRuntime:
             self.call_soon = self._own_loop.call_soon
         return self._own_loop
 
-    def _running(self) -> asyncio.AbstractEventLoop:
-        running = asyncio.get_running_loop()
-        if self._loop is not running:
-            raise _wrong_loop(self._loop)
-        return running
-
     def check_loop(self) -> None:
         """See `Runtime.check_loop`."""
-        self._running()
+        if asyncio.get_running_loop() is not self._loop:
+            raise _wrong_loop(self._loop)
 
     def _create_first_future(self) -> asyncio.Future[Any]:
         return self._loop.create_future()
@@ -185,17 +179,16 @@ class AioRuntime:
     async def _wait_until(self, future: asyncio.Future[T], deadline: float) -> T:
         waiter: asyncio.Future[None] = self._loop.create_future()
 
-        def wake(_: object = None) -> None:
-            if not waiter.done():
-                waiter.set_result(None)
+        def end_wait(_: object = None) -> None:
+            wake(waiter)
 
-        timer = self.call_at(deadline, wake)
-        future.add_done_callback(wake)
+        timer = self.call_at(deadline, end_wait)
+        future.add_done_callback(end_wait)
         try:
             await waiter
         finally:
             timer.cancel()
-            future.remove_done_callback(wake)
+            future.remove_done_callback(end_wait)
         if future.done():
             return future.result()
         raise TimeoutError
@@ -204,18 +197,14 @@ class AioRuntime:
         loop = self._loop
         waiter: asyncio.Future[None] = loop.create_future()
 
-        def wake() -> None:
-            if not waiter.done():
-                waiter.set_result(None)
-
         def wake_from_anywhere() -> None:
             try:
-                loop.call_soon_threadsafe(wake)
+                loop.call_soon_threadsafe(wake, waiter)
             except RuntimeError:
                 # The loop was closed, so nothing waits any more.
                 logger.debug("a waiter's loop is closed")
 
-        timer = None if deadline is None else self.call_at(deadline, wake)
+        timer = None if deadline is None else self.call_at(deadline, partial(wake, waiter))
         try:
             if shared.add_waker(wake_from_anywhere):
                 await waiter
@@ -226,10 +215,6 @@ class AioRuntime:
         if shared.done():
             return shared.result()
         raise TimeoutError
-
-    def receive(self, transport: object, deadline: float) -> bytes:
-        """See `Runtime.receive`: returns nothing."""
-        return b""
 
     async def sleep(self, seconds: float) -> None:
         """See `Runtime.sleep`."""
@@ -267,15 +252,13 @@ class AioRuntime:
     async def _cancel_rest(self, tasks: list[asyncio.Task[Any]], outer: BaseException | None) -> BaseException | None:
         """Cancel the unfinished tasks and wait for them. Another cancellation meanwhile is passed on to them."""
         left = {task for task in tasks if not task.done()}
-        for task in left:
-            task.cancel()
         while left:
+            for task in left:
+                task.cancel()
             try:
                 _, left = await asyncio.wait(left)
             except asyncio.CancelledError as error:
                 outer = outer or error
-                for task in left:
-                    task.cancel()
         return outer
 
     async def with_deadline(self, coroutine: Coroutine[Any, Any, T], deadline: float, extend: Extend = None) -> T:
@@ -294,7 +277,8 @@ class AioRuntime:
 
     def spawn(self, coroutine: Coroutine[Any, Any, Any], *, name: str) -> asyncio.Task[Any]:
         """See `Runtime.spawn`."""
-        task = self._running().create_task(coroutine, name=name)
+        self.check_loop()
+        task = self._loop.create_task(coroutine, name=name)
         self._spawned.add(task)
         task.add_done_callback(self._spawned_done)
         return task
@@ -303,10 +287,6 @@ class AioRuntime:
         self._spawned.discard(task)
         if not task.cancelled() and (error := task.exception()) is not None and not isinstance(error, SystemExit):
             logger.error("background task %s failed", task.get_name(), exc_info=error)
-
-    def is_alone(self) -> bool:
-        """See `Runtime.is_alone`."""
-        return False
 
     def call_at(self, when: float, callback: Callable[[], None]) -> asyncio.TimerHandle:
         """See `Runtime.call_at`."""
@@ -338,7 +318,8 @@ class AioRuntime:
         self, host: str, port: int, protocol: StreamProtocol, *, deadline: float, tls: TlsContext | None = None
     ) -> AioTransport:
         """See `Runtime.connect`."""
-        adaptor = await open_connection(self, self._running(), host, port, protocol, deadline, tls)
+        self.check_loop()
+        adaptor = await open_connection(self, host, port, protocol, deadline, tls)
         self._connected.add(adaptor)
         return adaptor
 
@@ -346,26 +327,8 @@ class AioRuntime:
         self, host: str, port: int, factory: Callable[[], StreamProtocol], *, tls: TlsContext | None = None
     ) -> AioListener:
         """See `Runtime.listen`. With port 0 and a name with several addresses, returns the first address's port."""
-        return await listen(self, self._running(), host, port, factory, tls)
-
-    def attach(self, transport: object) -> None:
-        """See `Runtime.attach`: connections are shared here."""
-
-    def detach(self, transport: object) -> None:
-        """See `Runtime.detach`: connections are shared here."""
-
-    def read_soon(self, transport: object, is_expected: Callable[[], bool]) -> None:
-        """See `Runtime.read_soon`: transports are always read here."""
-
-    def call_scope(self) -> dict[Any, Any] | None:
-        """See `Runtime.call_scope`: there is none here."""
-        return None
-
-    def at_call_end(
-        self, callback: Callable[[], None], earlier: Callable[[], bool] | None = None, *, urgent: bool = False
-    ) -> None:
-        """See `Runtime.at_call_end`: raises NotImplementedError."""
-        raise NotImplementedError("only the blocking runtime supports at_call_end")
+        self.check_loop()
+        return await listen(self, host, port, factory, tls)
 
     async def close(self) -> None:
         """Cancel the spawned tasks and wait for them, abort open connections, stop the threads. Idempotent.

@@ -133,15 +133,9 @@ class AioListener:
 
 
 async def open_connection(
-    rt: Runtime,
-    loop: asyncio.AbstractEventLoop,
-    host: str,
-    port: int,
-    protocol: StreamProtocol,
-    deadline: float,
-    tls: TlsContext | None,
+    rt: Runtime, host: str, port: int, protocol: StreamProtocol, deadline: float, tls: TlsContext | None
 ) -> AioTransport:
-    """Implement `Runtime.connect` on `loop`."""
+    """Implement `Runtime.connect` on the running loop."""
     left_s = deadline - rt.now()
     if left_s <= 0:
         raise TimeoutError
@@ -156,22 +150,18 @@ async def open_connection(
     async def connect(family: int, address: Any, until: float) -> AioTransport:
         adaptor = AioTransport(protocol)
         async with asyncio.timeout(until - rt.now()):
-            await loop.create_connection(lambda: adaptor, address[0], address[1], **options)
+            await asyncio.get_running_loop().create_connection(lambda: adaptor, address[0], address[1], **options)
         return adaptor
 
     return await connect_to_name(host, port, deadline, rt.wait, connect)
 
 
 async def listen(
-    rt: Runtime,
-    loop: asyncio.AbstractEventLoop,
-    host: str,
-    port: int,
-    factory: Callable[[], StreamProtocol],
-    tls: TlsContext | None,
+    rt: Runtime, host: str, port: int, factory: Callable[[], StreamProtocol], tls: TlsContext | None
 ) -> AioListener:
-    """Implement `Runtime.listen` on `loop`."""
+    """Implement `Runtime.listen` on the running loop."""
     if tls is None:
+        loop = asyncio.get_running_loop()
         server = await loop.create_server(lambda: AioTransport(factory()), host, port, backlog=_BACKLOG)
         return AioListener(server.sockets[0].getsockname()[1], server, None)
     tls.context()

@@ -336,8 +336,7 @@ class CallerRuntime:
     def spawn(self, coroutine: Coroutine[Any, Any, Any], *, name: str) -> BackgroundTask:
         """See `Runtime.spawn`. Raises ClientClosed after `close` or in a forked child."""
         if self.is_closed:
-            coroutine.close()
-            raise ClientClosed(self._why_closed)
+            self._refuse(coroutine)
         return self._housekeeper.spawn(coroutine, name)
 
     def call_soon(self, callback: Callable[[], None]) -> None:

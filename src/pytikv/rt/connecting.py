@@ -15,7 +15,6 @@ from pytikv.rt.interface import StreamProtocol
 from pytikv.rt.names import connect_to_name
 from pytikv.rt.polling import Connecting, SocketLoop
 from pytikv.rt.sockets import SocketTransport
-from pytikv.rt.tasks import LoopFuture
 from pytikv.rt.tls import TlsContext
 
 if TYPE_CHECKING:
@@ -81,23 +80,12 @@ async def _until_writable(loop: SocketLoop, raw: socket.socket, until: float) ->
 
 
 async def _do_handshake(loop: SocketLoop, transport: TlsSocketTransport, deadline: float) -> None:
-    over: LoopFuture[None] = LoopFuture()
-
-    def on_handshake(error: BaseException | None) -> None:
-        if error is not None:
-            over.set_exception(error)
-        else:
-            transport.protocol.connection_made(transport)
-            over.set_result(None)
-
-    transport.on_handshake = on_handshake
     transport.owner = loop
     loop.adopt(transport)
     transport.do_handshake()
     try:
-        over.deadline = deadline
-        await over
+        transport.handshake.deadline = deadline
+        await transport.handshake
     except BaseException:
-        transport.on_handshake = None if over.done() else transport.on_handshake
         transport.abort()
         raise

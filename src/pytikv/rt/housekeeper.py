@@ -20,7 +20,7 @@ import sys
 import threading
 from collections import deque
 from collections.abc import Callable, Coroutine
-from contextvars import Context, copy_context
+from contextvars import copy_context
 from functools import partial
 from typing import Any, Final
 
@@ -43,20 +43,16 @@ class BackgroundTask:
 
     def __init__(self, housekeeper: Housekeeper, coroutine: Coroutine[Any, Any, Any], name: str) -> None:
         self._housekeeper = housekeeper
-        self._coroutine: Coroutine[Any, Any, Any] | None = coroutine
-        self._context: Context = copy_context()
-        self._task: LoopTask[Any] | None = None
-        self._name = name
-        self._done = False
+        self._task = LoopTask(housekeeper.loop, coroutine, name=name, context=copy_context(), scope=CallScope())
         self._cancelled = False
 
     def done(self) -> bool:
         """Return whether the coroutine has ended."""
-        return self._done
+        return self._task.finished
 
     def cancel(self) -> bool:
         """Cancel the task. Return False if it has ended."""
-        if self._done:
+        if self._task.finished:
             return False
         self._cancelled = True
         self._housekeeper.loop.post(self.cancel_here)
@@ -64,25 +60,20 @@ class BackgroundTask:
 
     def cancel_here(self) -> None:
         """Cancel the task. Call this in the housekeeper's thread."""
-        if self._task is not None:
-            self._task.cancel()
+        self._task.cancel()
 
     def start(self) -> None:
         """Start the task. Call this in the housekeeper's thread."""
-        coroutine, self._coroutine = self._coroutine, None
-        assert coroutine is not None
-        loop = self._housekeeper.loop
-        self._task = LoopTask(loop, coroutine, name=self._name, context=self._context, scope=CallScope())
         self._task.on_done = self._ended
         if self._cancelled:
             self._task.cancel()
         self._housekeeper.tasks.add(self)
-        loop.ready.append(self._task.run)
+        self._housekeeper.loop.ready.append(self._task.run)
 
     def pause(self) -> None:
         """See `CallScope.pause`. Call this in the housekeeper's thread."""
         task, loop = self._task, self._housekeeper.loop
-        if task is not None and task.scope.callbacks:
+        if task.scope.callbacks:
             loop.current = task
             try:
                 task.scope.pause()
@@ -91,18 +82,13 @@ class BackgroundTask:
 
     def drop(self) -> None:
         """Close the coroutine, whether it has started or not."""
-        if self._coroutine is not None:
-            self._coroutine.close()
-            self._done = True
-        elif self._task is not None:
-            self._task.close()
+        self._task.close()
 
     def _ended(self, task: LoopTask[Any]) -> None:
-        self._done = True
         self._housekeeper.tasks.discard(self)
         error = task.take_error()
         if error is not None and not isinstance(error, Cancelled):
-            logger.error("background task %s failed", self._name, exc_info=error)
+            logger.error("background task %s failed", task.name, exc_info=error)
         scope: CallScope = task.scope
         scope.end()
         for transport in list(scope.transports):

@@ -21,7 +21,7 @@ from __future__ import annotations
 
 import random
 from collections.abc import Callable, Coroutine, Generator
-from typing import Any, Protocol, TypeVar, runtime_checkable
+from typing import Any, Protocol, TypeVar
 
 from pytikv.rt.tls import TlsContext
 
@@ -57,6 +57,12 @@ class Future(Protocol[T]):
         ...
 
     def __await__(self) -> Generator[Any, Any, T]: ...
+
+
+def wake(waiter: Future[None] | None) -> None:
+    """Complete a future that only signals an event, unless there is none or it is done."""
+    if waiter is not None and not waiter.done():
+        waiter.set_result(None)
 
 
 class Task(Protocol[T_co]):
@@ -99,7 +105,6 @@ class StreamProtocol(Protocol):
         ...
 
 
-@runtime_checkable
 class Transport(Protocol):
     """A byte stream (TCP, TLS or simulated). Its buffer has no limit: heed the return value of `write`."""
 
@@ -290,6 +295,39 @@ class Runtime(Protocol):
         later run first.
         """
         ...
+
+
+class WithoutLeases:
+    """The methods that only `rt.caller` needs, for the runtimes whose calls share all connections."""
+
+    exclusive_connections = False
+
+    def receive(self, transport: object, deadline: float) -> bytes:
+        """See `Runtime.receive`: returns nothing."""
+        return b""
+
+    def is_alone(self) -> bool:
+        """See `Runtime.is_alone`."""
+        return False
+
+    def attach(self, transport: object) -> None:
+        """See `Runtime.attach`: connections are shared here."""
+
+    def detach(self, transport: object) -> None:
+        """See `Runtime.detach`: connections are shared here."""
+
+    def read_soon(self, transport: object, is_expected: Callable[[], bool]) -> None:
+        """See `Runtime.read_soon`: transports are always read here."""
+
+    def call_scope(self) -> dict[Any, Any] | None:
+        """See `Runtime.call_scope`: there is none here."""
+        return None
+
+    def at_call_end(
+        self, callback: Callable[[], None], earlier: Callable[[], bool] | None = None, *, urgent: bool = False
+    ) -> None:
+        """See `Runtime.at_call_end`: raises NotImplementedError."""
+        raise NotImplementedError("only the blocking runtime supports at_call_end")
 
 
 class SharedFutureLike(Protocol[T_co]):

@@ -27,7 +27,7 @@ from typing import Any, Final, Protocol, TypeVar
 from pytikv._interrupts import pass_interrupt
 from pytikv.errors import ClientClosed
 from pytikv.rt.forks import FORKED
-from pytikv.rt.interface import SharedFutureLike
+from pytikv.rt.interface import SharedFutureLike, wake
 from pytikv.rt.sockets import DIRECT_FROM_S, SocketTransport
 from pytikv.rt.tasks import Loop, LoopFuture
 from pytikv.rt.waits import wait_shared
@@ -83,7 +83,6 @@ class Connecting:
     closed = False
     wants_read = False
     wants_write = True
-    direct = False
 
     def __init__(self, raw: socket.socket) -> None:
         self.fd = raw.fileno()
@@ -93,17 +92,9 @@ class Connecting:
         """Never called, because `wants_read` is False."""
         return False
 
-    def take(self, timeout: float) -> bytes:
-        """Never called, because `direct` is False."""
-        raise NotImplementedError
-
-    def deliver(self, data: bytes) -> None:
-        """Never called."""
-
     def flush(self) -> None:
         """Complete `done`: the socket is connected or has failed."""
-        if not self.done.done():
-            self.done.set_result(None)
+        wake(self.done)
 
 
 Pollable = SocketTransport | Connecting
@@ -282,7 +273,7 @@ class SocketLoop(Loop):
         if len(self.attached) != 1 or timeout <= DIRECT_FROM_S or self.outside:
             return False
         (sole,) = self.attached
-        if not sole.direct:
+        if not isinstance(sole, SocketTransport) or not sole.direct:
             return False
         if data := sole.take(timeout):
             sole.deliver(data)

@@ -32,7 +32,6 @@ from pytikv.rt.interface import StreamProtocol
 logger: Final = logging.getLogger("pytikv")
 
 _HIGH_WATER_BYTES: Final = 1 << 20
-_LOW_WATER_BYTES: Final = 1 << 18
 READ_BYTES: Final = 1 << 16
 _LARGE_READ_BYTES: Final = 1 << 20
 _NOW: Final = socket.MSG_DONTWAIT | getattr(socket, "MSG_NOSIGNAL", 0)
@@ -213,7 +212,7 @@ class SocketTransport:
         self._interest_changed()
         if self._closing:
             self._lose(None)
-        elif self._full and self._queued_bytes <= _LOW_WATER_BYTES:
+        elif self._full:
             self._full = False
             try:
                 self.protocol.writable()
@@ -269,6 +268,9 @@ class SocketTransport:
         self._queue.clear()
         self._interest_changed()
         self.socket.close()
+        self._report_end(error)
+
+    def _report_end(self, error: BaseException | None) -> None:
         try:
             self.protocol.connection_lost(error)
         except Exception:

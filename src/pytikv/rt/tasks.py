@@ -211,12 +211,11 @@ class LoopTask(Generic[T]):
             self._cancel_due = True
         return True
 
-    def uncancel(self) -> int:
-        """Revoke one `cancel`, as `with_deadline` does with its own. Return how many are left."""
+    def uncancel(self) -> None:
+        """Revoke one `cancel`, as `with_deadline` does with its own."""
         self.cancels -= 1
         if not self.cancels:
             self._cancel_due = False
-        return self.cancels
 
     def wake(self) -> None:
         """Continue: the awaited future is done."""

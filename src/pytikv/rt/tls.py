@@ -65,20 +65,18 @@ class FileTlsContext:
         """The name to verify, or None for the host connected to."""
         self._lock = threading.Lock()
         self._seen = self._fingerprint()
-        self._refused: Fingerprint | None = None  # the state of the files for which a warning was logged
         self._context = self._build()
 
     def context(self) -> ssl.SSLContext:
         """Return the context for a new connection. Reloads changed files."""
         with self._lock:
             seen = self._fingerprint()
-            if seen not in (self._seen, self._refused):
+            if seen != self._seen:
                 try:
                     self._context = self._build()
-                    self._seen, self._refused = seen, None
                 except ConfigError as error:
-                    self._refused = seen
                     logger.warning("the changed TLS files cannot be used, so the old ones stay in use: %s", error)
+                self._seen = seen
             return self._context
 
     def _fingerprint(self) -> Fingerprint:

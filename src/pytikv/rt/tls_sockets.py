@@ -4,17 +4,17 @@ from __future__ import annotations
 
 import socket
 import ssl
-from collections.abc import Callable
 
 from pytikv._interrupts import pass_interrupt
 from pytikv.rt.interface import StreamProtocol
 from pytikv.rt.sockets import READ_BYTES, SocketTransport
+from pytikv.rt.tasks import LoopFuture
 
 
 class TlsSocketTransport(SocketTransport):
     """A TLS connection. Call `do_handshake` first; the protocol gets nothing until the handshake has ended.
 
-    `on_handshake` is called once, with None or the error.
+    The future `handshake` completes then, or gets the error.
     """
 
     def __init__(
@@ -25,7 +25,7 @@ class TlsSocketTransport(SocketTransport):
         self._out = ssl.MemoryBIO()
         self._tls = context.wrap_bio(self._in, self._out, server_side=False, server_hostname=server_name)
         self._established = False
-        self.on_handshake: Callable[[BaseException | None], None] | None = None
+        self.handshake: LoopFuture[None] = LoopFuture()
 
     def do_handshake(self) -> None:
         """Continue the handshake as far as the received bytes allow."""
@@ -43,7 +43,8 @@ class TlsSocketTransport(SocketTransport):
         self._pump()
         self._established = True
         self.alpn = self._tls.selected_alpn_protocol()
-        self._handshake_over(None)
+        self.protocol.connection_made(self)
+        self.handshake.set_result(None)
 
     def write(self, data: bytes) -> bool:
         """See `Transport.write`."""
@@ -100,17 +101,10 @@ class TlsSocketTransport(SocketTransport):
         if out:
             super().write(out)
 
-    def _lose(self, error: BaseException | None) -> None:
-        if self.on_handshake is None:
-            super()._lose(error)
-        elif not self.closed:
+    def _report_end(self, error: BaseException | None) -> None:
+        if self._established:
+            super()._report_end(error)
+        else:
             # The protocol does not know the transport yet, so the error goes to `open_connection`.
-            self.closed = True
-            self._interest_changed()
-            self.socket.close()
-            self._handshake_over(error or ConnectionResetError("the peer closed the connection during the handshake"))
-
-    def _handshake_over(self, error: BaseException | None) -> None:
-        callback, self.on_handshake = self.on_handshake, None
-        if callback is not None:
-            callback(error)
+            failure = error or ConnectionResetError("the peer closed the connection during the handshake")
+            self.handshake.set_exception(failure)

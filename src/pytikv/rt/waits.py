@@ -11,10 +11,11 @@ Rules, tested for every runtime:
 from __future__ import annotations
 
 from collections.abc import Callable, Coroutine
+from functools import partial
 from typing import Any, TypeVar
 
 from pytikv._interrupts import pass_interrupt
-from pytikv.rt.interface import Extend, SharedFutureLike
+from pytikv.rt.interface import Extend, SharedFutureLike, wake
 from pytikv.rt.tasks import Cancelled, Loop, LoopFuture, LoopTask
 
 T = TypeVar("T")
@@ -35,8 +36,8 @@ class _Gather:
         error = task.take_error()
         if self.failure is None:
             self.failure = error
-        if (not self.left or self.failure is not None) and not self.future.done():
-            self.future.set_result(None)
+        if not self.left or self.failure is not None:
+            wake(self.future)
 
 
 async def gather(loop: Loop, coroutines: tuple[Coroutine[Any, Any, T], ...]) -> list[T]:
@@ -81,12 +82,8 @@ async def wait_shared(
     """Wait for a future that any thread may complete. `post` runs a callback in the loop of the waiting task."""
     local: LoopFuture[None] = LoopFuture()
 
-    def wake() -> None:
-        if not local.done():
-            local.set_result(None)
-
     def waker() -> None:
-        post(wake)
+        post(partial(wake, local))
 
     try:
         if shared.add_waker(waker):

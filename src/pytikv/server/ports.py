@@ -15,7 +15,7 @@ from typing import Final, Protocol
 
 from pytikv.codec.address import join_address, split_address
 from pytikv.errors import ConfigError
-from pytikv.rt.interface import Future, Listener, Runtime, StreamProtocol, Transport
+from pytikv.rt.interface import Future, Listener, Runtime, StreamProtocol, Transport, wake
 from pytikv.rt.tls import TLS, TlsContext, load_server_tls
 from pytikv.settings.kinds import text
 
@@ -166,8 +166,7 @@ class _Member(StreamProtocol):
         if self._inner is not None:
             self._inner.connection_lost(error)
         self._port._members.pop(self, None)
-        if not self._lost.done():
-            self._lost.set_result(None)
+        wake(self._lost)
 
     def writable(self) -> None:
         if self._inner is not None:

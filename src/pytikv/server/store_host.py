@@ -11,7 +11,7 @@ from collections.abc import Iterator, Mapping
 from typing import Final, TypeVar
 
 from pytikv.proto import metapb_pb2 as metapb
-from pytikv.rt.interface import Future, Runtime
+from pytikv.rt.interface import Future, Runtime, wake
 from pytikv.rt.tls import load_client_tls
 from pytikv.server.config import StoreOptions
 from pytikv.server.engine.interface import Buffers, Engine
@@ -96,8 +96,7 @@ class StoreHost(BaseServer[_C]):
 
     async def _stop_serving(self) -> None:
         """Accept no new connections, and give requests and then the background work `stop_timeout` to end."""
-        if not self._stopping.done():
-            self._stopping.set_result(None)
+        wake(self._stopping)
         await self._close_ports(self.rt.now() + self.config.stop_timeout)
         if self._forwarder is not None:
             self._forwarder.close()

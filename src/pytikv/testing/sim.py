@@ -33,7 +33,7 @@ from typing import Any, Final, TypeAlias, TypeVar, cast
 
 from pytikv.errors import ClientClosed
 from pytikv.rt.clock import ambient_clock
-from pytikv.rt.interface import Extend, Future, SharedFutureLike, StreamProtocol
+from pytikv.rt.interface import Extend, Future, SharedFutureLike, StreamProtocol, WithoutLeases
 from pytikv.rt.tasks import Cancelled, Loop, LoopFuture, LoopTask, LoopTimer
 from pytikv.rt.waits import gather, wait_shared, with_deadline
 from pytikv.testing.seeded import SeededRandom
@@ -72,10 +72,9 @@ class _Ready(deque[Callable[[], None]]):
             self._queue.append((self._runtime, callback))
 
 
-class SimRuntime(Loop):
+class SimRuntime(Loop, WithoutLeases):
     """The runtime of one process on the world's clock and network. Created by `World.process` and `World.restart`."""
 
-    exclusive_connections = False
     Cancelled: type[BaseException] = Cancelled
 
     def __init__(self, world: World, name: str, incarnation: int) -> None:
@@ -140,10 +139,6 @@ class SimRuntime(Loop):
             return cast("T", await awaitable)
         return await wait_shared(cast("SharedFutureLike[T]", awaitable), deadline, self.ready.append)
 
-    def receive(self, transport: object, deadline: float) -> bytes:
-        """See `Runtime.receive`: returns nothing."""
-        return b""
-
     async def sleep(self, seconds: float) -> None:
         if self.dead:
             raise self._crashed()
@@ -170,9 +165,6 @@ class SimRuntime(Loop):
     def call_soon(self, callback: Callable[[], None]) -> None:
         """The seed determines the order."""
         self.ready.append(callback)
-
-    def is_alone(self) -> bool:
-        return False
 
     def check_loop(self) -> None:
         """There is only one loop."""
@@ -203,25 +195,6 @@ class SimRuntime(Loop):
     ) -> SimListener:
         """`host` is this process's name or a local address."""
         return self.world.network.bind(self, host, port, factory)
-
-    def attach(self, transport: object) -> None:
-        """Nothing to do: connections are shared."""
-
-    def detach(self, transport: object) -> None:
-        """Nothing to do: connections are shared."""
-
-    def read_soon(self, transport: object, is_expected: Callable[[], bool]) -> None:
-        """See `Runtime.read_soon`: transports are always read here."""
-
-    def call_scope(self) -> dict[Any, Any] | None:
-        """Return None: nothing ends with a call."""
-        return None
-
-    def at_call_end(
-        self, callback: Callable[[], None], earlier: Callable[[], bool] | None = None, *, urgent: bool = False
-    ) -> None:
-        """Not supported: only the blocking runtime has calls that end."""
-        raise NotImplementedError("only the blocking runtime has calls that end")
 
     def on_crash(self, hook: Callable[[], None]) -> None:
         """Call `hook` when this process crashes, before its tasks end. A disk then loses what was not synced."""

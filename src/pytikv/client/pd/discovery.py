@@ -21,7 +21,7 @@ from pytikv.client.pd.status import fatal_status
 from pytikv.client.resilience.guard import Refused
 from pytikv.errors import ConfigError, ConnectionFailed, Overloaded, TikvError
 from pytikv.proto import pdpb_pb2 as pdpb
-from pytikv.rt.interface import Future, Runtime
+from pytikv.rt.interface import Future, Runtime, wake
 from pytikv.wire.errors import ConnectFailed, ConnectionLost, RpcError, Status
 
 GET_MEMBERS: Final = b"/pdpb.PD/GetMembers"
@@ -86,11 +86,11 @@ async def ask_members(
         if answer is not None:
             outcome.answers.append(answer)
         if outcome.leader is not None or not left:
-            _settle(settled)
+            wake(settled)
         if outcome.leader is None:
-            _settle(gates[index])
+            wake(gates[index])
         if not left:
-            _settle(finished)
+            wake(finished)
 
     async def close() -> None:
         await _until(rt, settled, deadline)
@@ -105,11 +105,6 @@ async def ask_members(
             outcome.failures[address] = "no answer in time"
             outcome.timeouts += 1
     return outcome
-
-
-def _settle(future: Future[None]) -> None:
-    if not future.done():
-        future.set_result(None)
 
 
 async def _until(rt: Runtime, future: Future[None], deadline: float) -> None:

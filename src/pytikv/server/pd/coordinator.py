@@ -19,7 +19,7 @@ from typing import Final
 
 from pytikv.proto import metapb_pb2 as metapb
 from pytikv.proto import pdpb_pb2 as pdpb
-from pytikv.rt.interface import Future, Runtime
+from pytikv.rt.interface import Future, Runtime, wake
 from pytikv.rt.locks import mutex
 from pytikv.server.pd.route_maker import check_cluster
 from pytikv.server.pd.scheduling.cluster_view import SHUFFLE_LEADERS
@@ -80,8 +80,7 @@ class Coordinator:
         self._streams = {store_id: one for store_id, one in self._streams.items() if one is not stream}
 
     def _wake(self) -> None:
-        if not self._woken.done():
-            self._woken.set_result(None)
+        wake(self._woken)
 
     # --- orders requested by users ------------------------------------------------------------------------------------
 
