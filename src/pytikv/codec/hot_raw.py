@@ -79,9 +79,8 @@ def encode_put(key: bytes, value: bytes, ttl: int = 0, for_cas: bool = False, cf
 
 def encode_delete(key: bytes, for_cas: bool = False, cf: bytes = b"") -> bytes:
     """Return a RawDeleteRequest without its context."""
-    body = _head(KEY_HEADS, b"\x12", len(key)) + key
-    if cf:
-        body += b"\x1a" + varint(len(cf)) + cf
+    # It begins with the same fields as a RawGetRequest.
+    body = encode_get(key, cf)
     return body + b"\x20\x01" if for_cas else body
 
 

@@ -27,7 +27,7 @@ from pytikv.wire.config import ChannelConfig
 from pytikv.wire.errors import ConnectionLost, RpcError, Status
 from pytikv.wire.http2.frames import ErrorCode, StreamError
 from pytikv.wire.http2.headers import Header
-from pytikv.wire.http2.streams import State, Stream, StreamSink
+from pytikv.wire.http2.streams import Stream, StreamSink
 
 BATCH_COMMANDS_PATH: Final = b"/tikvpb.Tikv/BatchCommands"
 
@@ -322,8 +322,7 @@ class BatchStream(StreamSink):
     # --- the end ----------------------------------------------------------------------------------------------------
 
     def _break(self, error: RpcError) -> None:
-        if self.stream.state is not State.CLOSED:
-            self._engine.reset(self.stream, ErrorCode.CANCEL)
+        self._engine.reset(self.stream, ErrorCode.CANCEL)
         self.fail_all(error)
 
     def end(self) -> None:
@@ -345,13 +344,10 @@ class BatchStream(StreamSink):
 
     def expire(self, now: float) -> float | None:
         """Fail the commands whose deadline has passed. Return the next deadline, or None if nothing is pending."""
-        following: float | None = None
         for ident, (future, _, deadline) in list(self.pending.items()):
             if deadline <= now:
                 unsent = self.forget(ident)
                 if not future.done():
                     text = "no answer within the deadline"
                     future.set_exception(RpcError(Status.DEADLINE_EXCEEDED, text, not_processed=unsent))
-            elif following is None or deadline < following:
-                following = deadline
-        return following
+        return min((deadline for _, _, deadline in self.pending.values()), default=None)

@@ -16,7 +16,7 @@ from collections import deque
 from typing import Final, Protocol
 
 from pytikv._interrupts import pass_interrupt
-from pytikv.rt.interface import Future, Runtime, Transport
+from pytikv.rt.interface import Future, Runtime, Transport, wake
 from pytikv.wire import grpc
 from pytikv.wire.errors import RpcError, Status
 from pytikv.wire.http2.connection import Connection
@@ -187,7 +187,7 @@ class Call(StreamSink):
         if messages:
             self._got_message = True
         self._messages(messages, len(data))
-        if end_stream and not self.done:
+        if end_stream:
             self.fail(RpcError(Status.INTERNAL, "the answer ended without a grpc-status"))
 
     def on_reset(self, code: int, not_processed: bool, reason: str) -> None:
@@ -311,7 +311,8 @@ class ClientStream(Call):
     async def drain(self, deadline: float | None) -> None:
         """Wait until all queued data of this stream has been sent. Raises RpcError like `recv`."""
         while self.stream is not None and self.stream.queue and not self.done:
-            self._drain_waiter = self._drain_waiter or self.owner.rt.create_future()
+            if self._drain_waiter is None or self._drain_waiter.done():
+                self._drain_waiter = self.owner.rt.create_future()
             await self._wait(self._drain_waiter, deadline)
 
     async def recv(self, deadline: float | None) -> bytes | None:
@@ -399,20 +400,13 @@ class ClientStream(Call):
             else:
                 self.owner.engine.consume(stream, size)
         if messages:
-            self._wake()
+            wake(self._recv_waiter)
 
     def _finished(self, error: RpcError | None) -> None:
         self._error = error
-        self._wake()
-        self.on_drained()
-
-    def _wake(self) -> None:
-        waiter, self._recv_waiter = self._recv_waiter, None
-        if waiter is not None and not waiter.done():
-            waiter.set_result(None)
+        wake(self._recv_waiter)
+        wake(self._drain_waiter)
 
     def on_drained(self) -> None:
         """Wake `drain`."""
-        waiter, self._drain_waiter = self._drain_waiter, None
-        if waiter is not None and not waiter.done():
-            waiter.set_result(None)
+        wake(self._drain_waiter)

@@ -36,13 +36,6 @@ _SENT_TOGETHER: Final = 32
 class ClientChannel(ClientConnection):
     """A gRPC channel to one address. All methods must run in the event loop that called `connect`."""
 
-    @property
-    def in_flight(self) -> int:
-        """The number of unfinished calls and commands, without posted commands."""
-        batch = self._batch
-        count = len(self._calls) + (len(batch.pending) - batch.posted if batch is not None else 0)
-        return count if not self._retired else count + sum(len(old.pending) - old.posted for old in self._retired)
-
     async def batch(self, slot: int, request: bytes, deadline: float) -> bytes:
         """Send one command over BatchCommands and return the serialized response.
 

@@ -20,7 +20,7 @@ from collections import deque
 from typing import Final
 
 from pytikv._interrupts import pass_interrupt
-from pytikv.rt.interface import Future, Runtime, Transport
+from pytikv.rt.interface import Future, Runtime, Transport, wake
 from pytikv.rt.timers import LazyTimer
 from pytikv.rt.tls import TlsContext
 from pytikv.wire import grpc
@@ -119,14 +119,12 @@ class ClientConnection(ConnectionHandler):
         if (error := self._error) is not None:
             raise ConnectFailed(error.details, reason=error.reason if isinstance(error, ConnectFailed) else "refused")
 
-    def _end_greeting(self) -> None:
-        if self._greeted is not None and not self._greeted.done():
-            self._greeted.set_result(None)
-
     @property
     def in_flight(self) -> int:
         """The number of unfinished calls and commands, without posted commands."""
-        raise NotImplementedError
+        batch = self._batch
+        count = len(self._calls) + (len(batch.pending) - batch.posted if batch is not None else 0)
+        return count if not self._retired else count + sum(len(old.pending) - old.posted for old in self._retired)
 
     @property
     def heard_at(self) -> float:
@@ -323,22 +321,22 @@ class ClientConnection(ConnectionHandler):
 
     def connection_lost(self, error: BaseException | None) -> None:
         """Fail all calls with the reason."""
-        if not self.engine.settings_seen and not may_be_http2(self.engine.rest):
-            reason = what_speaks(self.engine.rest, self._secure)
-            self._end(ConnectFailed(f"{self.address}: {reason}", reason="protocol"))
-            return
         if not self.engine.settings_seen:
-            # In TLS 1.3, the server checks the client's certificate after the handshake.
-            if alert := tls_alert(error):
-                text = f"{self.address}: the server rejected this client: {alert}; check the options cert and key"
-                self._end(ConnectFailed(text, reason="tls"))
-                return
-            reason = what_speaks(b"", self._secure)
+            self._end(self._early_end(error))
         elif error is not None:
-            reason = f"the connection broke: {error or type(error).__name__}"
+            self._end(ConnectionLost(f"{self.address}: the connection broke: {error or type(error).__name__}"))
         else:
-            reason = "the server closed the connection"
-        self._end(ConnectionLost(f"{self.address}: {reason}"))
+            self._end(ConnectionLost(f"{self.address}: the server closed the connection"))
+
+    def _early_end(self, error: BaseException | None) -> ConnectionLost:
+        """Explain why the connection ended before the server's first frame."""
+        if not may_be_http2(self.engine.rest):
+            return ConnectFailed(f"{self.address}: {what_speaks(self.engine.rest, self._secure)}", reason="protocol")
+        # In TLS 1.3, the server checks the client's certificate after the handshake.
+        if alert := tls_alert(error):
+            text = f"{self.address}: the server rejected this client: {alert}; check the options cert and key"
+            return ConnectFailed(text, reason="tls")
+        return ConnectionLost(f"{self.address}: {what_speaks(b'', self._secure)}")
 
     def writable(self) -> None:
         """Send what waited for the transport."""
@@ -363,7 +361,7 @@ class ClientConnection(ConnectionHandler):
         self._error = error
         self.usable = False
         self.engine.closed = True
-        self._end_greeting()
+        wake(self._greeted)
         self._timer.cancel()
         self._waiting.clear()
         for batch in (*self._retired, self._batch):
@@ -388,9 +386,8 @@ class ClientConnection(ConnectionHandler):
 
     def on_settings(self) -> None:
         """Start waiting calls: the server may allow more streams now."""
-        self._end_greeting()
-        if self._waiting:
-            self._begin_waiting()
+        wake(self._greeted)
+        self._begin_waiting()
 
     def _close_if_drained(self) -> None:
         if not self.in_flight and self._error is None and self.transport is not None:
@@ -410,22 +407,19 @@ class ClientConnection(ConnectionHandler):
         self._timer.want(min(deadline, self._keepalive.resume(now) if is_first else now + self.config.keepalive))
 
     def _tick(self, now: float) -> float | None:
-        following: list[float] = []
-        for batch in (self._batch, *self._retired):
-            if batch is not None:
-                at = batch.expire(now)
-                if at is not None:
-                    following.append(at)
+        following = [batch.expire(now) for batch in (self._batch, *self._retired) if batch is not None]
         self._end_retired()
         for call in list(self._calls):
             if call.deadline is not None and call.deadline <= now:
                 text = f"{self.address}: no answer within the deadline"
                 call.fail(RpcError(Status.DEADLINE_EXCEEDED, text, not_processed=call.stream is None))
-            elif (at := call.expire(now)) is not None:
-                following.append(at)
+            else:
+                following.append(call.expire(now))
         if self.in_flight and self._error is None:
             following.append(self._check_alive(now))
-        return min(following) if following and self._error is None else None
+        if self._error is not None:
+            return None
+        return min((at for at in following if at is not None), default=None)
 
     def _check_alive(self, now: float) -> float:
         """Ping a silent server, or drop the connection if the last ping got no response. Return when to check again."""

@@ -26,7 +26,7 @@ import logging
 from collections.abc import Callable, Mapping
 from typing import Final
 
-from pytikv.rt.interface import Future, Runtime, Transport
+from pytikv.rt.interface import Future, Runtime, Transport, wake
 from pytikv.rt.timers import LazyTimer
 from pytikv.wire import grpc
 from pytikv.wire.config import ServerConfig
@@ -220,8 +220,7 @@ class ServerConnection(ConnectionHandler):
         else:
             call = ServerStream(self, stream, info, encoding or b"identity")
             call.open(route.factory)
-            if deadline is not None:
-                self.watch(call)
+            self.watch(call)
         if end_stream:
             call.on_half_close()
         return call
@@ -335,7 +334,6 @@ class ServerConnection(ConnectionHandler):
             if isinstance(stream.sink, ServerStream):
                 stream.sink.on_shutdown()
         self._write_out()
-        self._check_drained()
         try:
             await self.rt.wait(self._drained, deadline)
         except TimeoutError:
@@ -344,6 +342,5 @@ class ServerConnection(ConnectionHandler):
         transport.close()
 
     def _check_drained(self) -> None:
-        waiter = self._drained
-        if waiter is not None and not waiter.done() and not self.engine.streams:
-            waiter.set_result(None)
+        if not self.engine.streams:
+            wake(self._drained)

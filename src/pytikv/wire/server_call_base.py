@@ -128,10 +128,7 @@ class ServerCall(StreamSink):
         except RpcError as error:
             self.finish_with(error)
             return
-        if self._kept:
-            self._kept.extend(messages)
-        else:
-            self._take(messages)
+        self._take(messages)
         self._uncredited += len(data)
         self._settle()
         if end_stream:
@@ -175,12 +172,8 @@ class ServerCall(StreamSink):
         owner = self.owner
         if self.done:
             return
-        if not (self._deframer.buffered or self._kept or self._held):
-            owner.engine.consume(self.stream, self._uncredited)
-            self._uncredited = 0
-            return
-        held = self._deframer.buffered + sum(map(len, self._kept)) + _MESSAGE_COST * len(self._kept)
-        if held != self._held:
+        if self._deframer.buffered or self._kept or self._held:
+            held = self._deframer.buffered + sum(map(len, self._kept)) + _MESSAGE_COST * len(self._kept)
             owner.buffered_bytes += held - self._held
             grown = held > self._held
             self._held = held

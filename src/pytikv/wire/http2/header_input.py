@@ -25,7 +25,6 @@ class HeaderInput(Input):
         self.block_stream = 0
         self._block_end_stream = False
         self._block: list[bytes] = []
-        self._block_size = 0
 
     def _on_headers(self, payload: bytes, flags: int, stream_id: int) -> None:
         if not stream_id:
@@ -39,15 +38,14 @@ class HeaderInput(Input):
         self.block_stream = stream_id
         self._block_end_stream = end_stream
         self._block = [payload]
-        self._block_size = len(payload)
 
     def _on_continuation(self, payload: bytes, flags: int, stream_id: int) -> None:
         if not self.block_stream:
             raise ProtocolError(ErrorCode.PROTOCOL_ERROR, "CONTINUATION without HEADERS")
         self._block.append(payload)
-        self._block_size += len(payload)
+        size = sum(map(len, self._block))
         config = self.config
-        if self._block_size > config.max_header_block_size or len(self._block) > config.max_continuation_frames + 1:
+        if size > config.max_header_block_size or len(self._block) > config.max_continuation_frames + 1:
             raise ProtocolError(ErrorCode.ENHANCE_YOUR_CALM, "a header block exceeds the limit")
         if flags & Flag.END_HEADERS:
             block = b"".join(self._block)
