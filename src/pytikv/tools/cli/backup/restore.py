@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import shlex
+from functools import partial
 from typing import TYPE_CHECKING, Annotated
 
 import typer
@@ -16,9 +17,8 @@ from pytikv.tools.cli.backup.runs import (
     SourceArgument,
     StartOverOption,
     ToOption,
+    carry_out,
     log_moment,
-    running,
-    summarize,
 )
 from pytikv.tools.cli.confirmation import YesOption, confirm_deletion
 from pytikv.tools.cli.failures import FAILED, USAGE, Failure
@@ -91,12 +91,10 @@ def restore(
         names = [_table_text(name, request.scope.prefix) for name in request.names.values()]
         confirm_deletion(" and ".join(names) or f"{scope.keys_text()} in the backup's range", url)
     try:
-        with running("restore", as_json=as_json) as on_progress:
-            report = run_restore(request, on_progress)
+        carry_out("restore", partial(run_restore, request), as_json=as_json)
     except PartsLost as error:
         _show_losses(error, as_json=as_json)
         raise typer.Exit(FAILED) from None
-    summarize("restored", report, as_json=as_json)
 
 
 def _refuse_empty(prefix: str | None) -> None:
@@ -173,15 +171,6 @@ def copy(
         _refuse_empty(scope.prefix)
     if replace and not yes:
         confirm_deletion(scope.keys_text(), to_url)
-    with following(follower) as how, running("copy", as_json=as_json) as on_progress:
-        report = copy(
-            from_url,
-            to_url,
-            **scope.arguments(),
-            start_over=start_over,
-            replace=replace,
-            allow_old=allow_old,
-            follow=how,
-            on_progress=on_progress,
-        )
-    summarize("copied", report, as_json=as_json)
+    with following(follower) as how:
+        call = partial(copy, from_url, to_url, start_over=start_over, replace=replace, allow_old=allow_old, follow=how)
+        carry_out("copy", call, as_json=as_json, **scope.arguments())

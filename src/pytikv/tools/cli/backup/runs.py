@@ -30,6 +30,7 @@ if TYPE_CHECKING:
 _LOG_EVERY_S: Final = 10.0
 _LISTED_TIME: Final = re.compile(r"[0-9]{4}-[0-9]{2}-[0-9]{2} [0-9]{2}:[0-9]{2}:[0-9]{2}")
 _RATE: Final = re.compile(r"(\d+(?:\.\d+)?) ?(?:([kmg])(i?))?b?(?:/s)?", re.IGNORECASE)
+_DONE: Final = {"backup": "saved", "verify": "verified", "restore": "restored", "copy": "copied"}
 _ONCE: Final = {
     **dict.fromkeys(("prefix", "start", "end"), "run the command for each range"),
     "identity": "one file may hold several age identities",
@@ -119,17 +120,17 @@ def unless_unread() -> Iterator[None]:
                     os.dup2(nowhere.fileno(), stream.fileno())
 
 
-@contextlib.contextmanager
-def running(name: str, *, as_json: bool) -> Iterator[Callable[[Report], None]]:
-    """Show warnings during the block, and the progress that it reports to the function that it gets."""
+def carry_out(name: str, call: Callable[..., Report], *, as_json: bool, **arguments: Any) -> None:
+    """Call the library's function for the command `name`, and show its warnings, its progress and its report."""
     with _showing_warnings(), output.progress(known=False, logs=False) as bar:
         task = bar.add_task(name, total=None, detail="")
 
         def draw(report: Report) -> None:
             bar.update(task, detail=_progress(report))
 
+        on_progress = _logger(name, as_json=as_json) if bar.disable else draw
         try:
-            yield _logger(name, as_json=as_json) if bar.disable else draw
+            report = call(on_progress=on_progress, **arguments)
         except TikvError as error:
             # Unlike other writes with an unknown outcome, these are safe to repeat.
             if error.outcome is Outcome.UNDETERMINED and (notes := getattr(error, "__notes__", None)):
@@ -140,6 +141,11 @@ def running(name: str, *, as_json: bool) -> Iterator[Callable[[Report], None]]:
                 for note in getattr(error, "__notes__", ()):
                     output.note(note)
             raise
+    with unless_unread():
+        if as_json:
+            output.print_json(_record(report))
+        else:
+            _print_summary(_DONE[name], report)
 
 
 @contextlib.contextmanager
@@ -230,14 +236,6 @@ def _progress(report: Report) -> str:
 
 def _record(report: Report) -> dict[str, Any]:
     return {"pairs": report.pairs, **dataclasses.asdict(report)}
-
-
-def summarize(verb: str, report: Report, *, as_json: bool) -> None:
-    with unless_unread():
-        if as_json:
-            output.print_json(_record(report))
-        else:
-            _print_summary(verb, report)
 
 
 def _print_summary(verb: str, report: Report) -> None:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from functools import partial
 from typing import Annotated
 
 import typer
@@ -15,10 +16,9 @@ from pytikv.tools.cli.backup.runs import (
     ScopeFlags,
     StartOverOption,
     ToOption,
+    carry_out,
     log_moment,
     moment,
-    running,
-    summarize,
 )
 from pytikv.tools.cli.failures import FAILED
 from pytikv.tools.cli.options import DEFAULT_URL, JsonOption, UrlOption, command
@@ -56,18 +56,10 @@ def backup(
     """
     from pytikv.backup import backup
 
-    with following(follower) as how, running("backup", as_json=as_json) as on_progress:
-        report = backup(
-            url,
-            destination,
-            **scope.arguments(),
-            start_over=start_over,
-            at=None if at is None else moment("--at", at),
-            encrypt_to=encrypt_to,
-            follow=how,
-            on_progress=on_progress,
-        )
-    summarize("saved", report, as_json=as_json)
+    with following(follower) as how:
+        past = None if at is None else moment("--at", at)
+        call = partial(backup, url, destination, start_over=start_over, at=past, encrypt_to=encrypt_to, follow=how)
+        carry_out("backup", call, as_json=as_json, **scope.arguments())
 
 
 @command(
@@ -94,11 +86,9 @@ def verify(
     """
     from pytikv.backup import VerifyFailed, verify
 
-    arguments = scope.arguments()
-    arguments["to"] = log_moment(to)
+    call = partial(verify, source, against, same_ts=same_ts, identity=identity, to=log_moment(to))
     try:
-        with running("verify", as_json=as_json) as on_progress:
-            report = verify(source, against, same_ts=same_ts, identity=identity, on_progress=on_progress, **arguments)
+        carry_out("verify", call, as_json=as_json, **scope.arguments())
     except VerifyFailed as error:
         if as_json:
             output.print_json({"problem_count": error.count, "problems": error.problems})
@@ -107,4 +97,3 @@ def verify(
             shown = f"; the first {len(error.problems)} are shown" if error.count > len(error.problems) else ""
             output.note(f"error: {output.amount(error.count, 'problem')} found{shown}")
         raise typer.Exit(FAILED) from None
-    summarize("verified", report, as_json=as_json)
