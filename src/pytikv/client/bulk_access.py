@@ -7,6 +7,7 @@ every use.
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
+from typing import Required, TypedDict, Unpack
 
 from pytikv.client.pages import BatchSize, Pair
 from pytikv.client.raw.blocking import RawClient
@@ -41,24 +42,19 @@ def flush_portion(txn: Transaction, writes: Mapping[bytes, bytes | None]) -> Non
     txn._rt.run(portions.flush_portion(txn._core, writes))
 
 
-def watch_log(
-    db: TransactionClient, keys: KeyRange, start_ts: int | None, *, buffer_bytes: int, api_v1: bool, any_version: bool
-) -> Watch[Change]:
-    """Begin a watch that delivers in commit order, large transactions in portions, and restores like other writes."""
+class LogOptions(TypedDict, total=False):
+    """The options of `TransactionClient.watch` that `watch_log` takes."""
+
+    buffer_bytes: Required[int]
+    api_v1: bool
+    any_version: bool
+
+
+def watch_log(db: TransactionClient, keys: KeyRange, ts: int | None, **options: Unpack[LogOptions]) -> Watch[Change]:
+    """Watch from `ts` in commit order, with large transactions in portions, and restores like other writes."""
     start, end = keys
-    core = new_watch(
-        db._core._connection,
-        db._core._backend,
-        None,
-        start,
-        end,
-        api_v1=api_v1,
-        any_version=any_version,
-        start_ts=start_ts,
-        buffer_bytes=buffer_bytes,
-        ordered=False,
-        is_log=True,
-    )
+    connection, backend = db._core._connection, db._core._backend
+    core = new_watch(connection, backend, None, start, end, start_ts=ts, ordered=False, is_log=True, **options)
     return Watch(db._rt.run(core.__aenter__()), db._rt)
 
 

@@ -40,15 +40,9 @@ class OtherWriters:
         if not self.untouched_until:
             return self._give_up("pytikv before 0.2.0 has worked on this copy")
         [span] = marker.spans
+        keys = KeyRange(span.start, span.end)
         with self._watching():
-            self._watch = watch_log(
-                self._store.txn,
-                KeyRange(span.start, span.end),
-                self.untouched_until,
-                buffer_bytes=self._buffer_bytes,
-                api_v1=False,
-                any_version=False,
-            )
+            self._watch = watch_log(self._store.txn, keys, self.untouched_until, buffer_bytes=self._buffer_bytes)
 
     def close(self) -> None:
         """Stop watching."""

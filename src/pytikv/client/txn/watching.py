@@ -35,8 +35,8 @@ def new_watch(
     start: bytes | None,
     end: bytes | None,
     *,
-    api_v1: bool,
-    any_version: bool,
+    api_v1: bool = False,
+    any_version: bool = False,
     **options: Any,
 ) -> AsyncWatch[Change]:
     """Return a watch that has not begun. `options` are fields of `Plan`."""
