@@ -126,8 +126,7 @@ def _examine(folder: Folder, entries: dict[str, Entry]) -> _Found:
         if MANIFEST not in entries:
             plan = read_plan(folder)
             label = manifests.label(plan, []) if isinstance(plan, Plan) else plan
-            if problem := lost_manifest(folder, sizes):
-                info = dataclasses.replace(info, state="damaged", problem=problem)
+            info = _with_problem(info, lost_manifest(folder, sizes))
             found = _Found(_labelled(info, label), folder, entries, label)
         else:
             outline = read_outline(folder)
@@ -153,9 +152,14 @@ def _with_log(found: _Found, label: Label, sizes: Mapping[str, int]) -> _Found:
 
 
 def _with_end(info: BackupInfo, end: int, problem: str | None) -> BackupInfo:
-    if problem is not None:
-        info = dataclasses.replace(info, state="damaged", problem=info.problem or problem)
-    return dataclasses.replace(info, until=Timestamp(end).datetime, until_ts=Timestamp(end))
+    return dataclasses.replace(_with_problem(info, problem), until=Timestamp(end).datetime, until_ts=Timestamp(end))
+
+
+def _with_problem(info: BackupInfo, problem: str | None) -> BackupInfo:
+    """Any problem makes a backup damaged, and the first one is named."""
+    if problem is None:
+        return info
+    return dataclasses.replace(info, state="damaged", problem=info.problem or problem)
 
 
 def _labelled(info: BackupInfo, label: Label) -> BackupInfo:
@@ -177,9 +181,7 @@ def _judged(info: BackupInfo, outline: Outline, folder: Folder, sizes: Mapping[s
     problem = next(filter(None, (size_problem(folder, sizes, file) for file in outline.files)), None)
     pairs = sum(file.pairs for file in outline.files)
     state: State = "complete" if pairs else "empty"
-    if problem:
-        state = "damaged"
-    return dataclasses.replace(info, state=state, pairs=pairs, problem=problem)
+    return _with_problem(dataclasses.replace(info, state=state, pairs=pairs), problem)
 
 
 def _expired(found: list[_Found], keep: int) -> list[_Found]:

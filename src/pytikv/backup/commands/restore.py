@@ -112,8 +112,7 @@ def run_restore(request: RestoreRequest, on_progress: OnProgress | None) -> Repo
         source = Source(folder, request.identity, job, skip_damaged=request.skip_damaged)
     with contextlib.closing(source):
         source.refuse_gaps()
-        backup = _observe_backup(request, source)
-        selection = _select(request, backup, source)
+        backup, selection = _select(request, source)
         with open_store(request.store, must_exist=False) as store:
             selection = _fit(selection, store, source)
             target = observe_target(store, selection.spans, [move.restored for move in selection.moves])
@@ -140,7 +139,8 @@ def _advising_on_damage(request: RestoreRequest, advice: str = FOR_DAMAGE) -> It
 # --- before the store is changed --------------------------------------------------------------------------------------
 
 
-def _observe_backup(request: RestoreRequest, source: Source) -> BackupFacts:
+def _select(request: RestoreRequest, source: Source) -> tuple[BackupFacts, Selection]:
+    """Return the backup at the requested moment, and what the request takes from it."""
     log, moment = None, Choice()
     if request.to is None:
         source.warn_of_unused_log("restores")
@@ -150,8 +150,12 @@ def _observe_backup(request: RestoreRequest, source: Source) -> BackupFacts:
         moment = _go_to_moment(request, source, log)
     with _advising_on_damage(request):
         tables = [_find_table(source, name, request.scope.prefix) for name in sorted(request.names)]
-    damage = {part: problem for part in source.parts if (problem := source.damage(part))}
-    return BackupFacts(str(source.folder), source.manifest, log, moment, damage, tables)
+        damage = {part: problem for part in source.parts if (problem := source.damage(part))}
+        backup = BackupFacts(str(source.folder), source.manifest, log, moment, damage, tables)
+        selection = restore_plan.select(request, backup)
+        if restore_plan.may_cut_tables(request, source.plan, selection):
+            refuse_cut_tables(source.scan, selection.spans, _FOR_CUT_TABLE)
+    return backup, selection
 
 
 def _find_table(source: Source, name: str, prefix: bytes | None) -> Footprint:
@@ -170,14 +174,6 @@ def _go_to_moment(request: RestoreRequest, source: Source, log: LogFacts | None)
         source.problems.append(log.doubt)
         source.unknown.append(moment.unknown)
     return moment
-
-
-def _select(request: RestoreRequest, backup: BackupFacts, source: Source) -> Selection:
-    with _advising_on_damage(request):
-        selection = restore_plan.select(request, backup)
-        if restore_plan.may_cut_tables(request, backup.manifest.plan, selection):
-            refuse_cut_tables(source.scan, selection.spans, _FOR_CUT_TABLE)
-    return selection
 
 
 def _fit(selection: Selection, store: Store, source: Source) -> Selection:

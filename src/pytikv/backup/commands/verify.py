@@ -15,16 +15,15 @@ from pytikv.backup.folder.folders import Folder, names_store
 from pytikv.backup.folder.log_reader import Log, OnSegment
 from pytikv.backup.format.logs import has_log
 from pytikv.backup.format.manifests import File, Outline
-from pytikv.backup.format.parts import BLOCK_PAIRS, Block
+from pytikv.backup.format.parts import Block
 from pytikv.backup.job import Job, OnProgress, Report, warn
 from pytikv.backup.moments import LogMoment, Moment, check_log_moment
 from pytikv.backup.plan.moment_plan import moment_in
 from pytikv.backup.plan.requests import JOBS, Location, Scope
 from pytikv.backup.plan.restore_plan import selected
 from pytikv.backup.spans import KIND_NAMES, Kind, Span
-from pytikv.backup.store.comparing import both_sides, differences
+from pytikv.backup.store.comparing import both_sides, compare
 from pytikv.backup.store.marking import Markers
-from pytikv.backup.store.occupancy import with_spans
 from pytikv.backup.store.reader import Reader, reading
 from pytikv.backup.store.stores import open_store
 from pytikv.client.base import ConnectTarget
@@ -184,14 +183,8 @@ class _Check:
 
     def examine(self, span: Span, blocks: Iterable[Block]) -> None:
         try:
-            for covered, block in with_spans(span, blocks):
-                if reader := self.readers.get(span.kind):
-                    found = reader.read(covered, min(len(block.keys), BLOCK_PAIRS) + 1)
-                    self.note(
-                        f"{KIND_NAMES[span.kind]} key {format_key(key)} {how}"
-                        for key, how in differences(block, found, *self._sides)
-                    )
-                self.job.advance(span.kind, len(block.keys), block.size)
+            found = compare(span, blocks, self.readers.get(span.kind), self.job, self._sides)
+            self.note(f"{KIND_NAMES[span.kind]} key {format_key(key)} {how}" for key, how in found)
         except BackupDamaged as error:
             self.note([str(error)])
 

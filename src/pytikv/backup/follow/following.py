@@ -207,29 +207,22 @@ class Follower:
 
     def _steps(self, watch: Watch[Change], target: Target) -> Iterator[Step]:
         """Iterate over the steps up to the moment of `stop`, and report in between."""
-        for step in self._with_restores(watch):
+        markers = Markers(self._source, [self.span])
+        known = markers.restored(watch.start_ts)
+        for step in steps_of(watch):
             if self.options.is_stopped and self.stopped_at == math.inf:
                 self.stopped_at = self._source.txn.current_timestamp()
             if step is not None:
-                yield step
+                # The source's markers and records may lie outside the watched range.
+                earlier, known = known, markers.restored(step.position)
+                holds = " and ".join(map(str, markers.find(step.position)))
+                yield step._replace(restored=[span for span, _ in known - earlier], source_holds=holds)
             self._observe(target)
             if step is not None and step.is_whole and step.position >= self.stopped_at:
                 return
             if self.stopped_at < math.inf and self._has_waited_enough():
                 lag = watch.lag
                 raise DeadlineExceeded(f"the follower cannot catch up: {lag.detail or lag.reason}")
-
-    def _with_restores(self, watch: Watch[Change]) -> Iterator[Step | None]:
-        """Like `steps_of`, with what the source's markers and records say. They may lie outside the watched range."""
-        markers = Markers(self._source, [self.span])
-        known = markers.restored(watch.start_ts)
-        for step in steps_of(watch):
-            if step is None:
-                yield None
-                continue
-            earlier, known = known, markers.restored(step.position)
-            holds = " and ".join(map(str, markers.find(step.position)))
-            yield step._replace(restored=[span for span, _ in known - earlier], source_holds=holds)
 
     def _observe(self, target: Target) -> None:
         if is_due := time.monotonic() >= self._chores_at:

@@ -67,6 +67,17 @@ def differences(block: Block, found: Iterable[Block], ours: str, theirs: str) ->
     yield from ((key, f"is missing in the {theirs}") for key, (_, expires) in saved.items() if not 0 < expires <= now)
 
 
+def compare(
+    span: Span, blocks: Iterable[Block], other: Reader | None, job: Job, sides: tuple[str, str]
+) -> Iterator[tuple[bytes, str]]:
+    """Count the blocks of `span` as progress, and yield their `differences` from the `other` side, if there is one."""
+    for covered, block in with_spans(span, blocks):
+        if other is not None:
+            found = other.read(covered, min(len(block.keys), BLOCK_PAIRS) + 1)
+            yield from differences(block, found, *sides)
+        job.advance(span.kind, len(block.keys), block.size)
+
+
 def repairs(source: Store, ts: Timestamp, copy: Store, spans: Sequence[Span], job: Job) -> dict[bytes, bytes | None]:
     """Compare `spans` with the source at `ts`, and return the writes that repair the copy. Raises RangeChanged.
 
@@ -78,22 +89,16 @@ def repairs(source: Store, ts: Timestamp, copy: Store, spans: Sequence[Span], jo
     step = job.step("checking the range")
     saved, reader = source.view("txn", ts), Reader(source, spans[:1], ts, step)
 
-    def repair(key: bytes, how: str) -> None:
-        if not describes_a_table(copy.scan, key):
-            raise RangeChanged(
-                f"another program has written into {copy}: the key {format_key(key)} {how}. Stop that program. Then "
-                "undo its writes and run the copy again, or run the copy with --start-over"
-            )
-        found[key] = patiently(partial(saved.get, key))
-
-    def compare(span: Span) -> None:
+    def repair(span: Span) -> None:
         # Each span is read at a new timestamp, so that garbage collection in the copy does not overtake a long check.
         copied = Reader(copy, [span], None, step)
-        for covered, block in with_spans(span, reader.read(span)):
-            blocks = copied.read(covered, min(len(block.keys), BLOCK_PAIRS) + 1)
-            for key, how in differences(block, blocks, "source", "copy"):
-                repair(key, how)
-            step.advance("txn", len(block.keys), 0)
+        for key, how in compare(span, reader.read(span), copied, step, ("source", "copy")):
+            if not describes_a_table(copy.scan, key):
+                raise RangeChanged(
+                    f"another program has written into {copy}: the key {format_key(key)} {how}. Stop that program. "
+                    "Then undo its writes and run the copy again, or run the copy with --start-over"
+                )
+            found[key] = patiently(partial(saved.get, key))
 
-    step.run(compare, spans)
+    step.run(repair, spans)
     return found
