@@ -6,8 +6,9 @@ Source: PD server/apiv2/handlers/keyspace.go.
 
 from __future__ import annotations
 
+import contextlib
 import re
-from collections.abc import Callable, Coroutine
+from collections.abc import Awaitable, Callable
 from typing import Any, Final, NamedTuple, TypeVar
 
 from pytikv.calls.current import effective
@@ -39,7 +40,12 @@ class Keyspace(NamedTuple):
 
 def list_keyspaces(url: str) -> list[Keyspace]:
     """Return all keyspaces, ordered by id. Raises like `connect`, and UnsupportedByServer with API v1."""
-    return _with_cluster(url, {}, keyspaces_of)
+
+    async def find(cluster: Cluster, config: ClientConfig, deadline: float) -> list[Keyspace]:
+        await _require_api_v2(cluster, deadline)
+        return await keyspaces_of(cluster, config, deadline)
+
+    return with_cluster(url, {}, find)
 
 
 def create_keyspace(url: str, name: str, **options: Any) -> tuple[Keyspace, bool]:
@@ -52,6 +58,7 @@ def create_keyspace(url: str, name: str, **options: Any) -> tuple[Keyspace, bool
         raise InvalidArgument(f"{name[:80]!r} cannot be the name of a keyspace: use 1 to 64 letters, digits, - and _")
 
     async def create(cluster: Cluster, config: ClientConfig, deadline: float) -> tuple[Keyspace, bool]:
+        await _require_api_v2(cluster, deadline)
         # A real PD takes an id, and refuses the name DEFAULT, before it looks whether the keyspace exists.
         if known := await _find(cluster, config, name, deadline):
             return known, False
@@ -66,32 +73,31 @@ def create_keyspace(url: str, name: str, **options: Any) -> tuple[Keyspace, bool
         outcome = Outcome.UNDETERMINED if status >= 500 else Outcome.NOT_APPLIED
         raise ServerError(f"PD did not create the keyspace {name!r}: {status} {body!s:.300}", outcome=outcome)
 
-    return _with_cluster(url, options, create)
+    return with_cluster(url, options, create)
 
 
-def _with_cluster(
-    url: str, options: dict[str, Any], work: Callable[[Cluster, ClientConfig, float], Coroutine[Any, Any, T]]
-) -> T:
+async def _require_api_v2(cluster: Cluster, deadline: float) -> None:
+    if await cluster.store_configs.find_version(deadline) in (Storage.V1, Storage.V1TTL):
+        raise UnsupportedByServer(
+            "keyspaces need API v2, but the stores have API v1: start a new store with --api-version 2 (in "
+            "TiKV: storage.api-version = 2), and move the data there with `pytikv copy`"
+        )
+
+
+def with_cluster(url: str, options: dict[str, Any], work: Callable[[Cluster, ClientConfig, float], Awaitable[T]]) -> T:
+    """Connect to a cluster without entering a keyspace, and call `work` with it, its options and a deadline."""
     target, (config, _) = gathered_config(url, options)
 
     async def run() -> T:
         deadline = effective(rt.now(), config.timeout)
         cluster = await open_cluster(rt, target, config)
         try:
-            if await cluster.store_configs.find_version(deadline) in (Storage.V1, Storage.V1TTL):
-                raise UnsupportedByServer(
-                    "keyspaces need API v2, but the stores have API v1: start a new store with --api-version 2 (in "
-                    "TiKV: storage.api-version = 2), and move the data there with `pytikv copy`"
-                )
             return await work(cluster, config, deadline)
         finally:
             await cluster.close()
 
-    rt = CallerRuntime()
-    try:
+    with contextlib.closing(CallerRuntime()) as rt:
         return rt.run(run())
-    finally:
-        rt.close()
 
 
 async def keyspaces_of(cluster: Cluster, config: ClientConfig, deadline: float) -> list[Keyspace]:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import contextlib
 from collections.abc import Awaitable, Callable
 from typing import TYPE_CHECKING, Annotated, Any, TypeVar
 
@@ -115,21 +114,11 @@ def _find_regions(url: str, start: bytes, limit: int) -> list[Region]:
 
 def _ask(url: str, of_pd: Callable[[PdClient, float], Awaitable[T]], of_embedded: T) -> T:
     """Call `of_pd` with a cluster's PD and a deadline, or return `of_embedded` for an embedded store."""
-    from pytikv.client.base import gathered_config
-    from pytikv.client.requests.cluster import open_cluster
-    from pytikv.rt.caller import CallerRuntime
+    from pytikv.client.keyspaces import with_cluster
 
-    async def ask() -> T:
-        cluster = await open_cluster(rt, target, config)
-        try:
-            return await of_pd(cluster.pd, rt.now() + config.timeout)
-        finally:
-            await cluster.close()
-
-    target, (config, _) = gathered_config(url, {})
-    if target.scheme == "embedded":
+    if parse_target(url).scheme == "embedded":
         # Connecting raises an error if the store cannot be opened.
         with raw_client(url):
             return of_embedded
-    with contextlib.closing(CallerRuntime()) as rt:
-        return rt.run(ask())
+    # The time for connecting does not count, because a route through Kubernetes may take most of it.
+    return with_cluster(url, {}, lambda cluster, config, _: of_pd(cluster.pd, cluster.rt.now() + config.timeout))
