@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import dataclasses
+from collections.abc import Sequence
 from pathlib import Path
 from typing import Annotated
 
@@ -14,6 +15,7 @@ from pytikv.tools.cli.failures import USAGE, Failure
 FORMAT = typer.Option("--format", help="Format of the file. Default: by its name.")
 """Each command has its own choice of formats."""
 
+_BAD_SHOWN = 10
 _NAMED = {"\\t": "\t", "tab": "\t", "comma": ",", "semicolon": ";", "bar": "|", "pipe": "|", "space": " "}
 
 
@@ -55,6 +57,17 @@ class CsvFlags:
     spreadsheet: Annotated[
         bool, typer.Option("--spreadsheet", help="Put an apostrophe before texts of CSV that would run as formulas.")
     ] = False
+
+
+def print_loaded(rows: int, seconds: float, per_second: float, skipped: int, bad: Sequence[str]) -> None:
+    """Print what is wrong with the first `bad` rows of a file, and the counts of its load."""
+    for problem in bad[:_BAD_SHOWN]:
+        output.note(problem)
+    if len(bad) > _BAD_SHOWN:
+        output.note(f"... and {len(bad) - _BAD_SHOWN} more bad rows")
+    refused = f", {output.amount(len(bad), 'bad row')}" if bad else ""
+    passed = f", {skipped:,} skipped" if skipped else ""
+    output.line(f"{output.amount(rows, 'row')} in {seconds:.1f} s ({per_second:,.0f} a second){refused}{passed}")
 
 
 def warn_of_formulas(count: int) -> None:

@@ -13,7 +13,7 @@ import typer
 
 from pytikv.tools.cli import output
 from pytikv.tools.cli.failures import FAILED, INTERRUPTED, USAGE, Failure, fail, for_commands
-from pytikv.tools.cli.file_options import FORMAT, CsvFlags, InputFlags, delimiter_of, warn_of_formulas
+from pytikv.tools.cli.file_options import FORMAT, CsvFlags, InputFlags, delimiter_of, print_loaded, warn_of_formulas
 from pytikv.tools.cli.omissions import note_transactional_data, noting_expiry
 from pytikv.tools.cli.options import DEFAULT_URL, EncodingOption, JsonOption, UrlOption, command
 from pytikv.tools.cli.pairs import scan_selected
@@ -28,9 +28,6 @@ from pytikv.transfer.loader import Loader, LoadOptions, LoadReport
 from pytikv.transfer.readers import BadRow, Row, RowSource, Source, guess_format, open_source, read_rows, sheet_rows
 from pytikv.transfer.template import ENCODINGS
 from pytikv.transfer.workbooks import Sheet, read_sheet
-
-_BAD_SHOWN = 10
-
 
 OnBad = Literal["stop", "skip"]
 
@@ -186,18 +183,10 @@ def _record(report: LoadReport) -> dict[str, Any]:
 
 
 def _describe(report: LoadReport, *, resumable: bool) -> None:
-    for row in report.bad[:_BAD_SHOWN]:
-        output.note(f"line {row.line}: {row.reason}")
-    if len(report.bad) > _BAD_SHOWN:
-        output.note(f"... and {len(report.bad) - _BAD_SHOWN} more bad rows")
     if report.duplicates.count:
         output.note(report.duplicates.note)
-    parts = [f"{output.amount(report.rows, 'row')} in {report.seconds:.1f} s ({report.rows_per_second:,.0f} a second)"]
-    if report.bad:
-        parts.append(output.amount(len(report.bad), "bad row"))
-    if report.skipped:
-        parts.append(f"{report.skipped:,} skipped")
-    output.line(", ".join(parts))
+    bad = [f"line {row.line}: {row.reason}" for row in report.bad]
+    print_loaded(report.rows, report.seconds, report.rows_per_second, report.skipped, bad)
     if not report.complete:
         why = "interrupted" if report.interrupted else "stopped"
         how = "run the same command again" if resumable else f"run it again with --skip {report.acknowledged}"

@@ -10,7 +10,7 @@ import typer
 
 from pytikv.tools.cli import output
 from pytikv.tools.cli.failures import FAILED, INTERRUPTED, USAGE, Failure, fail, for_commands
-from pytikv.tools.cli.file_options import FORMAT, CsvFlags, InputFlags, delimiter_of, warn_of_formulas
+from pytikv.tools.cli.file_options import FORMAT, CsvFlags, InputFlags, delimiter_of, print_loaded, warn_of_formulas
 from pytikv.tools.cli.options import check_at, command
 from pytikv.tools.cli.session import transaction_client
 from pytikv.tools.cli.table.modules import NameArgument, ReadFlags, TableFlags, find_table
@@ -19,7 +19,6 @@ if TYPE_CHECKING:
     from pytikv.model.bulk import LoadReport
 
 
-_ERRORS_SHOWN = 10
 _NOT_RESUMABLE = "with --resume FILE, a load can be resumed, unless the table gives the rows their ids"
 _SILENT = logging.NullHandler()
 _SourceArgument = Annotated[
@@ -138,14 +137,8 @@ def _finish(report: LoadReport, *, resumable: bool, as_json: bool) -> None:
     else:
         for note in notes:
             output.note(note)
-        for line, reason in report.errors[:_ERRORS_SHOWN]:
-            output.note(f"line {line}: {for_commands(reason)}")
-        if len(report.errors) > _ERRORS_SHOWN:
-            output.note(f"... and {len(report.errors) - _ERRORS_SHOWN} more")
-        passed = f", {report.skipped:,} skipped" if report.skipped else ""
-        bad = f", {output.amount(len(report.errors), 'bad row')}" if report.errors else ""
-        speed = f"{report.rows_per_second:,.0f} a second"
-        output.line(f"{output.amount(report.rows, 'row')} in {report.seconds:.1f} s ({speed}){bad}{passed}")
+        bad = [f"line {line}: {for_commands(reason)}" for line, reason in report.errors]
+        print_loaded(report.rows, report.seconds, report.rows_per_second, report.skipped, bad)
         if not report.is_complete:
             how = "; run the same command again to resume" if resumable else ""
             output.note(f"stopped: rows up to {report.acknowledged:,} are safely written{how}")
