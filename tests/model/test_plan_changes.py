@@ -18,8 +18,8 @@ from pytikv.model import Index, SchemaError, Sequence, Table, UniqueViolation, a
 from pytikv.model.description.changes import Change
 from pytikv.model.description.differences import COMPARED, differences
 from pytikv.model.description.misreads import misreads
-from pytikv.model.description.stored_form import description_key
 from pytikv.model.description.value import Description, FieldDescription
+from pytikv.model.storage.place import Place
 from tests.model.catalog.test_memory import OF_THE_PAST
 from tests.model.description.test_meanings import OF_MEANINGS
 from tests.support.table_changes import (
@@ -282,7 +282,7 @@ def test_a_rename_or_an_upgrade_stays_while_rows_need_it(db, first, removal, rea
 
 def test_a_move_into_a_group_is_found_without_a_description(db):
     deployed(db, declared([BASE]))
-    db.run(lambda txn: txn.delete(description_key("item", b"", "tuple")))
+    db.run(lambda txn: txn.delete(Place("item", b"", is_text=False).description_key))
     step, _ = plan(db, [declared([BASE, TEXT])])
     assert str(step).startswith("unsafe item.text: moves into the group 'text': stop all programs")
 
@@ -290,7 +290,7 @@ def test_a_move_into_a_group_is_found_without_a_description(db):
 def test_a_lacking_group_is_found_without_a_description(db):
     table = deployed(db, declared([BASE, TEXT]))
     with db.begin() as txn:
-        txn.delete(description_key("item", b"", "tuple"))
+        txn.delete(Place("item", b"", is_text=False).description_key)
         row = json.loads(txn.get(table.rows.catalog.key))
         del row["rows"]["groups"]
         row.pop("description")
@@ -353,6 +353,6 @@ def test_a_lost_entry_is_repaired(db):
 def test_apply_records_an_empty_table(db):
     old, new = declared([BASE]), declared([BASE, index("price")])
     assert apply(db, [new]) == []
-    assert db.snapshot().get(description_key("item", b"", "tuple")) is not None
+    assert db.snapshot().get(Place("item", b"", is_text=False).description_key) is not None
     old.put_many(db, first_rows(old))
     assert new.count(db, price=1) == 2

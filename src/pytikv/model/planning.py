@@ -105,11 +105,10 @@ async def plan_of(db: AsyncTransactionClient, table: Table[Any], sample: int | N
 
 async def _release_before(db: AsyncTransactionClient, table: Table[Any]) -> Stored | None:
     """Return the stored description of a table, or else that of its namesake with the other style of keys."""
-    own, snapshot = table.description, snapshot_at(backend_of(db), None)
+    place, snapshot = table.schema.place, snapshot_at(backend_of(db), None)
     try:
-        found = await read_stored(snapshot, own.name, own.prefix, own.keys)
-        other_style = "text" if own.keys == "tuple" else "tuple"
-        return found or await read_stored(snapshot, own.name, own.prefix, other_style)
+        found = await read_stored(snapshot, place)
+        return found or await read_stored(snapshot, place._replace(is_text=not place.is_text))
     except SchemaError as error:
         logger.warning("the declaration is compared only with the rows: %s", error)
         return None

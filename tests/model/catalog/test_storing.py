@@ -12,11 +12,12 @@ from pytikv.model.catalog import comparisons, leases
 from pytikv.model.catalog.descriptions import save_description
 from pytikv.model.catalog.row import CatalogRow
 from pytikv.model.description.misreads import Misread
-from pytikv.model.description.stored_form import decode, description_key, digest_of, encode
+from pytikv.model.description.stored_form import decode, digest_of, encode
 from pytikv.model.export import export
 from pytikv.model.storage import registry
+from pytikv.model.storage.place import Place
 
-KEY = description_key("user", b"", "tuple")
+KEY = Place("user", b"", is_text=False).description_key
 ID, NAME = ("id", int), ("name", str, "Ada")
 
 
@@ -33,7 +34,7 @@ def write(db, table):
 
 def stored(db):
     value = db.snapshot().get(KEY)
-    return value and decode(value, "user", b"", "tuple").description
+    return value and decode(value, Place("user", b"", is_text=False)).description
 
 
 def catalog_value(db, table):
@@ -207,4 +208,4 @@ def test_a_description_lists_the_last_64_that_it_replaced_but_not_itself(db):
     db.run(lambda txn: txn.put(KEY, encode(old, [*earlier, digest_of(new)])))
     assert [save(old), save(new)] == [False, True]
     ((key, value),) = db.snapshot().scan()
-    assert (key, decode(value, "user", b"", "tuple").earlier) == (KEY, (*earlier[1:], digest_of(old)))
+    assert (key, decode(value, Place("user", b"", is_text=False)).earlier) == (KEY, (*earlier[1:], digest_of(old)))

@@ -22,6 +22,7 @@ from pytikv.model.description.changes import Change
 from pytikv.model.description.defaults import _MAX_DEPTH, is_constant
 from pytikv.model.description.differences import differences
 from pytikv.model.description.stored_form import decode, encode
+from pytikv.model.storage.place import Place
 
 T = TypeVar("T")
 
@@ -171,7 +172,7 @@ HARMLESS = {
 
 def found(make):
     old = make(False).description
-    stored = decode(encode(old), "t", b"", "tuple").description
+    stored = decode(encode(old), Place("t", b"", is_text=False)).description
     assert stored == old
     return [one.change for one in differences(stored, make(True).description) if one.change.verdict != "safe"]
 

@@ -12,12 +12,13 @@ import pytest
 from pytikv.model import Desc, Index, SchemaError, Sequence, Table
 from pytikv.model.description.fingerprints import fingerprint
 from pytikv.model.description.stored_form import decode, digest_of, encode
+from pytikv.model.storage.place import Place
 from pytikv.proto import metapb_pb2
 from tests.model.description.classes import FIELDS, KINDS
 
 
 def stored_again(description):
-    return decode(encode(description), description.name, description.prefix, description.keys).description
+    return decode(encode(description), description.place).description
 
 
 @pytest.mark.parametrize("kind", KINDS)
@@ -144,7 +145,7 @@ def test_a_message_is_described_with_its_descriptor():
 )
 def test_an_unreadable_description_is_named(value, text):
     with pytest.raises(SchemaError, match=f"table 'user' .*{text}"):
-        decode(value, "user", b"", "tuple")
+        decode(value, Place("user", b"", is_text=False))
 
 
 def test_the_type_of_a_map_s_keys_does_not_constrain_their_json():

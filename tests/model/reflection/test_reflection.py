@@ -20,8 +20,8 @@ from pytikv.model import Desc, Index, ReflectedTable, RowError, SchemaError, Tab
 from pytikv.model.batch import multi_get
 from pytikv.model.bulk import load
 from pytikv.model.catalog.descriptions import save_description
-from pytikv.model.description.stored_form import description_key
 from pytikv.model.export import export
+from pytikv.model.storage.place import Place
 from pytikv.proto import metapb_pb2
 from tests.model.catalog.test_memory import NAME, filled, release
 from tests.model.description.classes import ID, KINDS, NOON, REFLECTED, VALUES
@@ -172,7 +172,7 @@ def test_old_rows_get_defaults_and_new_names_and_keep_what_does_not_fit(db):
     old = dataclasses.make_dataclass("Old", [("id", int), ("mail", str), ("until", str), ("fax", int)])
     Table("user", old, key="id").put(db, old(1, "a@x", "soon", 5))
     with db.begin() as txn:
-        txn.delete(description_key("user", b"", "tuple"))
+        txn.delete(Place("user", b"", is_text=False).description_key)
     Table("user", User, key="id", renamed={"mail": "email"}).put(db, USERS[2])
     assert list(Table.reflect(db, "user").query(db)) == [
         {"id": 1, "email": "a@x", "age": 30, "tags": [], "until": "soon", "photo": b"", "fax": 5},
@@ -207,7 +207,7 @@ def test_messages_are_read_by_their_descriptor(db, keys, tmp_path):
     export(db, reflected, tmp_path / "regions.parquet")
     assert parquet.read_table(tmp_path / "regions.parquet")["start_key"].to_pylist() == [b"\xff"]
 
-    db.run(lambda txn: txn.delete(description_key("region", b"", keys)))
+    db.run(lambda txn: txn.delete(Place("region", b"", is_text=keys == "text").description_key))
     bare = Table.reflect(db, "region")
     assert [metapb_pb2.Region.FromString(row["@protobuf"]) for row in bare.query(db)] == [region]
     assert "its protobuf message" in bare.missing
@@ -217,7 +217,7 @@ def test_messages_are_read_by_their_descriptor(db, keys, tmp_path):
 def test_text_keys(db, codec):
     Table("user", User, key="id", unique=["email"], keys="text", codec=codec).put_many(db, USERS)
     assert Table.reflect(db, "user").by(db, email="2@x") == ROWS[2]
-    db.run(lambda txn: txn.delete(description_key("user", b"", "text")))
+    db.run(lambda txn: txn.delete(Place("user", b"", is_text=True).description_key))
     assert Table.reflect(db, "user").get(db, 2)["email"] == "2@x"
 
 
@@ -288,7 +288,7 @@ def test_without_a_description_keys_and_indexes_show_the_types_of_their_fields(d
     fields = ("name", str | None), ("tags", list[str]), ("size", float)
     table = release(*fields, key=Desc("id"), index=["name", "id", Index("tags", each="tags")], shards=2)
     table.put_many(db, [table.cls(1, None, [], 0.5), table.cls(2, "Ann", ["a"], 1.5)])
-    db.run(lambda txn: txn.delete(description_key("user", b"", "tuple")))
+    db.run(lambda txn: txn.delete(Place("user", b"", is_text=False).description_key))
     bare = Table.reflect(db, "user")
     types = [bare.description.type_text(field.schema) for field in bare.description.fields.values()]
     assert (types, bare.seen_types["name"]) == (["int", "str | None", "Any", "Any"], ["str", "None"])

@@ -11,7 +11,7 @@ import pytest
 
 import pytikv
 from pytikv.model import Table
-from pytikv.model.description.stored_form import description_key
+from pytikv.model.storage.place import Place
 
 
 @dataclasses.dataclass
@@ -44,7 +44,7 @@ def write(url):
                 db, [Order(ONE, Decimal("9.50")), Order(TWO, Decimal(20)), Order(EXPIRED, Decimal(1), past)]
             )
             if not described:
-                db.run(lambda txn: txn.delete(description_key("order", b"", "tuple")))
+                db.run(lambda txn: txn.delete(Place("order", b"", is_text=False).description_key))
         return str(int(before))
 
     return write
@@ -112,7 +112,7 @@ def test_show_and_csv_follow_the_first_rows_of_a_table_without_a_description(run
     with pytikv.TransactionClient.connect(url) as db:
         items = Table("item", cls, key="id", groups={"cold": ["tags"]})
         items.put_many(db, [cls(1, "Ada", 5, ["a"]), cls(2, None, "5", [])])
-        db.run(lambda txn: txn.delete(description_key("item", b"", "tuple")))
+        db.run(lambda txn: txn.delete(Place("item", b"", is_text=False).description_key))
     shown = run("table", "show", "item", "--json").json()
     assert shown["groups"] == {"cold": ["tags"]}
     assert shown["fields"] == {

@@ -85,7 +85,7 @@ class Comparisons:
         if digest == self._digest:
             return self._stored.setdefault(digest, declared)
         try:
-            stored = await read_stored(snapshot_at(backend, None), declared.name, declared.prefix, declared.keys)
+            stored = await read_stored(snapshot_at(backend, None), declared.place)
         except SchemaError:
             stored = None  # programs do not depend on the description, and `plan` reports the damage
         found = None if stored is None else stored.description
@@ -114,7 +114,7 @@ class Comparisons:
         """Store the description or note the writer, and return the value of the catalog row."""
         declared = self.declared
         try:
-            stored = await read_stored(txn, declared.name, declared.prefix, declared.keys)
+            stored = await read_stored(txn, declared.place)
         except SchemaError:
             return await txn.get(self._layout.catalog_key)
         if stored is None and (misread := await self.rows.of_codec(txn, declared.codec)):

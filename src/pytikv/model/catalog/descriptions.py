@@ -14,11 +14,12 @@ from pytikv.client.txn.backend import TxnBackend
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.model.catalog.followed import refuse_followed
 from pytikv.model.catalog.leases import Leases
-from pytikv.model.catalog.row import CatalogRow, catalog_key
+from pytikv.model.catalog.row import CatalogRow
 from pytikv.model.description.memory import Memory
-from pytikv.model.description.stored_form import Stored, decode, description_key, digest_of, encode
+from pytikv.model.description.stored_form import Stored, decode, digest_of, encode
 from pytikv.model.description.value import Description
 from pytikv.model.errors import SchemaError
+from pytikv.model.storage.place import Place
 from pytikv.model.storage.walk import until_determined
 
 T = TypeVar("T")
@@ -31,34 +32,34 @@ async def run_repeatable(backend: TxnBackend, work: Callable[[AsyncTransaction],
     return await until_determined(lambda: run_alone(backend, work))
 
 
-async def read_stored(reader: Reader, name: str, prefix: bytes, keys: str) -> Stored | None:
+async def read_stored(reader: Reader, place: Place) -> Stored | None:
     """Return the stored description of a table, or None. Raises SchemaError if it cannot be decoded."""
-    value = await reader.get(description_key(name, prefix, keys))
-    return None if value is None else decode(value, name, prefix, keys)
+    value = await reader.get(place.description_key)
+    return None if value is None else decode(value, place)
 
 
 async def write_description(txn: AsyncTransaction, description: Description, stored: Stored | None) -> None:
     """Let a description replace the `stored` one. The catalog row remembers what that would forget."""
-    place, digest = (description.name, description.prefix, description.keys), digest_of(description)
+    place, digest = description.place, digest_of(description)
     if stored is None:
-        await txn.put(description_key(*place), encode(description))
+        await txn.put(place.description_key, encode(description))
     elif not stored.is_of(description):
         earlier = [one for one in (*stored.earlier, stored.digest) if one != digest]
-        await txn.put(description_key(*place), encode(description, earlier[-_MAX_EARLIER:]))
+        await txn.put(place.description_key, encode(description, earlier[-_MAX_EARLIER:]))
     old = None if stored is None else stored.description
-    await _note(txn, catalog_key(*place), digest, lambda memory: memory.after_storing(old, description))
+    await _note(txn, place.catalog_key, digest, lambda memory: memory.after_storing(old, description))
 
 
 async def note_writer(txn: AsyncTransaction, writer: Description, stored: Stored) -> None:
     """Let the catalog row remember a program that writes the table, and leaves the description as it is."""
-    key = catalog_key(writer.name, writer.prefix, writer.keys)
+    key = writer.place.catalog_key
     # The digest may be missing, because the first releases drop it when they write the catalog row.
     await _note(txn, key, stored.digest, lambda memory: memory.after_write(stored.description, writer))
 
 
 async def note_repair(backend: TxnBackend, description: Description, indexes: frozenset[str]) -> None:
     """Mark indexes as repaired, unless another description has replaced `description` in the meantime."""
-    key = catalog_key(description.name, description.prefix, description.keys)
+    key = description.place.catalog_key
 
     async def note(txn: AsyncTransaction) -> None:
         row = CatalogRow.decode(await txn.get(key))
@@ -86,19 +87,19 @@ async def save_description(backend: TxnBackend, description: Description) -> boo
 
     Other programs notice the change within a lease.
     """
-    place = (description.name, description.prefix, description.keys)
+    place = description.place
 
     async def save(txn: AsyncTransaction) -> bool:
         try:
-            stored = await read_stored(txn, *place)
+            stored = await read_stored(txn, place)
         except SchemaError:
             stored = None
         if is_new := stored is None or not stored.is_of(description):
-            await refuse_followed(txn, description.name, catalog_key(*place))
+            await refuse_followed(txn, description.name, place.catalog_key)
         await write_description(txn, description, stored)
         return is_new
 
     try:
         return await run_repeatable(backend, save)
     finally:
-        Leases.of(backend, catalog_key(*place)).revoke()
+        Leases.of(backend, place.catalog_key).revoke()

@@ -22,7 +22,6 @@ from typing import Any, Final
 from pytikv.model.catalog.index_forms import Form
 from pytikv.model.description.memory import Memory
 from pytikv.model.description.stored_form import without_empty
-from pytikv.model.storage import tuples
 
 READY: Final = "ready"
 BUILDING: Final = "building"
@@ -30,11 +29,6 @@ LEAVING: Final = "leaving"
 MISSING: Final = "missing"
 _OPTIONAL: Final = ("began", "outdated", "upgraded", "renamed", "noted", "foreign")
 """The dicts of a row that are stored as they are, unless they are empty."""
-
-
-def catalog_key(name: str, prefix: bytes, keys: str) -> bytes:
-    """Return the key of a table's catalog row. `keys` is "tuple" or "text"."""
-    return prefix + (f"catalog_{name}".encode() if keys == "text" else tuples.encode((name, 2)))
 
 
 def version_mark(version: int) -> str:

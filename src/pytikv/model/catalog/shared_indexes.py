@@ -9,8 +9,9 @@ from collections.abc import Collection
 
 from pytikv.client.txn.access import Reader
 from pytikv.client.txn.transaction import AsyncTransaction
-from pytikv.model.catalog.row import CatalogRow, catalog_key, is_catalog
+from pytikv.model.catalog.row import CatalogRow, is_catalog
 from pytikv.model.errors import SchemaError
+from pytikv.model.storage.place import Place
 from pytikv.model.storage.table_schema import TableSchema
 from pytikv.model.storage.text_layout import overlap
 from pytikv.model.storage.tuples import prefix_range
@@ -21,7 +22,7 @@ async def sharers(reader: Reader, schema: TableSchema, indexes: Collection[str])
     found: dict[str, str] = {}
     if not schema.is_text or not indexes:
         return found
-    head = catalog_key("", schema.prefix, "text")
+    head = Place("", schema.prefix, is_text=True).catalog_key
     async for key, value in reader.scan(*prefix_range(head)):
         table = key.removeprefix(head).decode(errors="replace")
         if table != schema.name and is_catalog(value):
@@ -35,7 +36,7 @@ async def claim(txn: AsyncTransaction, schema: TableSchema, indexes: Collection[
     if not schema.is_text or not indexes:
         return
     # Two tables that claim at once write different rows, so only this lock makes them conflict.
-    await txn.lock_keys([catalog_key("", schema.prefix, "text")])
+    await txn.lock_keys([Place("", schema.prefix, is_text=True).catalog_key])
     for index, table in (await sharers(txn, schema, indexes)).items():
         raise SchemaError(
             f"the text keys of index {index!r} of table {schema.name!r} overlap with those of an index of table "

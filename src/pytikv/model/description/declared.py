@@ -27,7 +27,7 @@ def describer(
     return lambda: Description(
         name=schema.name,
         prefix=schema.prefix,
-        keys="text" if schema.is_text else "tuple",
+        keys=schema.place.keys,
         key=schema.key,
         shards=schema.shards,
         codec=codec.name,

@@ -15,12 +15,11 @@ from typing import Any, Final, NamedTuple
 from pytikv.model.description.field_types import Schema
 from pytikv.model.description.value import Description, FieldDescription, IndexDescription
 from pytikv.model.errors import SchemaError
+from pytikv.model.storage.place import Place
 from pytikv.model.storage.table_schema import Part
-from pytikv.model.storage.tuples import encode as encode_tuple
 
 FORMAT: Final = 1
 
-_DESCRIPTION: Final = 5
 _OF_FIELD: Final = ("default", "x-name", "x-number", "x-absent", "x-field-code")
 _OF_RECORD: Final = ("type", "properties", "required", "additionalProperties", "$defs")
 
@@ -38,12 +37,6 @@ class Stored(NamedTuple):
     def is_of(self, declared: Description) -> bool:
         """Tell whether this is the description of a declaration, so that storing that would change nothing."""
         return self.description.has_meanings and self.digest == digest_of(declared)
-
-
-def description_key(name: str, prefix: bytes, keys: str) -> bytes:
-    """Return the key of a table's description. `keys` is "tuple" or "text"."""
-    # No index has '@' in its name, so this text key is not the position of a sweep.
-    return prefix + (f"catalog_{name}_@description".encode() if keys == "text" else encode_tuple((name, _DESCRIPTION)))
 
 
 def digest_of(description: Description) -> str:
@@ -130,22 +123,23 @@ def _members(one: Description) -> dict[str, Any]:
     return without_empty(held)
 
 
-def decode(value: bytes, name: str, prefix: bytes, keys: str) -> Stored:
+def decode(value: bytes, place: Place) -> Stored:
     """Decode the stored value of a table. Raises SchemaError if it is damaged, or has a later format."""
+    name = place.name
     try:
         held = json.loads(value)
         if held["format"] == FORMAT:
-            return Stored(_description(held, name, prefix, keys), str(held["digest"]), tuple(held.get("earlier", ())))
+            return Stored(_description(held, place), str(held["digest"]), tuple(held.get("earlier", ())))
     except (ValueError, TypeError, LookupError, AttributeError, RecursionError) as error:
         raise SchemaError(f"table {name!r} has a damaged description ({error!r}): run pytikv table apply") from error
     raise SchemaError(f"table {name!r} has a description of format {held['format']!r}: upgrade pytikv")
 
 
-def _description(held: Any, name: str, prefix: bytes, keys: str) -> Description:
+def _description(held: Any, place: Place) -> Description:
     return Description(
-        name=name,
-        prefix=prefix,
-        keys=keys,
+        name=place.name,
+        prefix=place.prefix,
+        keys=place.keys,
         key=parts_of(held["key"]),
         shards=int(held.get("shards", 0)),
         codec=held["codec"],

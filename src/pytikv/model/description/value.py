@@ -12,6 +12,7 @@ from typing import Any, NamedTuple
 
 from pytikv.model.description.field_types import Schema, alternatives, type_text
 from pytikv.model.records.renames import stored_renames
+from pytikv.model.storage.place import Place
 from pytikv.model.storage.table_schema import Part
 
 
@@ -94,6 +95,11 @@ class Description:
     """The fingerprints of the upgrades ("upgrade 1"), and of the conditions and properties of indexes ("index age")."""
     has_meanings: bool = True
     """False if an earlier version of pytikv stored it, without names of members, constraints and fingerprints."""
+
+    @property
+    def place(self) -> Place:
+        """Where the table is stored."""
+        return Place(self.name, self.prefix, self.keys == "text")
 
     @property
     def renames(self) -> dict[str, str]:

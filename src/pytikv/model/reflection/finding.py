@@ -23,9 +23,9 @@ from pytikv.model.records.framing import BODY, codec_of
 from pytikv.model.records.scalars import BY_CLASS, SCALARS
 from pytikv.model.reflection.dicts import DictCodec, DictRecords, Row
 from pytikv.model.reflection.rows import Reflection, key_shape
-from pytikv.model.schema.footprint import Place
+from pytikv.model.storage.place import GROUPS, Place
 from pytikv.model.storage.table_schema import Part, check_name
-from pytikv.model.storage.tuples import Desc, decode, encode, prefix_range
+from pytikv.model.storage.tuples import Desc, decode, prefix_range
 
 _SAMPLE: Final = 256
 _ENDS: Final = 16
@@ -51,7 +51,7 @@ async def find(db: AsyncTransactionClient, name: str, prefix: bytes) -> Reflecti
 async def _at(snapshot: AsyncSnapshot, place: Place) -> Reflection | None:
     value = await snapshot.get(place.catalog_key)
     catalog = CatalogRow.decode(value if is_catalog(value) else None)
-    stored = await read_stored(snapshot, place.name, place.prefix, place.keys)
+    stored = await read_stored(snapshot, place)
     head = place.rows_head
     if stored is not None and _is_current(stored.description, catalog):
         description = stored.description
@@ -94,7 +94,7 @@ def _is_current(description: Description, catalog: CatalogRow) -> bool:
 
 async def _groups(snapshot: AsyncSnapshot, place: Place) -> dict[str, bytes]:
     """Return the groups of the first rows, each with one of its values."""
-    low, high = prefix_range(place.head + encode((1,)))
+    low, high = prefix_range(place.head + GROUPS)
     keys = {
         decode(key[len(low) :])[-1]: key async for key, _ in snapshot.scan(low, high, limit=_SAMPLE, keys_only=True)
     }

@@ -24,7 +24,7 @@ from pytikv.model.catalog.shared_indexes import sharers
 from pytikv.model.catalog.transitions import is_empty
 from pytikv.model.errors import SchemaError
 from pytikv.model.rows.by_key import Rows
-from pytikv.model.schema.footprint import Footprint, Place, footprint
+from pytikv.model.schema.footprint import Footprint, footprint
 from pytikv.model.schema.table_job import TableJob
 from pytikv.model.storage.walk import Found, OnProgress, Pace, Walk, repeatable
 
@@ -44,7 +44,7 @@ def _live_indexes(row: CatalogRow) -> dict[str, str]:
 class _Drop(TableJob):
     def __init__(self, db: AsyncTransactionClient, rows: Rows[Any], pace: Pace, on_progress: OnProgress | None) -> None:
         super().__init__(db, rows, pace, on_progress)
-        self._place = Place(rows.schema.name, rows.schema.prefix, rows.schema.is_text)
+        self._place = rows.schema.place
         self._description_key = self._place.description_key
         self._row_ranges = rows.layout.everything()[:1]
 

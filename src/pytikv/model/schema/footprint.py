@@ -9,16 +9,16 @@ import re
 from typing import Final, NamedTuple
 
 from pytikv.errors import InvalidArgument
-from pytikv.model.catalog.row import CatalogRow, catalog_key
+from pytikv.model.catalog.row import CatalogRow
 from pytikv.model.catalog.row import is_catalog as is_catalog  # backups may not import the catalog
 from pytikv.model.description import stored_form
 from pytikv.model.errors import SchemaError
 from pytikv.model.storage.layout import Range, object_key
+from pytikv.model.storage.place import ROWS as ROWS
+from pytikv.model.storage.place import Place as Place
 from pytikv.model.storage.table_schema import NAME
 from pytikv.model.storage.tuples import decode, encode, prefix_range
 
-ROWS: Final = encode((0,))
-"""Without text keys, this follows the name of a table in the keys of its rows."""
 TEXT_CATALOGS: Final = b"catalog_"
 """After the prefix, the catalog rows of all tables with text keys begin like this."""
 
@@ -27,43 +27,6 @@ _NAME: Final = b"(%s)" % NAME.pattern.encode()
 # indexes sort before the rows. The name of a counter is followed by its shard, which would look the same.
 _TUPLE_KEY: Final = re.compile(rb"\x02(?<!\x02~counter\x00\x02)" + _NAME + rb"\x00(?:\x14|\x15\x02\Z|\x02)")
 _TEXT_CATALOG: Final = re.compile(rb"catalog_" + _NAME + rb"\Z")
-
-
-class Place(NamedTuple):
-    """What fixes the keys of a table's rows."""
-
-    name: str
-    prefix: bytes
-    is_text: bool
-
-    @property
-    def keys(self) -> str:
-        """The style of the keys, as `Table` takes it."""
-        return "text" if self.is_text else "tuple"
-
-    @property
-    def head(self) -> bytes:
-        """The first bytes of the keys of rows. Without text keys, all keys of the table begin like this."""
-        return self.prefix + (f"{self.name}_".encode() if self.is_text else encode((self.name,)))
-
-    @property
-    def rows_head(self) -> bytes:
-        """The first bytes that only the keys of rows have."""
-        return self.head if self.is_text else self.head + ROWS
-
-    @property
-    def catalog_key(self) -> bytes:
-        """The key of the catalog row."""
-        return catalog_key(self.name, self.prefix, self.keys)
-
-    @property
-    def description_key(self) -> bytes:
-        """The key of the description."""
-        return stored_form.description_key(self.name, self.prefix, self.keys)
-
-    def index_head(self, index: str) -> bytes:
-        """Return the first bytes of the keys of an index's entries."""
-        return self.prefix + f"idx_{index}_".encode() if self.is_text else self.head + encode((index,))
 
 
 class Footprint(NamedTuple):
@@ -127,7 +90,7 @@ def place_of(key: bytes) -> Place | None:
 def sequence_name(place: Place, description: bytes) -> str | None:
     """Return the name of the sequence of a table's ids, if its stored description is readable and has one."""
     try:
-        return stored_form.decode(description, place.name, place.prefix, place.keys).description.ids
+        return stored_form.decode(description, place).description.ids
     except SchemaError:
         return None
 

@@ -7,10 +7,9 @@ from typing import Final, NamedTuple
 
 from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.model.catalog.row import CatalogRow
-from pytikv.model.schema.footprint import Place
-from pytikv.model.storage.tuples import encode, prefix_range
+from pytikv.model.storage.place import GROUPS, Place
+from pytikv.model.storage.tuples import prefix_range
 
-_GROUPS: Final = encode((1,))
 _PAIRS_IN_SNAPSHOT: Final = 20_000
 """Then the count goes on in a new snapshot, so that garbage collection cannot end it."""
 
@@ -39,7 +38,7 @@ async def measure(db: AsyncTransactionClient, place: Place, declared: Iterable[s
     names = sorted({*declared, *catalog.index_states})
     rows = await _size(db, place.rows_head, None, on_progress)
     if not place.is_text:
-        groups = await _size(db, place.head + _GROUPS, None, on_progress)
+        groups = await _size(db, place.head + GROUPS, None, on_progress)
         rows = Size(rows.pairs, rows.size_bytes + groups.size_bytes)
     return TableSizes(rows, {name: await _size(db, place.index_head(name), name, on_progress) for name in names})
 

@@ -32,14 +32,10 @@ from pytikv.model.errors import RowError, shown
 from pytikv.model.records.classes import Records
 from pytikv.model.records.codecs import RowCodec
 from pytikv.model.storage.loose import Loose
+from pytikv.model.storage.place import GROUPS, NOTES, SWEEPS
 from pytikv.model.storage.table_schema import IndexSchema, Part, TableSchema, verdict
 from pytikv.model.storage.tuples import Desc, decode, encode, encode_int, prefix_range
 
-_ROWS: Final = 0
-_GROUPS: Final = 1
-_CATALOG: Final = 2
-_NOTES: Final = 3
-_SWEEPS: Final = 4
 FIRST_SHARD: Final = 256  # from here on all shards take the same number of bytes
 _INSTANT_BYTES: Final = 9
 _INT_ENDS: Final = (-(2**2048), 2**2048)
@@ -99,11 +95,12 @@ class Layout:
         self.schema = schema
         self._records = records
         self._codec = codec
-        self.catalog_key = schema.prefix + encode((schema.name, _CATALOG))
-        self._rows_head = schema.prefix + encode((schema.name, _ROWS))
-        self._groups_head = schema.prefix + encode((schema.name, _GROUPS))
-        self._notes_head = schema.prefix + encode((schema.name, _NOTES))
-        self._index_heads = {name: schema.prefix + encode((schema.name, name)) for name in schema.indexes}
+        place = schema.place
+        self.catalog_key = place.catalog_key
+        self._rows_head = place.rows_head
+        self._groups_head = schema.prefix + encode((schema.name,)) + GROUPS
+        self._notes_head = schema.prefix + encode((schema.name,)) + NOTES
+        self._index_heads = {name: place.index_head(name) for name in schema.indexes}
         self._indexes = tuple(schema.indexes.values())
         self._bare = {name: dataclasses.replace(index, covering=()) for name, index in schema.indexes.items()}
         self._descending = {one.name for one in self._indexes if any(part.is_descending for part in one.parts)}
@@ -259,13 +256,13 @@ class Layout:
 
     def index_range(self, name: str) -> tuple[bytes, bytes]:
         """Return the range of all entries of an index, declared or not."""
-        return prefix_range(self.schema.prefix + encode((self.schema.name, name)))
+        return prefix_range(self.schema.place.index_head(name))
 
     # --- sweeps -------------------------------------------------------------------------------------------------------
 
     def sweep_key(self, index: str) -> bytes:
         """Return the key of the position of sweeps. Their late notes have this key as a prefix."""
-        return self.schema.prefix + encode((self.schema.name, _SWEEPS, index))
+        return self.schema.place.head + SWEEPS + encode((index,))
 
     def row_of_timed_entry(self, index: IndexSchema, key: bytes) -> bytes:
         """Return the stored key of the row of an entry that has an instant as its only value, and is not unique."""

@@ -27,6 +27,7 @@ from pytikv.model.errors import SchemaError, shown
 from pytikv.model.records.classes import Records
 from pytikv.model.records.hints import arms
 from pytikv.model.records.scalars import SCALARS
+from pytikv.model.storage.place import Place
 from pytikv.model.storage.tuples import Desc
 
 FieldSpec = str | Desc
@@ -148,6 +149,11 @@ class TableSchema:
     """The field with the time at which a row expires (`rows.expiry`). It is in the main value."""
     expiry_index: str | None = None
     """The name of the index over that field."""
+
+    @property
+    def place(self) -> Place:
+        """Where the table is stored."""
+        return Place(self.name, self.prefix, self.is_text)
 
     @property
     def key_fields(self) -> tuple[str, ...]:

@@ -40,8 +40,6 @@ from pytikv.model.records.scalars import SCALARS
 from pytikv.model.storage.layout import Entry, Layout, Range, path_name
 from pytikv.model.storage.table_schema import IndexSchema, Part, TableSchema
 
-_INDEX: Final = "idx"
-_CATALOG: Final = "catalog"
 _END: Final = b"\xff"  # sorts after all UTF-8
 
 _FORMS: Final = {scalar.cls: scalar.text_key for scalar in SCALARS if scalar.text_key}
@@ -87,7 +85,7 @@ def check_text(schema: TableSchema, records: Records[Any]) -> None:
     def error(text: str) -> SchemaError:
         return SchemaError(f"table {schema.name!r}: {text}")
 
-    if "_" in schema.name or schema.name in (_INDEX, _CATALOG):
+    if "_" in schema.name or schema.name in ("idx", "catalog"):
         raise error("with text keys, the name must not contain '_' and must not be 'idx' or 'catalog'")
     for name, other in itertools.combinations(schema.indexes, 2):
         if overlap(name, other):
@@ -112,10 +110,7 @@ class TextLayout(Layout):
 
     def __init__(self, schema: TableSchema, records: Records[Any], codec: RowCodec[Any]) -> None:
         super().__init__(schema, records, codec)
-        self._rows_head = schema.prefix + f"{schema.name}_".encode()
-        self._index_heads = {name: schema.prefix + f"{_INDEX}_{name}_".encode() for name in schema.indexes}
         self._plain_keys = frozenset()
-        self.catalog_key = schema.prefix + f"{_CATALOG}_{schema.name}".encode()
 
     # --- texts --------------------------------------------------------------------------------------------------------
 
@@ -204,8 +199,7 @@ class TextLayout(Layout):
                     f"table {self.schema.name!r}: text keys cannot distinguish index {name!r} from {other!r}, so it "
                     "cannot be deleted alone"
                 )
-        head = self.schema.prefix + f"{_INDEX}_{name}_".encode()
-        return head, head + _END
+        return super().index_range(name)
 
     # --- sweeps -------------------------------------------------------------------------------------------------------
 

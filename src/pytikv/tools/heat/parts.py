@@ -10,8 +10,8 @@ from typing import Any, Final, NamedTuple
 
 from pytikv.codec.api import ABOVE_ALL
 from pytikv.model import Table
-from pytikv.model.schema.footprint import ROWS, Place
 from pytikv.model.storage.layout import FIRST_SHARD
+from pytikv.model.storage.place import GROUPS, Place
 from pytikv.model.storage.tuples import encode, prefix_range
 
 END: Final = ABOVE_ALL
@@ -50,13 +50,12 @@ def table_parts(place: Place, indexes: Iterable[str], shards: int, *, has_groups
         start += encode((FIRST_SHARD,)) if shards else b""
         return Part(start, end, place.name, detail, place=place, head=head, index_name=index, shards=shards)
 
+    parts = [part(place.index_head(name), f"index {name}", name) for name in indexes]
+    parts.append(part(place.rows_head, "rows"))
     if place.is_text:
-        parts = [part(place.prefix + f"idx_{name}_".encode(), f"index {name}", name) for name in indexes]
-        return sorted([*parts, part(place.head, "rows")])
-    parts = [part(place.head + encode((name,)), f"index {name}", name) for name in indexes]
-    parts.append(part(place.head + ROWS, "rows"))
+        return sorted(parts)
     if has_groups:
-        parts.append(part(place.head + encode((1,)), "field groups"))
+        parts.append(part(place.head + GROUPS, "field groups"))
     parts.append(Part(place.catalog_key, place.head + b"\xff", place.name, CATALOG, place=place))
     return sorted(parts)
 
@@ -64,11 +63,10 @@ def table_parts(place: Place, indexes: Iterable[str], shards: int, *, has_groups
 def split_keys_of(table: Table[Any]) -> list[bytes]:
     """Return the keys at which regions must begin, so that each part and shard of a table has its own."""
     schema, keys = table.schema, set[bytes]()
-    place = Place(schema.name, schema.prefix, schema.is_text)
-    for part in table_parts(place, schema.indexes, schema.shards, has_groups=bool(schema.groups)):
+    for part in table_parts(schema.place, schema.indexes, schema.shards, has_groups=bool(schema.groups)):
         keys.add(part.start)
         keys.update(part.head + encode((FIRST_SHARD + shard,)) for shard in range(part.shards))
         # With tuple keys, a part is followed by the next part of its table, and the last by the catalog.
-        if place.is_text:
+        if schema.is_text:
             keys.add(part.end)
     return sorted(keys)

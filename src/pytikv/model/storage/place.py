@@ -1,0 +1,53 @@
+"""Where the parts of a table are stored. `docs/reference/table-format.md` describes the keys. No I/O."""
+
+from __future__ import annotations
+
+from typing import Final, NamedTuple
+
+from pytikv.model.storage.tuples import encode
+
+# Without text keys, one of these or the name of an index follows the name of the table.
+ROWS: Final = encode((0,))
+GROUPS: Final = encode((1,))
+_CATALOG: Final = encode((2,))
+NOTES: Final = encode((3,))
+SWEEPS: Final = encode((4,))
+_DESCRIPTION: Final = encode((5,))
+
+
+class Place(NamedTuple):
+    """What fixes the keys of a table."""
+
+    name: str
+    prefix: bytes
+    is_text: bool
+
+    @property
+    def keys(self) -> str:
+        """The style of the keys, as `Table` takes it."""
+        return "text" if self.is_text else "tuple"
+
+    @property
+    def head(self) -> bytes:
+        """The first bytes of the keys of rows. Without text keys, all keys of the table begin like this."""
+        return self.prefix + (f"{self.name}_".encode() if self.is_text else encode((self.name,)))
+
+    @property
+    def rows_head(self) -> bytes:
+        """The first bytes that only the keys of rows have."""
+        return self.head if self.is_text else self.head + ROWS
+
+    @property
+    def catalog_key(self) -> bytes:
+        """The key of the catalog row."""
+        return self.prefix + f"catalog_{self.name}".encode() if self.is_text else self.head + _CATALOG
+
+    @property
+    def description_key(self) -> bytes:
+        """The key of the description."""
+        # No index has '@' in its name, so this text key is not the position of a sweep.
+        return self.catalog_key + b"_@description" if self.is_text else self.head + _DESCRIPTION
+
+    def index_head(self, index: str) -> bytes:
+        """Return the first bytes of the keys of an index's entries."""
+        return self.prefix + f"idx_{index}_".encode() if self.is_text else self.head + encode((index,))
