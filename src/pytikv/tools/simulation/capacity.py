@@ -88,14 +88,15 @@ class Station:
         self._rt = rt
         self._rng = rng
         self._capacity = capacity
-        self._free = 0 if capacity is None else capacity.workers
-        self._queue: deque[Future[None]] = deque()
+        self._workers = 0 if capacity is None else capacity.workers
+        self._line: deque[Future[None]] = deque()
+        """The turns of all commands in order of arrival. The first `_workers` run, and the others wait."""
         self.trouble = trouble
         self.tally = tally
 
     @property
     def queued(self) -> int:
-        return len(self._queue)
+        return max(0, len(self._line) - self._workers)
 
     async def pass_through(self) -> bytes | None:
         """Wait for a worker and for the duration of the command.
@@ -106,38 +107,22 @@ class Station:
         await self.trouble.suffer(self._rt)
         capacity = self._capacity
         if capacity is not None:
-            if not await self._take_worker(capacity):
+            if capacity.queue_limit is not None and len(self._line) >= self._workers + capacity.queue_limit:
                 self.tally.refused += 1
                 return _BUSY
-            try:
-                await self._rt.sleep(capacity.service_seconds * self._rng.uniform(0.5, 1.5))
-            finally:
-                self._leave_worker()
+            await self._work(capacity.service_seconds)
         self.tally.served += 1
         return None
 
-    async def _take_worker(self, capacity: Capacity) -> bool:
-        if self._free:
-            self._free -= 1
-            return True
-        if capacity.queue_limit is not None and len(self._queue) >= capacity.queue_limit:
-            return False
+    async def _work(self, seconds: float) -> None:
         turn: Future[None] = self._rt.create_future()
-        self._queue.append(turn)
+        self._line.append(turn)
         try:
-            await self._rt.wait(turn, None)
-        except BaseException:
-            # A unary call was cancelled with its connection.
-            if turn.done():
-                self._leave_worker()
-            else:
-                self._queue.remove(turn)
-            raise
-        return True
-
-    def _leave_worker(self) -> None:
-        if self._queue:
-            # The worker goes directly to the next command.
-            self._queue.popleft().set_result(None)
-        else:
-            self._free += 1
+            if self.queued:
+                await self._rt.wait(turn, None)
+            await self._rt.sleep(seconds * self._rng.uniform(0.5, 1.5))
+        finally:
+            # A unary call may be cancelled with its connection before it has a worker to pass on.
+            if self.queued and self._line.index(turn) < self._workers:
+                self._line[self._workers].set_result(None)
+            self._line.remove(turn)

@@ -20,7 +20,6 @@ Clients connect to `URL`. `Fleet.tallies` contains the commands that each store 
 from __future__ import annotations
 
 import copy
-import dataclasses
 import itertools
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from functools import partial
@@ -37,7 +36,7 @@ from pytikv.server.pd.members import VERSION
 from pytikv.server.pd.scheduling.cluster_view import Schedule
 from pytikv.server.pd.server import PdConfig, PdServer
 from pytikv.server.pd.services import pd_routes
-from pytikv.server.regions import Claim, RegionEntry, RegionError, RegionTable
+from pytikv.server.regions import Claim, RegionEntry, RegionError, RegionTable, split_parts
 from pytikv.server.services.forwarding import Forwarder
 from pytikv.server.services.kv_service import Handler, KvService
 from pytikv.server.services.results import Blocking, Durable, Unfinished
@@ -103,12 +102,10 @@ class _ReplicaTable(RegionTable):
         self._install(RegionEntry(region, self._store_id) for region in regions)
 
 
-@dataclasses.dataclass(frozen=True, slots=True)
 class _Queued(Blocking):
     """A command that waits for a worker before it is parsed."""
 
-    handler: Handler
-    data: bytes
+    __slots__ = ()
 
 
 class _QueuedKv(AsyncKvService):
@@ -125,16 +122,12 @@ class _QueuedKv(AsyncKvService):
         refusal = await self._station.pass_through()
         if refusal is not None:
             return refusal
-        result = outcome.handler(outcome.data)
+        result = outcome.run()
         return result if isinstance(result, (bytes, Durable)) else await super().complete(result)
 
 
 def _queued(handler: Handler) -> Handler:
-    return partial(_Queued, _never, handler)
-
-
-def _never() -> bytes:
-    raise AssertionError("a queued command is run by its station")
+    return lambda data: _Queued(partial(handler, data))
 
 
 class Fleet:
@@ -295,13 +288,9 @@ class Fleet:
         region = self._region_at(border)
         if region.start_key == border:
             return False
-        left, right = copy.deepcopy(region), copy.deepcopy(region)
-        [(left.id, peer_ids)] = self.pd.ask_batch_split(region, 1)
-        left.id += 100
-        for peer, ident in zip(left.peers, peer_ids, strict=True):
-            peer.id = ident + 100
-        left.end_key = right.start_key = border
-        left.region_epoch.version = right.region_epoch.version = region.region_epoch.version + 1
+        [(region_id, peer_ids)] = self.pd.ask_batch_split(region, 1)
+        ids = region_id + 100, [peer_id + 100 for peer_id in peer_ids]
+        left, right = split_parts(region, [border], [ids])
         self._leaders.by_region[left.id] = self._leaders.by_region[region.id]
         self._regions = [left, right, *(r for r in self._regions if r is not region)]
         self._publish()
