@@ -149,7 +149,7 @@ class Run:
             self.end_ts = await db.current_timestamp()
             _, stuck = await asyncio.wait(watches, timeout=PATIENCE_S)
             assert not stuck, "a watch did not reach the end"
-            return {key: (await db.mvcc(key)).versions for key in self.workload.names()}
+            return {key: (await db.mvcc(key)).versions for key in self.workload.names}
 
 
 def commits_in(versions):
@@ -169,7 +169,7 @@ def test_transactions_stay_isolated_and_a_watch_delivers_exactly_the_commits(rea
         rt = AioRuntime()
         try:
             run = Run(cluster.url, rt, pipelined_share=0.15 if is_pipelined else 0.0)
-            return run, await run.play(Faults(cluster, run.workload.names()))
+            return run, await run.play(Faults(cluster, run.workload.names))
         finally:
             await rt.close()
 
@@ -183,7 +183,7 @@ def test_transactions_stay_isolated_and_a_watch_delivers_exactly_the_commits(rea
         by_start[start_ts][key] = commit_ts
     assert [finding.describe() for finding in settle(run.history, by_start)] == []
     check_isolation(run.history).raise_for_violation()
-    accounts = run.workload.accounts()
+    accounts = run.workload.accounts
     bank = check_bank(account_totals(run.history, accounts), accounts)
     assert bank.ok, bank.describe()
 

@@ -11,6 +11,7 @@ import contextlib
 import dataclasses
 from typing import Any, Final
 
+from pytikv.client.raw.client import AsyncRawClient
 from pytikv.errors import TikvError
 from pytikv.proto import metapb_pb2 as metapb
 from pytikv.server.engine.interface import CF_WRITE
@@ -26,7 +27,7 @@ from pytikv.tools.simulation.nemesis import Nemesis
 from pytikv.tools.simulation.raft_cluster import PD, RaftCluster
 from pytikv.tools.simulation.raft_judge import BrokenPromise
 from pytikv.tools.simulation.raw_simulation import RawOptions, RawOutcome, RawRun
-from pytikv.tools.simulation.simulated import SimulatedRun, close_quietly
+from pytikv.tools.simulation.simulated import SimulatedRun
 from pytikv.tools.simulation.store_records import RecordingEngine
 from pytikv.tools.simulation.txn_options import TxnRunOptions
 from pytikv.tools.simulation.txn_simulation import TxnOutcome, TxnRun, judge
@@ -80,19 +81,16 @@ class ClusterRawRun(ClusterRun, RawRun):
         if self.nemesis.rng.random() < _COMPLETE_AT_START:
             await self.cluster.settle(here)
         self._marks: list[bytes] = []
-        rt = self.world.process("marks")
-        self.spawn(rt, self._write_marks(rt), name="marks")
+        self.start_background("marks", self._write_marks)
 
-    async def _write_marks(self, rt: SimRuntime) -> None:
+    async def _write_marks(self, rt: SimRuntime, client: AsyncRawClient) -> None:
         """Write a new key each time, so that a lost write cannot be hidden by a later write."""
-        client = await self.connect(rt)
         while self.running:
             mark = _MARK_BORDERS[len(self._marks) % len(_MARK_BORDERS)] + b" %d" % len(self._marks)
             with contextlib.suppress(TikvError):
                 await client.put(mark, b"1")
                 self._marks.append(mark)
             await rt.sleep(_MARK_EVERY_S)
-        await close_quietly(client)
 
     async def finish(self, here: SimRuntime) -> None:
         await self.cluster.settle(here)

@@ -18,7 +18,13 @@ from pytikv.testing.linearizability import Report, Verdict, check
 from pytikv.testing.sim import SimRuntime
 from pytikv.tools.simulation.nemesis import Nemesis
 from pytikv.tools.simulation.raw_workload import RawProcess, key_names
-from pytikv.tools.simulation.simulated import FaultInjector, Outcome, SimulatedRun, SimulationOptions, close_quietly
+from pytikv.tools.simulation.simulated import (
+    FaultInjector,
+    Outcome,
+    SimulatedRun,
+    SimulationOptions,
+    attempt,
+)
 
 _STEPS: Final = 300_000
 _KEYSPACE_PREFIX: Final = b"r\x00\x00\x00"  # raw data of the default keyspace
@@ -77,7 +83,7 @@ class RawRun(SimulatedRun):
     async def client(self, rt: SimRuntime, number: int, rng: random.Random) -> None:
         client = await self.connect(rt)
         await RawProcess(number, client, rt, self.history, self.options, rng).run()
-        await close_quietly(client)
+        await attempt(client.close())
 
     async def finish(self, here: SimRuntime) -> None:
         client = await self.connect(here)

@@ -7,7 +7,6 @@ error a client continues, and the outcome that the error reports is in the histo
 
 from __future__ import annotations
 
-import contextlib
 import dataclasses
 import random
 from collections.abc import Awaitable
@@ -18,7 +17,7 @@ from pytikv.client.pages import Paging, drain
 from pytikv.errors import BatchError, Outcome, TikvError
 from pytikv.rt.interface import Runtime
 from pytikv.testing.history import History, Kind, Operation
-from pytikv.tools.simulation.simulated import SimulationOptions
+from pytikv.tools.simulation.simulated import SimulationOptions, attempt
 
 _WEIGHTS: Final = (30, 20, 8, 25, 7, 5, 5, 5)
 """For get, put, delete, compare-and-swap, put_if_absent, batch_put, batch_get, scan."""
@@ -54,8 +53,7 @@ class RawProcess:
         for _ in range(self.options.operations):
             step = self.rng.choices(steps, _WEIGHTS)[0]
             # The history has recorded the error, so the next operation can follow.
-            with contextlib.suppress(TikvError):
-                await step()
+            await attempt(step())
             await self.rt.sleep(self.rng.expovariate(1 / self.options.pause_seconds))
 
     async def read_all(self) -> None:

@@ -24,7 +24,7 @@ import random
 import traceback
 import warnings
 from abc import ABC, abstractmethod
-from collections.abc import Awaitable, Coroutine, Iterator
+from collections.abc import Awaitable, Callable, Coroutine, Iterator
 from typing import Any, Final, Protocol
 
 from pytikv.client import lifetime as handle
@@ -306,6 +306,16 @@ class SimulatedRun(ABC):
             if self.running.get(rt.name) == number:
                 del self.running[rt.name]
 
+    def start_background(self, name: str, work: Callable[[SimRuntime, Any], Awaitable[None]]) -> None:
+        """Run `work` with a client in a process of its own, which is never killed and not waited for."""
+        rt = self.world.process(name)
+        self.spawn(rt, self._with_client(rt, work), name=name)
+
+    async def _with_client(self, rt: SimRuntime, work: Callable[[SimRuntime, Any], Awaitable[None]]) -> None:
+        client = await self.connect(rt)
+        await work(rt, client)
+        await attempt(client.close())
+
     async def connect(self, rt: SimRuntime, **options: Any) -> Any:
         """Connect a client, and retry while the server is down. `options` extend those of the run."""
         while True:
@@ -330,10 +340,10 @@ def play_out(world: World, main: Coroutine[Any, Any, None], failures: list[BaseE
     return error
 
 
-async def close_quietly(client: Any) -> None:
-    """Close a client while there may be faults."""
+async def attempt(call: Awaitable[object]) -> None:
+    """Wait for a call of a client that may fail, because there may be faults."""
     with contextlib.suppress(TikvError):
-        await client.close()
+        await call
 
 
 def forget_locals(error: BaseException | None) -> None:

@@ -11,13 +11,12 @@ rollback record. The rollback is stored in the commit record.
 
 from __future__ import annotations
 
-import contextlib
 import dataclasses
-from collections.abc import Awaitable, Sequence
+from collections.abc import Sequence
 from typing import Final
 
-from pytikv.errors import TikvError
 from pytikv.tools.simulation.late_requests import LateRequests
+from pytikv.tools.simulation.simulated import attempt
 from pytikv.tools.simulation.txn_workload import Running, TxnProcess
 
 _ASYNC_COMMIT: Final = {"pessimistic": False, "causal": False, "async_commit": True, "one_pc": False}
@@ -44,17 +43,17 @@ class CollidingProcess(TxnProcess):
             self.late.share = self.late.prewrite_share = share
 
     async def _collide(self) -> None:
-        registers = self.workload.registers()
+        registers = self.workload.registers
         keys = self.rng.sample(registers, min(2, len(registers)))
         # The next timestamp must be taken before any other client takes it.
         self.late.share = self.late.prewrite_share = 0.0
         await self._write_and_commit(await self._begin(_ASYNC_COMMIT), keys)
         younger = await self._begin(_ASYNC_COMMIT | {"lock_ttl_ms": 1}, skips=False)
         self.late.prewrite_share = 1.0
-        task = self.rt.spawn(self._try(self._write_and_commit(younger, keys)), name="younger")
+        task = self.rt.spawn(attempt(self._write_and_commit(younger, keys)), name="younger")
         while not task.done():
             await self.rt.sleep(self.rng.expovariate(1 / _READS_EVERY_S))
-            await self._try(self._read_latest(self.rng.choice(keys)))
+            await attempt(self._read_latest(self.rng.choice(keys)))
 
     async def _write_and_commit(self, run: Running, keys: Sequence[bytes]) -> None:
         async with self._rolled_back_upon_errors(run):
@@ -68,7 +67,3 @@ class CollidingProcess(TxnProcess):
         await self._get(run, key)
         run.record.start_ts = int(run.source.ts)
         self.history.committed(run.record)
-
-    async def _try(self, work: Awaitable[None]) -> None:
-        with contextlib.suppress(TikvError):
-            await work

@@ -15,8 +15,8 @@ import dataclasses
 from collections.abc import Iterator, Sequence
 from typing import Any, Final
 
-from pytikv.errors import TikvError
 from pytikv.testing.isolation import Anomaly, Finding, Txn, TxnHistory, TxnStatus
+from pytikv.tools.simulation.simulated import attempt
 from pytikv.tools.simulation.txn_collisions import CollidingProcess
 from pytikv.tools.simulation.txn_workload import Running, parse
 from pytikv.types import MAX_TIMESTAMP
@@ -86,8 +86,7 @@ class FreshReadingProcess(CollidingProcess):
             await self.rt.sleep(self.rng.expovariate(1 / _WATCH_EVERY_S))
             if not run.source.is_open:
                 return
-            with contextlib.suppress(TikvError):
-                await self._read_fresh(key, kind)
+            await attempt(self._read_fresh(key, kind))
 
     async def _read_fresh(self, key: bytes, kind: str) -> None:
         if kind == "latest":
@@ -98,7 +97,7 @@ class FreshReadingProcess(CollidingProcess):
                 source = self.client.snapshot(isolation="RC")
             else:
                 source = await stack.enter_async_context(self.client.begin(isolation="RC"))
-            for each in (key, self.rng.choice(self.workload.names())):
+            for each in (key, self.rng.choice(self.workload.names)):
                 await self._read_from(source, each, kind, self.rng.choice(_WAYS))
 
     async def _read_from(self, source: Any, key: bytes, kind: str, way: str) -> None:
@@ -106,7 +105,7 @@ class FreshReadingProcess(CollidingProcess):
         if way == "get":
             value = await source.get(key)
         elif way == "batch_get":
-            value = (await source.batch_get(self.workload.names())).get(key)
+            value = (await source.batch_get(self.workload.names)).get(key)
         else:
             value = dict([pair async for pair in source.scan(key, key + b"\x00")]).get(key)
         self.reads.append(FreshRead(f"{way} ({kind})", key, parse(key, value), acknowledged))

@@ -61,15 +61,7 @@ class TxnWorkload:
         self.options = options
         self.pipelined_share = pipelined_share
         self.elements = itertools.count(1)
-
-    def lists(self) -> list[bytes]:
-        return [b"a-%d" % number for number in range(self.options.keys)]
-
-    def registers(self) -> list[bytes]:
-        return [b"r-%d" % number for number in range(self.options.keys)]
-
-    def accounts(self) -> dict[bytes, int]:
-        return {b"b-%d" % number: _BALANCE for number in range(self.options.keys + 1)}
-
-    def names(self) -> list[bytes]:
-        return [*self.lists(), *self.accounts(), *self.registers()]
+        self.lists = [b"a-%d" % number for number in range(options.keys)]
+        self.registers = [b"r-%d" % number for number in range(options.keys)]
+        self.accounts = {b"b-%d" % number: _BALANCE for number in range(options.keys + 1)}
+        self.names = [*self.lists, *self.accounts, *self.registers]

@@ -14,7 +14,6 @@ and clocks jump. At the end every key is locked, and everything is read in one s
 
 from __future__ import annotations
 
-import contextlib
 import dataclasses
 import random
 from collections import Counter
@@ -24,7 +23,6 @@ from typing import Any, Final
 from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.client.txn.reads.visibility import Visibility
 from pytikv.codec import api, memcomparable
-from pytikv.errors import TikvError
 from pytikv.server.engine.interface import CF_LOCK
 from pytikv.server.feed.hub import FeedHub
 from pytikv.server.mvcc.consistency import check_consistency
@@ -43,7 +41,7 @@ from pytikv.testing.sim import SimRuntime
 from pytikv.tools.simulation.disk import Disk
 from pytikv.tools.simulation.late_requests import LateRequests
 from pytikv.tools.simulation.nemesis import Action, Nemesis
-from pytikv.tools.simulation.simulated import SERVER, Outcome, SimulatedRun, close_quietly
+from pytikv.tools.simulation.simulated import SERVER, Outcome, SimulatedRun, attempt
 from pytikv.tools.simulation.store_records import Commits, RecordingEngine, commit_records, settle
 from pytikv.tools.simulation.txn_fresh_reads import FreshRead, FreshReadingProcess, check_fresh_reads
 from pytikv.tools.simulation.txn_options import TxnRunOptions, TxnWorkload
@@ -100,7 +98,7 @@ def judge(run: TxnRun) -> TxnOutcome:
     store = tuple(settle(run.history, run.records()))
     missed = tuple(check_fresh_reads(run.history, run.fresh_reads))
     report = check_isolation(run.history)
-    bank = check_bank(account_totals(run.history, run.workload.accounts()), run.workload.accounts())
+    bank = check_bank(account_totals(run.history, run.workload.accounts), run.workload.accounts)
     return TxnOutcome(*fields, run.history, statuses, store, report, bank, len(run.fresh_reads), missed)
 
 
@@ -196,8 +194,7 @@ class TxnRun(SimulatedRun):
             if self.nemesis.rng.random() < _SPLIT_AT_START:
                 self.split(border)
         if self.options.gc:
-            rt = self.world.process("gc")
-            self.spawn(rt, self._collect_garbage(rt), name="gc")
+            self.start_background("gc", self._collect_garbage)
 
     async def client(self, rt: SimRuntime, number: int, rng: random.Random) -> None:
         late = LateRequests(rt, self.world.rng.child(f"late {number}"), self.options.late_share)
@@ -205,7 +202,7 @@ class TxnRun(SimulatedRun):
         has_late = self.options.late_share or self.options.collision_share
         client = await self.connect(rt, interceptors=(late.intercept,) if has_late else ())
         await FreshReadingProcess(number, client, rt, self.history, self.workload, rng, late, self.fresh_reads).run()
-        await close_quietly(client)
+        await attempt(client.close())
 
     async def finish(self, here: SimRuntime) -> None:
         """Read everything, which locks of dead clients may delay only for their TTL. Then check the store."""
@@ -224,18 +221,15 @@ class TxnRun(SimulatedRun):
         if left := [self.codec.decode_key(memcomparable.decode_border(key)) for key, _ in self.engine.scan(CF_LOCK)]:
             raise AssertionError(f"locks are left on {left}, although every key was locked and the client was closed")
 
-    async def _collect_garbage(self, rt: SimRuntime) -> None:
-        client = await self.connect(rt)
+    async def _collect_garbage(self, rt: SimRuntime, client: AsyncTransactionClient) -> None:
         # All transactions are younger than _GC_LIFE_S.
         Visibility.of(client._backend).notice_s = 0.0
         while self.running:
             await rt.sleep(_GC_EVERY_S)
-            with contextlib.suppress(TikvError):
-                await client.gc(life_time=_GC_LIFE_S)
-        await close_quietly(client)
+            await attempt(client.gc(life_time=_GC_LIFE_S))
 
     def borders(self) -> list[bytes]:
-        return [self.codec.region_key(self.codec.encode_key(key)) for key in self.workload.names()]
+        return [self.codec.region_key(self.codec.encode_key(key)) for key in self.workload.names]
 
     def _process(self, number: int, client: Any, rt: SimRuntime) -> TxnProcess:
         return TxnProcess(number, client, rt, self.history, self.workload, self.world.rng.child(f"process {number}"))

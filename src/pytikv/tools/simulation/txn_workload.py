@@ -30,6 +30,7 @@ from pytikv.client.txn.access import use_start_ts_as_id
 from pytikv.errors import Outcome, TikvError
 from pytikv.rt.interface import Runtime
 from pytikv.testing.isolation import Op, OpKind, Txn, TxnHistory
+from pytikv.tools.simulation.simulated import attempt
 from pytikv.tools.simulation.txn_options import TxnWorkload
 
 _LONG_BYTES: Final = 300
@@ -109,8 +110,7 @@ class TxnProcess:
         """Run all transactions. Errors with a known meaning are recorded, others end the simulation."""
         for _ in range(self.workload.options.operations):
             # The history has recorded the error, so the next transaction can follow.
-            with contextlib.suppress(TikvError):
-                await self._do_next()
+            await attempt(self._do_next())
             await self.rt.sleep(self.rng.expovariate(1 / self.workload.options.pause_seconds))
 
     async def _do_next(self) -> None:
@@ -126,7 +126,7 @@ class TxnProcess:
             with contextlib.suppress(TikvError):
                 run = Running(await self.client.begin(), record)
                 record.start_ts = int(run.source.start_ts)
-                for key, amount in self.workload.accounts().items():
+                for key, amount in self.workload.accounts.items():
                     if (old := await self._get(run, key)) is None:
                         await self._write(run, key, f"{amount}#{next(self.workload.elements)}")
                     else:
@@ -138,15 +138,15 @@ class TxnProcess:
     async def lock_all(self) -> None:
         """Lock every key once. This resolves all remaining locks, even those that do not block readers."""
         txn = await self.client.begin(pessimistic=True)
-        await txn.lock_keys(self.workload.names())
+        await txn.lock_keys(self.workload.names)
         await txn.commit()
 
     async def read_all(self) -> None:
         """Read every key once, by scan and by get. This must succeed, because all faults have ended."""
         run = Running(self.client.snapshot(), self.history.begin(self.number, note="the last"))
-        await self._scan(run, self.workload.names(), reverse=False, limit=None)
+        await self._scan(run, self.workload.names, reverse=False, limit=None)
         run.record.start_ts = int(run.source.ts)
-        await self._batch_get(run, self.workload.names())
+        await self._batch_get(run, self.workload.names)
         self.history.committed(run.record)
 
     # --- snapshots ----------------------------------------------------------------------------------------------------
@@ -163,22 +163,15 @@ class TxnProcess:
         run = Running(self.client.snapshot(ts), record)
         # The snapshot's timestamp is known only after the first read.
         if ts is None:
-            await self._get(run, rng.choice(self.workload.names()))
+            await self._get(run, rng.choice(self.workload.names))
             record.start_ts = int(run.source.ts)
         for _ in range(rng.randint(1, 3)):
             await self._read_some(run)
         self.history.committed(record)
 
     async def _read_some(self, run: Running) -> None:
-        rng = self.rng
-        keys: Sequence[bytes] = rng.choice(
-            [
-                self.workload.lists(),
-                self.workload.registers(),
-                list(self.workload.accounts()),
-                self.workload.names(),
-            ]
-        )
+        rng, workload = self.rng, self.workload
+        keys = rng.choice([workload.lists, workload.registers, list(workload.accounts), workload.names])
         how = rng.random()
         if how < 0.4:
             await self._get(run, rng.choice(keys))
@@ -259,8 +252,7 @@ class TxnProcess:
         except TikvError as error:
             run.record.note += f"; {error.code}"
             self.history.aborted(run.record)
-            with contextlib.suppress(TikvError):
-                await run.source.rollback()
+            await attempt(run.source.rollback())
             raise
 
     async def _step(self, run: Running) -> None:
@@ -287,7 +279,7 @@ class TxnProcess:
         return text.encode() + padding
 
     async def _append(self, run: Running) -> None:
-        key = self.rng.choice(self.workload.lists())
+        key = self.rng.choice(self.workload.lists)
         seen = await self._read_for_update(run, key)
         element = next(self.workload.elements)
         await run.source.put(key, self._encode(key, (*seen, element)))
@@ -298,7 +290,7 @@ class TxnProcess:
         run.note_write(key, value)
 
     async def _change_register(self, run: Running) -> None:
-        rng, key = self.rng, self.rng.choice(self.workload.registers())
+        rng, key = self.rng, self.rng.choice(self.workload.registers)
         how = rng.random()
         if how < 0.15:
             if run.is_pipelined and any(fact.key == key for fact in run.facts):
@@ -319,7 +311,7 @@ class TxnProcess:
 
     async def _transfer(self, run: Running) -> None:
         rng = self.rng
-        source, target = rng.sample(list(self.workload.accounts()), 2)
+        source, target = rng.sample(list(self.workload.accounts), 2)
         have = balance(await self._read_for_update(run, source))
         other = balance(await self._read_for_update(run, target))
         amount = rng.randint(0, have)
@@ -328,7 +320,7 @@ class TxnProcess:
 
     async def _lock(self, run: Running) -> None:
         """Lock some keys, which may be written later or not."""
-        keys = self.rng.sample(self.workload.names(), 2)
+        keys = self.rng.sample(self.workload.names, 2)
         wait = {"wait": self.rng.choice([None, 0, 0.1])} if run.record.pessimistic else {}
         await run.source.lock_keys(keys, **wait)
 
@@ -336,7 +328,7 @@ class TxnProcess:
         """Write within a savepoint that is rolled back. Nobody may ever see these writes."""
         with contextlib.suppress(_Undo):
             async with run.source.savepoint():
-                key = self.rng.choice(self.workload.registers())
+                key = self.rng.choice(self.workload.registers)
                 await run.source.put(key, self._encode(key, next(self.workload.elements)))
                 raise _Undo
 
@@ -364,12 +356,7 @@ class TxnProcess:
 
     async def _commit_cancelled(self, txn: Any) -> None:
         """Commit in a task that is cancelled after some time. The transaction reports the outcome."""
-
-        async def commit() -> None:
-            with contextlib.suppress(TikvError):
-                await txn.commit()
-
-        task = self.rt.spawn(commit(), name="commit")
+        task = self.rt.spawn(attempt(txn.commit()), name="commit")
         await self.rt.sleep(self.rng.expovariate(1 / 0.02))
         task.cancel()
         while not task.done():

@@ -16,7 +16,7 @@ from pytikv.client.watch.spill import BUFFERS_IN_COMMIT
 from pytikv.client.watch.watch import AsyncWatch
 from pytikv.errors import SnapshotTooOld, TikvError, WatchBroken
 from pytikv.rt.interface import Runtime
-from pytikv.tools.simulation.simulated import close_quietly
+from pytikv.tools.simulation.simulated import attempt
 from pytikv.tools.simulation.watch_judge import Delivery, Versions, differences, gaps, owed_changes
 
 _PROGRESS_S: Final = 0.5
@@ -97,7 +97,7 @@ class Consumer:
             # There is no `async with`, because a process that is killed closes nothing.
             if self.watch is not None:
                 await self.watch.close()
-        await close_quietly(client)
+        await attempt(client.close())
         self.is_stopped = True
 
     async def _begin(self, rt: Runtime, client: AsyncTransactionClient) -> AsyncWatch[Change]:

@@ -10,20 +10,18 @@ the store, and the transactions are judged as in any other run.
 
 from __future__ import annotations
 
-import contextlib
 import dataclasses
 import random
 from collections.abc import Iterator
 from typing import Any, Final
 
 from pytikv.client.txn.reads.visibility import Visibility
-from pytikv.errors import TikvError
 from pytikv.server.engine.interface import CF_DEFAULT, CF_LOCK, CF_WRITE
 from pytikv.server.feed.hub import FeedHub, FeedSettings
 from pytikv.server.mvcc.records import LockType
 from pytikv.testing.sim import SimRuntime
 from pytikv.tools.simulation.cluster_simulation import ClusterTxnRun, milder
-from pytikv.tools.simulation.simulated import Outcome
+from pytikv.tools.simulation.simulated import Outcome, attempt
 from pytikv.tools.simulation.txn_options import TxnRunOptions
 from pytikv.tools.simulation.txn_simulation import TxnOutcome, TxnRun, judge
 from pytikv.tools.simulation.watch_consumer import Consumer, ConsumerOptions
@@ -143,8 +141,7 @@ class _WatchRun(TxnRun):
         if self.options.gc and self._rng.random() < _LAST_COLLECTION:
             self.nemesis.count(self._kill(here))
             Visibility.of(client._backend).notice_s = 0.0
-            with contextlib.suppress(TikvError):
-                await client.gc(life_time=0.0)
+            await attempt(client.gc(life_time=0.0))
         now = await client.with_options(timeout=_CATCH_UP_S).current_timestamp()
         await client.close()
         await self._catch_up(here, now, max(here.now(), self._back_at) + self.lead_s(now) + _CATCH_UP_S)

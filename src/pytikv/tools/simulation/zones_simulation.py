@@ -7,7 +7,6 @@ and one more raw client repeats lost writes: it must never see one of its earlie
 
 from __future__ import annotations
 
-import contextlib
 import dataclasses
 import itertools
 import random
@@ -22,7 +21,7 @@ from pytikv.tools.simulation.cluster_simulation import ClusterRawRun, ClusterRun
 from pytikv.tools.simulation.nemesis import Action
 from pytikv.tools.simulation.raft_judge import BrokenPromise
 from pytikv.tools.simulation.raw_simulation import RawOptions, RawOutcome
-from pytikv.tools.simulation.simulated import close_quietly
+from pytikv.tools.simulation.simulated import attempt
 from pytikv.tools.simulation.txn_options import TxnRunOptions
 from pytikv.tools.simulation.txn_simulation import TxnOutcome, judge
 
@@ -143,11 +142,9 @@ class _ZonesRun(ClusterRun):
 class _ZonesRaw(_ZonesRun, ClusterRawRun):
     async def prepare(self, here: SimRuntime) -> None:
         await super().prepare(here)
-        rt = self.world.process(_SOLE_WRITER)
-        self.spawn(rt, self._write_alone(rt), name=_SOLE_WRITER)
+        self.start_background(_SOLE_WRITER, self._write_alone)
 
-    async def _write_alone(self, rt: SimRuntime) -> None:
-        owner = await self.connect(rt)
+    async def _write_alone(self, rt: SimRuntime, owner: AsyncRawClient) -> None:
         client = owner.with_options(retry_lost_writes=True, rpc_timeout=_SOLE_ATTEMPT_S, timeout=_SOLE_CALL_S)
         writer = _SoleWriter(client)
         keys = itertools.cycle(_SOLE_KEYS)
@@ -157,9 +154,7 @@ class _ZonesRaw(_ZonesRun, ClusterRawRun):
             key = next(keys)
             await writer.put(key, b"first at %f" % rt.now())
             await writer.put(key, b"second at %f" % rt.now())
-            with contextlib.suppress(TikvError):
-                await writer.check()
-        await close_quietly(owner)
+            await attempt(writer.check())
 
 
 class _ZonesTxn(_ZonesRun, ClusterTxnRun):
