@@ -72,9 +72,6 @@ class OneStore(Watching, TxnRun):
         regions = () if server.store is None else server.store.regions.entries
         return [(server, server.store.cluster_id, "server:20160", region.meta) for region in regions]
 
-    def engines(self):
-        return [self.engine]
-
 
 class RaftStores(Watching, ClusterTxnRun):
     interval_s = 0.1
@@ -84,9 +81,6 @@ class RaftStores(Watching, ClusterTxnRun):
             (server, server._pd.cluster_id, f"{server.rt.name}:20160", peer.region)
             for server, peer in self.cluster.leaders()
         ]
-
-    def engines(self):
-        return [self.cluster.engines[name] for name in self.cluster.stores]
 
 
 def options(seed, **fixed):

@@ -32,6 +32,7 @@ from pytikv.server.store_server import StoreServer
 from pytikv.testing.sim import SimRuntime
 from pytikv.tools.simulation.disk import Disk
 from pytikv.tools.simulation.raft_judge import BrokenPromise, RaftJudge
+from pytikv.tools.simulation.simulated import Machines, SimulatedRun
 
 _REMEMBERED: Final = 64
 _REPEATED: Final = 0.5
@@ -41,11 +42,11 @@ _ONE_AT_A_TIME: Final = dataclasses.replace(SETTINGS, max_message_size=1)
 """Each message has one entry."""
 
 
-class WatchedCluster:
+class WatchedCluster(Machines):
     """The disks and stores of a `raft_cluster.RaftCluster`, by the names of their processes."""
 
-    def __init__(self, engines: dict[str, Disk]) -> None:
-        self.engines = engines
+    def __init__(self, run: SimulatedRun, engines: dict[str, Disk]) -> None:
+        super().__init__(run, engines)
         self.servers: dict[str, StoreServer] = {}
         self.names: dict[int, str] = {}
         """By store id. The names outlive the servers, because a restarted store does not know its id at first."""

@@ -61,10 +61,6 @@ class ClusterNemesis(Nemesis):
             (self._move_leader, 2),
         ]
 
-    def heal(self) -> None:
-        self.world.network.heal()
-        self._cluster.heal()
-
     def _crash(self, here: SimRuntime) -> str:
         name = self.rng.choice((PD, *self._stores, *self._stores))
         return self.crash(here, name, lambda: self._cluster.revive(name))

@@ -58,11 +58,11 @@ class ClusterRun(SimulatedRun):
     pd_address = f"{PD}:2379"
     nemesis_type = ClusterNemesis
 
-    def start_servers(self) -> None:
-        self.cluster.start()
+    def make_machines(self) -> RaftCluster:
+        self.cluster = RaftCluster(self)
+        return self.cluster
 
     def make_nemesis(self) -> Nemesis:
-        self.cluster = RaftCluster(self)
         return self.nemesis_type(self, self.cluster)
 
     def client_options(self) -> dict[str, Any]:
@@ -139,9 +139,6 @@ def _newest_versions(engine: MemoryEngine, region: metapb.Region) -> dict[bytes,
 class ClusterTxnRun(ClusterRun, TxnRun):
     engine_type = _ReplicaEngine
 
-    def engines(self) -> list[RecordingEngine]:
-        return [engine for engine in self.cluster.engines.values() if isinstance(engine, RecordingEngine)]
-
     def feed_hubs(self) -> list[FeedHub]:
         return [server.feeds for _, server, _ in self.cluster.running()]
 
@@ -155,9 +152,6 @@ class ClusterTxnRun(ClusterRun, TxnRun):
         await super().finish(here)
         await self.cluster.settle(here)
         self.cluster.judge.compare_replicas(_newest_versions)
-
-    def split(self, border: bytes) -> bool:
-        return self.cluster.split(border)
 
     def check_store(self) -> None:
         """Check the column families of every replica."""

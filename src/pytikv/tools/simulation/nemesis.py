@@ -49,8 +49,8 @@ class Nemesis:
 
     def heal(self) -> None:
         self.world.network.heal()
-        self.world.resume(SERVER)
-        self.run.server.revive()
+        for name in self.run.machines.engines:
+            self.run.machines.heal(name)
 
     def later(self, here: SimRuntime, act: Callable[[], None]) -> None:
         """Call `act` after some time, to end a fault."""
@@ -83,7 +83,7 @@ class Nemesis:
         return self.rng.sample(names, self.rng.randint(1, len(names)))
 
     def _crash_server(self, here: SimRuntime) -> str:
-        return self.crash(here, SERVER, self.run.server.revive)
+        return self.crash(here, SERVER, lambda: self.run.server.revive(SERVER))
 
     def _pause_server(self, here: SimRuntime) -> str:
         return self.pause(here, SERVER)

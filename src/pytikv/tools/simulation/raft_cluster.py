@@ -99,26 +99,14 @@ class RaftCluster(WatchedCluster):
     """The processes and their disks."""
 
     def __init__(self, run: SimulatedRun) -> None:
-        self._run = run
-        self._world = run.world
         self.stores = tuple(f"store-{number + 1}" for number in range(5 if run.seed % 5 == 4 else REPLICAS))
         """The names of the stores' processes."""
         self.has_spare_stores = len(self.stores) > REPLICAS
-        super().__init__({PD: Disk(), **{name: run.engine_type() for name in self.stores}})
+        super().__init__(run, {PD: Disk(), **{name: run.engine_type() for name in self.stores}})
         self.disordered: set[str] = set()
         """The stores whose Raft messages arrive late, twice or never."""
         self.coordinator: Coordinator | None = None
         self.judge = ClusterJudge(self, run.failures.append)
-
-    def start(self) -> None:
-        """Start PD and the stores."""
-        for name in (PD, *self.stores):
-            self._start(name, self._world.process(name))
-
-    def revive(self, name: str) -> None:
-        """Restart a dead process with the synced data of its disk."""
-        if self._world.process(name).dead:
-            self._start(name, self._world.restart(name))
 
     def repair_disk(self, name: str) -> None:
         """End the faults of a disk. After a failed write, the process needs a restart."""
@@ -134,22 +122,17 @@ class RaftCluster(WatchedCluster):
         if server is not None and server.transport is not None:
             server.transport.faults.delay_s = seconds
 
-    def heal(self) -> None:
-        """End all faults, and start the processes that are not running."""
-        self.disordered.clear()
-        for name in (PD, *self.stores):
-            self._world.resume(name)
-            self.delay_messages(name, 0.0)
-            self.repair_disk(name)
+    def heal(self, name: str) -> None:
+        """End the faults of a process, its messages and its disk."""
+        self.disordered.discard(name)
+        self._world.resume(name)
+        self.delay_messages(name, 0.0)
+        self.repair_disk(name)
 
-    def _start(self, name: str, rt: SimRuntime) -> None:
-        def lose() -> None:
-            self.engines[name] = self._run.after_crash(self.engines[name])
-
-        rt.on_crash(lose)
+    def _boot(self, rt: SimRuntime) -> None:
+        name = rt.name
         # Forget the server that ran before the restart.
         self.servers.pop(name, None)
-        rt.blocking_max_s = self._run.options.disk_seconds
         rt.clock_rate = 1 + rt.rng.uniform(-_CLOCK_DRIFT, _CLOCK_DRIFT)
         self._run.spawn(rt, self._run_pd(rt) if name == PD else self._run_store(name, rt), name=name)
 

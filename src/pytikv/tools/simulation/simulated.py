@@ -124,25 +124,61 @@ class Outcome(ABC):
         return head if self.ok else f"{head}\n{self.judgement()}\n{self.options}"
 
 
-class SimServer:
-    """The server of a run. After a crash it restarts with the flushed data."""
+class Machines(ABC):
+    """The servers of a run, with a disk for each process name. After a crash they restart with the flushed data."""
 
-    def __init__(self, run: SimulatedRun, engine: Disk) -> None:
+    def __init__(self, run: SimulatedRun, engines: dict[str, Disk]) -> None:
         self._run = run
         self._world = run.world
-        self.engine = engine
-        self.server: Server
+        self._disk_rng = random.Random(run.seed)
+        self.engines = engines
+
+    @abstractmethod
+    def _boot(self, rt: SimRuntime) -> None:
+        """Start the server of a new process."""
+
+    @abstractmethod
+    def split(self, border: bytes) -> bool:
+        """Start to split a region at `border`. Return False if that is not possible now."""
+
+    def start(self) -> None:
+        for name in self.engines:
+            self._start(self._world.process(name))
+
+    def revive(self, name: str) -> None:
+        """Restart a process if it is dead."""
+        if self._world.process(name).dead:
+            self._start(self._world.restart(name))
+
+    def heal(self, name: str) -> None:
+        """End the faults of a process."""
+        self._world.resume(name)
+        self.revive(name)
+
+    def _start(self, rt: SimRuntime) -> None:
+        rt.on_crash(lambda: self._lose_writes(rt.name))
+        rt.blocking_max_s = self._run.options.disk_seconds
+        self._boot(rt)
+
+    def _lose_writes(self, name: str) -> None:
+        """Keep what is left of a disk after a crash. In two of three runs, all unflushed writes are lost."""
+        writes = self.engines[name].unflushed if self._run.seed % 3 == 2 else 0
+        kept = self._disk_rng.choice((0, self._disk_rng.randint(0, writes), writes))
+        self.engines[name] = self.engines[name].after_crash(kept)
+
+
+class SimServer(Machines):
+    """PD and one store in the process `SERVER`."""
+
+    server: Server
 
     @property
     def rt(self) -> SimRuntime:
         """Its process, dead or alive."""
         return self._world.process(SERVER)
 
-    def start(self, rt: SimRuntime) -> None:
-        """Start the server in a process, with the current data."""
+    def _boot(self, rt: SimRuntime) -> None:
         options = self._run.options
-        rt.on_crash(self._lose)
-        rt.blocking_max_s = options.disk_seconds
         rt.clock_step_s = options.clock_step_seconds
         config = ServeConfig(
             pd_addr=PD_ADDRESS,
@@ -153,15 +189,8 @@ class SimServer:
             insecure=True,
             sync=options.sync,
         )
-        self.server = Server(rt, config, engine=self.engine)
+        self.server = Server(rt, config, engine=self.engines[SERVER])
         self._run.spawn(rt, self.server.start(), name="server")
-
-    def _lose(self) -> None:
-        self.engine = self._run.after_crash(self.engine)
-
-    def revive(self) -> None:
-        if self.rt.dead:
-            self.start(self._world.restart(SERVER))
 
     def split(self, border: bytes) -> bool:
         """Split a region at `border`. Return False if the server is down."""
@@ -204,15 +233,9 @@ class SimulatedRun(ABC):
         self.failures: list[BaseException] = []
         self.running: dict[str, int] = {}  # running clients: the number of the current process for each name
         self.names: dict[str, None] = {}
-        self.server = SimServer(self, self.engine_type())
+        self.machines = self.make_machines()
         self.nemesis = self.make_nemesis()
         self._started = 0
-        self._disk_rng = random.Random(seed)
-
-    def after_crash(self, engine: Disk) -> Disk:
-        """Return what is left of a disk after a crash. In two of three runs, all unflushed writes are lost."""
-        writes = engine.unflushed if self.seed % 3 == 2 else 0
-        return engine.after_crash(self._disk_rng.choice((0, self._disk_rng.randint(0, writes), writes)))
 
     # --- defined by subclasses ----------------------------------------------------------------------------------------
 
@@ -228,7 +251,11 @@ class SimulatedRun(ABC):
 
     def start_servers(self) -> None:
         """Start the servers. Clients connect to `pd_address`."""
-        self.server.start(self.world.process(SERVER))
+        self.machines.start()
+
+    def make_machines(self) -> Machines:
+        self.server = SimServer(self, {SERVER: self.engine_type()})
+        return self.server
 
     @abstractmethod
     def make_nemesis(self) -> FaultInjector: ...

@@ -150,21 +150,13 @@ class TxnRun(SimulatedRun):
         self.codec = api.v2(api.DEFAULT_KEYSPACE_ID, is_raw=False) if options.api_version == "2" else api.txn_v1()
         self.workload = TxnWorkload(options)
 
-    @property
-    def engine(self) -> RecordingEngine:
-        assert isinstance(self.server.engine, RecordingEngine)
-        return self.server.engine
-
     def engines(self) -> list[RecordingEngine]:
         """Return the disks of all stores."""
-        return [self.engine]
+        return [engine for engine in self.machines.engines.values() if isinstance(engine, RecordingEngine)]
 
     def feed_hubs(self) -> list[FeedHub]:
         """Return the change feeds of the running stores."""
         return [] if self.server.rt.dead else [self.server.server.feeds]
-
-    def split(self, border: bytes) -> bool:
-        return self.server.split(border)
 
     def lead_s(self, now: Timestamp) -> float:
         """Return how far PD's time is ahead of its clock. It stands still for that long, and no lock expires.
@@ -192,7 +184,7 @@ class TxnRun(SimulatedRun):
         await client.close()
         for border in self.borders():
             if self.nemesis.rng.random() < _SPLIT_AT_START:
-                self.split(border)
+                self.machines.split(border)
         if self.options.gc:
             self.start_background("gc", self._collect_garbage)
 
@@ -217,8 +209,9 @@ class TxnRun(SimulatedRun):
         self.check_store()
 
     def check_store(self) -> None:
-        check_consistency(self.engine).raise_for_damage()
-        if left := [self.codec.decode_key(memcomparable.decode_border(key)) for key, _ in self.engine.scan(CF_LOCK)]:
+        [engine] = self.engines()
+        check_consistency(engine).raise_for_damage()
+        if left := [self.codec.decode_key(memcomparable.decode_border(key)) for key, _ in engine.scan(CF_LOCK)]:
             raise AssertionError(f"locks are left on {left}, although every key was locked and the client was closed")
 
     async def _collect_garbage(self, rt: SimRuntime, client: AsyncTransactionClient) -> None:
