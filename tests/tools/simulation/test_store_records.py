@@ -39,8 +39,8 @@ def test_committed_transaction_has_records() -> None:
     put_record(engine, Y, 5, 7)
     put_record(engine, Y, 9, 9, WriteType.ROLLBACK)
     history, _ = recorded(TxnStatus.COMMITTED, commit_ts=7)
-    assert commit_records(engine, bytes) == {5: {X: 7, Y: 7}}
-    assert settle(history, commit_records(engine, bytes)) == []
+    assert commit_records([engine], bytes) == {5: {X: 7, Y: 7}}
+    assert settle(history, commit_records([engine], bytes)) == []
 
 
 @pytest.mark.parametrize(
@@ -59,7 +59,7 @@ def test_mismatch_is_found(status: TxnStatus, commit_ts: int | None, stamps: dic
     for key, stamp in stamps.items():
         put_record(engine, key, 5, stamp)
     history, _ = recorded(status, commit_ts=commit_ts)
-    found = settle(history, commit_records(engine, bytes))
+    found = settle(history, commit_records([engine], bytes))
     assert len(found) == 1
     with pytest.raises(AssertionError, match=text):
         raise AssertionError(found[0].text)
@@ -68,12 +68,12 @@ def test_mismatch_is_found(status: TxnStatus, commit_ts: int | None, stamps: dic
 def test_undetermined_transactions_are_settled() -> None:
     engine = RecordingEngine()
     history, txn = recorded(TxnStatus.UNDETERMINED)
-    assert settle(history, commit_records(engine, bytes)) == []
+    assert settle(history, commit_records([engine], bytes)) == []
     assert txn.status is TxnStatus.ABORTED
     put_record(engine, X, 5, 7)
     put_record(engine, Y, 5, 7)
     txn.status = TxnStatus.UNDETERMINED
-    assert settle(history, commit_records(engine, bytes)) == []
+    assert settle(history, commit_records([engine], bytes)) == []
     assert (txn.status, txn.commit_ts) == (TxnStatus.COMMITTED, 7)
 
 
@@ -88,11 +88,11 @@ def test_deleted_records_are_remembered_after_a_crash() -> None:
     engine.flush()
     survivor = engine.after_crash()
     assert list(survivor.scan(CF_WRITE)) == []
-    assert commit_records(survivor, bytes) == {5: {X: 7, Y: 7}}
+    assert commit_records([survivor], bytes) == {5: {X: 7, Y: 7}}
 
 
 def test_rollback_that_replaces_a_collected_commit_does_not_hide_the_commit() -> None:
     engine = RecordingEngine()
     for start_ts, kind in ((5, WriteType.PUT), (7, WriteType.ROLLBACK)):
         engine.delete(CF_WRITE, put_record(engine, X, start_ts, 7, kind))
-    assert commit_records(engine, bytes) == {5: {X: 7}}
+    assert commit_records([engine], bytes) == {5: {X: 7}}

@@ -28,6 +28,7 @@ from pytikv.server.raftstore.peer_log import LogLimits, has_entry
 from pytikv.server.raftstore.serving import Serving
 from pytikv.server.raftstore.store import SETTINGS, RaftStore, Sender
 from pytikv.server.raftstore.wire import decode_message
+from pytikv.server.regions import overlaps
 from pytikv.server.store_server import StoreServer
 from pytikv.testing.sim import SimRuntime
 from pytikv.tools.simulation.disk import Disk
@@ -160,8 +161,8 @@ class ClusterJudge:
             return
         self._applied[peer.meta.id] = applied
         for _, server, other in self._cluster.replicas(peer.region_id):
-            has_lease = other.serving is not None and other.serving.lease_until > server.rt.now()
-            if has_lease and other.node.raft.term == peer.node.raft.term and other.log.applied < applied:
+            is_same_term = other.node.raft.term == peer.node.raft.term
+            if _has_lease(server, other) and is_same_term and other.log.applied < applied:
                 raise BrokenPromise(f"{peer.meta.id} has applied entry {applied} before its leader {other.meta.id}")
 
     def _check_serving(self, server: StoreServer, peer: Peer) -> None:
@@ -170,8 +171,8 @@ class ClusterJudge:
             # There may be another leader by now.
             return
         self._check_max_ts(serving)
-        for other_server in self._cluster.servers.values():
-            if other_server is not server and _has_lease(other_server, peer.region):
+        for other_server, other in self._cluster.leaders():
+            if other_server is not server and _has_lease(other_server, other) and overlaps(other.region, peer.region):
                 stores = f"stores {server.store_id} and {other_server.store_id}"
                 raise BrokenPromise(f"{stores} both have a lease for region {peer.region_id}")
 
@@ -184,7 +185,7 @@ class ClusterJudge:
         if was_synced or not serving.is_synced:
             return
         for earlier, (max_ts, _) in self._servings.items():
-            if _overlap(earlier.region, serving.region) and max_ts > _max_ts(serving):
+            if overlaps(earlier.region, serving.region) and max_ts > _max_ts(serving):
                 raise BrokenPromise(
                     f"a new leader of region {serving.region.id} has max_ts {_max_ts(serving)}, "
                     f"and an earlier one has read at {max_ts}"
@@ -210,19 +211,8 @@ class ClusterJudge:
                     raise BrokenPromise(f"store {server.store_id} has data of region {region.id}, but no replica")
 
 
-def _has_lease(server: StoreServer, region: metapb.Region) -> bool:
-    """Return whether a running store has a lease for a part of a region."""
-    if server.raft is None or cast("SimRuntime", server.rt).dead:
-        return False
-    now = server.rt.now()
-    return any(
-        peer.serving is not None and peer.serving.lease_until > now and peer.is_leader and _overlap(peer.region, region)
-        for peer in server.raft.peers.values()
-    )
-
-
-def _overlap(one: metapb.Region, other: metapb.Region) -> bool:
-    return (not other.end_key or one.start_key < other.end_key) and (not one.end_key or other.start_key < one.end_key)
+def _has_lease(server: StoreServer, peer: Peer) -> bool:
+    return peer.serving is not None and peer.serving.lease_until > server.rt.now()
 
 
 def _max_ts(serving: Serving) -> int:

@@ -14,12 +14,10 @@ from typing import Any, Final
 from pytikv.client.raw.client import AsyncRawClient
 from pytikv.errors import TikvError
 from pytikv.proto import metapb_pb2 as metapb
-from pytikv.server.engine.interface import CF_WRITE
+from pytikv.server.engine.interface import CF_DEFAULT, CF_WRITE
 from pytikv.server.engine.memory import MemoryEngine
 from pytikv.server.feed.hub import FeedHub
 from pytikv.server.mvcc.consistency import check_consistency
-from pytikv.server.mvcc.keys import split_data_key
-from pytikv.server.mvcc.records import Write, WriteType, decode_write
 from pytikv.server.raftstore.snapshots import DATA_CFS
 from pytikv.testing.sim import SimRuntime
 from pytikv.tools.simulation.cluster_nemesis import ClusterNemesis
@@ -31,6 +29,7 @@ from pytikv.tools.simulation.simulated import SimulatedRun
 from pytikv.tools.simulation.store_records import RecordingEngine
 from pytikv.tools.simulation.txn_options import TxnRunOptions
 from pytikv.tools.simulation.txn_simulation import TxnOutcome, TxnRun, judge
+from pytikv.tools.simulation.watch_judge import versions_of
 
 _MAX_DELAY_S: Final = 0.05
 _MAX_DISK_S: Final = 0.02
@@ -123,17 +122,14 @@ class _ReplicaEngine(RecordingEngine):
     is_replica = True
 
 
-def _newest_versions(engine: MemoryEngine, region: metapb.Region) -> dict[bytes, tuple[int, bytes | None]]:
-    """Return start_ts and short value of each key's newest version.
+def _newest_versions(engine: MemoryEngine, region: metapb.Region) -> dict[bytes, tuple[int, bytes]]:
+    """Return start_ts and value of each key's newest version.
 
-    Stores collect older versions at different times.
+    Stores collect older versions and deletions at different times.
     """
-    newest: dict[bytes, Write] = {}
-    for record_key, value in engine.scan(CF_WRITE, region.start_key, region.end_key):
-        write = decode_write(value)
-        if write.write_type in (WriteType.PUT, WriteType.DELETE):
-            newest.setdefault(split_data_key(record_key)[0], write)
-    return {key: (one.start_ts, one.short_value) for key, one in newest.items() if one.write_type is WriteType.PUT}
+    versions = versions_of(engine.scan(CF_WRITE, region.start_key, region.end_key), dict(engine.scan(CF_DEFAULT)))
+    newest = {key: version for (key, _), version in sorted(versions.items())}
+    return {key: (start_ts, value) for key, (start_ts, value, _) in newest.items() if value is not None}
 
 
 class ClusterTxnRun(ClusterRun, TxnRun):

@@ -23,11 +23,7 @@ class Member(Protocol):
     """A member of the group."""
 
     id: int
-
-    @property
-    def node(self) -> RaftNode:
-        """Its state in memory."""
-        ...
+    node: RaftNode
 
     def has_durably(self, index: int, term: int) -> bool:
         """Return whether an entry would survive a crash."""

@@ -21,7 +21,7 @@ from pytikv.server.engine.interface import CF_DEFAULT, CF_WRITE, DELETE, DELETE_
 from pytikv.server.mvcc.records import WriteType, decode_write
 from pytikv.testing.isolation import Anomaly, Finding, Txn, TxnHistory, TxnStatus
 from pytikv.tools.simulation.disk import Disk
-from pytikv.tools.simulation.watch_judge import versions_of
+from pytikv.tools.simulation.watch_judge import Versions, versions_of
 
 Commits = Mapping[int, Mapping[bytes, int]]
 """The commit_ts by key, for each start_ts."""
@@ -62,10 +62,16 @@ class RecordingEngine(Disk):
         return survivor
 
 
-def commit_records(engine: RecordingEngine, user_key: Callable[[bytes], bytes]) -> Commits:
-    """Return all commits in an engine's records, including deleted records. `user_key` decodes keys."""
+def all_versions(engines: Sequence[RecordingEngine]) -> Versions:
+    """Return all versions that were ever committed. A single replica may lack those that it never received."""
+    records = [pair for engine in engines for pair in engine.ever(CF_WRITE)]
+    return versions_of(records, {key: value for engine in engines for key, value in engine.ever(CF_DEFAULT)})
+
+
+def commit_records(engines: Sequence[RecordingEngine], user_key: Callable[[bytes], bytes]) -> Commits:
+    """Return all commits in the engines' records, including deleted records. `user_key` decodes keys."""
     found: dict[int, dict[bytes, int]] = defaultdict(dict)
-    for (key, commit_ts), (start_ts, _, _) in versions_of(engine.ever(CF_WRITE), {}).items():
+    for (key, commit_ts), (start_ts, _, _) in all_versions(engines).items():
         found[start_ts][user_key(key)] = commit_ts
     return found
 

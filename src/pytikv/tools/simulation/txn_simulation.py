@@ -42,7 +42,7 @@ from pytikv.tools.simulation.disk import Disk
 from pytikv.tools.simulation.late_requests import LateRequests
 from pytikv.tools.simulation.nemesis import Action, Nemesis
 from pytikv.tools.simulation.simulated import SERVER, Outcome, SimulatedRun, attempt
-from pytikv.tools.simulation.store_records import Commits, RecordingEngine, commit_records, settle
+from pytikv.tools.simulation.store_records import RecordingEngine, commit_records, settle
 from pytikv.tools.simulation.txn_fresh_reads import FreshRead, FreshReadingProcess, check_fresh_reads
 from pytikv.tools.simulation.txn_options import TxnRunOptions, TxnWorkload
 from pytikv.tools.simulation.txn_workload import TxnProcess, balance
@@ -95,7 +95,7 @@ def judge(run: TxnRun) -> TxnOutcome:
     fields = run.seed, run.options, run.world.digest, run.world.now, run.nemesis.faults, error
     if error is not None:
         return TxnOutcome(*fields, run.history, statuses, (), None, None, len(run.fresh_reads))
-    store = tuple(settle(run.history, run.records()))
+    store = tuple(settle(run.history, commit_records(run.engines(), run.codec.decode_key)))
     missed = tuple(check_fresh_reads(run.history, run.fresh_reads))
     report = check_isolation(run.history)
     bank = check_bank(account_totals(run.history, run.workload.accounts), run.workload.accounts)
@@ -165,14 +165,6 @@ class TxnRun(SimulatedRun):
         """
         pd = self.world.process(self.pd_address.partition(":")[0])
         return max(0.0, now.physical_ms / 1000 - pd.time())
-
-    def records(self) -> Commits:
-        """Return the records of all stores. Garbage collection may have removed some records from single replicas."""
-        known: dict[int, dict[bytes, int]] = {}
-        for engine in self.engines():
-            for start_ts, keys in commit_records(engine, self.codec.decode_key).items():
-                known.setdefault(start_ts, {}).update(keys)
-        return known
 
     def make_nemesis(self) -> Nemesis:
         return _TxnNemesis(self)

@@ -16,16 +16,16 @@ from collections.abc import Iterator
 from typing import Any, Final
 
 from pytikv.client.txn.reads.visibility import Visibility
-from pytikv.server.engine.interface import CF_DEFAULT, CF_LOCK, CF_WRITE
+from pytikv.server.engine.interface import CF_LOCK
 from pytikv.server.feed.hub import FeedHub, FeedSettings
 from pytikv.server.mvcc.records import LockType
 from pytikv.testing.sim import SimRuntime
 from pytikv.tools.simulation.cluster_simulation import ClusterTxnRun, milder
 from pytikv.tools.simulation.simulated import Outcome, attempt
+from pytikv.tools.simulation.store_records import all_versions
 from pytikv.tools.simulation.txn_options import TxnRunOptions
 from pytikv.tools.simulation.txn_simulation import TxnOutcome, TxnRun, judge
 from pytikv.tools.simulation.watch_consumer import Consumer, ConsumerOptions
-from pytikv.tools.simulation.watch_judge import Versions, versions_of
 
 _CATCH_UP_S: Final = 90.0
 """A lock lives for 20 s, a silent scan is given up after 30 s, and a small buffer needs many passes."""
@@ -106,15 +106,10 @@ class _WatchRun(TxnRun):
 
     def outcome(self) -> WatchOutcome:
         judged = judge(self)
-        versions = self._versions()
+        versions = all_versions(self.engines())
         findings = [f"{one.name}: {text}" for one in self._consumers for text in one.findings(versions)]
         fields = judged.seed, judged.options, judged.digest, judged.virtual_seconds, judged.faults, judged.error
         return WatchOutcome(*fields, judged, tuple(self._consumers), tuple(findings))
-
-    def _versions(self) -> Versions:
-        """Return all versions that were ever committed."""
-        records = [pair for engine in self.engines() for pair in engine.ever(CF_WRITE)]
-        return versions_of(records, {key: value for engine in self.engines() for key, value in engine.ever(CF_DEFAULT)})
 
     # --- the run ------------------------------------------------------------------------------------------------------
 
