@@ -190,3 +190,34 @@ def test_a_number_is_searched_in_each_class_that_can_equal_it():
 def test_bounds_are_rounded_outward_for_ints():
     bounds = {type(sample): ends for sample, *ends in wider_bounds(-1.5, 2.5, types.of("number"))}
     assert bounds == {int: [-2, 3], Decimal: [-1.5, 2.5]}
+
+
+def test_a_condition_can_be_shared_because_nothing_changes_it():
+    leaves = [c.id == 1, c.id > 1, c.name.startswith("a"), c.name.contains("a"), c.tags.contains("a")]
+    others = [c.id != 1, (leaves[0] & leaves[1]).resolved(), keyword("id", 1), keyword("any", 1)]
+    for condition in leaves + others:
+        with pytest.raises(dataclasses.FrozenInstanceError):
+            setattr(condition, dataclasses.fields(condition)[-1].name, None)
+        # A chain may have thousands of terms, so they are small and are told apart without a comparison.
+        assert not hasattr(condition, "__dict__")
+        assert copy.copy(condition) != condition
+    assert list(map(repr, others[2:])) == ["c.id == 1", "c.any == 1"]
+
+
+def test_only_alternatives_of_one_form_on_one_field_become_a_list():
+    for text in ["(c.id == 1) | (c.number == 2)", "(c.tags == ['a']) | (c.tags.contains('a'))"]:
+        assert repr(eval(text)) == text
+
+
+def test_a_keyword_warns_only_where_an_element_fits_and_the_whole_value_does_not():
+    for given, value, matches in [("a", "ab", False), (97, b"a", False), (1, [2], False), ([1, [1]], [1], True)]:
+        assert keyword("any", given).matches({"any": value}.get) is matches
+    with pytest.warns(QueryWarning, match="compares the whole value"):
+        assert keyword("any", Not(1)).matches({"any": [1]}.get)
+
+
+def test_a_cursor_takes_equal_times_and_lists_in_any_order_for_the_same():
+    here, there = map(datetime.datetime.fromisoformat, ["2026-01-01T12:00Z", "2026-01-01T13:00+01:00"])
+    for one, other in [(here, there), ((here, None), (there, None)), (Not([here, 1]), Not([1, there]))]:
+        assert keyword("any", one).identity() == keyword("any", other).identity()
+    assert keyword("id", 1).identity() != keyword("id", Not(1)).identity()

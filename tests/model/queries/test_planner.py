@@ -1,6 +1,7 @@
 """The choice between the key and the indexes, the limits of a plan, and the advice if there is none."""
 
 import dataclasses
+import inspect
 import re
 
 import pytest
@@ -153,3 +154,77 @@ def test_a_query_reads_no_more_rows_than_its_limit_needs(db, new_prefix):
     assert table.explain(db, a=0, b=0, limit=1).rows_read == 1
     assert table.explain(db, a=0, b=1, limit=1).rows_read == 1 + 2
     assert table.explain(db, a=0, b=1, limit=3).rows_read == 3 + 6
+
+
+def test_the_direction_and_the_merge_that_give_an_order():
+    table = table_of(index=[("a", Desc("b"))], unique=[("name", "b")])
+    for query, text in [
+        ({"order_by": (Desc("id"), "name")}, "1 range of the key, from the end"),
+        ({"id": 1, "order_by": "name"}, "1 range of the key"),
+        ({"order_by": ("a", Desc("b"), "id")}, "1 range of index 'a_b'"),
+        ({"order_by": (Desc("a"), "b")}, "1 range of index 'a_b', from the end"),
+        ({"a": 1, "order_by": ("b", "a"), "reverse": True}, "1 range of index 'a_b'"),
+        ({"a": [1, 2], "order_by": "a"}, "2 ranges of index 'a_b'"),
+        ({"a": [1, 2], "order_by": "b"}, "2 ranges of index 'a_b', merged, from the end"),
+        ({"a": [1, 2], "b": [1, 2], "order_by": "id"}, "4 ranges of index 'a_b', merged"),
+        ({"a": [], "order_by": Desc("b")}, "0 ranges of index 'a_b'"),
+        ({"name": "x", "b": 1, "order_by": "a"}, "1 range of index 'name_b'"),
+        ({"name": "x", "order_by": ("b", "id")}, "1 range of index 'name_b'"),
+    ]:
+        assert table.explain(**query).partition(";")[0] == text, query
+    for query in [
+        {"order_by": ("a", "b")},
+        {"a": (1, 2), "order_by": "b"},
+        {"a": [1, 2], "order_by": "id"},
+        {"name": ["x", "y"], "order_by": ("b", "id")},
+    ]:
+        with pytest.raises(RowError, match="in the order"):
+            table.explain(**query)
+
+
+def test_a_path_ends_at_the_first_part_that_it_cannot_search():
+    table = table_of(index=[("a", "b", "name")], keys="text")
+    assert table.explain(a=1, b=(1, 2), name="x").startswith("1 range of index 'a_b_name', filtered by b and name;")
+    table = table_of(index=[("a", "b", "name")], prefix=b"tuples/")
+    assert table.explain(a=1, b=(1, 2), name="x").startswith("1 range of index 'a_b_name', filtered by name;")
+    assert table.explain(a=1, name="x").startswith("1 range of index 'a_b_name', filtered by name;")
+
+
+def test_the_advised_index_can_be_declared():
+    for declared, query, text in [
+        ({}, {"order_by": (Desc("a"), Desc("b"))}, "declare Index('a', 'b')."),
+        ({}, {"order_by": ("a", Desc("b"))}, "declare Index('a', Desc('b'))."),
+        ({}, {"tags": [["x"]], "a": 1, "order_by": "b"}, "declare Index('a', 'b')."),
+        ({"index": [Index("a", name="b"), Index("a", name="b2")]}, {"order_by": "b"}, "Index('b', name='b22')."),
+    ]:
+        with pytest.raises(RowError, match=re.escape(text)):
+            table_of(**declared).explain(**query)
+
+
+def test_no_range_is_left_after_the_last_position():
+    table = table_of()
+    queries, position = table.queries, table.rows.layout.encoded
+    for keywords, after, left in [
+        ({"id": [1, 2, 3]}, 1, 2),
+        ({"id": [1, 2, 3]}, 3, 0),
+        ({"id": [1, 2, 3], "reverse": True}, 3, 2),
+        ({"id": (1, 4), "reverse": True}, 1, 0),
+        ({"id": (1, 4)}, 4, 0),
+    ]:
+        plan = queries.planner.plan(queries.parser.parse("query", (), keywords))
+        assert len(plan.following(position(after))) == left, (keywords, after)
+
+
+def test_a_page_reads_one_row_more_than_it_returns(db, new_prefix):
+    table, seen = table_of(prefix=new_prefix()), []
+    table.put_many(db, map(Row, range(6)))
+    table.page(db, limit=2, where=lambda row: not seen.append(row.id))
+    table.first(db, where=lambda row: not seen.append(row.id))
+    assert seen == [0, 1, 2, 0]
+    assert [table.page(db, limit=limit).cursor is None for limit in (5, 6)] == [False, True]
+
+
+def test_the_defaults_in_the_signature_of_query_are_those_that_it_uses():
+    table, parameters = table_of(), inspect.signature(Table.query).parameters.values()
+    defaults = {one.name: one.default for one in parameters if one.kind is one.KEYWORD_ONLY}
+    assert table.queries.parser.parse("query", (), defaults) == table.queries.parser.parse("query", (), {})

@@ -6,7 +6,9 @@ import pytest
 
 from pytikv.client.txn.access import ParallelReads
 from pytikv.model import Table
+from pytikv.model.dispatch import in_transaction
 from pytikv.model.queries import ranges
+from pytikv.model.queries.pages import RowPages
 
 Row = dataclasses.make_dataclass("Row", [("id", int), ("kind", int)])
 NO_ROWS = list(range(1000, 1030))
@@ -80,3 +82,44 @@ def test_later_ranges_fetch_along_until_they_hold_enough(db, table, monkeypatch,
     requests = sizes_of(monkeypatch, "run")
     assert table.count(db, kind=[0, 1, 2]) == 150
     assert requests[:2] == [3, together]
+
+
+def test_after_large_pairs_a_wave_has_a_single_scan(db, table, monkeypatch):
+    monkeypatch.setattr(ranges, "LARGE_PAGE_BYTES", 1)
+    requests = sizes_of(monkeypatch, "run")
+    assert table.first(db, kind=[0, 1, 2], where=lambda row: row.kind == 2) == Row(2, 2)
+    assert set(requests) == {1}
+
+
+def test_a_wave_counts_the_scans_of_all_shards(db, new_prefix, monkeypatch):
+    table = Table("row", Row, key="id", index=["kind"], shards=3, prefix=new_prefix())
+    requests = sizes_of(monkeypatch, "run")
+    assert list(table.query(db, kind=NO_ROWS[:11], limit=2)) == []
+    assert requests == [2 * 3, 8 * 3, 1 * 3]
+
+
+def test_a_first_wave_has_fewer_scans_if_they_return_rows(db, table, monkeypatch):
+    monkeypatch.setattr(ranges, "_FIRST_SCANS_OF_ROWS", 2)
+    requests, id = sizes_of(monkeypatch, "run"), table.c.id
+    three_ranges = (id < 1) | (id == 5) | (id > 148)
+    assert table.count(db, three_ranges) == len(list(table.query(db, three_ranges))) == 3
+    assert list(table.query(db, kind=NO_ROWS[:3])) == []
+    assert requests == [3, 2, 1, 3]
+
+
+def test_the_rows_of_entries_are_fetched_in_pages_that_double(db, table):
+    async def sizes(snapshot, keywords):
+        query = table.queries.parser.parse("query", (), keywords)
+        pages, found = RowPages(snapshot, table.rows, table.queries.planner.plan(query), query), []
+        while not pages.is_done:
+            found.append(len(await pages.next_page()))
+        return found
+
+    for keywords, expected in [
+        ({"index": "kind"}, [32, 64, 54]),
+        ({"index": "kind", "limit": 33}, [32, 1]),
+        ({"kind": [0, 1, 2], "order_by": "id"}, [96, 54]),
+        ({"kind": [0, 1, 2], "fields": ["id"]}, [150]),
+        ({"id": [1, 2]}, [2]),
+    ]:
+        assert in_transaction(db, sizes, keywords) == expected, keywords

@@ -94,3 +94,20 @@ def test_truncated_covered_fields_are_an_error_and_not_their_defaults():
         page = page_of(table, [(key, value[:size] + b"\0")])
         with pytest.raises(RowError):
             table.rows.fields_of_entries(page, ("note",))
+
+
+def test_usual_entries_are_not_decoded_one_by_one(monkeypatch):
+    rows, unique, covering = [Row(1, "a", 3, 4), Row(2, "b", 5, 6, "note")], TABLES[1], TABLES[3]
+    for table in (unique, covering):
+        monkeypatch.setattr(table.rows.layout, "read_entry", None)
+        page = page_of(table, [entry_of(table, row) for row in rows])
+        assert page.columns(("d", "a")) == {"a": [1, 2], "d": [4, 6]}
+    assert page.covered() == [covering.rows.codec.encode_covered(row, ["note"]) for row in rows]
+
+
+def test_an_entry_does_not_belong_to_a_row_that_can_have_none():
+    table = Table("partial", Row, key=("a", "b"), index=[Index("c", name="i", where=lambda row: row.d)])
+    page = page_of(table, [entry_of(table, Row(1, 2, 3, True))])
+    assert page.belong_to([Row(1, 2, 3, True)])
+    for c, d in [(3, False), (4, True), ([], True), (float("nan"), True)]:
+        assert not page.belong_to([Row(1, 2, c, d)])

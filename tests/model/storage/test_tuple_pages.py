@@ -89,3 +89,14 @@ def test_a_tuple_that_is_too_short_or_too_long_is_an_error_at_any_place_in_a_pag
 def test_a_text_that_is_not_utf_8_is_an_error():
     with pytest.raises(InvalidArgument, match="not an encoded tuple"):
         decode_column([b"\x02a\0", b"\x02\xc3\0"])
+
+
+def test_a_column_beside_the_quick_ones_is_decoded_part_by_part():
+    for values in ([-1, 0], [0, 2**64], [b"a", "a"], ["a", 1], ["a\0", ""], [b"a"]):
+        assert decode_column([encode([value]) for value in values]) == values
+
+
+def test_columns_of_usual_ints_and_texts_are_decoded_at_once(monkeypatch):
+    monkeypatch.delattr(tuple_pages, "decode")
+    for values in ([0, 2**64 - 1], ["", "é", "ab"]):
+        assert decode_column([encode([value]) for value in values]) == values

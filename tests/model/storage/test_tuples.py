@@ -207,3 +207,18 @@ def test_a_subclass_of_a_number_is_stored_as_that_number() -> None:
 
 def test_descending_parts_are_equal_by_their_values() -> None:
     assert [other == Desc(1) for other in (Desc(1), Desc(2), 1)] == [True, False, False]
+
+
+def test_every_small_int_and_every_kind_of_end_round_trips() -> None:
+    numbers = tuple(range(-300, 300))
+    assert decode(encode((*numbers, numbers))) == (*numbers, numbers)
+    decimals = map(decimal.Decimal, ["-Infinity", "-10.5", "0", "0.009", "1e300", "Infinity"])
+    for part in (*decimals, bytes(range(256)), b"\0\0", (None, None, ("",)), 2**2040, -(2**2040), 5e-324, -5e-324):
+        parts = (part, None, Desc(part), None, (part, 1))
+        assert decode(encode(parts)) == parts
+
+
+def test_an_unknown_code_is_refused_whatever_follows() -> None:
+    for head in (b"\x03", b"\x09", b"\x1f", b"\x7f", b"\x80", b"\xff", b"\x42\x05"):
+        with pytest.raises(InvalidArgument, match="error at byte 0"):
+            decode(head + b"\x14" * 30 + b"\0")

@@ -132,3 +132,46 @@ def test_a_commit_that_stays_undetermined_is_reported(db):
     with pytest.raises(CommitUndetermined):
         in_client(db, lambda _: until_determined(commit))
     assert len(calls) > 2
+
+
+def test_a_look_tells_its_position_after_each_batch(letters):
+    positions = []
+
+    async def look(snapshot, found):
+        positions.append(keys_of(found))
+
+    in_client(letters, lambda core: Walk(core, Pace(4)).look(SPANS, look, positions.append))
+    assert positions == [b"abce", b"e", b"fg", None]
+
+
+def test_several_jobs_take_each_row_once_and_store_no_position_with_it(letters):
+    steps = []
+
+    async def step(txn, found, position):
+        if found:
+            steps.append((keys_of(found), position))
+        return 2 * len(found)
+
+    assert in_client(letters, lambda core: Walk(core, Pace(1, jobs=2)).run(SPANS, step)) == Progress(6, 12, None)
+    assert sorted(steps) == [(bytes([letter]), None) for letter in b"abcefg"]
+
+
+def test_after_a_failure_the_position_before_its_batch_is_stored(letters):
+    saved = []
+
+    async def step(txn, found, position):
+        if keys_of(found) == b"ce":
+            raise ZeroDivisionError
+        saved.append(position)
+        return 0
+
+    with pytest.raises(ZeroDivisionError):
+        in_client(letters, lambda core: Walk(core, Pace(2, jobs=2)).run(SPANS, step))
+    assert saved[-1] == b"b"
+
+
+def test_the_limits_of_a_batch_are_inclusive():
+    for fitting, beyond in [(1, 0), (10_240, 10_241)]:
+        Steps(None, fitting)
+        with pytest.raises(InvalidArgument, match="batch"):
+            Steps(None, beyond)

@@ -1,0 +1,157 @@
+"""Each form of condition and order gives what Python gives on a list, at the exact bounds and across pages."""
+
+import dataclasses
+import itertools
+import operator
+from decimal import Decimal
+from typing import Any
+
+import pytest
+
+from pytikv.model import Desc, Index, Prefix, Table
+
+COMPARISONS = [operator.lt, operator.le, operator.gt, operator.ge, operator.eq, operator.ne]
+Cell = dataclasses.make_dataclass("Cell", [("id", int), ("a", int), ("b", int), ("tags", list[int])])
+CELLS = [Cell(at, at % 3, at // 3 % 2, [at % 4, 3]) for at in range(9)]
+TAGS = Index("tags", each="tags")
+
+
+@pytest.fixture
+def holding(db, new_prefix):
+    """A function that returns a table with one row for each value, whose id is its position."""
+
+    def make(hint, values, index="value", **options):
+        cls = dataclasses.make_dataclass("Row", [("id", int), ("value", hint)])
+        table = Table("row", cls, key="id", index=[index], prefix=new_prefix(), **options)
+        table.put_many(db, itertools.starmap(cls, enumerate(values)))
+        return table
+
+    return make
+
+
+@pytest.fixture
+def cells(db, new_prefix):
+    def make(**options):
+        table = Table("cell", Cell, key="id", prefix=new_prefix(), **options)
+        table.put_many(db, CELLS)
+        return table
+
+    return make
+
+
+def ids(rows):
+    return [row.id for row in rows]
+
+
+def holds(compare, value, bound):
+    try:
+        return compare(value, bound)
+    except TypeError:
+        return False
+
+
+def paged(db, table, **query):
+    """Return the rows of a query from pages of one row each."""
+    pages = [table.page(db, limit=1, **query)]
+    while pages[-1].cursor and len(pages) <= len(CELLS):
+        pages.append(table.page(db, limit=1, cursor=pages[-1].cursor, **query))
+    return [row for (row,), _ in pages]
+
+
+@pytest.mark.parametrize("index", ["value", Desc("value")], ids=repr)
+def test_comparisons_and_their_negations(db, holding, index):
+    for hint, values, bounds in [
+        (int | None, [None, -1, 0, 1], [0]),
+        (Any, [None, "a", "b", False, True, -(2**62), 1, 2, 2**62, 1.0, 1.5], [1, 1.5, "a"]),
+        (int | float, [2**53, 2**53 + 1, 0.5], [2**53 + 1]),
+        (int | Decimal, [1, Decimal(1), Decimal("1.5"), 2], [Decimal(1)]),
+    ]:
+        table, snapshot = holding(hint, values, index), db.snapshot()
+        for compare, bound in itertools.product(COMPARISONS, bounds):
+            condition = compare(table.c.value, bound)
+            for asked, wanted in [(condition, True), (~condition, False)]:
+                expected = [at for at, value in enumerate(values) if holds(compare, value, bound) == wanted]
+                assert sorted(ids(table.query(snapshot, asked, scan=True))) == expected, (hint, asked)
+
+
+def test_combined_ranges_are_searched_without_a_filter(db, holding):
+    table = holding(int, range(8))
+    value = table.c.value
+    for condition, expected in [
+        ((value < 6) | ((value > 1) & (value < 3)), [0, 1, 2, 3, 4, 5]),
+        ((value < 1) | ((value > 2) & (value < 5)) | (value >= 4), [0, 3, 4, 5, 6, 7]),
+        ((value < 1) | (value == 2) | (value == 4) | (value > 5) | (value == 6), [0, 2, 4, 6, 7]),
+        ((value > 0) & (value != 2) & (value != 4) & (value <= 6), [1, 3, 5, 6]),
+        (value.in_([1, 2, 3, 4]) & (value != 2) & ~(value > 3), [1, 3]),
+        (value.in_([1, 2]) & value.in_([2, 3]), [2]),
+        ((value >= 3) & (value <= 3), [3]),
+        (~(value.in_([0, 7]) | ((value > 1) & (value < 6))), [1, 6]),
+    ]:
+        assert ids(table.query(db, condition)) == expected, condition
+        assert "filtered" not in table.explain(condition)
+
+
+def test_a_prefix_ends_before_the_next_one(db, holding):
+    values = [b"", b"a", b"a\0", b"a\1", b"a\xff", b"a\xff\xff", b"b", b"\xff"]
+    table = holding(bytes, values)
+    for prefix in values:
+        expected = [value for value in values if value.startswith(prefix)]
+        assert [row.value for row in table.query(db, value=Prefix(prefix))] == expected
+
+
+@pytest.mark.parametrize("shards", [0, 2])
+def test_pages_continue_in_both_directions(db, cells, shards):
+    table = cells(index=[("a", "b"), TAGS], unique=[("b", "id")], shards=shards)
+    for query, expected in [
+        ({"id": [7, 1, 4, 20]}, [1, 4, 7]),
+        ({"id": (2, 5)}, [2, 3, 4]),
+        ({"a": [0, 2]}, [0, 6, 3, 2, 8, 5]),
+        ({"a": [0, 2], "order_by": "b"}, [0, 2, 6, 8, 3, 5]),
+        ({"a": [0, 2], "b": (1, None), "order_by": Desc("b")}, [5, 3]),
+        ({"b": [0, 1], "id": [2, 3, 6], "order_by": "id", "index": "b_id"}, [2, 3, 6]),
+        ({"tags": [0, 2], "order_by": "id"}, [0, 2, 4, 6, 8]),
+    ]:
+        assert ids(paged(db, table, **query)) == expected, query
+        assert ids(paged(db, table, reverse=True, **query)) == expected[::-1], query
+
+
+def test_ties_between_unique_entries_are_decided_by_the_merged_values(db, new_prefix):
+    table = Table("cell", Cell, key="id", unique=[("a", "b")], prefix=new_prefix())
+    table.put_many(db, CELLS[:6])
+    for more in ({}, {"b": [0, 1]}):
+        assert paged(db, table, a=[0, 1, 2], order_by="b", **more) == CELLS[:6]
+        assert paged(db, table, a=[0, 1, 2], order_by=Desc("b"), **more) == CELLS[5::-1]
+
+
+def test_a_row_comes_at_its_first_element_in_either_direction(db, cells, monkeypatch):
+    table = cells(index=[TAGS])
+    assert ids(paged(db, table, tags=[2, 3])) == [2, 6, 0, 1, 3, 4, 5, 7, 8]
+    assert list(table.query(db, tags=[2, 3], reverse=True)) == CELLS[::-1]
+    assert ids(table.query(db, table.c.tags.contains(3), table.c.tags.contains(1))) == [1, 5]
+    monkeypatch.setattr("pytikv.model.queries.loading._MAX_FIRSTS", 0)
+    monkeypatch.setattr("pytikv.model.queries.pages._MAX_FETCHED", 2)
+    assert table.count(db, tags=(0, 4)) == len(CELLS)
+
+
+def test_keywords_on_elements_that_concern_the_whole_field(db, holding):
+    table = holding(list[int] | None, [None, [], [1], [2]], Index("value", each="value"))
+    for given, expected in [(None, [0]), ([None, 1], [0, 2]), ((None, None), [0, 1, 2, 3]), ((None, 2), [2])]:
+        assert ids(table.query(db, value=given, scan=True)) == expected, given
+
+
+def test_by_finds_a_number_in_any_class(db, holding):
+    table = holding(Any, [True, 2, 3.0], Index("value", unique=True))
+    for value, expected in [(1.0, 0), (Decimal(2), 1), (3, 2), (4, None), (float("nan"), None)]:
+        with db.begin() as txn:
+            found = [table.by(txn, value=value), table.by_for_update(txn, value=value)]
+        assert [row and row.id for row in found] == [expected] * 2
+
+
+def test_a_bulk_change_reports_each_step_and_changes_a_moved_row_once(db, cells):
+    for reverse, target in itertools.product([False, True], [0, 2]):
+        table, seen = cells(index=["a"]), []
+        table.update_where(db, {"a": target}, a=(0, 3), reverse=reverse, batch=4, on_progress=seen.append)
+        assert [(one.rows, one.changed) for one in (seen[0], seen[-1])] == [(4, 4), (9, 9)]
+        assert [one.position for one in seen].index(None) == len(seen) - 1
+        assert table.count(db, a=target) == 9
+    assert table.delete_where(db, a=[]).changed == table.update_where(db, {"b": 1}, a=7).changed == 0

@@ -1,0 +1,117 @@
+"""What an index can search of some conditions, and how little a query reads of each row. No store is needed."""
+
+import dataclasses
+import datetime
+from decimal import Decimal
+from typing import Any
+
+from pytikv.model import Index, Not, Prefix, Table
+from pytikv.model.queries.searches import searches_of
+from pytikv.model.queries.shortcuts import Needs, may_drop_rows, needed_groups, needs_of
+
+
+@dataclasses.dataclass
+class Row:
+    id: int
+    age: int | None
+    name: str
+    any: Any
+    ratio: int | float
+    code: int | str
+    price: Decimal
+    tags: list[int]
+    until: datetime.datetime
+
+    @property
+    def twice(self) -> int:
+        return 2 * self.id
+
+
+TAGS = Index("tags", each="tags")
+rows = Table("row", Row, key="id", index=[TAGS], prefix=b"searches/")
+c = rows.c
+
+
+def search(*expressions, **keywords):
+    conditions = rows.queries.parser.parse("query", expressions, keywords).conditions
+    return next(iter(searches_of(conditions, rows.queries.types, trusts_types=False).values()))
+
+
+def planned(table, **keywords):
+    query = table.queries.parser.parse("query", (), keywords)
+    return table.rows, table.queries.planner.plan(query), query
+
+
+def test_the_kind_of_a_search_and_the_number_of_filters_that_it_saves():
+    for found, kind, saved in [
+        (search(age=1), "value", 1),
+        (search(age=None), "none", 1),
+        (search(age=[]), "list", 1),
+        (search(age=[1, 2]), "list", 1),
+        (search(c.age > 1, age=[1, 2]), "value", 2),
+        (search(age=(None, None)), "all", 1),
+        (search(c.age > 1, c.age != 5), "range", 2),
+        (search(c.age != 1, c.age != 5), "except", 2),
+        (search((c.age > 1) | (c.age != 5)), "except", 1),
+        (search(age=Not(1)), "filter", 0),
+        (search((c.age == 1) | (c.id == 1)), "filter", 0),
+        (search(c.name.startswith("a") | c.name.startswith("b")), "prefix", 1),
+        (search(~c.name.startswith("a")), "mixed", 1),
+        (search(c.name > "ab", name=Prefix("a")), "mixed", 2),
+        (search(c.name.contains("a") | (c.name == "b")), "filter", 0),
+        (search(any=1), "number", 1),
+        (search(any="a"), "value", 1),
+        (search(any=[1, 2]), "list", 1),
+        (search(code=1), "value", 1),
+        (search(ratio=1), "value", 0),
+        (search(ratio=10**400), "list", 0),
+        (search(c.any > 1), "range", 0),
+        (search(c.any != 1), "filter", 0),
+        (search(any=Prefix("a")), "prefix", 1),
+        (search(c.tags.contains(1), c.tags.contains(2)), "value", 1),
+        (search(c.tags.contains(1), tags=(5, 9)), "value", 1),
+        (search(c.tags == [1]), "filter", 0),
+    ]:
+        assert (found.kind, len(found.replaces)) == (kind, saved), found
+
+
+def test_searches_that_may_find_none():
+    assert all(search(age=given).finds_none() for given in (None, [1, None], Not(1), (None, None)))
+    assert not any(search(age=given).finds_none() for given in (1, [], (None, 1), (1, None)))
+
+
+def test_what_a_query_reads_of_each_row():
+    indexes = [Index("age", covering=["code"]), "price", "ratio", "any", "twice", TAGS, Index("name", where=bool)]
+    table = Table("row", Row, key="id", index=indexes)
+    for query, needs in [
+        ({"fields": None}, (None, False, False)),
+        ({"fields": []}, ((), False, True)),
+        ({"fields": ["age", "age"]}, (("age",), False, False)),
+        ({"fields": [], "age": Not(1), "scan": True}, (("age",), False, False)),
+        ({"fields": [], "twice": Not(1), "scan": True}, (None, False, False)),
+        ({"fields": [], "where": bool}, (None, False, False)),
+        ({"fields": [], "age": 1}, ((), True, True)),
+        ({"fields": ["id"], "age": 1, "code": 1}, (("id", "code"), True, False)),
+        ({"fields": ["name"], "age": 1}, (("name", "age"), False, False)),
+        *(({"fields": [name], name: 1}, ((name,), False, False)) for name in ("price", "ratio", "any")),
+        ({"fields": [], "tags": 1}, (None, False, False)),
+        ({"fields": ["age"], "twice": 2}, (None, False, False)),
+        ({"fields": ["age"], "index": "name"}, (None, False, False)),
+    ]:
+        assert needs_of(*planned(table, **query)) == needs, query
+    assert needs_of(*planned(table, fields=[], age=1), trusts_entries=False) == Needs(("age",))
+    queries = [{}, {"age": 1}, {"tags": 1}, {"where": bool}, {"age": 1, "code": 1}]
+    assert [may_drop_rows(*planned(table, **query)) for query in queries] == [False, False, True, True, True]
+
+
+def test_with_an_expiry_entries_must_also_have_the_time():
+    table = Table("row", Row, key="id", index=["name", Index("age", covering=["until"])], expires="until")
+    assert needs_of(*planned(table, fields=[], age=1)) == Needs(("until",), from_entries=True)
+    assert needs_of(*planned(table, fields=[], name="a")) == Needs(("name",))
+    assert table.explain(where=bool) == "1 range of the key, filtered by a function, without expired rows"
+
+
+def test_only_the_groups_of_the_needed_fields_are_read():
+    table = Table("row", Row, key="id", groups={"one": ["name"], "two": ["tags"]})
+    for fields, groups in [(None, ["one", "two"]), (("id",), []), (("id", "tags"), ["two"])]:
+        assert needed_groups(table.rows, Needs(fields)) == groups
