@@ -190,6 +190,8 @@ def arrow_values(array: Any) -> list[Any]:
         values: list[Any] = (array if wanted == array.type else array.cast(wanted)).to_pylist()
         if "map<" in str(wanted):
             values = [_with_dicts(value, wanted) for value in values]
+        if pa.types.is_interval(array.type):
+            return list(map(_duration, values))
     except (pa.ArrowException, ValueError, OverflowError, TypeError) as error:
         if len(array) > 1:
             return arrow_values(array[: len(array) // 2]) + arrow_values(array[len(array) // 2 :])
@@ -197,8 +199,6 @@ def arrow_values(array: Any) -> list[Any]:
         return [Unreadable(f"this {array.type}", reason)]
     if array.type == pa.decimal128(*DECIMAL_DIGITS):
         return [value if value is None else _without_padding(value) for value in values]
-    if pa.types.is_interval(array.type):
-        return list(map(_duration, values))
     return values
 
 

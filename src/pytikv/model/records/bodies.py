@@ -109,7 +109,7 @@ class _MapBody(Body[R]):
         self._stored_names = {self._wire_names.get(name, name): name for name in records.fields}
         try:
             self._typed, self._field_decoders = self._decoders() if model is None else self._model_decoders(model)
-        except TypeError as error:
+        except (TypeError, NotImplementedError) as error:  # the latter for a choice beyond int64
             raise SchemaError(
                 f"table {records.table!r}: the codec {codec} cannot store {records.cls.__name__}: {error}"
             ) from error

@@ -130,10 +130,10 @@ def _as_set(items: list[Any]) -> Any:
 def hint_of(schema: Schema) -> Any:
     """Return the type hint of the converted values, for conditions and files. A record is a dict."""
     hint = _hint(schema)
-    with contextlib.suppress(TypeError):
+    with contextlib.suppress(TypeError, NotImplementedError):
         msgspec.json.Decoder(hint)
         return hint
-    return Any  # a union whose alternatives look alike in JSON
+    return Any  # a union whose alternatives look alike in JSON, or a choice beyond int64
 
 
 def _hint(schema: Schema) -> Any:
