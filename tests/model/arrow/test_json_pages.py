@@ -295,3 +295,37 @@ def test_only_the_codec_can_check_the_tag_of_a_whole_record():
     table = Table("row", msgspec.defstruct("Row", [("id", int)], tag=True), key="id")
     assert not is_decoded_alike(table, None, [b'{"type":"Other","id":1}'])
     assert is_decoded_alike(table, ["id"], [b'{"type":"Row","id":1}'])
+
+
+def test_the_reader_takes_a_null_only_if_it_surely_means_none():
+    for hint, default, bodies, is_taken in [
+        (int | None, REQUIRED, ['{"é":null,"id":1}', '{"id":2,"é":null}', '{"id":3,"é":1}'], True),
+        (int | None, None, ['{"id":1}'], True),
+        (int | None, 5, ['{"id":1}', '{"id":2,"é":null}'], False),
+        (int | None, 5, ['{"id":1,"other":{"é":null}}'], False),
+        (int, REQUIRED, ['{"id":1,"é":null}'], False),
+    ]:
+        table = Table("row", class_with("struct", [("é", hint, default)]), key="id")
+        assert is_decoded_alike(table, None, [body.encode() for body in bodies]) == is_taken, bodies
+
+
+def test_the_reader_serves_only_json_values_that_have_all_wanted_fields():
+    cls = class_with("struct", [("a", int, 0)])
+    for options, fields, is_served in [
+        ({"keys": "text"}, None, True),
+        ({"version": 300}, None, True),
+        ({"groups": {"g": ["a"]}}, ["id"], True),
+        ({"groups": {"g": ["a"]}}, None, False),
+        ({"codec": "msgpack"}, None, False),
+        ({"renamed": {"b": "a"}}, None, False),
+    ]:
+        table = Table(f"t{next(numbers)}", cls, key="id", **options)
+        assert is_decoded_alike(table, fields, [b'{"id":1,"a":2}']) == is_served, options
+
+
+def test_the_reader_drops_a_row_at_the_moment_when_it_expires():
+    table = Table("row", class_with("struct", [("at", datetime.datetime | None, None)]), key="id", expires="at")
+    now = datetime.datetime(2026, 3, 4, tzinfo=datetime.UTC)
+    rows = [table.cls(id=id, at=at) for id, at in enumerate([now, now.replace(microsecond=1), None])]
+    batch = BatchFormat(table.rows, ["id"], None).json_pages.batch(list(map(table.rows.codec.encode, rows)), now)
+    assert batch.to_pydict() == {"id": [1, 2]}

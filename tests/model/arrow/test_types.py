@@ -294,3 +294,32 @@ def test_zeros_and_sets_of_any_kind_fit():
     ]:
         cls, columns = columns_of(hint)
         assert columns.batch([cls(1, value)])["value"].to_pylist() == [expected]
+
+
+def test_extra_fields_have_a_column_unless_fields_are_named():
+    cls = pydantic.create_model("Row", __config__={"extra": "allow"}, id=int, path=pathlib.Path | None)
+    records, row = records_of(cls, "row"), cls(id=1, path="null", other=2)
+    whole = {"id": 1, "path": "null", "model_extra:json": '{"other":2}'}
+    assert Columns(records, ["id"], None, None).batch([row]).to_pylist() == [whole]
+    assert Columns(records, ["id"], ["path", "path"], None).batch([row]).to_pylist() == [{"path": "null"}]
+
+
+def test_pandas_is_told_only_of_integers_that_allow_none():
+    assert columns_of(str | None)[1].schema.metadata is None
+    (column,) = columns_of(int | None, {"value": "uint8"})[1].schema.pandas_metadata["columns"]
+    assert (column["name"], column["numpy_type"]) == ("value", "UInt8")
+
+
+def test_a_field_called_datetime_does_not_stand_for_its_class():
+    cls = msgspec.defstruct("Row", [("id", int), ("datetime", datetime.datetime), ("end", datetime.datetime)])
+    columns = Columns(records_of(cls, "row"), ["id"], None, {"datetime": "timestamp[ns]"})
+    with pytest.raises(RowError, match=r"types=\{'end': 'timestamp\[us\]'\}"):
+        columns.batch([cls(1, NOON, NOON)])
+    with pytest.raises(RowError, match=r"it has a time zone.*types=\{'datetime': 'string'\}"):
+        columns.batch([cls(1, NOON.replace(tzinfo=datetime.UTC), NOON)])
+
+
+def test_a_timestamp_of_a_message_keeps_every_microsecond():
+    cls = message_class()
+    batch = Columns(records_of(cls, "row"), ["id"], None, None).batch([cls(at={"seconds": 2, "nanos": 999_999_000})])
+    assert batch["at"][0].value == 2_999_999

@@ -1,5 +1,6 @@
 """What one cell or member becomes in a field of each type: a text, a typed cell, or a member of a JSON object."""
 
+import collections
 import dataclasses
 import datetime
 import enum
@@ -323,3 +324,80 @@ def test_infinite_numbers_are_written_as_texts():
     assert texts.to_json(texts.records.cls([math.inf, None, 0.5])) == b'{"value":["Infinity",null,0.5]}'
     texts = of_struct(list[str])
     assert texts.to_cells(texts.records.cls(["é"])) == ['["é"]']
+
+
+def test_usual_rows_are_converted_at_once_in_any_order_of_columns():
+    fields = [("a", int), ("b", list[int], dataclasses.field(default_factory=list)), ("c", float | None, 5.0)]
+    for kw_only in (False, True):
+        cls = dataclasses.make_dataclass("Row", fields, kw_only=kw_only)
+        texts = TextRows(records_of(cls, "row"))
+        found = texts.columns(["c", "other", "a", "b"]).many([["", "x", "1", "[2]"], ["1,5", "x", "3", ""]])
+        assert found == [cls(a=1, b=[2], c=None), cls(a=3, c=1.5)]
+        assert texts.columns(["a", "c"]).many([["1", "2"]] * 2) == [cls(a=1, c=2)] * 2
+        assert texts.columns(["a"]).many([["1"], ["x"]]) is None
+
+
+def test_a_column_is_read_with_the_constraints_and_the_form_of_its_cells():
+    for hint, form, text, expected in [
+        (Annotated[int, msgspec.Meta(ge=1)], Form(), "0", None),
+        (Decimal, Form(","), "1.250", Decimal(1250)),
+        (datetime.datetime, Form(), "20260325120000", NOON),
+        (datetime.datetime, Form(zone=datetime.UTC), str(NOON), NOON.replace(tzinfo=datetime.UTC)),
+        (datetime.date, Form(zone=datetime.UTC), "2026-03-25", NOON.date()),
+        (list[Part], Form(), '[{"in_grams":2}]', [Part(2)]),
+    ]:
+        found = of_struct(hint).columns(["value"], {"value": form}).many([[text]] * 2)
+        assert (found and found[0].value) == expected, hint
+
+
+def test_a_missing_column_is_named():
+    with pytest.raises(InvalidArgument, match="needs the column 'a', but the columns are x, y:json:"):
+        TextRows(records_of(msgspec.defstruct("Row", ["a", "b"]), "row")).columns(["x", "", "y:json"])
+    with pytest.raises(InvalidArgument, match="needs one of the columns value"):
+        of_struct(int, 5).columns(["x"])
+
+
+def test_an_error_lists_twenty_choices():
+    for hint in (enum.Enum("Many", {f"M{at}": at for at in range(1, 30)}), Literal[tuple(map(str, range(1, 30)))]):
+        with pytest.raises(RowError, match=r"one of 1, 2, .* 19, 20$"):
+            of_struct(hint).value("value", "x")
+
+
+def test_a_typed_null_is_none_or_the_default_or_an_error():
+    for field, expected in [((int | None, 5), None), ((int, 5), 5), ((int,), Refused("allows no null"))]:
+        reader = typed_reader(of_struct(*field), ["value"], {}, has_null_texts=False)
+        check(reader.one, [None], expected)
+    assert reader.many([[1], [None]]) is None
+    check(typed_reader(of_struct(Any), ["value"], {}, has_null_texts=False).one, ["NULL"], "NULL")
+
+
+def test_a_mapping_is_converted_strictly():
+    check(of_struct(int).from_mapping, {"value": "1"}, Refused("Expected `int`"))
+    check(of_struct(bytes).from_mapping, {"value": "YQ=="}, b"a")
+
+
+def test_a_model_gets_bytes_within_a_field_from_base64():
+    texts = of_model(list[bytes])
+    check(texts.from_json, '{"value":["YQ=="]}', [b"a"])
+    check(texts.columns(["value"]).one, ['["YQ=="]'], [b"a"])
+    assert texts.compared("value", '["YQ=="]') == [b"a"]
+
+
+def test_a_message_is_written_with_its_own_names_and_letters():
+    texts = TextRows(records_of(metapb.Store, "store"))
+    assert texts.to_json(metapb.Store(git_hash="é")).decode() == '{"git_hash": "é"}'
+    assert ObjectReader(texts, texts.note)('{"ID":1,"labels":null}') == metapb.Store(id=1)
+    assert texts.header == texts.fields
+
+
+def test_a_file_is_read_ahead_only_for_a_text_whose_form_is_open():
+    for hint, member, is_read_ahead in [
+        (float, '"1.5"', False),
+        (float, "1.250", False),
+        (float, '"1.250"', True),
+        (datetime.datetime, '"2026-03-25 12:00:00.250"', False),
+        (datetime.date, '"25/03/2026"', True),
+    ]:
+        asked = collections.defaultdict(dict)
+        ObjectReader(of_struct(hint), pytest.fail, asked.__getitem__)(f'{{"value":{member}}}')
+        assert bool(asked) == is_read_ahead, member

@@ -249,3 +249,20 @@ def test_the_first_part_after_those_of_an_export_is_a_surplus_one(db, tmp_path):
     (tmp_path / f"{parts:05}.csv").touch()
     with pytest.raises(InvalidArgument, match="part of an earlier export"):
         export(db, flights, tmp_path, format="csv")
+
+
+def test_an_export_of_an_earlier_version_is_resumed(db, tmp_path):
+    load(db, flights, made(2))
+    target, manifest = tmp_path / "out.csv", tmp_path / ".out.csv.export" / "manifest.json"
+    with pytest.raises(ZeroDivisionError):
+        export(db, flights, target, on_progress=lambda report: 1 / 0)
+    state = json.loads(manifest.read_text())
+    del state["store"], state["formulas"]
+    manifest.write_text(json.dumps(state))
+    report = export(db, flights, target, ts=state["ts"])
+    assert (report.rows, report.formulas, report.files) == (2, 0, [target])
+
+
+def test_parts_can_be_the_keys_of_a_dict(db):
+    parts = regions(db, sharded)
+    assert set(parts) == set(regions(db, sharded, ts=parts[0].ts))

@@ -359,3 +359,48 @@ def test_an_error_of_the_sequence_ends_the_load(db):
         report = load(db, Table("row", cls, key="id", ids=Sequence("row")), [cls(1)])
     assert isinstance(report.error, pytikv.DeadlineExceeded)
     assert (report.is_complete, report.rows, report.duplicates, report.done_bytes) == (False, 0, 0, 0)
+
+
+def test_a_load_counts_its_bytes_and_ends_at_its_first_bad_row(db, tmp_path):
+    table, path = Table("price", Price, key="id"), tmp_path / "rows.csv"
+    size = path.write_text("id,amount\n1,1\nx,2\n3,3\n")
+    report = load(db, table, path)
+    assert (report.rows, report.acknowledged, report.is_complete, report.notes) == (1, 1, False, [])
+    report = load(db, table, path, max_errors=1)
+    assert (report.rows, report.acknowledged, report.done_bytes, report.size_bytes) == (2, 3, size, size)
+
+
+def test_a_load_is_not_complete_while_it_runs_or_if_its_last_wave_is_refused(db):
+    table, seen = Table("price", Price, key="id", unique=["amount"]), []
+    load(db, table, [Price(1, 5)], on_progress=lambda report: seen.append(report.is_complete))
+    report = load(db, table, [Price(2, 5)])
+    assert (seen, report.is_complete, report.acknowledged) == ([False], False, 0)
+
+
+def test_the_last_good_row_of_a_key_is_kept(db):
+    table = Table("price", Price, key="id", unique=["amount"])
+    table.put(db, Price(1, 5))
+    report = load(db, table, [Price(2, 1), Price(2, 2), Price(2, 5), Price(2, 5), "bad", Price(3, 3)], max_errors=3)
+    assert ([line for line, _ in report.errors], report.rows, report.is_complete) == ([3, 4, 5], 2, True)
+    assert list(table.query(db)) == [Price(1, 5), Price(2, 2), Price(3, 3)]
+
+
+def test_new_ids_are_mentioned_only_if_a_part_of_the_rows_got_them(db):
+    cls = dataclasses.make_dataclass("Row", [("size", int), ("id", int | None, None)])
+    table, good, bad = Table("row", cls, key="id", ids=Sequence("row")), cls(1), cls("x")
+    for rows, is_mentioned in [([good], False), ([bad], False), ([good, bad], True)]:
+        assert any("new ids" in note for note in load(db, table, rows, max_errors=1).notes) == is_mentioned
+
+
+def test_a_resumed_load_skips_its_rows_and_reads_no_sample(db, tmp_path):
+    class Rows(list):
+        readings = 0
+
+        def __iter__(self):
+            self.readings += 1
+            return super().__iter__()
+
+    table, rows = Table("price", Price, key="id"), Rows([Price(1), Price(2), "bad", Price(3)])
+    load(db, table, rows, split=2, checkpoint=tmp_path / "state")
+    report = load(db, table, rows, split=2, checkpoint=tmp_path / "state", max_errors=1)
+    assert (report.skipped, report.rows, report.acknowledged, rows.readings) == (2, 1, 4, 3)

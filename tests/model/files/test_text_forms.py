@@ -233,3 +233,16 @@ def test_the_first_doubtful_value_is_the_example():
     column.look(["2,5"])
     with pytest.raises(ValueError, match=r"contains '1\.250' and '2,5'"):
         column.check_stream()
+
+
+def test_every_month_and_hour_is_read_in_every_notation():
+    for hour in range(24):
+        moment = datetime.datetime(2026, hour % 12 + 1, 13 + hour % 5, hour, 7, 9)
+        for form in ("%d %b %Y %H:%M:%S", "%B %d, %Y, %I:%M:%S %p", "%m-%d-%Y %H:%M:%S", "%Y.%m.%dT%H:%M:%S"):
+            assert read_datetime(moment.strftime(form)) == moment
+
+
+def test_digits_are_a_date_only_if_there_are_8_or_14():
+    for count in (7, 9, 13, 15):
+        with pytest.raises(ValueError, match="a number is not a date"):
+            read_datetime("202603251230000"[:count])
