@@ -15,7 +15,7 @@ import logging
 from collections.abc import Callable
 from typing import Final
 
-from pytikv.errors import ConfigError, StorageError, TikvError
+from pytikv.errors import ConfigError, StorageError
 from pytikv.proto import metapb_pb2 as metapb
 from pytikv.proto import pdpb_pb2 as pdpb
 from pytikv.rt.interface import Runtime
@@ -28,7 +28,7 @@ from pytikv.server.feed.service import feed_routes
 from pytikv.server.gc_worker import GcWorker
 from pytikv.server.http import HttpProtocol
 from pytikv.server.main import run_server, stops_within
-from pytikv.server.pd_client import PdClient
+from pytikv.server.pd_client import CALL_ERRORS, PdClient
 from pytikv.server.raftstore.admin import Admin
 from pytikv.server.raftstore.catching_up import CatchingUp
 from pytikv.server.raftstore.context import StoreContext, TimestampPool
@@ -53,7 +53,6 @@ from pytikv.server.store import Store
 from pytikv.server.store_config import StoreServerConfig
 from pytikv.server.store_families import store_stats
 from pytikv.server.store_host import StoreHost
-from pytikv.wire.errors import RpcError
 
 _FIRST_REGION_KEY: Final = b"store/first_region"
 _BACKGROUND_S: Final = 1.0
@@ -211,7 +210,7 @@ class StoreServer(StoreHost[StoreServerConfig]):
     ) -> None:
         collector, cleaner = GcWorker(self.rt, store, self.metrics), Cleaner(self.rt, store, self.metrics)
         while not await stops_within(self.rt, self._stopping, _BACKGROUND_S):
-            with contextlib.suppress(RpcError, TikvError, OSError, TimeoutError):
+            with contextlib.suppress(*CALL_ERRORS):
                 await context.clock.fresh(self.rt.now() + _BACKGROUND_S)
                 context.gc_safe_point = await pd.get_gc_safe_point()
             await raft.clean(collector.step)
