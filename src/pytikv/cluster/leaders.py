@@ -3,21 +3,16 @@
 from __future__ import annotations
 
 import asyncio
-import contextlib
 from collections.abc import Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any, Final
 
-from pytikv.client.regions.leader_probe import probe_leader
+from pytikv.client.regions.leader_probe import Channel, probe_leader
 from pytikv.cluster.certificates import certificate_files
 from pytikv.cluster.home import Description
-from pytikv.codec.address import split_address
-from pytikv.errors import TikvError
 from pytikv.rt.aio import AioRuntime
 from pytikv.rt.tls import TLS, load_client_tls
 from pytikv.types import Peer, Region
-from pytikv.wire.channel import ClientChannel
-from pytikv.wire.errors import RpcError
 
 _PROBE_S: Final = 2.0
 
@@ -37,30 +32,25 @@ def add_leaders(regions: Sequence[dict[str, Any]], description: Description, ids
 
 
 async def _ask(regions: Sequence[dict[str, Any]], addresses: Mapping[int, str], files: Mapping[str, str]) -> None:
+    # The import is here because PD usually knows all leaders.
+    from pytikv.client.connections.pool import ConnectionPool
+
     rt = AioRuntime()
     deadline, tls = rt.now() + _PROBE_S, load_client_tls(TLS(**files)) if files else None
-    channels: dict[int, ClientChannel] = {}
+    pool = ConnectionPool(rt, tls=tls)
 
-    async def connect(store_id: int) -> None:
-        channel = ClientChannel(rt, address=addresses[store_id])
-        with contextlib.suppress(TikvError, RpcError, OSError, TimeoutError):
-            await channel.connect(*split_address(addresses[store_id]), deadline, tls)
-            channels[store_id] = channel
-
-    async def channel_to(store_id: int) -> ClientChannel:
-        return channels[store_id]
+    async def channel_to(store_id: int) -> Channel:
+        return await pool.channel(addresses[store_id], deadline)
 
     async def complete(shown: dict[str, Any]) -> None:
-        peers = tuple(Peer(peer["id"], peer["store_id"]) for peer in shown["peers"] if peer["store_id"] in channels)
+        peers = tuple(Peer(peer["id"], peer["store_id"]) for peer in shown["peers"] if peer["store_id"] in addresses)
         region = Region(shown["id"], b"", b"", shown["epoch"]["conf_ver"], shown["epoch"]["version"], peers)
         leader = await probe_leader(rt, region, channel_to, deadline)
         if leader is not None:
             shown["leader"] = {"id": leader.id, "store_id": leader.store_id}
 
     try:
-        await rt.gather(*map(connect, addresses))
         await rt.gather(*map(complete, regions))
     finally:
-        for channel in channels.values():
-            await channel.close()
+        await pool.close()
         await rt.close()
