@@ -120,3 +120,18 @@ def test_targets_that_cannot_be_written(db, tmp_path, monkeypatch, name, options
     monkeypatch.chdir(tmp_path)
     with pytest.raises(InvalidArgument, match=text):
         export(db, flights, name, **options)
+
+
+def test_a_row_group_ends_when_it_is_full_and_a_damaged_part_is_not_joined(db, tmp_path, monkeypatch):
+    load(db, flights, made(2))
+    (part,) = export(db, flights, tmp_path / "part.parquet").files
+    files, joined = parquet.ParquetFiles(flights.rows, None), tmp_path / "joined.parquet"
+    size = pq.read_table(part).nbytes
+    for limit, expected in [(2 * size, [4, 4, 2]), (2 * size + 1, [6, 4])]:
+        monkeypatch.setattr(parquet, "_GROUP_BYTES", limit)
+        with joined.open("wb") as out:
+            files.join([part] * 5, out)
+        assert [group["num_rows"] for group in pq.read_metadata(joined).to_dict()["row_groups"]] == expected
+    part.write_bytes(part.read_bytes().replace(b"T0", b"X0"))
+    with joined.open("wb") as out, pytest.raises(OSError, match="checksum"):
+        files.join([part, part], out)

@@ -274,3 +274,11 @@ def test_the_exit_stops_unfinished_streams_also_within_a_batch(monkeypatch):
 
 def test_a_stream_shows_its_columns(db):
     assert repr(flights.arrow(db, fields=["number", "origin"])) == "<ArrowRows number: int64, origin: string>"
+
+
+def test_a_limit_counts_across_batches_and_leaves_none_empty(db):
+    for codec in ("json", "msgpack"):
+        table = Table(codec, dataclasses.make_dataclass("Row", [("id", int)]), key="id", codec=codec)
+        table.put_many(db, map(table.cls, range(40)))
+        for limit, sizes in [(0, []), (1, [1]), (32, [32]), (33, [32, 1]), (41, [32, 8])]:
+            assert list(map(len, table.arrow(db, limit=limit).batches())) == sizes

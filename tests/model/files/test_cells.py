@@ -22,6 +22,7 @@ from pytikv.model import RowError
 from pytikv.model.files.json_objects import ObjectReader
 from pytikv.model.files.members import renamer, unknown_members
 from pytikv.model.files.notations import Form
+from pytikv.model.files.read_back import ReadBack
 from pytikv.model.files.text_rows import TextRows
 from pytikv.model.files.typed_cells import typed_reader
 from pytikv.model.records.kinds import records_of
@@ -401,3 +402,24 @@ def test_a_file_is_read_ahead_only_for_a_text_whose_form_is_open():
         asked = collections.defaultdict(dict)
         ObjectReader(of_struct(hint), pytest.fail, asked.__getitem__)(f'{{"value":{member}}}')
         assert bool(asked) == is_read_ahead, member
+
+
+def test_an_export_reads_back_one_row_of_plain_values_and_all_of_others():
+    for hint, checked in [(int, 1), (Any, 3)]:
+        records = of_struct(hint).records
+        rows, read_back = list(map(records.cls, range(3))), ReadBack(records, ["value"], "csv")
+        assert read_back.sample(rows) == rows[:checked]
+    read_back.check(rows[:2], [0, 1, 5], records.cls)
+    with pytest.raises(RowError, match="key 2: 2 would be loaded as 5"):
+        read_back.check(rows, [0, 1, 5], records.cls)
+
+
+def test_a_column_of_the_fields_own_class_is_taken_as_it_is():
+    for hint, values in [(int | None, [1, None]), (str, ["", "NULL"]), (datetime.datetime, [NOON])]:
+        (column,) = typed_reader(of_struct(hint), ["value"], {}, has_null_texts=False).columns
+        assert column.cells.many(values) is values
+
+
+def test_members_are_renamed_within_maps_and_tuples():
+    for hint, form in [(dict[str, Part], '{"in_grams":{"%s":1}}'), (tuple[Part, ...] | None, '[{"%s":1}]')]:
+        assert renamer(hint)(form % "in_grams") == form % "inGrams"

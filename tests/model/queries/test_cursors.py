@@ -321,3 +321,19 @@ def test_bad_options(db: pytikv.TransactionClient, books: Table[Book]) -> None:
 
 def make_without_indexes(books: Table[Book]) -> Table[Book]:
     return Table("plain", Book, key="id", prefix=books.schema.prefix)
+
+
+def test_the_shortest_and_the_longest_cursor() -> None:
+    # Beside its position, a cursor has 16 bytes of signature and 8 of digest.
+    for size in (0, 1, 2, MAX_CURSOR_CHARS // 4 * 3 - 24):
+        cursor = seal_cursor(b"key", "query", bytes(size))
+        assert open_cursor(b"key", "query", cursor) == bytes(size)
+    assert len(cursor) == MAX_CURSOR_CHARS
+    with pytest.raises(CursorError, match="is not valid"):
+        open_cursor(b"key", "query", "...." + seal_cursor(b"key", "query", b""))
+
+
+def test_the_order_of_two_filters_does_not_change_a_cursor(db: pytikv.TransactionClient, books: Table[Book]) -> None:
+    filters = [~books.c.title.contains("?"), ~books.c.title.contains("!")]
+    cursor = books.page(db, *filters, scan=True, limit=1).cursor
+    assert books.page(db, *filters[::-1], scan=True, limit=1, cursor=cursor).rows[0].id == 1

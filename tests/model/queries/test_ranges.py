@@ -123,3 +123,12 @@ def test_the_rows_of_entries_are_fetched_in_pages_that_double(db, table):
         ({"id": [1, 2]}, [2]),
     ]:
         assert in_transaction(db, sizes, keywords) == expected, keywords
+
+
+def test_the_groups_of_single_keys_are_read_with_them(db, new_prefix, monkeypatch):
+    table = Table("row", Row, key="id", groups={"g": ["kind"]}, prefix=new_prefix())
+    table.put(db, Row(1, 2))
+    keys = sizes_of(monkeypatch, "get")
+    assert list(table.query(db, id=[1, 2, 3])) == [Row(1, 2)]
+    assert table.count(db, id=[1, 2, 3]) == 1
+    assert keys == [6, 3]

@@ -5,7 +5,9 @@ import datetime
 from decimal import Decimal
 from typing import Any
 
-from pytikv.model import Index, Not, Prefix, Table
+import pytest
+
+from pytikv.model import Index, Not, Prefix, RowError, Table
 from pytikv.model.queries.searches import searches_of
 from pytikv.model.queries.shortcuts import Needs, may_drop_rows, needed_groups, needs_of
 
@@ -115,3 +117,33 @@ def test_only_the_groups_of_the_needed_fields_are_read():
     table = Table("row", Row, key="id", groups={"one": ["name"], "two": ["tags"]})
     for fields, groups in [(None, ["one", "two"]), (("id",), []), (("id", "tags"), ["two"])]:
         assert needed_groups(table.rows, Needs(fields)) == groups
+
+
+def test_only_calls_that_return_rows_keep_an_order():
+    for method, keeps in {"query": True, "page": True, "count": False, "delete_where": False}.items():
+        assert bool(rows.queries.parser.parse(method, (), {"id": 1, "order_by": "age"}).order) == keeps
+    assert rows.queries.parser.parse("query", (), {"order_by": None}).order == ()
+
+
+def test_a_keyword_that_can_have_only_one_meaning_gives_no_warning():
+    cls = dataclasses.make_dataclass("Row", [("id", int), ("limit", int), ("order_by", str), ("scan", str)])
+    parse = Table("row", cls, key="id").queries.parser.parse
+    for keywords, conditions in [
+        ({"limit": None, "scan": 1}, []),
+        ({"limit": 1, "where": {"limit": 2}}, ["c.limit == 2"]),
+        ({"order_by": "nobody"}, ["c.order_by == 'nobody'"]),
+    ]:
+        assert list(map(repr, parse("query", (), keywords).conditions)) == conditions
+
+
+def test_a_condition_belongs_to_the_name_and_the_class_of_its_table():
+    for other in (Table("other", Row, key="id"), Table("row", type("Row", (Row,), {}), key="id")):
+        with pytest.raises(RowError, match="use its own `c`"):
+            other.explain(c.id == 1)
+
+
+def test_a_time_needs_a_zone_only_if_every_row_has_it_in_a_key():
+    naive = datetime.datetime(2026, 1, 1)
+    Table("row", Row, key="id", index=[Index("until", where=bool)]).c.until.in_([naive])
+    with pytest.raises(RowError, match="has no time zone"):
+        Table("row", Row, key="id", index=["until"]).c.until.in_([naive])

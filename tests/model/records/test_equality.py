@@ -176,3 +176,23 @@ def test_a_private_field_of_a_dataclass_counts():
     assert is_kept(given, cls(1))
     given._seen = 2
     assert comparer_of(cls).change(given, cls(1)) == ("_seen", 2, 0)
+
+
+def test_the_quick_comparison_sees_a_models_conversion_between_equal_values():
+    model, struct = pydantic.create_model("Row", x=int), msgspec.defstruct("Row", [("x", int)])
+    assert not comparer_of(model).is_equal(model.model_construct(x=True), model(x=1))
+    assert comparer_of(model).is_equal(model(x=1), model(x=1))
+    assert comparer_of(struct).is_equal(struct(True), struct(1))
+
+
+def test_a_hook_excuses_only_fields_that_eq_ignores():
+    cls = dataclasses.make_dataclass("Row", ["x"], namespace={"__post_init__": lambda self: setattr(self, "x", 0)})
+    given = cls(0)
+    given.x = 1
+    assert not is_kept(given, cls(0))
+
+
+def test_a_field_that_was_never_set_has_not_changed_but_a_lost_one_has():
+    cls = dataclasses.make_dataclass("Row", [("x", int)])
+    assert is_kept(object.__new__(cls), cls(1))
+    assert not is_kept(cls("1"), object.__new__(cls))

@@ -79,3 +79,16 @@ def test_if_the_class_may_sort_a_list_only_elements_that_agree_keep_their_member
         stored, before = [[{"a": held, "new": 1}]], [[{"a": read}]]
         assert merged(stored, before, [*before, 0], runs_code=True) == [*(stored if is_kept else before), 0]
     assert merged([2, 1], [1, 2], [1]) == [1]
+
+
+def test_an_unchanged_record_is_found_by_its_first_field_if_the_class_has_moved_it():
+    stored, read = [{"id": 2, "new": 1}, {"id": 1}], [{"id": 1, "size": 1}, {"id": 2, "size": 2}]
+    assert merged(stored, read, read, runs_code=True) == [stored[0] | read[1], read[0]]
+
+
+def test_a_changed_element_without_a_first_field_is_a_new_one():
+    assert merged([{"size": 1, "new": 1}], [{"size": 1}], [{"size": 2}]) == [{"size": 2}]
+
+
+def test_an_element_keeps_its_members_if_the_class_drops_later_ones():
+    assert merged([{"id": 1, "new": 1}, {"id": 2}], [{"id": 1}], [0, {"id": 1}]) == [0, {"id": 1, "new": 1}]

@@ -56,3 +56,24 @@ def test_an_index_may_change_if_it_can_see_a_changed_field():
     table = Table("row", Row, key="id", index=index, version=1, upgrade={0: Upgrade(dict, changes="note")})
     changing = [name for name, one in table.schema.indexes.items() if table.upgrades.may_change(one)]
     assert changing == ["note", "covers", "partial"]
+
+
+def test_of_several_changed_names_the_present_one_counts():
+    upgrade = {0: lambda row: row | {"label": "a", "title": "b", "name": "c"}}
+    assert read(Row(1), upgrade=upgrade, renamed={"label": "name", "title": "name"}).name == "c"
+
+
+def test_leaving_out_an_old_name_is_no_change():
+    upgrade = {0: Upgrade(lambda row: {"id": 1, "name": row["name"], "note": "n"}, changes=["note"])}
+    assert read(Row(1, "a"), upgrade=upgrade, renamed={"title": "name"}) == Row(1, "a", "n")
+
+
+def test_rows_up_to_a_lost_function_are_refused():
+    table = Table("row", Row, key="id", version=5, upgrade={1: dict})
+    codec, upgrades = table.rows.codec, table.upgrades
+    values = [codec.closed(b'{"id":1}', version) for version in range(4)]
+    assert list(map(upgrades.refusing(2).is_due, values)) == [True, True, True, False]
+    assert list(map(upgrades.is_due, [*values, b""])) == [True, True, False, False, False]
+    assert upgrades.refusing(0).applied([values[1]]) == values[2]
+    with pytest.raises(RowError, match=r"version 0, which needs upgrade\[0\]"):
+        upgrades.refusing(0).applied([values[0]])

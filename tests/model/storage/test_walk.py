@@ -8,7 +8,7 @@ import pytest
 from pytikv.client.txn.step_size import STEP_BYTES, StepTooLarge
 from pytikv.errors import CommitUndetermined, InvalidArgument, TransactionTooLarge, WriteConflict, WrongType
 from pytikv.model.dispatch import in_client
-from pytikv.model.storage.jobs import Pace, behind, up_to
+from pytikv.model.storage.jobs import Jobs, Pace, Stepped, behind, up_to
 from pytikv.model.storage.walk import Progress, Steps, Walk, batches, until_determined
 
 SPANS = [(b"a", b"d"), (b"e", b"h")]
@@ -175,3 +175,20 @@ def test_the_limits_of_a_batch_are_inclusive():
         Steps(None, fitting)
         with pytest.raises(InvalidArgument, match="batch"):
             Steps(None, beyond)
+
+
+def test_a_single_job_takes_the_spans_whole_and_several_divide_them(letters):
+    async def given_spans(core, pace):
+        async def step(spans):
+            seen.append(spans)
+            return Stepped(0, None)
+
+        async def after_step(): ...
+
+        seen, jobs = [], Jobs(core, SPANS, None, pace, step)
+        assert jobs.position == b""
+        await jobs.run(after_step)
+        return sorted(seen)
+
+    assert in_client(letters, given_spans, Pace(5)) == [SPANS]
+    assert in_client(letters, given_spans, Pace(5, jobs=2)) == [up_to(SPANS, b"f"), behind(SPANS, b"f")]
