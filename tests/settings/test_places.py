@@ -294,3 +294,23 @@ def test_anything_is_a_configuration_or_a_config_error(options: dict[str, Any]) 
                 # Parsing the parsed values again changes nothing.
                 assert config == config.replace()
                 assert len(explained(config, {})) == len(OPTIONS)
+
+
+@pytest.mark.parametrize(
+    ("query", "options"),
+    [
+        ({"bulkhead": "64", "bulkhead.max-queue": "5"}, {"bulkhead": {"max_in_flight": 64, "max_queue": 5}}),
+        ({"bulkhead": "64", "bulkhead.max_in_flight": "5"}, {"bulkhead": 5}),
+        ({"bulkhead": "1", "bulkhead.max_queue": "5"}, {"bulkhead": {"max_queue": 5}}),
+        ({"retry_budget": "0.3", "retry_budget.burst": "5"}, {"retry_budget": {"ratio": 0.3, "burst": 5}}),
+        ({"sla": "core=50ms", "sla.batch": "2"}, {"sla": {"core": 0.05, "batch": 2.0}}),
+    ],
+)
+def test_a_field_completes_a_whole_value_in_text(query: dict[str, str], options: dict[str, Any]) -> None:
+    assert gather_config({}, query, {}).config == ClientConfig(**options)
+
+
+def test_labels_may_be_a_list_of_pairs() -> None:
+    assert gather_config({"match_labels": [("zone", "z1")]}, {}, {}).config.match_labels == (("zone", "z1"),)
+    with pytest.raises(ConfigError, match="'match_labels' must be labels"):
+        gather_config({"match_labels": ["zone"]}, {}, {})

@@ -39,6 +39,7 @@ _REQUEST_SOURCE: Final = b"\xc2\x01"  # field 24
 _RESOURCE_CONTROL: Final = b"\xe2\x01"  # field 28; its first field is the group's name
 _TRACE_ID: Final = b"\xa2\x02"  # field 36
 _TOKEN: Final = re.compile(r"[!-~]+")
+_HEX: Final = re.compile(r"[0-9a-f]+")
 _SAMPLED: Final = 1
 
 
@@ -211,16 +212,11 @@ def _quoter() -> Callable[..., str]:
     return quote
 
 
-def _hex(digits: int) -> Callable[[str, Any], str]:
-    pattern = re.compile(rf"[0-9a-f]{{{digits}}}")
-
-    def check(name: str, value: Any) -> str:
-        text = _string(name, value).replace("-", "").lower()
-        if pattern.fullmatch(text) is None or not text.strip("0"):
-            raise InvalidArgument(f"{name} must have {digits} hex digits, not all 0, not {value[:40]!r}")
-        return text
-
-    return check
+def _hex(digits: int, name: str, value: Any) -> str:
+    text = _string(name, value).replace("-", "").lower()
+    if len(text) != digits or _HEX.fullmatch(text) is None or not text.strip("0"):
+        raise InvalidArgument(f"{name} must have {digits} hex digits, not all 0, not {value[:40]!r}")
+    return text
 
 
 def _priority(name: str, value: Any) -> str:
@@ -273,8 +269,8 @@ def _fit_baggage(members: Mapping[str, str]) -> tuple[tuple[str, str], ...]:
 
 
 _CHECKS: Final[dict[str, Callable[[str, Any], Any]]] = {
-    "trace_id": _hex(32),
-    "span_id": _hex(16),
+    "trace_id": functools.partial(_hex, 32),
+    "span_id": functools.partial(_hex, 16),
     "tenant_id": _text,
     "request_source": _text,
     "resource_group": _text,

@@ -23,8 +23,7 @@ class Sla(MutableMapping[str, float]):
 
     def __init__(self, classes: Mapping[str, float] | None = None) -> None:
         self._seconds: dict[str, float] = {}
-        for name, seconds in (classes or {}).items():
-            self[name] = seconds
+        self.update(classes or {})
 
     def __getitem__(self, name: str) -> float:
         return self._seconds[name]
@@ -48,9 +47,6 @@ class Sla(MutableMapping[str, float]):
 
     def __delitem__(self, name: str) -> None:
         del self._seconds[name]
-
-    def __contains__(self, name: object) -> bool:
-        return name in self._seconds
 
     def __iter__(self) -> Iterator[str]:
         return iter(list(self._seconds))

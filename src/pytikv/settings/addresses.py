@@ -6,7 +6,6 @@ the port. An address is mapped once; the result is not looked up again.
 
 from __future__ import annotations
 
-from collections.abc import Mapping
 from typing import Any, Final
 
 from pytikv.codec.address import join_address
@@ -21,14 +20,8 @@ _ALLOWED: Final = "addresses such as 'tikv0:20160=127.0.0.1:20161,pd0=127.0.0.1'
 
 
 def _read(name: str, value: Any) -> Addresses:
-    if isinstance(value, str):
-        value = kinds.pairs(name, value, _ALLOWED)
-    elif isinstance(value, Mapping):
-        value = list(value.items())
-    if not isinstance(value, (tuple, list)) or not all(map(kinds.is_pair_of_text, value)):
-        raise kinds.fail(name, _ALLOWED, value)
     found: dict[str, str] = {}
-    for advertised, reachable in value:
+    for advertised, reachable in kinds.pairs(name, value, _ALLOWED):
         key = advertised if advertised == _ANY_HOST else _normal(name, advertised)
         if key in found:
             raise ConfigError(f"option {name!r} maps {key!r} twice")

@@ -33,15 +33,21 @@ ReplicaRead = Literal["leader", "follower", "mixed", "prefer_leader", "closest",
 Priority = Literal["low", "normal", "high"]
 
 _TLS_PATHS: Final = ("ca", "cert", "key")
-_SLA: Final = kinds.seconds_by_name()
+_SLA: Final = "names with seconds between 0.001 and 86400, such as {'core': 0.05} or 'core=0.05'"
 
 
 def _read_sla(name: str, value: Any) -> Sla:
-    return value if isinstance(value, Sla) else Sla(_SLA(name, {} if value == () else value))
+    if isinstance(value, Sla):
+        return value
+    if isinstance(value, str) or value == ():
+        value = dict(kinds.pairs(name, value, _SLA))
+    if not isinstance(value, Mapping) or not all(isinstance(key, str) and key for key in value):
+        raise kinds.fail(name, _SLA, value)
+    return Sla({key: kinds.seconds()(f"{name}.{key}", given) for key, given in value.items()})
 
 
 _TLS: Final = kinds.record(TLS, checks=dict.fromkeys(_TLS_PATHS, kinds.text))
-_SLA_KIND: Final = kinds.Kind(_SLA.allowed, _read_sla, is_table=True)
+_SLA_KIND: Final = kinds.Kind(_SLA, _read_sla, is_table=True)
 
 
 def _read_interceptors(name: str, value: Any) -> tuple[Interceptor, ...]:

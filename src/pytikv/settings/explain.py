@@ -11,6 +11,7 @@ import ast
 import dataclasses
 import inspect
 import itertools
+import re
 import textwrap
 from collections.abc import Mapping
 from typing import Any, Final
@@ -64,21 +65,17 @@ def meanings(cls: type) -> dict[str, str]:
     body = definition.body if isinstance(definition, ast.ClassDef) else []
     found = {}
     for node, after in itertools.pairwise(body):
-        if isinstance(node, ast.AnnAssign) and isinstance(node.target, ast.Name) and isinstance(after, ast.Expr):
-            text = after.value.value if isinstance(after.value, ast.Constant) else None
-            if isinstance(text, str):
-                found[node.target.id] = " ".join(text.split())
+        match node, after:
+            case ast.AnnAssign(target=ast.Name(id=name)), ast.Expr(value=ast.Constant(value=str(text))):
+                found[name] = " ".join(text.split())
     return found
 
 
 def _first_sentence(text: str) -> str:
-    for place, sign in enumerate(text):
-        if (
-            sign == "."
-            and text[place + 1 : place + 2] in ("", " ")
-            and text.count("(", 0, place) == text.count(")", 0, place)
-        ):
-            return text[: place + 1]
+    for period in re.finditer(r"\. ", text):
+        sentence = text[: period.start() + 1]
+        if sentence.count("(") == sentence.count(")"):
+            return sentence
     return text
 
 

@@ -21,7 +21,7 @@ from pytikv.settings.units import parse_duration
 Labels = tuple[tuple[str, str], ...]
 
 _TRUE: Final = frozenset({"1", "true", "yes", "on"})
-_FALSE: Final = frozenset({"0", "false", "no", "off"})
+_SWITCHES: Final = _TRUE | {"0", "false", "no", "off"}
 _SECRET: Final = re.compile(
     r"pass(word|wd|phrase)?\b|secret|token|credential|api_?key|private_?key|auth", re.IGNORECASE
 )
@@ -127,15 +127,15 @@ def integer(low: int, high: int) -> Kind:
     return _ranged(f"an integer between {low} and {high}", int, (int,), low, high)
 
 
+def is_switch(value: Any) -> bool:
+    """Return whether a value is a bool, or a text such as ``on`` or ``false``."""
+    return isinstance(value, bool) or (isinstance(value, str) and value.lower() in _SWITCHES)
+
+
 def _read_boolean(name: str, value: Any) -> bool:
-    if isinstance(value, str):
-        if value.lower() in _TRUE:
-            return True
-        if value.lower() in _FALSE:
-            return False
-    if not isinstance(value, bool):
+    if not is_switch(value):
         raise fail(name, "true or false", value)
-    return value
+    return str(value).lower() in _TRUE
 
 
 boolean: Final = Kind("true or false", _read_boolean)
@@ -187,46 +187,24 @@ def _read_utf8(name: str, value: Any) -> bytes:
 utf8: Final = Kind("bytes; in text, encoded as UTF-8", _read_utf8)
 
 
-def pairs(name: str, value: str, wanted: str) -> list[tuple[str, str]]:
-    """Split ``a=1,b=2`` into pairs. Raises the ConfigError of `fail`."""
-    parts = [part.partition("=") for part in value.split(",") if part]
-    if any(not separator for _, separator, _ in parts):
-        raise fail(name, wanted, value)
-    return [(key.strip(), text.strip()) for key, _, text in parts]
-
-
-def _read_labels(name: str, value: Any) -> Labels:
-    wanted = labels.allowed
+def pairs(name: str, value: Any, wanted: str) -> Labels:
+    """Return the pairs of texts in ``a=1,b=2``, a mapping, a list or a tuple. Raises the ConfigError of `fail`."""
+    found = value
     if isinstance(value, str):
-        return tuple(pairs(name, value, wanted))
-    if isinstance(value, Mapping):
-        value = tuple(value.items())
-    if not isinstance(value, tuple) or not all(is_pair_of_text(pair) for pair in value):
+        found = [tuple(map(str.strip, part.split("=", 1))) for part in value.split(",") if part]
+    elif isinstance(value, Mapping):
+        found = list(value.items())
+    if not isinstance(found, (tuple, list)) or not all(map(_is_pair_of_text, found)):
         raise fail(name, wanted, value)
-    return value
+    return tuple(found)
 
 
-labels: Final = Kind("labels such as 'zone=z1,host=h2' or {'zone': 'z1'}", _read_labels)
-
-
-def is_pair_of_text(pair: Any) -> bool:
-    """Return whether a value is a tuple of two strings."""
+def _is_pair_of_text(pair: Any) -> bool:
     return isinstance(pair, tuple) and len(pair) == 2 and all(isinstance(part, str) for part in pair)
 
 
-def seconds_by_name(low: float = 0.001, high: float = 86_400.0) -> Kind:
-    """A dict of seconds by name; in text ``core=0.05,background=200ms``, in TOML a table."""
-    one = seconds(low, high)
-    wanted = f"names with seconds between {low:g} and {high:g}, such as {{'core': 0.05}} or 'core=0.05'"
-
-    def read(name: str, value: Any) -> dict[str, float]:
-        if isinstance(value, str):
-            value = dict(pairs(name, value, wanted))
-        if not isinstance(value, Mapping) or not all(isinstance(key, str) and key for key in value):
-            raise fail(name, wanted, value)
-        return {key: one(f"{name}.{key}", given) for key, given in value.items()}
-
-    return Kind(wanted, read, is_table=True)
+_LABELS: Final = "labels such as 'zone=z1,host=h2' or {'zone': 'z1'}"
+labels: Final = Kind(_LABELS, lambda name, value: pairs(name, value, _LABELS))
 
 
 def function(what: str) -> Kind:

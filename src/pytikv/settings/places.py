@@ -14,18 +14,16 @@ from __future__ import annotations
 import dataclasses
 import os
 import re
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Iterable, Mapping
 from types import MappingProxyType
 from typing import Any, Final, NamedTuple
 
 from pytikv.errors import ConfigError
-from pytikv.settings.kinds import fail, option_name, relatives
+from pytikv.settings.kinds import Kind, fail, is_switch, option_name, relatives
 
 _ENVIRONMENT_PREFIX: Final = "PYTIKV_"
 _NOT_OPTIONS: Final = frozenset({"url", "config"})  # the target of the command line, and the name of the file
 _FIELD_SEPARATOR: Final = "__"
-
-Check = Callable[[str, Any], Any]
 
 
 class Given(NamedTuple):
@@ -46,7 +44,7 @@ Place = dict[str, "Given | dict[str, Given]"]
 class Schema(NamedTuple):
     """The options: `checks` by name, and short names for fields (`aliases`, such as `ca` for `tls.ca`)."""
 
-    checks: Mapping[str, Check]
+    checks: Mapping[str, Kind]
     aliases: Mapping[str, tuple[str, str]]
 
     @property
@@ -56,7 +54,7 @@ class Schema(NamedTuple):
 
     def is_table(self, name: str) -> bool:
         """Return whether the option has fields."""
-        return bool(getattr(self.checks.get(name), "is_table", False))
+        return name in self.checks and self.checks[name].is_table
 
 
 class _Reader:
@@ -94,10 +92,10 @@ class _Reader:
         value = self._schema.checks[name](name, whole.value)
         if value is None or value is False:
             raise ConfigError(f"option {name!r} is off in {self._where}, but its fields are set there too: remove one")
-        if isinstance(whole.value, (str, bool)):
+        if is_switch(whole.value):
             return {}
-        fields = [field.name for field in dataclasses.fields(value)]
-        return {field: whole._replace(value=getattr(value, field)) for field in fields}
+        fields = value if isinstance(value, Mapping) else dataclasses.asdict(value)
+        return {field: whole._replace(value=part) for field, part in fields.items()}
 
 
 def from_arguments(schema: Schema, options: Mapping[str, Any]) -> Place:
@@ -216,7 +214,7 @@ def checked(schema: Schema, place: Place) -> dict[str, Any]:
     return {name: _checked(schema.checks[name], name, given) for name, given in place.items()}
 
 
-def _checked(check: Check, name: str, given: Given | dict[str, Given]) -> Any:
+def _checked(check: Kind, name: str, given: Given | dict[str, Given]) -> Any:
     value = given.value if isinstance(given, Given) else {field: part.value for field, part in given.items()}
     try:
         return check(name, value)

@@ -245,6 +245,4 @@ def _is_number(value: Any) -> bool:
             float(value)
         except ValueError:
             return False
-        # "0" and "1" are switches.
-        return value not in ("0", "1")
-    return isinstance(value, (int, float)) and not isinstance(value, bool)
+    return isinstance(value, (str, int, float)) and not options.is_switch(value)

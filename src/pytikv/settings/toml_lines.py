@@ -26,8 +26,9 @@ def key_lines(text: str) -> dict[Path, int]:
     table: Path = ()
     for line, statement, values in _statements(text):
         if statement.startswith("["):
-            table = _deepest(values)
-            places = [table[:depth] for depth in range(1, len(table) + 1)]
+            # A header is parsed as nested tables with one key each.
+            places = list(_paths(values))
+            table = places[-1]
         else:
             places = [table + path for path in _paths(values)]
         for path in places:
@@ -46,18 +47,6 @@ def _statements(text: str) -> Iterator[tuple[int, str, dict[str, Any]]]:
         if values:
             yield begin, gathered.lstrip(), values
         begin, gathered = number + 1, ""
-
-
-def _deepest(values: Any) -> Path:
-    path: list[str] = []
-    while values:
-        if isinstance(values, list):
-            values = values[0]
-            continue
-        key = next(iter(values))
-        path.append(key)
-        values = values[key]
-    return tuple(path)
 
 
 def _paths(values: Mapping[str, Any]) -> Iterator[Path]:
