@@ -142,4 +142,4 @@ def test_groups_beyond_the_limit_are_not_cached(
                 put_all(kv, 2)
         control = kv._core._backend._cluster.resource_control
         assert set(control._groups) == {"third", "fourth"}
-        assert {name for name, _ in control._at_stores} == {"third", "fourth"}
+        assert {name for name, group in control._groups.items() if group.penalties} == {"third", "fourth"}

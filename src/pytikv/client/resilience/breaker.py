@@ -82,11 +82,10 @@ class Breaker:
             if not self.is_due(now):
                 return REFUSED
             self._set_state("half_open")
-            self._probes.clear()
             self._probes_good = 0
         for ticket in [one for one, began in self._probes.items() if not 0 <= now - began < _PROBE_LOST_S]:
             del self._probes[ticket]
-        if len(self._probes) + self._probes_good >= self._policy.probes:
+        if self.is_refusing(now):
             return REFUSED
         ticket, self._next_probe = self._next_probe, self._next_probe + 1
         self._probes[ticket] = now
@@ -117,8 +116,7 @@ class Breaker:
         if took_s >= self._policy.slow_s:
             self._on_bad(ticket, now, failed=0, late=1)
         elif ticket == self.epoch and self.state == "closed":
-            if not self.since <= now < self.until:
-                self._roll(now)
+            self._roll(now)
             self.bucket[0] += 1
         elif self._probes.pop(ticket, None) is not None and self.state == "half_open":
             self._probes_good += 1
@@ -146,8 +144,7 @@ class Breaker:
 
     def _on_bad(self, ticket: int, now: float, failed: int, late: int = 0) -> None:
         if ticket == self.epoch and self.state == "closed":
-            if not self.since <= now < self.until:
-                self._roll(now)
+            self._roll(now)
             bucket = self.bucket
             bucket[0] += max(failed, 1)
             bucket[1] += failed

@@ -42,12 +42,12 @@ from __future__ import annotations
 import logging
 from collections.abc import Callable, Coroutine
 from functools import partial
-from typing import Any, Final, TypeVar
+from typing import Any, Final, TypeVar, TypeVarTuple
 
 from google.protobuf.message import DecodeError
 
 from pytikv.client.resilience.admission import Leftover, LockRequest, StillQueued, admitted_at
-from pytikv.client.resilience.breaker import REFUSED, Breaker, BreakerState
+from pytikv.client.resilience.breaker import REFUSED, Breaker
 from pytikv.client.resilience.bulkhead import Bulkhead, QueueFull, QueueTimeout
 from pytikv.client.resilience.limiter import Limiter
 from pytikv.client.resilience.retry_budget import RetryBudget
@@ -61,6 +61,7 @@ from pytikv.settings.policies import BreakerPolicy, BulkheadPolicy, LimitPolicy,
 from pytikv.wire.errors import MessageTooLarge, RpcError, Status
 
 T = TypeVar("T")
+Args = TypeVarTuple("Args")
 logger: Final = logging.getLogger("pytikv")
 
 _TROUBLE: Final = frozenset(
@@ -142,9 +143,7 @@ class Guard:
     def _admit_probe(self, breaker: Breaker, holder: object, now: float) -> int:
         """Admit a request while the breaker is not closed. A probe does not wait for a slot."""
         with self._lock:
-            before = breaker.state
             ticket = breaker.admit(now)
-            self._log(breaker, before)
             if ticket == REFUSED:
                 self._rejected["open"] += 1
                 raise self._refuse_open(breaker, now)
@@ -161,8 +160,7 @@ class Guard:
         admitted call. Instead they get StillQueued after half of their attempt's time, and begin another attempt.
         """
         bulkhead, now = self._slots_for(holder), self._rt.now()
-        if bulkhead is None:
-            return self.admit(holder, now)
+        assert bulkhead is not None
         addresses = admitted_at()
         if addresses is None:
             addresses = set()
@@ -236,9 +234,9 @@ class Guard:
             if is_usual and breaker.since <= now < breaker.until:
                 breaker.bucket[0] += 1
             elif is_further_part and took_s >= self._slow_s:
-                self._tell(breaker, now, lambda: breaker.on_unknown(ticket))
+                self.broke(ticket)
             else:
-                self._tell(breaker, now, lambda: breaker.on_success(ticket, now, took_s))
+                self._tell(now, Breaker.on_success, ticket, now, took_s)
         limiter = self._limiter
         if limiter is not None and bulkhead is not None:
             in_flight = min(bulkhead.limit, bulkhead.in_flight) + 1
@@ -252,23 +250,23 @@ class Guard:
             return
         if self._budget is not None:
             self._budget.saved += self._budget.ratio
-        self.done_refused(ticket, now, 0.0)
+        self._tell(now, Breaker.on_success, ticket, now, 0.0)
 
     def failed(self, ticket: int, now: float, took_s: float, given_s: float, error: BaseException) -> None:
         """Note a failure: `error` after `took_s` of the available `given_s`."""
-        breaker = self._breaker
         if isinstance(error, Exception):
             is_overload = self._is_overload(error, took_s, given_s)
             if is_overload is not None:
                 self._on_trouble(ticket, now, is_overload=is_overload, calls=self._count_callers(now, took_s))
                 return
-            if self._limiter is not None and _is_timeout(error) and given_s >= self._floor_s:
-                self._note_overload(self._limiter, now)
+            if _is_timeout(error) and given_s >= self._floor_s:
+                self._note_overload(now)
             if isinstance(error, RpcError) and error.status not in (Status.DEADLINE_EXCEEDED, Status.CANCELLED):
-                self.done_refused(ticket, now, took_s)
+                # The server has chosen this status itself, so it works.
+                self._tell(now, Breaker.on_success, ticket, now, took_s)
                 return
-        elif breaker is not None and took_s >= self._slow_s:
-            self._tell(breaker, now, lambda: breaker.on_slow(ticket, now))
+        elif took_s >= self._slow_s:
+            self._tell(now, Breaker.on_slow, ticket, now)
             return
         self.broke(ticket)
 
@@ -290,14 +288,7 @@ class Guard:
 
     def restart(self) -> None:
         """Close the breaker, because requests now take another way to the address."""
-        if self._breaker is not None:
-            self._tell(self._breaker, self._rt.now(), self._breaker.restart)
-
-    def done_refused(self, ticket: int, now: float, took_s: float) -> None:
-        """Note a status that the server chose itself, such as UNIMPLEMENTED, which shows that the server works."""
-        breaker = self._breaker
-        if breaker is not None:
-            self._tell(breaker, now, lambda: breaker.on_success(ticket, now, took_s))
+        self._tell(self._rt.now(), Breaker.restart)
 
     def _is_overload(self, error: Exception, took_s: float, given_s: float) -> bool | None:
         """Return None if the failure is not the address's fault, True for overload, else False."""
@@ -329,36 +320,37 @@ class Guard:
             self._floor_s = min(self._floor_s, took_s)
 
     def _on_trouble(self, ticket: int, now: float, *, is_overload: bool = True, calls: int = 1) -> None:
-        breaker, limiter = self._breaker, self._limiter
-        if breaker is not None:
-            self._tell(breaker, now, lambda: breaker.on_failure(ticket, now, calls))
-        if limiter is not None and is_overload:
-            self._note_overload(limiter, now)
+        self._tell(now, Breaker.on_failure, ticket, now, calls)
+        if is_overload:
+            self._note_overload(now)
 
-    def _note_overload(self, limiter: Limiter, now: float) -> None:
-        if limiter.on_overload(now) and self._bulkhead is not None:
-            self._resize(self._bulkhead, limiter)
+    def _note_overload(self, now: float) -> None:
+        if self._limiter is not None and self._limiter.on_overload(now) and self._bulkhead is not None:
+            self._resize(self._bulkhead, self._limiter)
 
-    def _tell(self, breaker: Breaker, now: float, tell: Callable[[], None]) -> None:
-        """Report to the breaker, and handle a change of its state."""
+    def _tell(self, now: float, method: Callable[[Breaker, *Args], None], *args: *Args) -> None:
+        """Call a method of the breaker if there is one, and handle a change of its state."""
+        if (breaker := self._breaker) is None:
+            return
         with self._lock:
             before = breaker.state
-            tell()
-            self._log(breaker, before)
-        if breaker.state == "open" and before != "open" and self._bulkhead is not None:
-            if self._limiter is not None:
-                self._limiter.restart()
-                self._resize(self._bulkhead, self._limiter)
-            self._rejected["open"] += self._bulkhead.queued
-            self._bulkhead.refuse_waiters(self._refuse_open(breaker, now))
-
-    def _log(self, breaker: Breaker, before: BreakerState) -> None:
-        if breaker.state == before:
-            return
-        if breaker.state == "open":
-            logger.warning("the circuit breaker of %s opened: %s", self.address, breaker.reason)
-        elif breaker.state == "closed":
+            method(breaker, *args)
+            after = breaker.state
+        if after == "closed" and before != "closed":
             logger.info("the circuit breaker of %s closed", self.address)
+        elif after == "open" and before != "open":
+            logger.warning("the circuit breaker of %s opened: %s", self.address, breaker.reason)
+            self._shed_load(breaker, now)
+
+    def _shed_load(self, breaker: Breaker, now: float) -> None:
+        """Lower the limit and refuse the waiting requests, because the breaker has opened."""
+        if self._bulkhead is None:
+            return
+        if self._limiter is not None:
+            self._limiter.restart()
+            self._resize(self._bulkhead, self._limiter)
+        self._rejected["open"] += self._bulkhead.queued
+        self._bulkhead.refuse_waiters(self._refuse_open(breaker, now))
 
     def _resize(self, bulkhead: Bulkhead, limiter: Limiter) -> None:
         with self._lock:

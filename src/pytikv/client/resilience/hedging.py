@@ -1,7 +1,7 @@
 """Hedged reads: a read without a response in time is sent to another replica too, and the first response counts.
 
 *When:* after a fixed time, or after the 90th, 95th or 99th percentile of such reads, from the last `_SAMPLES` reads of
-each address and RPC. Nothing is hedged before `_MIN_SAMPLES` of them. A read whose first attempt was cancelled counts
+each address and RPC. Nothing is hedged before `_LEARN_EVERY` of them. A read whose first attempt was cancelled counts
 with the time until then. A percentile is limited to `_OUTLIER` times the smallest one of all addresses. So a store that
 is slow for long does not raise its own limit, and the first reads from another replica are hedged too.
 
@@ -33,7 +33,6 @@ from pytikv.settings.policies import HedgeAfter
 T = TypeVar("T")
 
 _SAMPLES: Final = 256
-_MIN_SAMPLES: Final = 32
 _LEARN_EVERY: Final = 32
 _MIN_DELAY_S: Final = 0.001
 _MAX_KEYS: Final = 1024
@@ -57,7 +56,7 @@ class Percentile:
         """Add a value."""
         self._samples.append(sample)
         self._count += 1
-        if self._count % _LEARN_EVERY == 0 and self._count >= _MIN_SAMPLES:
+        if self._count % _LEARN_EVERY == 0:
             ordered = sorted(self._samples)
             self.value = ordered[min(len(ordered) - 1, int(self._share * len(ordered)))]
 

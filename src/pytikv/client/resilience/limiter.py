@@ -101,8 +101,7 @@ class Limiter:
     def _measure(self, now: float) -> None:
         """Update the shortest latency, and replace it regularly by a value measured under low load."""
         best_s = self._best_s
-        if best_s < self._floor_s:
-            self._floor_s = best_s
+        self._floor_s = min(self._floor_s, best_s)
         if self._calm_since is None or now < self._calm_since:
             self._calm_since = now
         if self._calmed or self._used * 2 < self.limit:

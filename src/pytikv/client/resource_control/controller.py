@@ -71,7 +71,6 @@ class ResourceControl:
         self._lock = mutex()
         self._groups: dict[str, Group] = {}
         self._unknown_until: dict[str, float] = {}
-        self._at_stores: dict[tuple[str, str], Consumption] = {}
         self._granted: SharedFuture[None] = SharedFuture()
         self._wake_up: SharedFuture[None] = SharedFuture()
         self._used_at = 0.0
@@ -95,15 +94,14 @@ class ResourceControl:
         written = write_bytes(rpc.name, rpc.request) if rpc.is_write else None
         cost = cost_before(written, self._replicas_of(rpc.region_id))
         await self._admit(name, group, cost, rpc)
-        answer = await proceed(rpc.with_request(self._add_control(name, group, rpc.address, context, body)))
+        answer = await proceed(rpc.with_request(self._add_control(group, rpc.address, context, body)))
         read, cpu_ms = read_of_answer(rpc.name, answer)
         beyond = cost_after(read, cpu_ms, is_write=rpc.is_write)
         with self._lock:
             group.bucket.spend(self._rt.now(), beyond.total)
             group.consumed.add(beyond)
             cost.add(beyond)
-            if name in self._groups:
-                self._note_at_store(name, rpc.address, cost)
+            group.note_at_store(rpc.address, cost)
         return answer
 
     async def _admit(self, name: str, group: Group, cost: Consumption, rpc: RpcInfo) -> None:
@@ -140,10 +138,10 @@ class ResourceControl:
         if record is not None and rt.now() > began:
             record.step("queue", "resource_group", began, rt.now(), detail=name)
 
-    def _add_control(self, name: str, group: Group, address: str, context: bytes, body: bytes) -> bytes:
+    def _add_control(self, group: Group, address: str, context: bytes, body: bytes) -> bytes:
         """Add the group's priority and the penalty for the store to the request's context."""
         with self._lock:
-            elsewhere = self._at_stores.pop((name, address), None)
+            elsewhere = group.penalties.pop(address, None)
         control = kvrpcpb.ResourceControlContext(override_priority=group.meta.priority)
         if elsewhere is not None:
             control.penalty.CopyFrom(elsewhere.message())
@@ -151,13 +149,6 @@ class ResourceControl:
         if data:
             context += _CONTROL + varint(len(data)) + data
         return context_field(context) + body
-
-    def _note_at_store(self, name: str, address: str, cost: Consumption) -> None:
-        """Add a consumption to the penalty for each *other* store that the group has used."""
-        self._at_stores.setdefault((name, address), Consumption())
-        for (group_name, other), penalty in self._at_stores.items():
-            if group_name == name and other != address:
-                penalty.add(cost)
 
     async def _group(self, name: str, keyspace_id: int, deadline: float) -> Group | None:
         """Return a group, from PD if it is new, or None while PD cannot be reached."""
@@ -179,14 +170,8 @@ class ResourceControl:
             return None
         with self._lock:
             if len(self._groups) >= _MAX_GROUPS:
-                self._forget(next(iter(self._groups)))
+                del self._groups[next(iter(self._groups))]
             return self._groups.setdefault(name, Group(meta, self._rt.now()))
-
-    def _forget(self, name: str) -> None:
-        """Remove a group and its penalties."""
-        del self._groups[name]
-        for key in [key for key in self._at_stores if key[0] == name]:
-            del self._at_stores[key]
 
     async def _load(self, name: str, keyspace_id: int, deadline: float) -> rmpb.ResourceGroup:
         """Load a group of the keyspace from PD, or else a group without a keyspace.

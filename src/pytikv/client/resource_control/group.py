@@ -44,6 +44,8 @@ class Group:
         burst = -1 if settings.burst_limit < 0 else 0
         self.bucket = Bucket(now, first, burst=burst, notify_below=max(first * _RESERVE, 1.0))
         self.consumed = Consumption()
+        self.penalties: dict[str, Consumption] = {}
+        """By a store's address: what was consumed at other stores since the last request to that store."""
         self._reported = Consumption()
         self._is_known = False
         self._asked: Consumption | None = None  # what was reported before the running request, if there is one
@@ -56,6 +58,13 @@ class Group:
     def is_unlimited(self) -> bool:
         """Whether the group has no limit."""
         return self.bucket.burst < 0
+
+    def note_at_store(self, address: str, cost: Consumption) -> None:
+        """Add a consumption to the penalty for each *other* store that the group has used."""
+        self.penalties.setdefault(address, Consumption())
+        for other, penalty in self.penalties.items():
+            if other != address:
+                penalty.add(cost)
 
     def wants_to_ask(self, now: float) -> bool:
         """Return whether to ask PD now. False while a request is running."""
