@@ -134,8 +134,9 @@ class Feed:
         self._subscriptions = Subscriptions(
             rt, stores, self._frontier, self.inbox, timeout_s=plan.timeout_s, wake=self._wake, fail=self._fail
         )
-        self._clock = (_seconds(now), rt.now())
-        """PD's time and the runtime's time at one moment."""
+        self._pd_ahead_s = _seconds(now) - rt.now()
+        """How far PD's time is ahead of the runtime's."""
+        self._clock_read_at = rt.now()
         self._woken: SharedFuture[None] = SharedFuture()
         self._stopping: SharedFuture[None] = SharedFuture()
         self._ended: SharedFuture[None] = SharedFuture()
@@ -208,11 +209,10 @@ class Feed:
 
     async def _tend(self) -> None:
         self._subscriptions.end_silent()
-        if self._rt.now() - self._clock[1] > _CLOCK_EVERY_S:
-            pd_s = self._pd_seconds()
-            self._clock = (pd_s, self._rt.now())
+        if self._rt.now() - self._clock_read_at > _CLOCK_EVERY_S:
+            self._clock_read_at = self._rt.now()
             with contextlib.suppress(TikvError):
-                self._clock = (_seconds(await self._history.now()), self._rt.now())
+                self._pd_ahead_s = _seconds(await self._history.now()) - self._rt.now()
 
     async def _check_held(self) -> None:
         """A restore leaves its record before it writes, so a look after its first change has arrived finds that."""
@@ -279,13 +279,9 @@ class Feed:
 
     # --- lag ----------------------------------------------------------------------------------------------------------
 
-    def _pd_seconds(self) -> float:
-        pd_s, then = self._clock
-        return pd_s + self._rt.now() - then
-
     def lag(self, oldest_unread: int | None) -> Lag:
         """Return the lag. `oldest_unread`: the commit timestamp of the first change that the reader has not taken."""
-        now_s = self._pd_seconds()
+        now_s = self._rt.now() + self._pd_ahead_s
         part = min(list(self._frontier.parts), key=attrgetter("resolved"))
         behind_s = max(0.0, now_s - _seconds(part.resolved))
         if oldest_unread is not None:

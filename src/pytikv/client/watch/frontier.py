@@ -209,13 +209,7 @@ class Frontier:
         if ts <= self.ts:
             return []
         self.ts = ts
-        passed: list[Version] = []
-        for part in self.parts:
-            if part.versions:
-                passed += [version for version in part.versions if version[0] <= ts]
-                part.versions = [version for version in part.versions if version[0] > ts]
-        self.held -= size_of(passed)
-        passed += spilled
+        passed = self._remove_below((ts + 1,)) + spilled
         passed.sort()
         if self._delivered is None:
             return passed
@@ -233,11 +227,7 @@ class Frontier:
         if room <= 0:
             return []
         end, versions = self.spill.take_portion(room)
-        for part in self.parts:
-            below = [version for version in part.versions if version < end]
-            part.versions = [version for version in part.versions if version >= end]
-            self.held -= size_of(below)
-            versions += below
+        versions += self._remove_below(end)
         start, self._portions_end = self._portions_end, max(end, self._portions_end)
         # The position takes the place of notes, which would grow with the commit.
         new = {one[2]: one for one in versions if one >= start and one[0] > self._delivered.get(one[2], 0)}
@@ -313,9 +303,7 @@ class Frontier:
         versions = [version for part in self.parts for version in part.versions if version[0] <= ts]
         if versions and not add(versions):
             return False
-        self.held -= size_of(versions)
-        for part in self.parts:
-            part.versions = [version for version in part.versions if version[0] > ts]
+        self._remove_below((ts + 1,))
         return True
 
     def _ceiling(self, unread: int) -> int:
@@ -350,6 +338,16 @@ class Frontier:
         if part.matcher is not None:
             for start_ts, size in part.matcher.waiting():
                 yield max(start_ts, part.resolved) + 1, size
+
+    def _remove_below(self, end: Position) -> list[Version]:
+        """Remove the versions below a position from all parts, and return them."""
+        removed: list[Version] = []
+        for part in self.parts:
+            if part.versions:
+                removed += [version for version in part.versions if version < end]
+                part.versions = [version for version in part.versions if version >= end]
+        self.held -= size_of(removed)
+        return removed
 
     def _drop_above(self, part: Part, ts: int) -> None:
         self.held -= size_of(version for version in part.versions if version[0] > ts)

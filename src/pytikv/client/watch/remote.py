@@ -51,8 +51,6 @@ class ClusterStores:
         self._codec = codec
         self._any_version = any_version
         self._border = RegionMap(cluster.rt, codec, cluster.regions, cluster.locator).border
-        self._old: set[int] = set()
-        """The stores that get an EventFeed."""
 
     async def check(self, deadline: float) -> None:
         stores = await self._cluster.stores.refresh_all(deadline)
@@ -86,19 +84,14 @@ class ClusterStores:
         # A stream passes no interceptors.
         if (assumed := self._cluster.assumed) is not None:
             await assumed.confirm(store.address, deadline)
-        if Feature.DEREGISTER.is_missing_in(store.version, store.git_hash):
-            self._old.add(store_id)
+        is_old = Feature.DEREGISTER.is_missing_in(store.version, store.git_hash)
         pool = self._cluster.connections
         channel = await pool.open_dedicated(store.address, deadline)
-        is_old = store_id in self._old
         try:
             return _Link(pool, channel, self._cluster.cluster_id, is_old=is_old, is_urgent=is_urgent)
         except RpcError as error:
             pool.close_dedicated(channel)
             raise ConnectionFailed(str(error)) from None
-
-    def can_deregister(self, store_id: int) -> bool:
-        return store_id not in self._old
 
 
 class _Link:
@@ -113,6 +106,7 @@ class _Link:
         is_old: bool,
         is_urgent: bool,
     ) -> None:
+        self.can_deregister = not is_old
         self._pool = pool
         self._channel = channel
         self._is_urgent = is_urgent

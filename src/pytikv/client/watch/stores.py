@@ -29,6 +29,9 @@ class Place(NamedTuple):
 class Link(Protocol):
     """A stream of the change-data service, to one store."""
 
+    can_deregister: bool
+    """Whether the store can end a single subscription of the stream."""
+
     def send(self, request: cdcpb.ChangeDataRequest) -> None:
         """Queue a request. If the stream is broken, `receive` raises the error."""
 
@@ -55,10 +58,6 @@ class Stores(Protocol):
 
     async def open(self, store_id: int, deadline: float, *, is_urgent: bool) -> Link:
         """Open a stream. Unless `is_urgent`, rows may wait for a tenth of a second. Raises like `check`."""
-        ...
-
-    def can_deregister(self, store_id: int) -> bool:
-        """Return whether the store can end a single subscription of a stream."""
         ...
 
 
@@ -123,6 +122,3 @@ class OneStore:
 
     async def open(self, store_id: int, deadline: float, *, is_urgent: bool) -> Link:
         return self._open_link()
-
-    def can_deregister(self, store_id: int) -> bool:
-        return True

@@ -91,12 +91,12 @@ class Stream:
         request.region_epoch.version, request.region_epoch.conf_ver = place.version, place.conf_ver
         self._link.send(request)
 
-    def deregister(self, subscription: Subscription, *, is_supported: bool) -> None:
+    def deregister(self, subscription: Subscription) -> None:
         """Tell the store that a subscription has ended."""
         region_id = subscription.place.region_id
         if self._link is None:
             return
-        if is_supported:
+        if self._link.can_deregister:
             request = cdcpb.ChangeDataRequest(region_id=region_id, request_id=subscription.request_id)
             request.deregister.SetInParent()
             self._link.send(request)

@@ -89,7 +89,7 @@ class Subscriptions:
         del self.of[part], stream.subscriptions[subscription.place.region_id]
         self.scanning.pop(subscription, None)
         if tell_store:
-            stream.deregister(subscription, is_supported=self._stores.can_deregister(stream.store_id))
+            stream.deregister(subscription)
         self._frontier.end(part)
         part.due_at = self._rt.now() + pause_s
         self._wake()

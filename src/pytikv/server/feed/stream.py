@@ -58,6 +58,9 @@ class FeedSource(Protocol):
 class FeedStream:
     """`send` and `close` are thread-safe. Only one task at a time may call `receive`."""
 
+    can_deregister = True
+    """For the watches of an embedded store, which use the stream directly."""
+
     def __init__(self, rt: Runtime, source: FeedSource, *, is_multiplexed: bool = True, is_own: bool = False) -> None:
         """Open a stream.
 
