@@ -67,13 +67,13 @@ def gathered_config(target: str | Sequence[str], options: Mapping[str, Any]) -> 
     return place, gathered
 
 
-def _config_like(other: AsyncBase[Any], options: Mapping[str, Any]) -> tuple[Target, GatheredConfig]:
-    """Like `gathered_config`, for a second client of the store that `other` is connected to."""
+def _config_like(other: AsyncBase[Any], options: Mapping[str, Any]) -> tuple[Target, ClientConfig]:
+    """Like `client_config`, for a second client of the store that `other` is connected to."""
     place = other._connection.place
     if place.is_private:
         raise ConfigError("embedded://:memory: belongs to one client: use embedded://:memory:NAME to share a store")
     config = other.config.replace(**{"gc_interval": None, **options})
-    return place, GatheredConfig(check_config(config), dict.fromkeys(options, "argument"))
+    return place, check_config(config)
 
 
 def _anchored(place: Target) -> Target:
@@ -150,8 +150,8 @@ class AsyncBase(Generic[BackendT]):
     async def _open(cls: type[_Self], rt: Runtime, target: ConnectTarget, options: Mapping[str, Any]) -> _Self:
         given: Any = getattr(target, "_last_core", target)
         is_client = isinstance(given, AsyncBase)
-        place, gathered = _config_like(given, options) if is_client else gathered_config(given, options)
-        config = _with_anchored_tls(gathered.config)
+        place, config = _config_like(given, options) if is_client else client_config(given, options)
+        config = _with_anchored_tls(config)
         # The imports are here because the modules need prometheus_client and opentelemetry-api.
         if config.metrics:
             from pytikv.observe import metrics

@@ -16,7 +16,7 @@ from typing import Any, Final, Protocol
 from pytikv._interrupts import pass_interrupt
 from pytikv.calls.current import end_of_call
 from pytikv.client.base import AsyncBase
-from pytikv.client.lifetime import CLOSED, Closed, Connection, Forked
+from pytikv.client.lifetime import CLOSED, EMBEDDED_FORKED, Closed, Connection, Forked
 from pytikv.errors import ClientClosed, DeadlineExceeded
 from pytikv.rt.caller import CallerRuntime
 from pytikv.rt.forks import notice_fork
@@ -81,16 +81,16 @@ def connect_again(client: Client) -> None:
 
 def _successor(inherited: Connection, core: AsyncBase[Any]) -> Connection:
     """Return the successor of a connection. Waits for it as long as a call of `core` may take."""
-    if (inheritance := inherited.inheritance) is None:
+    if (config := inherited.inheritance) is None:
         raise ClientClosed(CLOSED)
-    if inheritance.refusal:
-        raise ClientClosed(inheritance.refusal)
-    own = _Attempt(inherited, type(core), inheritance.config)
+    if inherited.place.scheme == "embedded":
+        raise ClientClosed(EMBEDDED_FORKED)
+    own = _Attempt(inherited, type(core), config)
     attempt = _attempts.setdefault(inherited, own)
     if attempt is own:
         own.start()
     # An attempt that fails in the same time has the better error.
-    more_s = _REPORT_S if core.config.timeout >= inheritance.config.timeout else 0.0
+    more_s = _REPORT_S if core.config.timeout >= config.timeout else 0.0
     now = inherited.rt.now()
     if not attempt.is_over.wait(max(0.0, end_of_call(now, core.config, more_s) - now)):
         raise DeadlineExceeded(f"the client is still connecting to {inherited.target} again after a fork")

@@ -18,7 +18,7 @@ from __future__ import annotations
 import warnings
 import weakref
 from collections.abc import Awaitable, Callable
-from typing import TYPE_CHECKING, Any, Final, NamedTuple, Protocol
+from typing import TYPE_CHECKING, Any, Final, Protocol
 
 from pytikv.errors import ClientClosed
 from pytikv.observe import state, telemetry
@@ -35,7 +35,7 @@ if TYPE_CHECKING:
 
 CLOSED: Final = "the client was closed"
 _ASYNC_FORKED: Final = "an asyncio client belongs to its event loop and cannot be used after a fork: connect again"
-_EMBEDDED_FORKED: Final = (
+EMBEDDED_FORKED: Final = (
     "an embedded store belongs to the process that opened it and cannot be used after a fork: to share a store between "
     "processes, run `pytikv serve` and connect to its URL"
 )
@@ -105,13 +105,6 @@ class Forked(Closed):
         self.config = config
 
 
-class Inheritance(NamedTuple):
-    """What a forked child needs to replace a connection. `refusal` says why it cannot, or is empty."""
-
-    config: ClientConfig
-    refusal: str
-
-
 class Connection:
     """The runtime and backend that `connect` opened, and the clients that use them."""
 
@@ -127,8 +120,8 @@ class Connection:
         """Orders the calls of all views that read a key and then swap it."""
         self.expiries: dict[bytes, int] = {}
         """The Unix times at which recently swapped keys expire (`client.raw.expiries`)."""
-        self.inheritance: Inheritance | None = None
-        """Set in a forked child, until the owner is closed there."""
+        self.inheritance: ClientConfig | None = None
+        """The options for a successor. Set in a forked child, until the owner is closed there."""
         self.successor: Connection | None = None
         """The connection that has replaced this one after a fork."""
         self.collector: Task[None] | None = None
@@ -145,18 +138,13 @@ class Connection:
         _open.add(self)
         forks.in_child(self, Connection._leave_to_parent)
         self._slow_s = backend.config.slow_log
-        self._hold_slow_log(self._slow_s is not None)
+        self._hold_slow_log(True)
         self.observe()
 
     @property
     def is_open(self) -> bool:
         """Whether `close` was not called yet."""
         return self.backend is not None
-
-    def stats(self) -> ClusterStats | None:
-        """Return the present connections, regions and stores, or None after `close`."""
-        backend = self.backend
-        return None if backend is None else backend.stats(self.target)
 
     def add(self, view: View) -> None:
         """Add a client that is closed with this connection."""
@@ -221,10 +209,10 @@ class Connection:
         configs = [(view, view._backend.config) for view in self._views if not isinstance(view._backend, Closed)]
         self._take(CLOSED)
         backend.abandon(forked=True)
-        is_embedded = self.place.scheme == "embedded"
-        self.inheritance = Inheritance(backend.config, _EMBEDDED_FORKED if is_embedded else "")
+        self.inheritance = backend.config
+        message = EMBEDDED_FORKED if self.place.scheme == "embedded" else _ASYNC_FORKED
         for view, config in configs:
-            view._backend = Forked(self.inheritance.refusal or _ASYNC_FORKED, config)
+            view._backend = Forked(message, config)
 
     def _take(self, message: str) -> Backend | None:
         with self._lock:
@@ -257,7 +245,7 @@ def open_connections() -> list[Connection]:
 
 
 def _stats() -> list[ClusterStats]:
-    return [stats for connection in open_connections() if (stats := connection.stats()) is not None]
+    return [backend.stats(one.target) for one in list(_open) if (backend := one.backend) is not None]
 
 
 state.provide(_stats)

@@ -8,15 +8,14 @@ go to a follower, which passes it on to the leader.
 from __future__ import annotations
 
 import contextlib
-import dataclasses
 import http.client
 import io
 import json
-import ssl
 import tempfile
 from typing import Any, Final
 
 from pytikv._interrupts import pass_interrupt
+from pytikv.client.connections.redirected import TlsForName
 from pytikv.client.requests.cluster import Cluster
 from pytikv.codec.address import split_address
 from pytikv.errors import ConnectionFailed, DeadlineExceeded, Outcome
@@ -62,18 +61,7 @@ def _request(address: str, path: str, post: object) -> bytes:
     return f"{method} {path} HTTP/1.1\r\n{headers}\r\n\r\n{body}".encode()
 
 
-@dataclasses.dataclass(frozen=True, slots=True)
-class _Tls:
-    """A `TlsContext` whose files are not read again."""
-
-    loaded: ssl.SSLContext
-    server_name: str | None
-
-    def context(self) -> ssl.SSLContext:
-        return self.loaded
-
-
-def _tls(cluster: Cluster, config: ClientConfig) -> _Tls | None:
+def _tls(cluster: Cluster, config: ClientConfig) -> TlsForName | None:
     """Return a context of its own, because that of the cluster selects HTTP/2."""
     if config.tls is not None:
         context = load_client_tls(config.tls).context()
@@ -85,7 +73,8 @@ def _tls(cluster: Cluster, config: ClientConfig) -> _Tls | None:
     else:
         return None
     context.set_alpn_protocols(["http/1.1"])
-    return _Tls(context, config.tls_server_name)
+    # A context that was loaded again after a change of its files would select HTTP/2.
+    return TlsForName(lambda: context, config.tls_server_name)
 
 
 class _Response:

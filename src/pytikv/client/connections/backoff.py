@@ -102,13 +102,11 @@ _NOT_RETRIES: Final = frozenset((TXN_LOCK, TXN_LOCK_FAST, TXN_NOT_FOUND, COMMIT_
 class RetryRules:
     """The table and limits of one client's retry policy. Thread-safe."""
 
-    __slots__ = ("_kinds", "_max_attempts", "_total_ms", "budget")
+    __slots__ = ("_policy", "budget")
 
     def __init__(self, policy: RetryPolicy, budget: RetryBudget | None = None) -> None:
         self.budget = budget
-        self._max_attempts = policy.max_attempts
-        self._total_ms = policy.total_ms
-        self._kinds = policy.kinds
+        self._policy = policy
 
     @classmethod
     def of(cls, policy: RetryPolicy | None, budget: RetryBudget | None) -> RetryRules | None:
@@ -117,7 +115,7 @@ class RetryRules:
 
     def row(self, kind: BackoffKind) -> BackoffKind:
         """Return the row for a kind, with the changes of the policy."""
-        other = self._kinds.get(kind.name)
+        other = self._policy.kinds.get(kind.name)
         if other is None:
             return kind
         base_ms = kind.base_ms if other.base_ms is None else other.base_ms
@@ -131,19 +129,19 @@ class RetryRules:
         """
         if kind in _NOT_RETRIES:
             return ""
-        if self._max_attempts is not None and tries >= self._max_attempts:
-            return f"all {self._max_attempts} attempts (retry.max_attempts) were made"
-        if self._total_ms is not None and slept_ms >= self._total_ms:
-            return f"the waits took {self._total_ms:g} ms (retry.total_ms)"
+        if self._policy.max_attempts is not None and tries >= self._policy.max_attempts:
+            return f"all {self._policy.max_attempts} attempts (retry.max_attempts) were made"
+        if self._policy.total_ms is not None and slept_ms >= self._policy.total_ms:
+            return f"the waits took {self._policy.total_ms:g} ms (retry.total_ms)"
         if self.budget is not None and not is_free and not self.budget.withdraw(now):
             return "the retry budget is empty"
         return ""
 
     def cut(self, kind: BackoffKind, seconds: float, slept_ms: float) -> float:
         """Limit a wait to what `total_ms` allows."""
-        if self._total_ms is None or kind in _NOT_RETRIES:
+        if self._policy.total_ms is None or kind in _NOT_RETRIES:
             return seconds
-        return min(seconds, max(0.001, (self._total_ms - slept_ms) / 1000))
+        return min(seconds, max(0.001, (self._policy.total_ms - slept_ms) / 1000))
 
 
 class Backoffer:

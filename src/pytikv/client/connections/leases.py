@@ -21,8 +21,9 @@ from typing import Any
 from pytikv._interrupts import pass_interrupt
 from pytikv.client.connections.connector import Address, Connector, PoolSettings
 from pytikv.errors import ConnectionFailed
-from pytikv.rt.interface import Future, Runtime
+from pytikv.rt.interface import Runtime
 from pytikv.rt.locks import mutex
+from pytikv.rt.shared import SharedFuture
 from pytikv.rt.tls import TlsContext
 from pytikv.wire.channel import ClientChannel
 
@@ -116,17 +117,14 @@ class LeasedChannels:
     async def _lease_new(self, state: Address, scope: dict[Any, Any], deadline: float) -> ClientChannel:
         """Open and lease a channel. Other parts of the same call wait for that channel."""
         opening = ("opening", state)
-        waiters: list[Future[None]] | None = scope.get(opening)
-        if waiters is not None:
-            turn: Future[None] = self._rt.create_future()
-            waiters.append(turn)
+        if opening in scope:
             try:
-                await self._rt.wait(turn, deadline)
+                await self._rt.wait(scope[opening], deadline)
             except TimeoutError:
                 pass_interrupt()
                 raise ConnectionFailed(f"{state.name}: could not connect in time") from None
             return await self.channel(state.name, deadline)
-        scope[opening] = waiters = []
+        scope[opening] = SharedFuture()
         try:
             channel = await self.connector.connect(state, deadline)
             scope[state] = channel
@@ -134,10 +132,7 @@ class LeasedChannels:
             self._rt.at_call_end(lease.end, lease.end_if_unused)
             return channel
         finally:
-            del scope[opening]
-            for turn in waiters:
-                if not turn.done():
-                    turn.set_result(None)
+            scope.pop(opening).set_result(None)
 
     def forget(self, state: Address, *, is_gone: bool) -> None:
         """Close the idle channels to an address. The others are closed when their leases end."""
@@ -190,27 +185,25 @@ class LeasedChannels:
 
     def _close_idle(self, state: Address, before: float = float("inf")) -> None:
         """Close the channels that were returned before a time."""
-        while (channel := self._pop_oldest(state, before)) is not None:
-            self.connector.discard(channel, "closed because it was idle")
-
-    def _pop_oldest(self, state: Address, before: float = float("inf")) -> ClientChannel | None:
-        """Remove and return the channel that was idle for longest, if it was returned before a time."""
-        try:
-            lease: Lease = state.idle.pop(0)
-        except IndexError:
-            return None
-        if lease.since <= before and self.connector.attach(lease.channel):
-            return lease.channel
-        state.idle.insert(0, lease)
-        return None
+        while (lease := _pop_oldest(state)) is not None:
+            if lease.since > before or not self.connector.attach(lease.channel):
+                state.idle.insert(0, lease)
+                return
+            self.connector.discard(lease.channel, "closed because it was idle")
 
     def _pop_idle(self) -> ClientChannel | None:
         for state in sorted(self.connector.states(), key=_oldest):
-            # Another thread may take the last idle channel.
-            with contextlib.suppress(IndexError):
-                lease: Lease = state.idle.pop(0)
+            if (lease := _pop_oldest(state)) is not None:
                 return lease.channel
         return None
+
+
+def _pop_oldest(state: Address) -> Lease | None:
+    # A look at the list would not do, because another thread may take its last channel.
+    with contextlib.suppress(IndexError):
+        lease: Lease = state.idle.pop(0)
+        return lease
+    return None
 
 
 def _oldest(state: Address) -> float:

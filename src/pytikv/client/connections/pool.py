@@ -9,7 +9,7 @@ A channel after a GOAWAY or a fault is never used again. `ConnectionFailed` name
 
 from __future__ import annotations
 
-from collections.abc import Callable, Coroutine, Iterable
+from collections.abc import Callable, Coroutine
 from functools import partial
 from typing import Any, Final
 
@@ -55,6 +55,8 @@ class ConnectionPool:
         self._channels = (LeasedChannels if rt.exclusive_connections else SharedChannels)(rt, self._settings, tls)
         self._connector = self._channels.connector
         self._addresses = self._connector.addresses
+        self.attach = self._connector.attach
+        self.limit_pings = self._connector.limit_pings
         self.now: Callable[[], float] = rt.now
         self.channel: GetChannel = self._channels.channel
         """Returns a channel to an address (`host:port`) for the current call, which must end by the deadline.
@@ -93,17 +95,6 @@ class ConnectionPool:
         """Close a channel from `open_dedicated`."""
         self._connector.slots.count_dedicated(-1)
         self._connector.discard(channel, "closed")
-
-    def attach(self, channel: ClientChannel) -> bool:
-        """Attach a dedicated channel to the current call.
-
-        False while the previous call is still releasing the channel.
-        """
-        return self._connector.attach(channel)
-
-    def limit_pings(self, addresses: Iterable[str]) -> None:
-        """Ping new connections to `addresses` no more often than PD allows."""
-        self._connector.limit_pings(addresses)
 
     def forget(self, address: str, *, is_gone: bool = False) -> None:
         """Use no present connection to `address` for new calls, because another process may be there (StoreNotMatch).

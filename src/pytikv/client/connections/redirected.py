@@ -48,16 +48,13 @@ class Redirected:
     ) -> Transport:
         """Like `Runtime.connect`, for an advertised address."""
         if tls is not None:
-            tls = _TlsForName(tls, tls.server_name or host)
+            tls = TlsForName(tls.context, tls.server_name or host)
         return await self._rt.connect(*self._locate(host, port), protocol, deadline=deadline, tls=tls)
 
 
-class _TlsForName:
-    """A TLS context that verifies the advertised name instead of the local name."""
+class TlsForName:
+    """A `TlsContext` that verifies `server_name` instead of the host that it connects to."""
 
-    def __init__(self, tls: TlsContext, server_name: str) -> None:
-        self._tls = tls
+    def __init__(self, context: Callable[[], ssl.SSLContext], server_name: str | None) -> None:
+        self.context = context
         self.server_name = server_name
-
-    def context(self) -> ssl.SSLContext:
-        return self._tls.context()

@@ -231,8 +231,8 @@ class PdClient:
             self._take(found)
             if found.leader is not None:
                 return
-            if found.refused is not None and found.refusals == len(addresses):
-                raise found.refused
+            if len(found.refusals) == len(addresses):
+                raise found.refusals[-1]
             is_hopeless = found.hopeless == len(addresses)
             if is_hopeless and found.fatal is not None:
                 raise found.fatal
@@ -249,8 +249,7 @@ class PdClient:
         """Update the members from responses. The response that names the leader has precedence."""
         leader = found.leader
         for answer in found.answers:
-            if answer is not leader:
-                self._members.check_cluster(answer.asked, answer.cluster_id)
+            self._members.check_cluster(answer.asked, answer.cluster_id)
         before = self._members.way
         for answer in [leader] if leader is not None else found.answers:
             self._members.take(answer, found.failures if self._forwarding else ())
@@ -259,8 +258,7 @@ class PdClient:
             # A connection whose packets were dropped may stay silent when new ones work again.
             self._connections.forget(way.leader)
         self._introduce_members()
-        if self._members.cluster_id != self.header.cluster_id:
-            self.header = pdpb.RequestHeader(cluster_id=self._members.cluster_id)
+        self.header = pdpb.RequestHeader(cluster_id=self._members.cluster_id)
 
     def _introduce_members(self) -> None:
         """Tell the pool and the guards which addresses are PD's."""
@@ -398,16 +396,16 @@ class PdClient:
 
     async def get_region(self, region_key: bytes, deadline: float) -> Region | None:
         """Return the region that holds a key, or None if PD does not know one yet (during a split)."""
-        return await self._get_region("GetRegion", region_key, RegionQuery(key=region_key), deadline)
+        return await self._get_region("GetRegion", region_key, deadline)
 
     async def get_prev_region(self, region_key: bytes, deadline: float) -> Region | None:
         """Return the region before the region that holds a key, or None."""
-        return await self._get_region("GetPrevRegion", region_key, RegionQuery(prev_key=region_key), deadline)
+        return await self._get_region("GetPrevRegion", region_key, deadline)
 
-    async def _get_region(self, method: str, region_key: bytes, query: RegionQuery, deadline: float) -> Region | None:
+    async def _get_region(self, method: str, region_key: bytes, deadline: float) -> Region | None:
         async def load() -> Region | None:
             if self._queries is not None:
-                found = await self._query(self._queries, query, deadline)
+                found = await self._query(self._queries, (region_key, method == "GetPrevRegion"), deadline)
                 if found is not None:
                     return found
             request = pdpb.GetRegionRequest(region_key=region_key)

@@ -37,10 +37,8 @@ class Round:
     failures: dict[str, str] = dataclasses.field(default_factory=dict)
     has_response: bool = False
     """Whether any member responded, even with an error."""
-    refused: Overloaded | None = None
-    """The last refusal by the client's own limits, such as an open breaker."""
-    refusals: int = 0
-    """Number of members that were not asked because of them."""
+    refusals: list[Overloaded] = dataclasses.field(default_factory=list)
+    """An error for each member that was not asked because of the client's own limits, such as an open breaker."""
     timeouts: int = 0
     """Number of members that did not respond in time."""
     hopeless: int = 0
@@ -75,12 +73,11 @@ async def ask_members(
     settled: Future[None] = rt.create_future()
     finished: Future[None] = rt.create_future()
     gates: list[Future[None]] = [rt.create_future() for _ in addresses]
-    stagger_s = 0.0 if grace_s else _STAGGER_S
 
     async def ask(index: int, address: str) -> None:
         nonlocal left
-        if index and stagger_s:
-            await _until(rt, gates[index - 1], min(deadline, rt.now() + stagger_s * index))
+        if index and not grace_s:
+            await _until(rt, gates[index - 1], min(deadline, rt.now() + _STAGGER_S * index))
         answer = await _ask(rt, pool, address, min(deadline, rt.now() + timeout_s), outcome)
         left -= 1
         if answer is not None:
@@ -126,8 +123,7 @@ async def _ask(rt: Runtime, pool: AnyPool, address: str, until: float, outcome: 
         else:
             outcome.failures[address] = str(error)
     except Refused as error:
-        outcome.refused = error.error
-        outcome.refusals += 1
+        outcome.refusals.append(error.error)
         outcome.failures[address] = error.details
     except RpcError as error:
         _on_status(error, address, outcome)

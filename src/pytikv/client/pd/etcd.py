@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Any, Generic, TypeVar
+from types import SimpleNamespace
+from typing import Any
 
 from google.protobuf.message import DecodeError, Message
 
@@ -12,29 +13,16 @@ from pytikv.proto import etcdserverpb_pb2 as etcd
 from pytikv.proto import keyspacepb_pb2 as keyspacepb
 from pytikv.proto import pdpb_pb2 as pdpb
 
-AnswerT = TypeVar("AnswerT")
-
-
-class _Request:
-    """Adapts an etcd request to `PdClient`, which sets a PD header; the header is not sent."""
-
-    def __init__(self, message: Message) -> None:
-        self.header = pdpb.RequestHeader()
-        self.SerializeToString = message.SerializeToString
-
-
-class _Answer(Generic[AnswerT]):
-    """Adapts an etcd response to `PdClient`, which checks the cluster id; the id in etcd's header is not PD's."""
-
-    def __init__(self, message: AnswerT) -> None:
-        self.header = pdpb.ResponseHeader()
-        self.message = message
-
 
 async def call_etcd(pd: PdClient, method: str, request: Message, parse: Callable[[bytes], Any], deadline: float) -> Any:
     """Call a method of etcd's KV service, and return the parsed response. Raises like `PdClient`."""
-    path = f"/etcdserverpb.KV/{method}"
-    answer = await pd.call(path, _Request(request), lambda data: _Answer(parse(data)), deadline)
+
+    # `PdClient` sets and checks PD's headers. etcd has another cluster id, so both messages get headers of no effect.
+    def with_header(data: bytes) -> Any:
+        return SimpleNamespace(header=pdpb.ResponseHeader(), message=parse(data))
+
+    wrapped = SimpleNamespace(header=pdpb.RequestHeader(), SerializeToString=request.SerializeToString)
+    answer = await pd.call(f"/etcdserverpb.KV/{method}", wrapped, with_header, deadline)
     return answer.message
 
 

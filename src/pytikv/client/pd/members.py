@@ -72,23 +72,20 @@ def read_answer(asked: str, response: pdpb.GetMembersResponse, *, uses_tls: bool
         return Answer(asked, cluster_id, (), None, f"error: {response.header.error.message}")
     if len(response.members) == 1 and response.leader.member_id == response.members[0].member_id:
         return Answer(asked, cluster_id, (asked,), asked)
-    members: list[str] = []
-    for member in response.members:
-        members.extend(_usable(member.client_urls, uses_tls)[0][:1])
-    leader, refused = _usable(response.leader.client_urls, uses_tls)
-    note = "" if leader else refused or "no leader is elected"
-    return Answer(asked, cluster_id, tuple(members), leader[0] if leader else None, note)
+    addresses = (_first_usable(member.client_urls, uses_tls)[0] for member in response.members)
+    leader, note = _first_usable(response.leader.client_urls, uses_tls)
+    return Answer(asked, cluster_id, tuple(filter(None, addresses)), leader, note)
 
 
-def _usable(urls: Iterable[str], uses_tls: bool) -> tuple[list[str], str]:
-    addresses: list[str] = []
-    refused = ""
+def _first_usable(urls: Iterable[str], uses_tls: bool) -> tuple[str | None, str]:
+    """Return a member's address, or None and why it cannot be used as the leader."""
+    note = "no leader is elected"
     for url in urls:
         try:
-            addresses.append(parse_endpoint(url, uses_tls=uses_tls))
+            return parse_endpoint(url, uses_tls=uses_tls), ""
         except ConfigError as error:
-            refused = str(error)
-    return addresses, refused
+            note = str(error)
+    return None, note
 
 
 class Members:

@@ -12,7 +12,7 @@ Source: pd client/clients/router.
 
 from __future__ import annotations
 
-from typing import Final, NamedTuple
+from typing import Final
 
 from google.protobuf.message import DecodeError
 
@@ -30,11 +30,8 @@ QUERY_PATH: Final = b"/pdpb.PD/QueryRegion"
 _MAX_BATCH: Final = 1000
 
 
-class RegionQuery(NamedTuple):
-    """One look-up. Exactly one field is set."""
-
-    key: bytes | None = None
-    prev_key: bytes | None = None
+RegionQuery = tuple[bytes, bool]
+"""A key, and whether the region before the key's region is wanted."""
 
 
 class RegionQueries:
@@ -61,8 +58,8 @@ class RegionQueries:
     async def _flush(self, queries: list[RegionQuery]) -> list[Region | None]:
         request = pdpb.QueryRegionRequest(
             header=self._source.header,
-            keys=[query.key for query in queries if query.key is not None],
-            prev_keys=[query.prev_key for query in queries if query.prev_key is not None],
+            keys=[key for key, is_prev in queries if not is_prev],
+            prev_keys=[key for key, is_prev in queries if is_prev],
         )
         data = await self._stream.exchange(request.SerializeToString(), self._rt.now() + self._timeout_s)
         try:
@@ -75,4 +72,4 @@ class RegionQueries:
             raise ServerError("PD's answer to QueryRegion does not match the request")
         by_key, by_prev = iter(response.key_id_map), iter(response.prev_key_id_map)
         found = {region_id: region_from(region) for region_id, region in response.regions_by_id.items()}
-        return [found.get(next(by_prev if query.key is None else by_key)) for query in queries]
+        return [found.get(next(by_prev if is_prev else by_key)) for _, is_prev in queries]

@@ -84,8 +84,8 @@ class TsoClient:
         self._timeout_s = timeout_s
         self._stream = PdStream(rt, pool, source, TSO_PATH, guards)
         self._combiner: Combiner[float, Timestamp] = Combiner(rt, self._flush, max_batch=MAX_BATCH, keeps_time=True)
-        self._last = Timestamp(0)
-        self._low = (Timestamp(0), float("-inf"))
+        self._latest = (Timestamp(0), float("-inf"))
+        """The latest timestamp, and when it arrived."""
 
     @property
     def waiting(self) -> int:
@@ -102,7 +102,7 @@ class TsoClient:
     async def low_resolution(self, max_age_s: float, deadline: float) -> Timestamp:
         """Return a timestamp that is at most `max_age_s` old, if possible from memory."""
         notice_fork()
-        timestamp, at = self._low
+        timestamp, at = self._latest
         if self._rt.now() - at <= max_age_s:
             return timestamp
         return await self.get(deadline)
@@ -112,7 +112,7 @@ class TsoClient:
 
         The largest 64-bit number means "the latest" and is valid.
         """
-        if read_ts == MAX_TIMESTAMP or 0 <= read_ts <= self._low[0]:
+        if read_ts == MAX_TIMESTAMP or 0 <= read_ts <= self._latest[0]:
             return
         if not 0 <= read_ts <= _MAX_INT64:
             raise InvalidArgument(f"{read_ts} is not a timestamp")
@@ -200,10 +200,9 @@ class TsoClient:
             raise ServerError("PD returned an invalid timestamp")
         last = Timestamp((physical << LOGICAL_BITS) + logical)
         first = last - before_last
-        if first <= self._last:
+        if first <= self._latest[0]:
             raise ServerError(
-                f"PD's timestamps went back (from {int(self._last)} to {first}): check its clock and its storage"
+                f"PD's timestamps went back (from {int(self._latest[0])} to {first}): check its clock and its storage"
             )
-        self._last = last
-        self._low = (last, self._rt.now())
+        self._latest = (last, self._rt.now())
         return [last] if count == 2 else list(map(Timestamp, range(first + step, last + 1, 2 * step)))

@@ -371,8 +371,6 @@ class RegionCache:
         marks = [separators[low[0]], *(chunk[0][0] for chunk in made[1:])][: len(made)]
         separators = [*separators[: low[0]], *marks, *separators[high[0] + 1 :]]
         chunks = [*chunks[: low[0]], *made, *chunks[high[0] + 1 :]]
-        if not chunks:
-            separators, chunks = [b""], [((), ())]
         separators[0] = b""
         self._index = (separators, chunks)
 

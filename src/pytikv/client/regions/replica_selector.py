@@ -27,6 +27,7 @@ from __future__ import annotations
 
 import dataclasses
 import enum
+from collections import defaultdict
 from collections.abc import Callable
 from typing import Final, NamedTuple
 
@@ -109,13 +110,13 @@ class ReplicaSelector:
         self._rotation = rotation
         self._is_stale_read = is_stale_read
         self._places = {peer.id: index for index, peer in enumerate(region.peers)}
-        self._tried: dict[int, _Tried] = {}
+        self._tried: dict[int, _Tried] = defaultdict(_Tried)
 
     def next(self) -> Choice | None:
         """Return the replica to ask next, or None if none is left. Counts the attempt."""
         choice = self._next_for_leader() if self._policy == "leader" else self._next_for_replica()
         if choice is not None:
-            self._of(choice.peer).attempts += 1
+            self._tried[choice.peer.id].attempts += 1
         return choice
 
     def other(self, peer: Peer) -> Choice | None:
@@ -124,7 +125,7 @@ class ReplicaSelector:
         if self._policy == "leader" or not peers:
             return None
         choice = self._best(peers)
-        self._of(choice.peer).attempts += 1
+        self._tried[choice.peer.id].attempts += 1
         return choice
 
     def avoided(self, choice: Choice) -> Peer | None:
@@ -146,7 +147,7 @@ class ReplicaSelector:
 
     def asked(self, peer: Peer) -> None:
         """Count an attempt at `peer` as the leader that was made without `next`."""
-        self._of(peer).attempts += 1
+        self._tried[peer.id].attempts += 1
 
     def on_leader(self, leader: Peer) -> bool:
         """Note the leader that a store named.
@@ -158,32 +159,32 @@ class ReplicaSelector:
             return False
         self.leader = known
         # The named leader may be asked again, but its earlier attempts still count.
-        self._of(known).is_passed_over = False
+        self._tried[known.id].is_passed_over = False
         return True
 
     def on_not_leader(self, peer: Peer) -> None:
         """Note that `peer` is not the leader and does not know the leader."""
         if self.leader is not None and self.leader.id == peer.id:
             self.leader = None
-        self._of(peer).is_passed_over = True
+        self._tried[peer.id].is_passed_over = True
 
     def on_refused(self, peer: Peer) -> None:
         """Note that `peer` did not respond, or that asking it again is useless."""
-        self._of(peer).is_passed_over = True
+        self._tried[peer.id].is_passed_over = True
 
     def on_busy(self, peer: Peer) -> bool:
         """Note that `peer` is busy, and return whether another replica could serve the request."""
-        self._of(peer).is_busy = True
+        self._tried[peer.id].is_busy = True
         if self._policy == "leader":
-            if self._of(peer).attempts == _MAX_BUSY and self._untried_voters():
+            if self._tried[peer.id].attempts == _MAX_BUSY and self._untried_voters():
                 self.leader = None
             # The other replicas could only name the leader.
             return False
-        return any(not self._of(other).is_busy and self._can_serve(other) for other in self.region.peers)
+        return any(not self._tried[other.id].is_busy and self._can_serve(other) for other in self.region.peers)
 
     def on_postponed(self, peer: Peer) -> None:
         """Note that `peer` must wait for something else. The attempt does not count."""
-        tried = self._of(peer)
+        tried = self._tried[peer.id]
         tried.attempts = max(0, tried.attempts - 1)
 
     def on_waited(self) -> None:
@@ -197,7 +198,7 @@ class ReplicaSelector:
 
     def attempts(self, peer: Peer) -> int:
         """Return how often `peer` was chosen."""
-        return self._of(peer).attempts
+        return self._tried[peer.id].attempts
 
     def _next_for_leader(self) -> Choice | None:
         leader = self.leader
@@ -216,7 +217,7 @@ class ReplicaSelector:
         return [
             peer
             for peer in self.region.peers
-            if peer.role != _LEARNER and self._can_serve(peer) and self._of(peer).attempts == 0
+            if peer.role != _LEARNER and self._can_serve(peer) and self._tried[peer.id].attempts == 0
         ]
 
     def _next_for_replica(self) -> Choice | None:
@@ -228,7 +229,7 @@ class ReplicaSelector:
         return [
             peer
             for peer in self.region.peers
-            if self._can_serve(peer) and peer.id not in self.region.down_peer_ids and not self._of(peer).is_busy
+            if self._can_serve(peer) and peer.id not in self.region.down_peer_ids and not self._tried[peer.id].is_busy
         ]
 
     def _best(self, peers: list[Peer]) -> Choice:
@@ -241,7 +242,7 @@ class ReplicaSelector:
     def _rank(self, peer: Peer) -> tuple[float, ...]:
         """Return the sort key of a peer; the smallest is asked first."""
         store = self._store(peer.store_id)
-        return (store.health, self._of(peer).attempts, store.latency_s, *self._preference(peer), self._turn(peer))
+        return (store.health, self._tried[peer.id].attempts, store.latency_s, *self._preference(peer), self._turn(peer))
 
     def _turn(self, peer: Peer) -> int:
         return (self._places[peer.id] + self._rotation) % len(self._places)
@@ -267,7 +268,7 @@ class ReplicaSelector:
         return all(label in labels for label in self._labels)
 
     def _can_serve(self, peer: Peer) -> bool:
-        tried = self._of(peer)
+        tried = self._tried[peer.id]
         if peer.is_witness or tried.is_passed_over or tried.attempts >= MAX_ATTEMPTS:
             return False
         store = self._store(peer.store_id)
@@ -275,9 +276,3 @@ class ReplicaSelector:
 
     def _health(self, peer: Peer) -> Health:
         return self._store(peer.store_id).health
-
-    def _of(self, peer: Peer) -> _Tried:
-        tried = self._tried.get(peer.id)
-        if tried is None:
-            tried = self._tried[peer.id] = _Tried()
-        return tried

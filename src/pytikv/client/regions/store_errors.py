@@ -8,6 +8,7 @@ The texts are those of TiKV (components/error_code, src/storage/errors.rs and mo
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterable
 from typing import Final
 
@@ -24,8 +25,8 @@ from pytikv.errors import (
 )
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
 
-_USE_V1: Final = "the store has API v1: add ?api_version=1 to the URL, or pass api_version=1"
-_USE_V2: Final = "the store has API v2: add ?api_version=2 to the URL, or pass api_version=2"
+_USE_VERSION: Final = "the store has API v{0}: add ?api_version={0} to the URL, or pass api_version={0}"
+# The first rule whose regular expression occurs in the lower-case text applies.
 _RULES: tuple[tuple[str, type[TikvError], str], ...] = (
     (
         "ttl is not enabled",
@@ -37,19 +38,14 @@ _RULES: tuple[tuple[str, type[TikvError], str], ...] = (
         ConfigError,
         "the store has storage.enable-ttl in API v1 and allows raw data only: use another cluster for transactions",
     ),
-    ("storage: v1", ConfigError, _USE_V1),
-    ("storage_api_version: v1", ConfigError, _USE_V1),
-    ("storage: v2", ConfigError, _USE_V2),
-    ("storage_api_version: v2", ConfigError, _USE_V2),
+    ("storage(_api_version)?: v1", ConfigError, _USE_VERSION.format(1)),
+    ("storage(_api_version)?: v2", ConfigError, _USE_VERSION.format(2)),
     ("invalidkeymode", ConfigError, "the key does not fit the store's API version: see the option api_version"),
-    ("max key size exceeded", InvalidArgument, "the store's limit is storage.max-key-size"),
-    ("invalid cf name", InvalidArgument, "cf is 'default', 'lock' or 'write'"),
-    ("invalidcf", InvalidArgument, "cf is 'default', 'lock' or 'write'"),
+    ("max key size exceeded|keytoolarge", InvalidArgument, "the store's limit is storage.max-key-size"),
+    ("invalid cf name|invalidcf", InvalidArgument, "cf is 'default', 'lock' or 'write'"),
     ("cf is deprecated", ConfigError, "API v2 has no column families: leave cf empty"),
-    ("keytoolarge", InvalidArgument, "the store's limit is storage.max-key-size"),
-    ("pessimisticlocknotfound", TransactionAborted, "its lock is gone: retry the transaction"),
+    ("pessimisticlocknotfound|locktypenotmatch", TransactionAborted, "its lock is gone: retry the transaction"),
     ("pessimisticlockrolledback", TransactionAborted, "its lock was rolled back: retry the transaction"),
-    ("locktypenotmatch", TransactionAborted, "its lock is gone: retry the transaction"),
     (
         "bad format key",
         ServerError,
@@ -69,7 +65,7 @@ def raw_error(text: str) -> TikvError:
     lowered = text.lower()
     shown = _shown(text)
     for mark, kind, remedy in _RULES:
-        if mark in lowered:
+        if re.search(mark, lowered):
             return kind(f"{shown}; {remedy}")
     return ServerError(shown)
 
