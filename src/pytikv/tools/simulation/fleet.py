@@ -26,7 +26,6 @@ from functools import partial
 from typing import Final
 
 from pytikv.codec import memcomparable
-from pytikv.proto import errorpb_pb2 as errorpb
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
 from pytikv.proto import metapb_pb2 as metapb
 from pytikv.server.engine.memory import MemoryEngine
@@ -36,6 +35,7 @@ from pytikv.server.pd.members import VERSION
 from pytikv.server.pd.scheduling.cluster_view import Schedule
 from pytikv.server.pd.server import PdConfig, PdServer
 from pytikv.server.pd.services import pd_routes
+from pytikv.server.raftstore import refusals
 from pytikv.server.regions import Claim, RegionEntry, RegionError, RegionTable, split_parts
 from pytikv.server.services.forwarding import Forwarder
 from pytikv.server.services.kv_service import Handler, KvService
@@ -73,10 +73,7 @@ class Leaders:
 
     def not_leader(self, region: RegionEntry) -> RegionError:
         """Return the response of a store that is not the leader of `region`."""
-        error = errorpb.Error(message=f"peer is not leader for region {region.id}")
-        error.not_leader.region_id = region.id
-        error.not_leader.leader.CopyFrom(self.peer(region.meta))
-        return RegionError(error)
+        return RegionError(refusals.not_leader(region.id, self.peer(region.meta)))
 
     def peer(self, region: metapb.Region) -> metapb.Peer:
         store_id = self.by_region[region.id]

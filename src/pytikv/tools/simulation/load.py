@@ -17,6 +17,7 @@ from typing import Any, Final
 
 from pytikv.client.raw.client import AsyncRawClient
 from pytikv.errors import TikvError
+from pytikv.rt.interface import Task
 from pytikv.testing.sim import Link, SimRuntime, World
 from pytikv.tools.simulation.capacity import Capacity
 from pytikv.tools.simulation.fleet import URL, Fleet
@@ -90,7 +91,7 @@ class LoadRun:
         self._seconds = seconds
         self._options = dict(options or {})
         self._regions = regions
-        self._running = 0
+        self._tasks: list[Task[None]] = []
         self.began = 0.0
 
     @property
@@ -116,20 +117,20 @@ class LoadRun:
         main = self.world.process("main")
         for first in range(0, len(self._names), _CONNECTING):
             wave = self._names[first : first + _CONNECTING]
-            self._running = len(wave)
             for rt in map(self.world.process, wave):
                 rt.spawn(self._connect(rt), name="connect")
-            while self._running:
+            while any(name not in self.clients for name in wave):
                 await main.sleep(0.01)
         self.began = self.world.now
-        self._running = len(self.clients)
         for name in self._names:
             rt = self.world.process(name)
-            rt.spawn(self._load(rt, self.clients[name]), name="load")
+            self._tasks.append(rt.spawn(self._load(rt, self.clients[name]), name="load"))
         if script is not None:
             await script(self)
-        while self._running and not self._failures:
-            await main.sleep(0.01)
+        # The loads come first in the list, and add their calls to it meanwhile.
+        for task in self._tasks:
+            while not task.done() and not self._failures:
+                await main.sleep(0.01)
         self.fleet.heal()
         for name, client in self.clients.items():
             self.world.process(name).spawn(client.close(), name="close")
@@ -137,7 +138,6 @@ class LoadRun:
 
     async def _connect(self, rt: SimRuntime) -> None:
         self.clients[rt.name] = await self.open(rt.name)
-        self._running -= 1
 
     async def _load(self, rt: SimRuntime, client: AsyncRawClient) -> None:
         rng = self.world.rng.child(f"load of {rt.name}")
@@ -147,9 +147,7 @@ class LoadRun:
             if rt.now() + pause >= end:
                 break
             await rt.sleep(pause)
-            self._running += 1
-            rt.spawn(self._call(rt, client, self._key(rng)), name="call")
-        self._running -= 1
+            self._tasks.append(rt.spawn(self._call(rt, client, self._key(rng)), name="call"))
 
     def _key(self, rng: random.Random) -> bytes:
         return rng.choice(self._regions) + b"%d" % rng.randrange(_KEYS_A_REGION)
@@ -160,8 +158,6 @@ class LoadRun:
             await client.get(key)
         except TikvError as failure:
             error = type(failure).__name__
-        finally:
-            self._running -= 1
         seconds = rt.now() - began
         self.answers.append(Answer(key, self.now - seconds, seconds, error))
 

@@ -112,11 +112,10 @@ class _Member:
         self.id = id
         self.run = run
         self.disk = _Disk(Snapshot(1, 1, conf) if conf.voters else Snapshot())
-        self.applied = self.disk.base[0]
-        self.conf = conf
         self.start()
 
     def start(self) -> None:
+        self.applied, self.conf = self.disk.base[0], self.disk.saved_snapshot.conf
         self.stages: Iterator[bool] | None = None
         self.node = RaftNode(self.id, self.disk, self.run.settings, self.run.rng.randrange, applied=self.applied)
 
@@ -127,7 +126,6 @@ class _Member:
     def crash(self) -> None:
         """Lose unsynced data, and apply entries again from the last snapshot."""
         self.disk.crash(self.run.rng)
-        self.applied, self.conf = self.disk.base[0], self.disk.saved_snapshot.conf
         self.start()
 
     def work(self) -> None:
