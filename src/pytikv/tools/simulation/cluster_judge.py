@@ -13,20 +13,18 @@ The first violation ends the run.
 
 from __future__ import annotations
 
-import dataclasses
 from collections.abc import Callable
 from typing import Final, cast
 
 from pytikv.proto import eraftpb_pb2 as eraftpb
 from pytikv.proto import metapb_pb2 as metapb
 from pytikv.proto import raft_serverpb_pb2 as raft_serverpb
-from pytikv.server.engine.interface import Engine
 from pytikv.server.engine.memory import MemoryEngine
 from pytikv.server.raft.node import RaftNode
 from pytikv.server.raftstore.peer import Peer
-from pytikv.server.raftstore.peer_log import LogLimits, has_entry
+from pytikv.server.raftstore.peer_log import has_entry
 from pytikv.server.raftstore.serving import Serving
-from pytikv.server.raftstore.store import SETTINGS, RaftStore, Sender
+from pytikv.server.raftstore.store import RaftStore
 from pytikv.server.raftstore.wire import decode_message
 from pytikv.server.regions import overlaps
 from pytikv.server.store_server import StoreServer
@@ -36,11 +34,6 @@ from pytikv.tools.simulation.raft_judge import BrokenPromise, RaftJudge
 from pytikv.tools.simulation.simulated import Machines, SimulatedRun
 
 _REMEMBERED: Final = 64
-_REPEATED: Final = 0.5
-_SHORT_LOG: Final = LogLimits(kept=4, entries=16)
-"""Members that miss a few entries need a snapshot."""
-_ONE_AT_A_TIME: Final = dataclasses.replace(SETTINGS, max_message_size=1)
-"""Each message has one entry."""
 
 
 class WatchedCluster(Machines):
@@ -82,35 +75,6 @@ class _Replica:
     def has_durably(self, index: int, term: int) -> bool:
         name = self._cluster.names.get(self._store_id)
         return name is not None and has_entry(self._cluster.engines[name].durable(), self._region_id, index, term)
-
-
-class WatchedStore(RaftStore):
-    """The replicas of a store, which the judge sees after each change and each message.
-
-    Some snapshots arrive a second time, when the replica already has newer data.
-    """
-
-    def __init__(self, judge: ClusterJudge, server: StoreServer, engine: Engine, sender: Sender) -> None:
-        super().__init__(server.rt, engine, server.store_id, self, _SHORT_LOG, _ONE_AT_A_TIME)
-        self._judge, self._server, self._wire = judge, server, sender
-
-    def stepped(self, peer: Peer) -> None:
-        """See `RaftStore.stepped`."""
-        super().stepped(peer)
-        self._judge.look(self._server, peer)
-
-    def receive(self, message: raft_serverpb.RaftMessage) -> None:
-        """See `RaftStore.receive`."""
-        super().receive(message)
-        rt = self._server.rt
-        if message.message.msg_type == eraftpb.MsgSnapshot and rt.rng.random() < _REPEATED:
-            rt.call_at(rt.now() + rt.rng.random(), lambda: super(WatchedStore, self).receive(message))
-
-    def send(self, store_id: int, message: raft_serverpb.RaftMessage) -> None:
-        """See `Sender.send`."""
-        if message.region_id:
-            self._judge.sent(message)
-        self._wire.send(store_id, message)
 
 
 class ClusterJudge:

@@ -61,6 +61,9 @@ class ClusterNemesis(Nemesis):
             (self._move_leader, 2),
         ]
 
+    def _any_store(self) -> str:
+        return self.rng.choice(self._stores)
+
     def _crash(self, here: SimRuntime) -> str:
         name = self.rng.choice((PD, *self._stores, *self._stores))
         return self.crash(here, name, lambda: self._cluster.revive(name))
@@ -69,11 +72,8 @@ class ClusterNemesis(Nemesis):
         """Crash a store, which stays down until `heal`."""
         if any(self.world.process(name).dead for name in self._stores):
             return ""
-        self.world.crash(self.rng.choice(self._stores))
+        self.world.crash(self._any_store())
         return "store lost"
-
-    def _pause(self, here: SimRuntime) -> str:
-        return self.pause(here, self.rng.choice(self._stores))
 
     def _cut_off_store(self, here: SimRuntime) -> str:
         alone, *others = self.rng.sample(self._stores, len(self._stores))
@@ -122,13 +122,13 @@ class ClusterNemesis(Nemesis):
 
     def _disorder_messages(self, here: SimRuntime) -> str:
         """Let a store's Raft messages arrive late, twice, out of order or never."""
-        name = self.rng.choice(self._stores)
+        name = self._any_store()
         self._cluster.disordered.add(name)
         self.later(here, lambda: self._cluster.disordered.discard(name))
         return "messages out of order"
 
     def _slow_network(self, here: SimRuntime) -> str:
-        name = self.rng.choice(self._stores)
+        name = self._any_store()
         self._cluster.delay_messages(name, self.rng.uniform(0, _SLOW_NETWORK_S))
         self.later(here, lambda: self._cluster.delay_messages(name, 0.0))
         return "slow network"
@@ -139,14 +139,14 @@ class ClusterNemesis(Nemesis):
         return "clock of a server"
 
     def _slow_disk(self, here: SimRuntime) -> str:
-        name = self.rng.choice(self._stores)
+        name = self._any_store()
         self.world.process(name).blocking_max_s = _SLOW_DISK_S
         self.later(here, lambda: self._cluster.repair_disk(name))
         return "slow disk"
 
     def _fill_disk(self, here: SimRuntime) -> str:
         """Let one of a store's next writes fail. The store stops then, and is restarted when there is space again."""
-        name = self.rng.choice(self._stores)
+        name = self._any_store()
         self._cluster.engines[name].writes_left = self.rng.randrange(_LAST_WRITES)
         self.later(here, lambda: self._cluster.repair_disk(name))
         return "full disk"

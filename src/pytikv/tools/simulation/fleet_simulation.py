@@ -86,10 +86,10 @@ class _FleetNemesis(Nemesis):
     def actions(self) -> list[tuple[Action, int]]:
         return [
             (self._crash_store, 3),
-            (self._pause_store, 1),
+            (self._pause, 1),
             (self._slow_store, 3),
             (self._silence_store, 3),
-            (self._cut_off_store, 2),
+            (self._cut_off, 2),
             (self._break_connections, 2),
             (self._move_leader, 3),
             (self._split_region, 1),
@@ -104,12 +104,12 @@ class _FleetNemesis(Nemesis):
     def _store(self) -> int:
         return self.rng.choice(self._fleet.numbers)
 
+    def _any_store(self) -> str:
+        return store_name(self._store())
+
     def _crash_store(self, here: SimRuntime) -> str:
         number = self._store()
         return self.crash(here, store_name(number), lambda: self._fleet.revive(number))
-
-    def _pause_store(self, here: SimRuntime) -> str:
-        return self.pause(here, store_name(self._store()))
 
     def _slow_store(self, here: SimRuntime) -> str:
         trouble = self._fleet.trouble(self._store())
@@ -122,10 +122,6 @@ class _FleetNemesis(Nemesis):
         trouble.is_silent = True
         self.later(here, trouble.heal)
         return "silent store"
-
-    def _cut_off_store(self, here: SimRuntime) -> str:
-        self.partition(here, self.some_clients(), [store_name(self._store())])
-        return "partition"
 
     def _move_leader(self, here: SimRuntime) -> str:
         self._fleet.lead(self.rng.choice(self._keys), self._store())

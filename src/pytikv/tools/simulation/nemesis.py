@@ -32,7 +32,7 @@ class Nemesis:
             (self._crash_server, 3),
             (self._cut_off, 3),
             (self._break_connections, 3),
-            (self._pause_server, 1),
+            (self._pause, 1),
             (self._kill_client, 1),
             (self._split, 1),
         ]
@@ -64,8 +64,13 @@ class Nemesis:
         self.later(here, revive)
         return "crash"
 
-    def pause(self, here: SimRuntime, name: str) -> str:
-        """Pause a process for some time, if it is running."""
+    def _any_store(self) -> str:
+        """Choose the process of a store."""
+        return SERVER
+
+    def _pause(self, here: SimRuntime) -> str:
+        """Pause a store for some time, if it is running."""
+        name = self._any_store()
         if self.world.process(name).dead or self.world.process(name).paused:
             return ""
         self.world.pause(name)
@@ -78,18 +83,13 @@ class Nemesis:
         self.world.network.partition(*sides, one_way=self.rng.random() < 0.5)
         self.later(here, self.world.network.heal)
 
-    def some_clients(self) -> list[str]:
-        names = sorted(self.run.names)
-        return self.rng.sample(names, self.rng.randint(1, len(names)))
-
     def _crash_server(self, here: SimRuntime) -> str:
         return self.crash(here, SERVER, lambda: self.run.server.revive(SERVER))
 
-    def _pause_server(self, here: SimRuntime) -> str:
-        return self.pause(here, SERVER)
-
     def _cut_off(self, here: SimRuntime) -> str:
-        self.partition(here, self.some_clients(), [SERVER])
+        names = sorted(self.run.names)
+        clients = self.rng.sample(names, self.rng.randint(1, len(names)))
+        self.partition(here, clients, [self._any_store()])
         return "partition"
 
     def _break_connections(self, here: SimRuntime) -> str:

@@ -24,12 +24,13 @@ from pytikv.server.pd.server import PdConfig, PdServer
 from pytikv.server.pd.services import pd_routes
 from pytikv.server.ports import Port
 from pytikv.server.raftstore.peer import Peer
-from pytikv.server.raftstore.store import RaftStore, Sender
+from pytikv.server.raftstore.peer_log import LogLimits
+from pytikv.server.raftstore.store import SETTINGS, RaftStore, Sender
 from pytikv.server.regions import RegionError
 from pytikv.server.store_config import StoreServerConfig
 from pytikv.server.store_server import StoreServer
 from pytikv.testing.sim import SimRuntime
-from pytikv.tools.simulation.cluster_judge import ClusterJudge, WatchedCluster, WatchedStore
+from pytikv.tools.simulation.cluster_judge import ClusterJudge, WatchedCluster
 from pytikv.tools.simulation.disk import Disk
 from pytikv.tools.simulation.raft_judge import BrokenPromise
 from pytikv.tools.simulation.simulated import SimulatedRun
@@ -47,23 +48,43 @@ _LOOK_S: Final = 0.1
 _CLOCK_DRIFT: Final = 0.05
 """Leases allow for clocks whose speeds differ by a tenth."""
 _LATE_S: Final = (0.01, 0.1, 3.0)
+_REPEATED: Final = 0.5
+_SHORT_LOG: Final = LogLimits(kept=4, entries=16)
+"""Members that miss a few entries need a snapshot."""
+_ONE_AT_A_TIME: Final = dataclasses.replace(SETTINGS, max_message_size=1)
+"""Each message has one entry."""
 
 
-class _Disorder:
-    """A `Sender` that delays, repeats and drops messages while its store is among the `disordered`."""
+class _Replicas(RaftStore):
+    """The replicas of a store, which the judge sees after each change and each message."""
 
-    def __init__(self, rt: SimRuntime, sender: Sender, disordered: set[str]) -> None:
-        self._rt, self._sender, self._disordered = rt, sender, disordered
+    def __init__(self, cluster: RaftCluster, server: _Store, engine: Engine, sender: Sender) -> None:
+        super().__init__(server.rt, engine, server.store_id, self, _SHORT_LOG, _ONE_AT_A_TIME)
+        self._cluster, self._server, self._wire = cluster, server, sender
+
+    def stepped(self, peer: Peer) -> None:
+        """See `RaftStore.stepped`."""
+        super().stepped(peer)
+        self._cluster.judge.look(self._server, peer)
+
+    def receive(self, message: raft_serverpb.RaftMessage) -> None:
+        """Let some snapshots arrive a second time, when the replica already has newer data."""
+        super().receive(message)
+        rt = self._server.rt
+        if message.message.msg_type == eraftpb.MsgSnapshot and rt.rng.random() < _REPEATED:
+            rt.call_at(rt.now() + rt.rng.random(), lambda: super(_Replicas, self).receive(message))
 
     def send(self, store_id: int, message: raft_serverpb.RaftMessage) -> None:
-        rt, rng = self._rt, self._rt.rng
-        if rt.name not in self._disordered:
-            self._sender.send(store_id, message)
+        """Delay, repeat and drop messages while the store is among the `disordered`."""
+        self._cluster.judge.sent(message)
+        rt, rng = self._server.process, self._server.process.rng
+        if rt.name not in self._cluster.disordered:
+            self._wire.send(store_id, message)
             return
         # The transport must report whether a snapshot has arrived.
         is_snapshot = message.message.msg_type == eraftpb.MsgSnapshot
         for _ in range(1 if is_snapshot else rng.choice((0, 1, 1, 2, 2, 3))):
-            rt.call_at(rt.now() + rng.uniform(0, rng.choice(_LATE_S)), lambda: self._sender.send(store_id, message))
+            rt.call_at(rt.now() + rng.uniform(0, rng.choice(_LATE_S)), lambda: self._wire.send(store_id, message))
 
 
 class _Store(StoreServer):
@@ -72,13 +93,12 @@ class _Store(StoreServer):
     def __init__(self, rt: SimRuntime, config: StoreServerConfig, cluster: RaftCluster) -> None:
         engine = cluster.engines[rt.name]
         super().__init__(rt, config, engine=engine, on_failure=lambda: rt.spawn(self._exit(), name="failed store"))
-        self._process, self._cluster = rt, cluster
+        self.process, self._cluster = rt, cluster
 
     def make_raft(self, engine: Engine, sender: Sender) -> RaftStore:
         """See `StoreServer.make_raft`."""
-        cluster = self._cluster
-        cluster.names[self.store_id] = self._process.name
-        return WatchedStore(cluster.judge, self, engine, _Disorder(self._process, sender, cluster.disordered))
+        self._cluster.names[self.store_id] = self.process.name
+        return _Replicas(self._cluster, self, engine, sender)
 
     async def _exit(self) -> None:
         # The engine stays open, because closing a memory engine would delete its data.
@@ -87,9 +107,9 @@ class _Store(StoreServer):
         self.rt.call_soon(self._end_process)
 
     def _end_process(self) -> None:
-        name = self._process.name
+        name = self.process.name
         is_repaired = self._cluster.engines[name].writes_left >= 0
-        self._process.world.crash(name)
+        self.process.world.crash(name)
         # If the disk was repaired meanwhile, nothing else would restart the store.
         if is_repaired:
             self._cluster.revive(name)

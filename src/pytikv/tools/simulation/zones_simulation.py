@@ -69,11 +69,11 @@ class _ZonesNemesis(ClusterNemesis):
 
     def _drop_link(self, here: SimRuntime) -> str:
         """Drop the packets between the clients and a store, in one direction or both."""
-        self.partition(here, sorted(self.run.names), [self.rng.choice(self._stores)])
+        self.partition(here, sorted(self.run.names), [self._any_store()])
         return "link dropped"
 
     def _refuse_link(self, here: SimRuntime) -> str:
-        self.world.network.refuse(sorted(self.run.names), [self.rng.choice(self._stores)])
+        self.world.network.refuse(sorted(self.run.names), [self._any_store()])
         self.later(here, self.world.network.heal)
         return "link refused"
 
@@ -94,7 +94,7 @@ class _ZonesNemesis(ClusterNemesis):
         return "forwarder frozen"
 
     def _slow_store(self, here: SimRuntime) -> str:
-        name = self.rng.choice(self._stores)
+        name = self._any_store()
         self._delay_responses(name, self.rng.choice(_SLOW_S))
         self.later(here, lambda: self._delay_responses(name, 0.0))
         return "slow store"
