@@ -9,6 +9,8 @@ from uuid import UUID
 import pytest
 
 from pytikv.model import RowError, RowExists, Table, apply, plan
+from pytikv.model.dispatch import in_client
+from tests.support.direct_writes import write_pairs
 from tests.support.unconverted_rows import HOST, OPENED, SAMPLES, TABLES, Account, Tile, accounts, halves, hosts, tiles
 
 
@@ -132,3 +134,41 @@ def test_a_row_that_expires_is_found_under_its_former_key(db):
     expiring = Table("tile", cls, key="corner", unique=["name"], revision="rev", expires="until")
     assert expiring.update(db, (1, 2), until=OPENED.replace(year=2000)).name == "b"
     assert expiring.get_many(db, [(1, 2), (52, 13)]) == [None, cls((52, 13), "a", 1)]
+
+
+def test_repair_leaves_a_row_whose_unique_value_belongs_to_another(db):
+    write_pairs(db, tiles.rows.new_row(Tile((7, 7), "b", 1)).puts)
+    report = tiles.check(db, repair=True)
+    assert (report.repaired, tiles.count(db), tiles.by(db, name="b").corner) == (1, 3, (7, 7))
+    assert [problem.kind for problem in tiles.check(db).problems] == ["misplaced", "duplicate"]
+
+
+def test_a_row_that_is_gone_counts_as_moved(db):
+    problem = tiles.check(db).problems[0]
+    tiles.delete(db, problem.row)
+    assert in_client(db, lambda core: core.run(tiles.rows.move, problem.key))
+    assert tiles.count(db) == 1
+
+
+def test_a_moved_row_keeps_the_fields_of_other_releases(db):
+    cls = dataclasses.make_dataclass("Tile", [("height", int, 0)], bases=(Tile,))
+    later = Table("tile", cls, key="corner", unique=["name"])
+    later.update(db, (1, 2), height=5)
+    tiles.check(db, repair=True)
+    assert later.get(db, (1.0, 2.0)).height == 5
+
+
+def test_a_moved_row_is_upgraded_like_its_entries(db):
+    upgrade = {0: lambda row: row | {"name": row["name"] + "!"}}
+    assert (
+        Table("tile", Tile, key="corner", unique=["name"], version=1, upgrade=upgrade).check(db, repair=True).is_sound
+    )
+    assert tiles.by(db, name="b!") == tiles.get(db, (1.0, 2.0)) == Tile((1, 2), "b!", 1)
+
+
+def test_a_row_stays_whole_if_its_upgrade_makes_a_duplicate_during_the_move(db):
+    upgraded = Table(
+        "tile", Tile, key="corner", unique=["name"], version=1, upgrade={0: lambda row: row | {"name": "a"}}
+    )
+    report = upgraded.check(db, repair=True)
+    assert (report.found, report.repaired, tiles.by(db, name="b")) == (2, 1, Tile((1, 2), "b", 1))

@@ -263,6 +263,10 @@ class Check(TableJob):
 
     async def _move(self, txn: AsyncTransaction, problem: Problem) -> bool:
         """Move a misplaced row. Return False if its proper key or one of its unique values belongs to another row."""
+        # The move deletes the row first, which would free a unique entry whoever owns it.
+        for name in self._schema.indexes:
+            if await Claims(self._rows, txn, name).is_duplicate(problem.key):
+                return False
         try:
             with txn.savepoint():
                 return await self._rows.move(txn, problem.key)

@@ -70,6 +70,13 @@ class Claims:
             return False
         return await self.is_claimed(entry, owner)
 
+    async def is_duplicate(self, row_key: bytes) -> bool:
+        """Tell whether a unique entry that this row should have rightly belongs to another row."""
+        held = await self.of_rows([row_key])
+        wanted = {one.key: one for of_row in held.values() for one in of_row.entries if one.is_exclusive}
+        there = await self._read(list(wanted))
+        return any([await self.is_taken(wanted[key], value) for key, value in there.items()])
+
     async def dangling(self, found: Sequence[Found], *, trusts_unknown: bool) -> list[bytes]:
         """Return the keys of the entries that belong to no row.
 
