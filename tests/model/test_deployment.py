@@ -120,17 +120,18 @@ def test_a_damaged_row_is_unsafe(db):
 
 
 @pytest.mark.parametrize("shards", [0, 3])
-@pytest.mark.parametrize(("odd", "is_sampled"), [(0, True), (2999, True), (1500, False)])
-def test_the_sample_has_the_first_and_the_last_rows(db, odd, is_sampled, shards):
+@pytest.mark.parametrize(("odd", "is_sampled"), [(0, True), (299, True), (150, False)])
+def test_the_sample_has_the_first_and_the_last_rows(db, monkeypatch, odd, is_sampled, shards):
+    monkeypatch.setattr(samples, "_PAGE", 100)
     old = release(("size", int | str), shards=shards)
-    fill(db, old, 3000, size=1)
+    fill(db, old, 300, size=1)
     db.run(old.put, old.cls(odd, "Oslo", "large"))
     new = release(("size", int), shards=shards)
-    step, _ = plan(db, [new], sample=2500 if is_sampled else 100)
+    step, _ = plan(db, [new], sample=250 if is_sampled else 10)
     assert ("do not fit the type" if is_sampled else "its type was int | str") in step.reason
     for sample in (None, 10_000):
         step, _ = plan(db, [new], sample=sample)
-        assert step.reason.startswith("1 of 3,000 rows read")
+        assert step.reason.startswith("1 of 300 rows read")
 
 
 def test_apply_with_several_jobs(db):
@@ -295,3 +296,16 @@ def test_a_migration_names_a_row_whose_version_is_damaged(db):
     db.run(lambda txn: txn.put(encode(("person", 0, 7)), b"\x01\xff"))
     with pytest.raises(RowError, match="the row with the key 7"):
         table.migrate(db)
+
+
+def test_a_tally_counts_each_fault_and_keeps_its_first_example():
+    tally = samples.Tally()
+    for number in range(1000):
+        tally.add("age", "lack it", f"row {number}")
+    assert tally.found(3000) == [("age", "1,000 of 3,000 rows read lack it, for example: row 0")]
+
+
+def test_the_sample_has_an_upper_limit(db):
+    assert plan(db, [], sample=2**40) == []
+    with pytest.raises(InvalidArgument, match="sample"):
+        plan(db, [], sample=2**40 + 1)

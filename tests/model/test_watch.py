@@ -11,7 +11,7 @@ from google.protobuf.duration_pb2 import Duration
 
 import pytikv
 from pytikv.errors import ConnectionFailed, InvalidArgument, UnsupportedByServer, WrongType
-from pytikv.model import Desc, RowError, Table
+from pytikv.model import Desc, RowError, SchemaError, Table
 from pytikv.model.storage import registry
 from pytikv.model.storage.tuples import encode
 from pytikv.model.watch.changes import WatchOptions
@@ -239,3 +239,39 @@ def test_a_stored_key_that_is_no_member_of_its_enum_stays_a_value(db):
     assert (first.key, last.key) == (plan.FREE, "gone")
     assert (first.resume_ts, last.resume_ts) == (commit_ts - 1, commit_ts)
     assert repr(last).endswith(f"commit_ts={int(commit_ts)})")
+
+
+@embedded
+def test_an_ordered_watch_reads_no_values_that_the_feed_has_brought(db, monkeypatch):
+    users = release(groups=PHOTO)
+    start = commit(db, (users.put, User(1)))
+    commit(db, (users.put, User(1, "a", "photo")))
+    last = write(db, {users.rows.layout.row_key(encode((9,))): None} | users.rows.new_row(User(2)).puts)
+    monkeypatch.delattr(pytikv.AsyncSnapshot, "batch_get")
+    with users.watch(db, start_ts=start) as changes:
+        assert told(read_up_to(changes, last)) == [(1, User(1, "a", "photo"), User(1)), (2, User(2), None)]
+        assert changes.poll(0) is None
+
+
+@embedded
+def test_an_unknown_group_hides_no_change_that_follows_it(db):
+    users = release(groups=PHOTO)
+    commit(db, (users.put, User(1)))
+    row = users.rows.new_row(User(1, photo="new"))
+    unknown, photo = (users.rows.layout.group_key(row.encoded_key, group) for group in ("older", "photo"))
+    with users.watch(db) as changes:
+        last = write(db, {unknown: b"x", photo: row.puts[photo]})
+        assert told(read_up_to(changes, last)) == [(1, row.record, User(1))]
+
+
+@embedded
+def test_a_watch_stops_at_the_changes_that_it_would_misread(db):
+    users, grouped = release(), release(groups=PHOTO)
+    with users.watch(db) as changes:
+        commit(db, (users.put, User(1)))
+        take(changes, 1)
+        commit(db, (grouped.put, User(1, photo="photo")))
+        with pytest.raises(SchemaError, match="other groups"):
+            take(changes, 1)
+    with pytest.raises(SchemaError, match="other groups"):
+        users.watch(db)

@@ -1,5 +1,6 @@
 """A description refuses a program only if the stored rows do not prove that program right."""
 
+import dataclasses
 import enum
 
 import pytest
@@ -9,6 +10,7 @@ from pytikv.model import SchemaError, Table, apply, plan
 from pytikv.model.catalog import misread_rows
 from pytikv.model.catalog.leases import Leases
 from tests.model.catalog.test_storing import CALLS, KEY, NAME, release, stored, write
+from tests.support.direct_writes import write_pairs
 
 TEXT, BINARY = ("data", str | None, None), ("data", bytes | None, None)
 
@@ -145,3 +147,15 @@ def test_a_bare_upgrade_need_not_convert_members_that_no_older_row_has(db):
     assert not is_refused(db, later())
     old.put(db, old.cls(id=1, data={"key": before.B}))
     assert is_refused(db, later())
+
+
+def test_one_text_that_is_no_base64_disproves_bytes_at_any_depth(db):
+    def nesting(hint):
+        inner = dataclasses.make_dataclass("Inner", [("value", hint), ("label", str)])
+        return release(("data", dict[str, list[inner]])), inner
+
+    filled(db, nesting(bytes)[0], [{}])
+    for value, wanted in [("", False), ("abcd", True), ("ab cd", False)]:
+        table, inner = nesting(str)
+        write_pairs(db, table.rows.new_row(table.cls(id=1, data={"key": [inner(value, "no base64")]})).puts)
+        assert is_refused(db, table) == wanted, value

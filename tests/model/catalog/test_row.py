@@ -4,7 +4,9 @@ import enum
 import json
 from typing import Any
 
-from pytikv.model import Desc, Index
+import pytest
+
+from pytikv.model import Desc, Index, SchemaError
 from pytikv.model.catalog import groups
 from pytikv.model.catalog.index_forms import difference, widened
 from pytikv.model.catalog.row import CatalogRow, is_catalog
@@ -229,3 +231,43 @@ def test_a_writer_knows_the_names_that_other_releases_use_for_its_fields():
     assert writer.duty(row).renamed == {"login": "name", "legal": "name"}
     writer.note(row)
     assert row.renamed == {"login": "name", "name": "legal"}
+
+
+def test_the_marks_of_a_declaration_are_its_version_and_that_of_its_last_upgrade():
+    for options, wanted in [
+        ({"version": 0}, []),
+        ({"version": 1}, ["@1"]),
+        ({"version": 3, "upgrade": {0: dict}}, ["@1", "@3"]),
+        ({"keys": "text"}, []),
+    ]:
+        assert declaration(**options).marks == wanted
+
+
+def test_a_declaration_is_noted_if_the_row_has_all_of_it_and_its_indexes_are_ready():
+    writer = declaration(NAME, index=["name"])
+    whole = {"indexes": {"name": "ready"}, "rows": writer.rows, "forms": writer.forms}
+    assert writer.is_noted(row_of(**whole).encode())
+    assert writer.duty(row_of(**whole)).usable == {"name": 0}
+    for members in [{"indexes": {"name": "building"}}, {"forms": {}}, {"rows": writer.rows | {"shards": 2}}]:
+        assert not writer.is_noted(row_of(**whole | members).encode())
+
+
+def test_a_copy_cannot_declare_an_index_whose_keys_belong_to_the_original():
+    row = row_of(foreign={"age": "person", "name": "person"})
+    assert not declaration(NAME).duty(row).blocked
+    with pytest.raises(SchemaError, match="copy of table 'person', which owns the text keys of index 'name'"):
+        declaration(NAME, index=["name"]).duty(row)
+
+
+def test_a_lacking_group_is_named_with_a_field_that_the_class_has():
+    rows = {"groups": {"large": ["a", "b", "c", "d"]}}
+    assert "the field 'c' is in the group 'large'" in groups.lacking_group(rows, {}, set("abc"))
+    assert groups.lacking_group(rows, {}, {"x"}) == groups.lacking_group(rows, {"large": set()}, {"a"}) == ""
+
+
+def test_a_form_has_no_member_for_what_an_index_lacks():
+    members = {"login": property(str)}
+    forms = declaration(NAME, members=members, index=["name", "login", Index("id", "name", name="all")]).forms
+    assert forms["name"] == {"fields": ["name"], "types": ["text"], "names": [["name"]]}
+    assert forms["login"] == {"fields": ["login"], "types": [""], "computed": True}
+    assert "computed" not in forms["all"]

@@ -9,13 +9,16 @@ import pytikv
 from pytikv.client.txn.access import backend_of, core_of, runtime_of
 from pytikv.model import SchemaError, Table, apply, plan
 from pytikv.model.catalog import comparisons, leases
-from pytikv.model.catalog.descriptions import save_description
+from pytikv.model.catalog.descriptions import note_repair, save_description
 from pytikv.model.catalog.row import CatalogRow
 from pytikv.model.description.misreads import Misread
 from pytikv.model.description.stored_form import decode, digest_of, encode
+from pytikv.model.dispatch import in_client
 from pytikv.model.export import export
 from pytikv.model.storage import registry
 from pytikv.model.storage.place import Place
+from tests.model.catalog.test_memory import edit_catalog
+from tests.support.direct_writes import write_pairs
 
 KEY = Place("user", b"", is_text=False).description_key
 ID, NAME = ("id", int), ("name", str, "Ada")
@@ -209,3 +212,30 @@ def test_a_description_lists_the_last_64_that_it_replaced_but_not_itself(db):
     assert [save(old), save(new)] == [False, True]
     ((key, value),) = db.snapshot().scan()
     assert (key, decode(value, Place("user", b"", is_text=False)).earlier) == (KEY, (*earlier[1:], digest_of(old)))
+
+
+def test_a_repair_is_noted_only_for_the_description_that_it_was_made_for(db):
+    users = release(NAME)
+    write(db, users)
+    edit_catalog(db, users, lambda row: row.update(memory={"unrepaired": ["a", "b"]}))
+    for table, left in [(release(), {"a", "b"}), (users, {"b"})]:
+        runtime_of(db).run(note_repair(backend_of(core_of(db)), table.description, frozenset("a")))
+        assert CatalogRow.decode(catalog_value(db, users)).memory.unrepaired == left
+
+
+def test_a_writer_is_noted_once_and_needs_no_transaction_after_that(db):
+    async def settle(core, table):
+        catalog = table.rows.catalog
+        return await catalog.comparisons.settle(backend_of(core), await catalog.load(backend_of(core)))
+
+    for fields in [(), (NAME,)]:
+        first = release(*fields)
+        assert [in_client(db, settle, table) for table in (first, first, release(*fields))] == [True, False, False]
+
+
+def test_a_description_is_remembered_only_under_its_own_digest(db):
+    first, second, reader = release(), release(NAME), release(version=1).rows.catalog.comparisons
+    row = CatalogRow({}, {}, description=digest_of(first.description))
+    for held, wanted in [(second, second), (first, first), (second, first)]:
+        write_pairs(db, {KEY: encode(held.description)})
+        assert in_client(db, lambda core: reader.stored(backend_of(core), row)) == wanted.description

@@ -1,21 +1,26 @@
 """The steps that change a catalog row, and the jobs whose work another program changes meanwhile."""
 
 import base64
+import contextlib
 import json
+import re
 
 import pytest
 
-from pytikv.client.txn.access import backend_of, now_ts
+from pytikv import deadline
+from pytikv.client.txn.access import backend_of, conditions_of, core_of, has_writes, now_ts
 from pytikv.client.txn.restores import RESERVED_PREFIX
-from pytikv.errors import TransactionAborted
+from pytikv.errors import CommitUndetermined, DeadlineExceeded, TransactionAborted, WriteConflict
 from pytikv.model import SchemaError
 from pytikv.model.catalog.followed import is_followed
 from pytikv.model.catalog.leases import Leases
 from pytikv.model.catalog.transitions import Transitions
 from pytikv.model.dispatch import in_client
 from pytikv.model.schema.dropping import drop_table
-from pytikv.model.schema.table_job import require
-from tests.model.catalog.test_memory import NAME, edit_catalog, filled, release
+from pytikv.model.schema.table_job import note_position, require, revise
+from tests.model.catalog.test_memory import CENTS, NAME, edit_catalog, filled, release
+from tests.support.direct_writes import write_pairs, write_row_only
+from tests.support.expiry import Clock
 
 
 @pytest.fixture
@@ -151,3 +156,214 @@ def test_only_the_ranges_in_the_marker_of_a_follower_are_followed(db):
     markers = [b"{", b"[]", b"{}", marker(b"a", b"z", False), marker(b"b", b"d", True), marker(b"e", b"", True)]
     db.run(lambda txn: txn.batch_put({RESERVED_PREFIX + b"%d" % at: one for at, one in enumerate(markers)}))
     assert in_client(db, followed) == ["b", "c", "e", "f"]
+
+
+def steps_of(db, table):
+    return Transitions(table.rows.catalog.declaration, backend_of(core_of(db)))
+
+
+def leases_of(db, table):
+    return Leases.of(backend_of(core_of(db)), table.rows.catalog.key)
+
+
+def during_the_next_wait(monkeypatch, action):
+    """Let another program act while a step waits for the leases."""
+    outwait = Leases.outwait
+
+    async def wait(*arguments):
+        monkeypatch.setattr(Leases, "outwait", outwait)
+        await action()
+        await outwait(*arguments)
+
+    monkeypatch.setattr(Leases, "outwait", wait)
+
+
+def test_a_change_locks_from_its_third_attempt_and_gives_up_after_twenty(db):
+    steps, locked = steps_of(db, filled(db, release(), 1)), []
+
+    async def lose(txn, row):
+        locked.append(txn.is_pessimistic)
+        raise [TransactionAborted, CommitUndetermined, WriteConflict][len(locked) % 3]("planted")
+
+    with pytest.raises(WriteConflict):
+        in_client(db, lambda _: steps._change(lose))
+    assert locked == [False] * 2 + [True] * 18
+
+
+def test_a_change_revokes_the_view_only_if_the_row_may_differ(db):
+    table = filled(db, release(), 1)
+
+    async def is_kept(core, *errors):
+        left, leases = list(errors), leases_of(db, table)
+
+        def choose_nothing(row):
+            if left:
+                raise left.pop()
+            return {}
+
+        await leases.read(backend_of(core))
+        with contextlib.suppress(KeyError):
+            await steps_of(db, table).retire(choose_nothing)
+        return leases.cached(0) is not None
+
+    assert in_client(db, is_kept)
+    assert in_client(db, is_kept, KeyError())
+    assert not in_client(db, is_kept, WriteConflict("another was faster"))
+
+
+def test_an_index_that_is_built_again_while_it_leaves_stays_ready(db, monkeypatch):
+    table = filled(db, release(NAME, index=["name"]), 1)
+    during_the_next_wait(monkeypatch, lambda: table.build_index(core_of(db), "name"))
+    in_client(db, lambda _: steps_of(db, table).retire(lambda row: {"name": ""}))
+    assert table.index_states(db) == {"name": "ready"}
+
+
+def test_a_new_index_of_an_empty_table_needs_a_build_if_a_row_arrives_meanwhile(db, monkeypatch):
+    old = filled(db, release(NAME), 1)
+    old.truncate(db)
+    pairs = old.rows.new_row(old.cls(1)).puts
+    during_the_next_wait(monkeypatch, lambda: core_of(db).run(lambda txn: txn.batch_put(pairs)))
+    assert release(NAME, index=["name"]).index_states(db) == {"name": "building"}
+
+
+def test_a_drop_gives_the_catalog_back_to_a_row_that_was_written_under_a_lease(db, monkeypatch):
+    table = filled(db, release(), 1)
+    before, pairs = list(db.snapshot().scan()), table.rows.new_row(table.cls(0)).puts
+    during_the_next_wait(monkeypatch, lambda: core_of(db).run(lambda txn: txn.batch_put(pairs)))
+    with pytest.raises(SchemaError, match="a program used it meanwhile"):
+        in_client(db, drop_table, table.rows)
+    assert list(db.snapshot().scan()) == before
+
+
+def test_a_drop_takes_the_indexes_out_of_use_first_and_leaves_no_key(db, other):
+    table, seen = filled(db, release(NAME, index=["name"]), 2), []
+    assert in_client(db, drop_table, table.rows, lambda _: seen.append(catalog(other, table))) == 2
+    assert (seen[0]["indexes"], seen[0]["versions"]) == ({"name": "missing"}, {"1": "ready"})
+    assert (list(db.snapshot().scan()), in_client(db, drop_table, table.rows)) == ([], None)
+    write_row_only(db, table, 1)
+    assert in_client(db, drop_table, table.rows) == 1
+    table.index_states(db)
+    assert in_client(db, drop_table, table.rows) == 0
+
+
+@pytest.mark.own_server("only an embedded store waits for running commits")
+def test_the_wait_for_a_running_commit_ends_at_the_deadline(db):
+    table = filled(db, release(), 1)
+
+    async def check(core):
+        backend, leases = backend_of(core), leases_of(db, table)
+        async with core.begin() as txn:
+            await table.put(txn, table.cls(1))
+            (guard,) = conditions_of(txn).values()
+            assert (guard.begin_commit(), guard.holds_until()) == (True, leases.cached(0).until)
+            with pytest.raises(DeadlineExceeded, match="no row was written, try again"), deadline(0):
+                await leases.outwait(backend)
+            assert (guard.begin_commit(), guard.holds_until()) == (False, 0)
+            guard.end_commit()
+            with deadline(0):
+                await leases.outwait(backend)
+
+    in_client(db, check)
+
+
+def test_a_view_is_recent_for_two_seconds_unless_the_clock_goes_back(db, monkeypatch):
+    async def check(core):
+        backend, leases = backend_of(core), Leases(b"key")
+        start = now = float(int(backend.rt.now()))
+        with monkeypatch.context() as patch:
+            patch.setattr(backend.rt, "now", lambda: now)
+            await leases.read(backend)
+            for age_s, is_recent in [(-0.5, False), (0, True), (1.99, True), (2, False)]:
+                now = start + age_s
+                assert (leases.recent(backend) is not None) == is_recent
+
+    in_client(db, check)
+
+
+def test_a_shared_read_is_repeated_if_its_view_has_ended_or_was_revoked(db, monkeypatch):
+    async def check(core):
+        backend, leases = backend_of(core), Leases(b"key")
+        early = await leases.read(backend)
+
+        async def join_the_early_read(*_):
+            return early
+
+        monkeypatch.setattr("pytikv.model.catalog.leases.share", join_the_early_read)
+        assert await leases.view(backend, early.until) is not early
+        leases.revoke()
+        assert await leases.view(backend, 0) is not early
+
+    in_client(db, check)
+
+
+def test_a_step_writes_the_catalog_row_only_if_it_gets_further(db):
+    table = filled(db, release(), 1)
+
+    async def reach(txn, position):
+        is_written = await revise(table.rows.catalog, txn, lambda row: note_position(row, "walk", position))
+        assert is_written == has_writes(txn)
+        return is_written
+
+    for position, wanted in [(None, False), (b"b", True), (b"a", False), (b"c", True)]:
+        assert in_client(db, lambda core, at: core.run(reach, at), position) == wanted
+
+
+def test_a_step_that_writes_the_catalog_row_must_fulfil_the_duty_of_that_row(db):
+    table = filled(db, release(), 1)
+
+    async def step(txn):
+        await table.put(txn, table.cls(1))
+        await revise(table.rows.catalog, txn, lambda row: row.indexes.update(unknown="building"))
+
+    with pytest.raises(TransactionAborted, match="changed while the transaction ran"):
+        in_client(db, lambda core: core.run(step, attempts=1))
+
+
+@pytest.mark.parametrize(("keys", "state"), [("text", "ready"), ("tuple", "unbuilt")])
+def test_rows_without_a_catalog_have_their_indexes_only_with_text_keys(db, keys, state):
+    table = release(NAME, index=["name"], keys=keys)
+    write_pairs(db, table.rows.new_row(table.cls(1)).puts)
+    assert table.index_report(db)["name"].state == state
+    table.put(db, table.cls(2))
+    assert (table.index_report(db)["name"].state, catalog(db, table).get("versions")) == (state, None)
+    assert release(NAME, index=["id"], keys=keys).index_report(db)["id"].state == "unbuilt"
+
+
+def test_a_writer_names_each_undeclared_index_once_and_no_version_mark(db, caplog):
+    filled(db, release(NAME, CENTS, index=["name", "cents"], version=2), 1)
+    older = filled(db, release(NAME), 1)
+    filled(db, older, 1)
+    assert re.findall(r"index '(.*)' that this program does not declare", caplog.text) == ["name"]
+    assert re.findall(r"index '(.*)' that this program cannot maintain", caplog.text) == ["cents"]
+    assert list(catalog(db, older)["outdated"]) == ["cents"]
+
+
+def test_a_reader_looks_again_before_it_refuses_an_index(db):
+    filled(db, release(NAME), 1)
+    table = release(NAME, index=["name"])
+    assert table.index_states(db) == {"name": "missing"}
+    edit_catalog(db, table, lambda row: row["indexes"].update(name="ready"))
+    assert table.count(db, name="Ann") == 0
+
+
+def test_an_index_serves_snapshots_from_the_timestamp_at_which_it_was_complete(db):
+    empty = db.current_timestamp()
+    filled(db, release(NAME), 1)
+    table = release(NAME, index=["name"])
+    table.build_index(db, "name")
+    since = catalog(db, table)["since"]["name"]
+    assert [table.count(db.snapshot(ts), name="") for ts in (empty, since)] == [0, 1]
+    with pytest.raises(SchemaError, match="was built after"):
+        table.count(db.snapshot(since - 1), name="")
+
+
+@pytest.mark.own_server("stops PD's clock")
+def test_only_the_first_write_of_a_lease_reads_the_catalog(db):
+    clock = Clock(db)
+    filled(db, release(NAME), 1)
+    for table in (release(NAME), release(NAME, unique=["name"])):
+        filled(db, table, 1)
+        for seconds, is_known in [(1.5, True), (1, False)]:
+            clock.now += seconds
+            with db.begin() as txn:
+                assert (table.rows.catalog.known_duty(core_of(txn)) is not None) == is_known

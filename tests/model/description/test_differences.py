@@ -1,11 +1,14 @@
 """Which changes a comparison of two descriptions finds, and how the evidence of the store decides them."""
 
+import dataclasses
+
 from pytikv.model.description.differences import differences, stopped_queries
 from pytikv.model.description.evidence import Evidence, records_within
 from pytikv.model.description.index_code import recoded_indexes
 from pytikv.model.description.matching import Matching
 from pytikv.model.description.memory import Memory
 from pytikv.model.description.misreads import misreads
+from pytikv.model.description.stored_form import parts_of
 from tests.model.description.built import (
     BYTES,
     FLOAT,
@@ -347,3 +350,101 @@ def test_two_fields_must_not_swap_their_stored_names():
     old, new = described(field("a"), field("b")), described(field("a", stored="b"), field("b", stored="a"))
     assert changes(old, new) == ["MEMBERS_MOVED a", "MEMBERS_MOVED b"]
     assert misreads(old, new)[0].reason == "stored name 'b': the field b, now a"
+
+
+def test_a_misread_names_the_first_moved_member_also_after_fields_and_members_that_stay():
+    old, new = (described(A, required("kind", one)) for one in (choice(X=0, A=1, B=2), choice(X=0, B=1, A=2)))
+    (found,) = misreads(old, new)
+    assert (found.reason, found.is_codec) == ("kind: the stored value 1 was A and is now B", False)
+
+
+def test_an_upgrade_excuses_other_types_only_if_it_converts_the_rows_of_the_other_release():
+    for stored, declared, is_misread in [
+        (SECOND, {"version": 1}, False),
+        ({"version": 2, "upgrades": (0,)}, {"version": 1}, True),
+        (SECOND, SECOND, True),
+        ({"version": 1}, {"version": 2}, False),
+    ]:
+        assert bool(misreads(typed(TEXT, **stored), typed(BYTES, **declared))) == is_misread
+
+
+def test_a_field_that_takes_the_name_of_a_removed_one_is_no_swap():
+    one, two = described(field("a", stored="x")), described(field("b", stored="x"), field("a", stored="y"))
+    assert misreads(one, two) == misreads(two, one) == []
+
+
+def test_messages_are_misread_only_if_the_form_on_the_wire_differs():
+    def found(*kinds):
+        pair = [described(field("a", INT | {"x-protobuf": kind}, number=2), codec="protobuf") for kind in kinds]
+        return [(one.reason, one.path) for one in misreads(*pair)]
+
+    assert found("int32", "bool") == found("fixed32", "sfixed32") == []
+    assert found("int32", "sint32") == [("type of a: varint, now zigzag", ())]
+
+
+def test_only_an_upgrade_that_both_releases_know_can_have_other_code():
+    first, second = (described(code={"upgrade 1": text}, **SECOND) for text in "12")
+    assert changes(first, second) == ["CODE_CHANGED"]
+    assert changes(described(version=1), first) == ["VERSION_RAISED", "UPGRADE_ADDED"]
+    assert changes(first, described(version=2), oldest_version=2) == ["UPGRADE_REMOVED"]
+
+
+def test_another_key_is_shown_with_its_directions():
+    old = described(A)
+    new = dataclasses.replace(old, key=parts_of(["-a", "id"]))
+    assert "the key was id and is now Desc(a), id" in reasons(old, new)
+
+
+def test_a_computed_default_has_the_advice_that_stores_it():
+    computed = field("a", code={"factory": "1"})
+    old, raised = described(version=1), described(computed, **SECOND)
+    assert "raise the version to store it" in reasons(old, described(computed, version=1))
+    assert "apply stores it" in reasons(old, raised)
+    for evidence in ({"converted": {"a"}}, {"has_rows": False}):
+        assert "COMPUTED_ADDED a" not in changes(old, raised, **evidence)
+
+
+def test_an_update_can_add_a_record_unless_all_fields_around_it_are_required():
+    definitions = {"Home": record(required("door", ref("Door"))), "Door": record()}
+    for home, wanted in [
+        (required("home", ref("Home")), False),
+        (field("home", ref("Home")), True),
+        (required("home", many(ref("Home"))), True),
+    ]:
+        table = described(home, definitions=definitions)
+        assert [one.may_be_added for one in Matching(table, table).records] == [False, wanted, wanted]
+
+
+def test_a_nested_default_is_in_use_while_rows_lack_the_computed_field_around_it():
+    def release(default):
+        fields = field("home", ref("Home"), code={"factory": "1"}), field("b", code={"factory": "1"})
+        return described(*fields, definitions={"Home": record(field("a", INT, default))})
+
+    for lacking, wanted in [("home", "DEFAULT_CHANGED"), ("b", "DEFAULT_UNUSED")]:
+        assert changes(release(0), release(1), has_all_rows=True, lacking={("", lacking)}) == [f"{wanted} home.a"]
+
+
+def test_stored_values_of_a_new_field_get_a_note_unless_a_writer_has_announced_it():
+    old, new, present = described(), described(A), {("", "a")}
+    assert changes(old, new, present=present) == ["FIELD_ADDED a", "VALUES_FOUND a"]
+    announced = Memory(undescribed={"": frozenset("a")})
+    assert (
+        changes(old, new, present=present, memory=announced)
+        == changes(old, new, unconverted={"a"})
+        == ["FIELD_ADDED a"]
+    )
+
+
+def test_an_earlier_description_is_compared_without_code_and_constraints():
+    code = {"validators": "1"}
+    new = described(required("a", INT | {"x-limits": {"ge": 0}}, code=code), class_words={"x-code": code})
+    assert changes(typed(INT), new) == ["CODE_CHANGED a", "LIMIT_CHANGED a", "CODE_CHANGED"]
+    assert changes(typed(INT, has_meanings=False), new) == []
+    assert changes(typed(TEXT, has_meanings=False), typed(either(TEXT, TEXT | {"x-class": "Path"}))) == []
+
+
+def test_members_whose_values_are_tuples_are_no_positions():
+    def release(**members):
+        return typed({"type": "array", "prefixItems": [INT], "x-members": members})
+
+    assert changes(release(A=[1]), release(A=[1], B=[2])) == ["MEMBER_ADDED a"]

@@ -10,8 +10,10 @@ import pydantic
 import pytest
 
 from pytikv.model import Desc, Index, SchemaError, Sequence, Table
+from pytikv.model.description.field_types import ranked, type_text, union
 from pytikv.model.description.fingerprints import fingerprint
-from pytikv.model.description.stored_form import decode, digest_of, encode
+from pytikv.model.description.stored_form import decode, digest_of, encode, parts_of
+from pytikv.model.description.value import Description, FieldDescription, IndexDescription
 from pytikv.model.storage.place import Place
 from pytikv.proto import metapb_pb2
 from tests.model.description.classes import FIELDS, KINDS
@@ -159,3 +161,34 @@ def test_the_type_of_a_map_s_keys_does_not_constrain_their_json():
 def test_a_field_that_may_hold_anything_has_an_empty_schema(hint):
     cls = dataclasses.make_dataclass("Open", [("id", int), ("value", hint)])
     assert Table("described-open", cls, key="id").description.fields["value"].schema == {}
+
+
+def test_a_description_stores_no_option_that_it_does_not_use():
+    plain = Description(
+        name="t",
+        key=parts_of(["id"]),
+        fields={"id": FieldDescription("id", "id", {})},
+        indexes={"x": IndexDescription("x", parts_of(["-id"]))},
+    )
+    held = json.loads(encode(plain))
+    assert held.keys() == {"format", "key", "codec", "fields", "indexes", "meanings", "digest"}
+    assert (held["fields"]["properties"], held["fields"]["required"]) == ({"id": {}}, [])
+    assert held["indexes"] == {"x": {"fields": ["-id"]}}
+    assert decode(encode(plain), plain.place).description == plain
+    with pytest.raises(dataclasses.FrozenInstanceError):
+        plain.version = 1
+
+
+def test_a_union_has_each_alternative_once_whatever_the_order_of_its_keywords():
+    date, null = {"type": "string", "format": "date"}, {"type": "null"}
+    same = dict(reversed(date.items()))
+    assert (union([null, date, same]), ranked([date, same])) == ({"anyOf": [date, null]}, [date])
+
+
+def test_containers_are_shown_as_python_writes_them():
+    for words, wanted in [
+        ({}, "list[Any]"),
+        ({"uniqueItems": True}, "set[Any]"),
+        ({"x-tuple": True}, "tuple[Any, ...]"),
+    ]:
+        assert type_text({"type": "array", **words}) == wanted

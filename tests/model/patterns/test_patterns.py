@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import dataclasses
+import pickle
 import threading
 from collections import deque
 from concurrent.futures import ThreadPoolExecutor
@@ -29,6 +30,7 @@ from pytikv.model.patterns import (
 )
 from pytikv.model.patterns.estimate import Range
 from pytikv.model.storage.tuples import decode, encode
+from tests.support.expiry import Clock
 
 
 @dataclasses.dataclass
@@ -622,3 +624,64 @@ def test_a_released_lease_has_no_token_and_did_not_expire(db):
     assert lease.token == 0
     with pytest.raises(LeaseLost, match=r"is not held\. Acquire"):
         lease.renew(db)
+
+
+@pytest.mark.own_server("stops PD's clock")
+def test_a_lease_ends_exactly_ten_seconds_after_it_was_acquired_or_renewed(db):
+    clock, first, second = Clock(db), Lease("l"), Lease("l")
+    assert first.acquire(db)
+    clock.now = 9.9995
+    assert not second.acquire(db)
+    clock.now = 10
+    assert (second.acquire(db), first.token, second.token) == (True, 1, 2)
+    clock.now = 15
+    second.renew(db)
+    clock.now = 24.9995
+    txn = db.begin()
+    second.guard(txn)
+    clock.now = 25
+    with pytest.raises(LeaseLost, match="ended before the commit"):
+        txn.commit()
+    with pytest.raises(LeaseLost, match="is not held: it expired"):
+        second.renew(db)
+    with ThreadPoolExecutor(1) as other:
+        assert other.submit(second.acquire, db).result()
+
+
+def test_a_former_holder_cannot_release_the_lease_of_the_next_one(db):
+    first, second = Lease("l", ttl_s=3600), Lease("l", ttl_s=3600, owner="Ann")
+    first.release(db)
+    assert list(db.snapshot().scan()) == []
+    first.acquire(db)
+    former = pickle.loads(pickle.dumps(first))
+    first.release(db)
+    second.acquire(db)
+    former.release(db)
+    with pytest.raises(LeaseLost, match=r"held by Ann \(token 2\)\. Acquire"):
+        former.renew(db)
+
+
+def test_a_lease_refuses_a_time_that_is_no_number_or_too_long():
+    for ttl_s in (True, "10", 86_400.5):
+        with pytest.raises(InvalidArgument, match="ttl_s must be"):
+            Lease("l", ttl_s=ttl_s)
+
+
+@pytest.mark.parametrize("options", [{}, {"pessimistic": True}], ids=str)
+def test_a_transaction_that_has_not_added_sees_the_counter_as_of_its_start(db, options):
+    counter = Counter("c")
+    counter.add(db)
+    with db.begin(**options) as txn:
+        assert counter.value(txn) == 1
+        counter.add(db)
+        assert counter.value(txn) == 1
+
+
+def test_adaptive_counts_the_retries_of_a_key_after_its_first_conflict(db, monkeypatch):
+    monkeypatch.setattr("pytikv.model.patterns.estimate._BLOCK", 1)
+    adaptive, locks = Adaptive(db), []
+    for conflicts in (1, 1, 2):
+        adaptive.run(conflicting(conflicts, []), keys=[b"ab"])
+        locks.append(adaptive.is_pessimistic([b"ab"]))
+    assert (locks, adaptive.is_pessimistic([b"ac"])) == ([False, False, True], None)
+    assert adaptive.run(lambda txn: txn.is_pessimistic, keys=[b"ab"])

@@ -12,6 +12,7 @@ import uuid
 import msgspec
 import pydantic
 import pytest
+from google.protobuf import struct_pb2
 from pyarrow import parquet
 
 from pytikv import WrongType
@@ -20,11 +21,16 @@ from pytikv.model import Desc, Index, ReflectedTable, RowError, SchemaError, Tab
 from pytikv.model.batch import multi_get
 from pytikv.model.bulk import load
 from pytikv.model.catalog.descriptions import save_description
+from pytikv.model.catalog.row import CatalogRow
 from pytikv.model.export import export
+from pytikv.model.reflection.dicts import DictCodec, DictRecords
+from pytikv.model.reflection.rows import Reflection, reflected_rows
 from pytikv.model.storage.place import Place
 from pytikv.proto import metapb_pb2
-from tests.model.catalog.test_memory import NAME, filled, release
+from tests.model.catalog.test_memory import NAME, edit_catalog, filled, release
+from tests.model.description.built import described, field
 from tests.model.description.classes import ID, KINDS, NOON, REFLECTED, VALUES
+from tests.support.direct_writes import write_pairs, write_row_only
 from tests.support.released_rows import SAMPLES
 
 PAST, FUTURE = NOON.replace(year=2000), NOON.replace(year=2200)
@@ -305,3 +311,80 @@ def test_without_a_catalog_the_parts_of_a_key_are_numbered(db):
         ["int"],
     )
     assert "Unknown are the names of its key" in bare.missing
+
+
+def test_the_map_of_a_message_is_a_dict_in_the_order_of_its_keys():
+    value = struct_pb2.Value()
+    value.struct_value.update({"b": 2, "c": 3, "a": 1})
+    table = Table("value", struct_pb2.Value, key="string_value")
+    codec = DictCodec(table.description, DictRecords(table.description, has_extras=False))
+    held = codec.decode([table.rows.codec.encode(value)])["struct_value"]["fields"]
+    assert [(key, one["number_value"]) for key, one in held.items()] == [("a", 1), ("b", 2), ("c", 3)]
+
+
+def test_only_rows_between_the_last_upgrade_and_the_described_version_get_defaults(db):
+    table = filled(db, release(NAME, version=3, upgrade={1: dict}), 1)
+    for version in range(5):
+        write_row_only(db, release(version=version), version)
+    rows = list(Table.reflect(db, table.name).query(db))
+    assert [row.get("@version") for row in rows] == [0, 1, None, None, 4]
+    assert [row["id"] for row in rows if "name" in row] == [2, 3]
+
+
+def test_rows_have_extra_members_for_any_one_reason():
+    def has_extras(description, marks=(), **known):
+        catalog = CatalogRow(dict.fromkeys(marks, "ready"), {}, dict.fromkeys(marks, 5))
+        return reflected_rows(Reflection(description, catalog, **known)).records.has_extras
+
+    upgraded = described(version=2, upgrades=(1,))
+    assert (has_extras(described()), has_extras(described(has_extras=True))) == (False, True)
+    assert (has_extras(upgraded, ["@1"]), has_extras(upgraded, ["@2"])) == (True, False)
+    assert has_extras(described(), missing="no description")
+    assert has_extras(described(), has_others=True)
+
+
+def test_cells_are_plain_if_the_first_rows_have_values_of_one_kind():
+    seen = {"a": ["str", "None"], "b": ["None"], "c": ["float", "int"], "d": ["int", "str"]}
+    assert reflected_rows(Reflection(described(), CatalogRow({}, {}), seen=seen)).records.plain_cells == set("abc")
+
+
+def test_the_first_and_the_last_sixteen_rows_show_fields_that_nothing_has_announced(db):
+    old, new = filled(db, release(), 34), release(NAME)
+    for key, wanted in [(15, True), (16, False), (17, False), (18, True)]:
+        write_row_only(db, new, key)
+        assert Table.reflect(db, "user").rows.records.has_extras == wanted
+        write_row_only(db, old, key)
+    edit_catalog(db, old, lambda row: row.update(memory={"retired": {"Home": ["city"]}}))
+    assert not Table.reflect(db, "user").rows.records.has_extras
+
+
+def test_without_a_description_text_keys_have_the_types_and_the_codec_of_the_first_rows(db):
+    table = filled(
+        db, release(NAME, ("new", bool, True), key=("id", "new", "name"), keys="text", index=["id"]), 1, name="a"
+    )
+    write_pairs(
+        db, {table.description.place.description_key: None, table.rows.new_row(table.cls(1, "a")).row_key: b"{"}
+    )
+    bare = Table.reflect(db, "user")
+    types = [bare.description.type_text(field.schema) for field in bare.description.fields.values()]
+    assert (types, bare.description.codec, bare.index_states(db)) == (["int", "bool", "str"], "json", {})
+
+
+def test_without_a_description_groups_have_their_fields_and_an_empty_table_its_key(db):
+    table = filled(db, release(NAME, groups={"large": ["name"]}, shards=2), 1)
+    write_pairs(db, {Place("user", b"", is_text=False).description_key: None})
+    assert Table.reflect(db, "user").description.groups == {"large": ("name",)}
+    write_pairs(db, dict.fromkeys(table.rows.new_row(table.cls(0)).puts))
+    assert list(Table.reflect(db, "user").description.fields) == ["id"]
+
+
+def test_a_table_without_a_form_of_its_rows_keeps_its_description_and_its_expiry(db):
+    table = filled(db, release(("until", datetime.datetime), expires="until"), 1, until=PAST)
+    write_pairs(db, {table.rows.catalog.key: None})
+    reflected = Table.reflect(db, "user")
+    assert (reflected.missing, reflected.get(db, 0)) == ("", None)
+
+
+def test_a_field_is_reflected_under_its_name_in_the_class():
+    records = DictRecords(described(field("size", stored="s")), has_extras=True)
+    assert (records.wire_names, records.extras({"size": 1, "other": 2})) == ({"size": "s"}, {"other": 2})

@@ -10,6 +10,8 @@ import pydantic
 import pytest
 
 from pytikv.model import Index, Table, UniqueViolation
+from pytikv.model.rows.drift import drift_of
+from tests.model.catalog.test_memory import release
 
 SEEN = datetime.datetime(2024, 5, 1, 12, 30, tzinfo=datetime.UTC)
 
@@ -147,3 +149,34 @@ def test_a_validator_of_a_nested_value(db):
     new.delete(db, 2)
     report = new.check(db)
     assert (report.entries, report.problems) == (1, [])
+
+
+def test_only_code_of_the_class_or_an_index_that_looks_inside_can_make_rows_drift():
+    def can_drift(hint, index, **members):
+        return release(("home", hint), index=[index], members={"text": property(str), **members}).rows.can_drift
+
+    for index in (Index("id", where=bool), Index("id", covering=["home"]), "text"):
+        assert (can_drift(Plain, index), can_drift(int, index)) == (True, False)
+    assert not can_drift(Plain, "id")
+    assert can_drift(int, "id", __post_init__=lambda _: None)
+
+
+def test_a_drift_has_the_fields_that_change_an_entry_alone_or_else_all_that_differ():
+    def drift(index, *values):
+        old, new = (Table("user", cls, key="id", index=[index]).rows for cls in (Plain, Initialized))
+        row = old.new_row(Plain(1, *values))
+        found = drift_of(new, new.layout, new.stored.at(row.row_key, row.puts[row.row_key]))
+        assert (list(found.entries), found.is_unsure) == (row.entries if found.fields else [], False)
+        return list(found.fields)
+
+    assert (drift("email", "Ann"), drift("seen", "Ann")) == (["email"], ["seen"])
+    assert drift("email", "ann") == drift("email", "ann", [], SEEN.replace(minute=0)) == []
+    both = Index("id", where=lambda row: row.email == "Ann" and row.tags == ["Tag"])
+    assert drift(both, "Ann") == ["email", "tags", "seen"]
+
+
+def test_an_update_of_a_drifted_row_keeps_its_version(db):
+    Table("user", Plain, key="id", index=["email"]).put(db, Plain(1, "Ann"))
+    new = Table("user", Initialized, key="id", index=["email"], version=1)
+    new.update(db, 1, note="new")
+    assert new.migrate(db).changed == 1

@@ -297,3 +297,37 @@ def test_notes_list_each_entry_that_expires_within_ten_seconds_once():
     other = Entry(b"other", b"", "other", (limit,), False)
     notes = late_notes(layout, start_ts, [*soon, later, other])
     assert [key for note in notes.values() for key in noted_entries(note)] == [entry.key for entry in soon]
+
+
+def test_an_expired_owner_of_one_value_does_not_free_that_of_a_live_row(db, at):
+    table = logins(unique=["token", "user"])
+    table.put_many(db, [Login(1, "a", at(-1), 1), Login(2, "b", None, 2)])
+    with pytest.raises(UniqueViolation, match="index 'user'"):
+        table.put(db, Login(3, "a", None, 2))
+
+
+def test_an_expired_row_is_stored_if_the_same_call_frees_its_value(db, at):
+    table = logins()
+    table.put(db, Login(1, "a"))
+    table.put_many(db, [Login(1, "b"), Login(2, "a", at(-1)), Login(3, "b", at(-1))])
+    assert stored_ids(db, table) == [1, 2]
+
+
+def test_a_time_that_once_belonged_to_a_group_is_found_there(db, at):
+    logins(expires=None, groups={"cold": ["user", "until"]}).put_many(db, [Login(1, "a", at(-1)), Login(2, "b", at(9))])
+    table = logins(groups={"cold": ["user"]})
+    assert [table.exists(db, key) for key in (1, 2)] == [False, True]
+    assert table.get_many(db, [1, 2], fields=["user"]) == [None, {"user": 0}]
+
+
+@pytest.mark.parametrize("how", ["code", "upgrade"])
+def test_a_time_may_be_computed_from_a_field_of_a_group(db, at, how):
+    class Computed(Login):
+        def __post_init__(self):
+            self.until = at(self.user)
+
+    upgrade = {0: lambda row: row | {"until": at(row["user"])}}
+    options = {"cls": dataclasses.dataclass(Computed)} if how == "code" else {"version": 1, "upgrade": upgrade}
+    logins(groups={"cold": ["user"]}).put_many(db, [Login(1, user=-9), Login(2, user=9)])
+    table = logins(groups={"cold": ["user"]}, **options)
+    assert [table.exists(db, key) for key in (1, 2)] == [False, True]

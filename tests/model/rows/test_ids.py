@@ -10,8 +10,17 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 import pytikv
+from pytikv.client.txn.access import backend_of
+from pytikv.errors import StorageError
 from pytikv.model import RowError, RowExists, SchemaError, Sequence, Table, bulk
+from pytikv.model.dispatch import in_client
 from pytikv.model.export import export
+from pytikv.model.rows.load_keys import LoadKeys
+from pytikv.model.schema.footprint import sequence_key
+from pytikv.model.storage.tuples import encode
+from tests.model.catalog.test_memory import release
+from tests.model.test_plan_changes import message
+from tests.support.direct_writes import write_pairs
 
 
 @dataclasses.dataclass
@@ -252,3 +261,76 @@ def test_a_sequence_refuses_numbers_beyond_its_limits(db):
     ):
         with pytest.raises(pytikv.InvalidArgument, match="must be between"):
             call()
+
+
+def test_the_strides_past_taken_ids_double(db, orders, without_ids):
+    without_ids.put_many(db, [Order(id) for id in (1, 2, 4, 8)])
+    assert orders.put(db, Order()).id == 16
+
+
+def test_a_batch_takes_one_id_for_each_record(db, orders):
+    with db.batch() as batch:
+        assert [batch.put(orders, Order())[1] for _ in range(2)] == [1, 2]
+
+
+def test_the_default_of_the_field_is_never_given_as_an_id(db):
+    table = release(("line", int, 2), key="line", ids=Sequence("line"))
+    assert [row.line for row in table.put_many(db, [table.cls(0)] * 3)] == [1, 3, 4]
+    assert table.put(db, table.cls(0)).line == 5
+
+
+def test_a_damaged_sequence_is_named(db):
+    write_pairs(db, {sequence_key("order", b""): encode(("seven",))})
+    with pytest.raises(StorageError, match="sequence 'order' holds something other than a number"):
+        Sequence("order").next(db)
+
+
+def test_the_id_of_a_message_must_be_optional():
+    with pytest.raises(SchemaError, match="'id' to be optional"):
+        Table("order", message().cls, key="id", ids=Sequence("order"))
+
+
+def test_a_sequence_advances_exactly_within_its_block_and_in_the_store(db):
+    sequence = Sequence("order", first=0)
+    assert sequence.next_many(db, 1) == [0]
+    for past, wanted in [(0, 1), (5, 6)]:
+        sequence.advance(db, past)
+        assert sequence.next(db) == wanted
+    assert Sequence("order", block=1).next(db) == 100
+    sequence.advance(db, 500)
+    assert Sequence("order").next(db) == 501
+
+
+def test_the_stock_of_a_load_grows_fourfold_and_is_used_in_order(db, orders):
+    keys, ids = LoadKeys(orders.rows, can_repeat=False), []
+    assert not keys.must_reserve
+    assert list(keys.decided(iter([(1, Order())]), pytest.fail)) == [(1, Order())]
+    for total in (256, 256 + 1024):
+        for _ in range(2):
+            in_client(db, lambda core: keys.before_wave(backend_of(core), []))
+        assert keys.next_id("no order") is None
+        while not keys.must_reserve:
+            ids.append(keys.next_id(Order()))
+        assert ids == list(range(1, total + 1))
+
+
+def test_a_load_moves_its_sequence_by_the_last_part_of_its_keys(db):
+    sequence = Sequence("order", first=0, block=1)
+    keys = LoadKeys(Table("order", Order, key="id", ids=sequence).rows, can_repeat=False)
+    for wave, wanted in [([], 0), ([(90, 80, 7), (90, 80, 5)], 8)]:
+        in_client(db, lambda core, wave: keys.before_wave(backend_of(core), wave), wave)
+        assert sequence.next(db) == wanted
+
+
+def test_a_load_decides_once_by_its_first_rows_and_passes_all_rows_on(monkeypatch):
+    monkeypatch.setattr("pytikv.model.rows.load_keys._LOOK_AHEAD", 3)
+    table = release(("line", int, 0), key=("id", "line"), ids=Sequence("line"))
+    for given, fills, notes in [
+        ([(1, 0), (2, 0), (3, 5), (4, 0)], False, 0),
+        ([(1, 0), (2, 0), (3, 0), (4, 5)], True, 1),
+        ([(1, 0), (1, 0), (3, 5)], True, 0),
+        ([(object(), 0), (2, 5)], False, 0),
+    ]:
+        keys, noted = LoadKeys(table.rows, can_repeat=False), []
+        rows = list(enumerate(itertools.starmap(table.cls, given)))
+        assert (list(keys.decided(iter(rows), noted.append)), keys.fills, len(noted)) == (rows, fills, notes)

@@ -122,3 +122,21 @@ def test_a_row_that_could_not_be_read_is_replaced_and_the_next_one_keeps_its_ver
         new.put_many(txn, [Item(1, "tea", 500), new.get(txn, 2)])
     new.migrate(db, convert=lambda item: dataclasses.replace(item, price=item.price * 100))
     assert [item.price for item in new.query(db)] == [500, 700]
+
+
+def test_only_a_row_that_keeps_another_version_is_remembered_and_an_older_one_gives_no_warning(db, caplog):
+    declared(db, Item).put(db, Item(1, "tea", 3))
+    for upgrade, is_other in [({}, True), ({0: dict}, False)]:
+        table = declared(db, Item, version=1, upgrade=upgrade)
+        table.get(db.snapshot(), 1)
+        assert not table.rows.other_versions.is_used
+        db.run(table.get, 1)
+        assert table.rows.other_versions.is_used == is_other
+    assert caplog.messages == []
+
+
+def test_a_matching_revision_keeps_the_version_of_a_row_that_was_read_earlier(db):
+    old, new = declared(db, Item, revision="version"), declared(db, LaterItem, version=1, upgrade={0: to_cents})
+    new.put(db, LaterItem(1, "tea", 300))
+    old.put(db, old.get(db.snapshot(), 1))
+    assert new.get(db, 1).price == 300

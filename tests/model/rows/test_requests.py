@@ -115,3 +115,7 @@ def test_a_pessimistic_write_locks_the_row_before_the_entries_that_it_changes(ta
         assert all(key in places or has_written(txn, key) for keys in locked for key in keys)
 
     requests(table, work, borders=3, pessimistic=True)
+
+
+def test_an_update_reads_a_new_unique_value_together_with_its_row(table: Table[Any]) -> None:
+    assert requests(table, lambda txn: table.update(txn, 1, email="new")) == ["KvBatchGet", "KvPrewrite"]

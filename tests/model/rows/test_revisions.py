@@ -12,8 +12,9 @@ import pydantic
 import pytest
 
 import pytikv
-from pytikv.model import RowError, RowExists, SchemaError, StaleRow, Table, bulk
+from pytikv.model import RowError, RowExists, SchemaError, Sequence, StaleRow, Table, bulk
 from pytikv.model.patterns import put_version
+from tests.model.catalog.test_memory import CENTS, release
 
 PAST = datetime(2001, 1, 1, tzinfo=UTC)
 
@@ -215,3 +216,24 @@ def test_a_row_without_the_field_has_its_default_revision(db, field, revision):
     old, new = (dataclasses.make_dataclass("Page", [("id", int), *more]) for more in ([], [field]))
     Table("page", old, key="id").put(db, old(1))
     assert Table("page", new, key="id", revision="rev").put(db, new(1, revision)).rev == revision + 1
+
+
+def test_a_class_that_runs_code_decides_the_revision_of_a_stored_row(db):
+    def absolute(row):
+        row.cents = abs(row.cents)
+
+    old, new = release(CENTS), release(CENTS, members={"__post_init__": absolute}, revision="cents")
+    old.put_many(db, [old.cls(0, 0), old.cls(1, -5)])
+    assert [row.cents for row in new.put_many(db, new.get_many(db, [0, 1]))] == [1, 6]
+
+
+def test_put_version_counts_in_the_revision_and_in_another_field_that_it_is_given(db):
+    table = release(CENTS, ("edits", int, 0), revision="cents")
+    for key, (field, edits) in enumerate([("version", 0), ("cents", 0), ("edits", 1)]):
+        assert put_version(db, table, table.cls(key), field=field) == table.cls(key, 1, edits)
+
+
+def test_a_record_with_a_revision_needs_an_id_only_if_that_is_none():
+    table = release(("line", int | None, 0), CENTS, key="line", ids=Sequence("line"), revision="cents")
+    for line, revision, wanted in [(0, 0, True), (0, 1, False), (None, 1, True), (5, 0, False)]:
+        assert table.rows.needs_id(table.cls(1, line, revision)) == wanted

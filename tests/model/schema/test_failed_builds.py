@@ -7,8 +7,10 @@ import datetime
 
 import pytest
 
-from pytikv.errors import InvalidArgument
+from pytikv.errors import ConnectionFailed, InvalidArgument
 from pytikv.model import Index, RowError, Table, UniqueViolation
+from pytikv.model.catalog.transitions import Transitions
+from tests.model.catalog.test_memory import NAME, filled, release
 
 NOON = datetime.datetime(2024, 5, 1, 12, tzinfo=datetime.UTC)
 
@@ -84,3 +86,32 @@ def test_a_key_that_only_the_store_refuses(db, is_unique):
     new.update(db, 0, code="short")
     new.delete(db, 1)
     assert new.build_index(db, "code").rows == 1
+
+
+def test_the_error_says_if_the_index_could_not_be_taken_out_of_use(db, monkeypatch):
+    async def fail(*_):
+        raise ConnectionFailed("down")
+
+    filled(db, release(NAME), 2)
+    table = release(NAME, unique=["name"])
+    monkeypatch.setattr(Transitions, "retire", fail)
+    with pytest.raises(UniqueViolation, match=r"may still refuse such rows to all programs \(down\)"):
+        table.build_index(db, "name")
+    assert table.index_states(db) == {"name": "building"}
+
+
+@pytest.mark.parametrize(("kept", "state"), [(1, "changed"), (2, "ready")])
+def test_the_trial_before_a_replacement_keeps_a_limited_number_of_values(db, monkeypatch, kept, state):
+    monkeypatch.setattr("pytikv.model.schema.builds._MAX_TRIED_VALUES", kept)
+    old = release(NAME, index=["name"])
+    old.put_many(db, [old.cls(*pair) for pair in enumerate("abb")])
+    with pytest.raises(UniqueViolation):
+        release(NAME, unique=["name"]).build_index(db, "name")
+    assert old.index_report(db)["name"].state == state
+
+
+def test_duplicates_that_an_upgrade_corrects_do_not_stop_a_replacement(db):
+    filled(db, release(NAME, index=["name"]), 2)
+    new = release(NAME, unique=["name"], version=2, upgrade={1: lambda row: row | {"name": str(row["id"])}})
+    new.build_index(db, "name")
+    assert new.by(db, name="1").id == 1

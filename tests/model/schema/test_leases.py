@@ -9,12 +9,15 @@ import itertools
 import pytest
 
 from pytikv import AsyncTransactionClient, deadline
+from pytikv.client.txn.access import backend_of
 from pytikv.errors import DeadlineExceeded, TikvError, TransactionAborted
 from pytikv.model import Index, SchemaError, Table, UniqueViolation
 from pytikv.model.catalog.leases import LEASE_S, Leases
+from pytikv.model.catalog.transitions import Transitions
 from pytikv.server.config import ServeConfig
 from pytikv.server.serve import Server
 from pytikv.testing.sim import World
+from pytikv.types import Timestamp
 from tests.support.model_simulation import Work, run
 
 
@@ -312,3 +315,28 @@ def test_some_seed_finds_a_change_that_does_not_wait(monkeypatch):
 
     monkeypatch.setattr(Leases, "outwait", hurry)
     assert any(played(seed).wrong for seed in range(1, 30))
+
+
+def test_a_wait_takes_one_lease_and_continues_only_for_the_same_step():
+    async def test(rt, one, other):
+        leases, backend = Leases(b"key"), backend_of(one)
+        with pytest.raises(DeadlineExceeded), deadline(0.5):
+            await leases.outwait(backend, "first")
+        for step, wanted_s in [("first", 1.5), ("first", 0), ("second", 2), (None, 2), (None, 2)]:
+            began = rt.now()
+            with deadline(wanted_s + 0.5):
+                await leases.outwait(backend, step)
+            assert rt.now() - began == pytest.approx(wanted_s, abs=0.1)
+
+    simulated(test)
+
+
+def test_notes_count_one_lease_after_the_request_and_nobody_waits_for_that():
+    async def test(rt, one, other):
+        catalog = Table("leased", User, key="id", version=1, upgrade={0: dict}).rows.catalog
+        began = await one.current_timestamp()
+        await Transitions(catalog.declaration, backend_of(one)).ask_for_notes()
+        ended, since = await one.current_timestamp(), (await one.run(catalog.read)).noted["1"]
+        assert began < since - Timestamp.compose(2000) < ended < since
+
+    simulated(test)

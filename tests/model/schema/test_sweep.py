@@ -13,14 +13,17 @@ import pytikv
 from pytikv.client.txn.snapshot import AsyncSnapshot
 from pytikv.errors import InvalidArgument, WriteConflict, WrongType
 from pytikv.model import Index, SchemaError, Sweeper, apply, plan
+from pytikv.model.dispatch import in_client
 from pytikv.model.patterns import Lease
 from pytikv.model.rows.expiring import ExpiringRows
-from pytikv.model.schema.sweep import Position
+from pytikv.model.schema.sweep import Position, Sweep
+from pytikv.model.storage.jobs import Pace
 from pytikv.server.config import ServeConfig
 from pytikv.server.serve import Server
 from pytikv.testing.sim import World
 from pytikv.types import Timestamp
 from tests.model.schema.test_leases import simulated
+from tests.support.direct_writes import entry_of, write_pairs
 from tests.support.expiry import Login, at, logins, stored_ids, sweep_keys
 from tests.support.waiting import until
 
@@ -393,3 +396,57 @@ def test_a_long_sweep_renews_its_lease(monkeypatch):
         assert await Lease("sweep login", ttl_s=1).acquire(other)
 
     simulated(main)
+
+
+def test_a_sweeper_stops_without_a_warning_if_another_program_has_its_lease(monkeypatch, caplog):
+    monkeypatch.setattr("pytikv.model.sweeper._POLL_S", 32)
+    table, past = logins(), datetime.datetime(1970, 1, 1, tzinfo=datetime.UTC)
+
+    async def main(rt, one, other):
+        await table.put(one, Login(1, None, past))
+        lease = Lease("sweep login", ttl_s=99)
+        async with Sweeper(one, [table], every_s=1):
+            await rt.sleep(30.5)
+            assert not await lease.acquire(other)
+            await rt.sleep(1)
+            assert await lease.acquire(other)
+            await rt.sleep(3)
+            monkeypatch.undo()
+            began = rt.now()
+        assert rt.now() - began < 0.5
+        assert await logins(expires=None).exists(other, 1)
+        await lease.renew(other)
+
+    with caplog.at_level(logging.INFO, "pytikv"):
+        simulated(main)
+    assert [(one.levelname, "taken over" in one.message) for one in caplog.records if "sweep" in one.message] == [
+        ("INFO", True)
+    ]
+
+
+def test_a_sweep_reports_the_last_entry_of_each_step(db, at):
+    table, steps = logins(unique=[]), []
+    table.put_many(db, [Login(key, None, at(20)) for key in range(4)])
+    at.now = 20
+    table.sweep(db, batch=3, on_progress=steps.append)
+    third, fourth = (entry_of(table, key, None, at(20)).key for key in (2, 3))
+    assert [(step.rows, step.position) for step in steps] == [(3, third), (4, fourth), (4, None)]
+
+
+def test_a_sweep_keeps_the_entry_of_a_row_that_it_cannot_read_and_looks_at_it_once(db, at):
+    table = logins(unique=[])
+    table.sweep(db)
+    row = table.rows.new_row(table.put(db, Login(1, None, at(0.000001))))
+    write_pairs(db, {row.row_key: b"\xff"})
+    at.now = 1
+    assert [table.sweep(db, full=full).rows for full in (False, False, True)] == [1, 0, 1]
+    assert in_client(db, lambda core: Sweep(core, table.rows, Pace(), None).run()).rows == 0
+
+
+def test_the_next_sweep_finds_a_transaction_that_took_ten_seconds(db, at):
+    table = logins()
+    with db.begin() as txn:
+        table.put(txn, Login(1, None, at(-1)))
+        at.now = 9.995
+        table.sweep(db)
+    assert table.sweep(db).changed == 1

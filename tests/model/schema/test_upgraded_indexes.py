@@ -41,9 +41,10 @@ def upgraded(function, index=("city",)):
 
 
 @pytest.fixture
-def db(new_place):
+def db(new_place, monkeypatch):
+    monkeypatch.setattr(upgrade_proofs, "_PAGE", 25)
     with pytikv.TransactionClient.connect(new_place().url) as client:
-        client.run(OLD.put_many, [Shop(key, "Rome") for key in range(300)])
+        client.run(OLD.put_many, [Shop(key, "Rome") for key in range(30)])
         yield client
 
 
@@ -52,7 +53,7 @@ def notes(db):
 
 
 def test_a_single_changed_row_among_thousands_is_found(db):
-    db.run(OLD.put_many, [*(Shop(key, "Rome") for key in range(300, 5000)), Shop(5000, "Christiania")])
+    db.run(OLD.put_many, [*(Shop(key, "Rome") for key in range(30, 5000)), Shop(5000, "Christiania")])
     with pytest.raises(SchemaError, match="an upgrade changes its values"):
         upgraded(Renaming()).count(db.snapshot(), city="Oslo")
 
@@ -64,7 +65,7 @@ def test_each_row_is_tried_once(db):
     for key in range(5):
         assert new.count(db.snapshot(), city="Oslo") == key
         db.run(OLD.put, Shop(key, "Oslo"))
-    assert function.calls <= 2 * 300 + 5
+    assert function.calls <= 2 * 30 + 5
 
 
 WAYS = {
@@ -118,7 +119,7 @@ def test_a_plan_writes_nothing_and_lists_the_migration_until_it_has_run(db):
     before = list(db.snapshot().scan(b"", None))
     assert [step.action for step in plan(db, [new])] == ["unsafe", "describe", "migrate"]
     assert list(db.snapshot().scan(b"", None)) == before
-    db.run(new.put_many, [Shop(key, "Rome") for key in range(300)])
+    db.run(new.put_many, [Shop(key, "Rome") for key in range(30)])
     assert [step.action for step in apply(db, [new])] == ["describe", "migrate"]
     assert plan(db, [new]) == []
 
@@ -126,7 +127,7 @@ def test_a_plan_writes_nothing_and_lists_the_migration_until_it_has_run(db):
 def test_declared_changes_spare_other_indexes_the_proof(db):
     function = Renaming()
     new = upgraded(Upgrade(function, changes=["rank"]))
-    assert new.count(db.snapshot(), city="Rome") == 300
+    assert new.count(db.snapshot(), city="Rome") == 30
     db.run(OLD.put, Shop(1, "Oslo"))
     assert (function.calls, notes(db)) == (0, 0)
     assert new.first(db.snapshot(), city="Oslo") == Shop(1, "Oslo", rank=1)
@@ -162,12 +163,12 @@ def test_a_plan_reads_only_its_sample_and_finds_duplicates_that_an_upgrade_makes
     assert [step.action for step in plan(db, [upgraded(function)], sample=10)] == ["unsafe", "describe", "migrate"]
     assert function.calls <= 10
     unique = [Index("rank", unique=True)]
-    db.run(OLD.put_many, [Shop(key, "Rome", rank=key) for key in range(300)])
+    db.run(OLD.put_many, [Shop(key, "Rome", rank=key) for key in range(30)])
     apply(db, [Table("shop", Shop, key="id", index=unique)])
     assert ("unsafe", "rank") in [(step.action, step.name) for step in plan(db, [upgraded(function, unique)])]
 
 
-@pytest.mark.parametrize(("error", "calls"), [(DeadlineExceeded, 300), (TikvError, 256 + 300)])
+@pytest.mark.parametrize(("error", "calls"), [(DeadlineExceeded, 30), (TikvError, 25 + 30)])
 def test_a_proof_continues_after_a_deadline_and_begins_again_after_another_error(db, monkeypatch, error, calls):
     function, snapshot, read_batch = Renaming(), db.snapshot(), upgrade_proofs.read_batch
     new = upgraded(function)

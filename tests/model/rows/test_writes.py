@@ -1,0 +1,152 @@
+"""What a write reads, locks and changes, also if the entries that it meets are newer, stale or another row's."""
+
+import pytest
+
+from pytikv.client.txn.access import core_of, has_written
+from pytikv.model import Index, RowError, RowExists, Sequence, UniqueViolation
+from pytikv.model.dispatch import in_client
+from pytikv.model.rows.changes import replacing
+from pytikv.model.rows.writes import SURELY_STORABLE
+from tests.model.catalog.test_memory import CENTS, NAME, filled, release
+from tests.support.direct_writes import entry_of, write_pairs
+from tests.support.expiry import Login, logins
+
+
+def entries(db, table, index="name"):
+    return dict(db.snapshot().scan(*table.rows.layout.index_range(index)))
+
+
+def refusal(txn, table, *values):
+    with pytest.raises((RowExists, UniqueViolation)) as caught:
+        table.insert(txn, table.cls(*values))
+    return caught.value
+
+
+def test_a_taken_key_or_value_is_retryable_only_if_the_transaction_could_not_see_its_owner(db):
+    table = release(NAME, CENTS, unique=[Index("name", covering=["cents"])])
+    table.put_many(db, [table.cls(1, "kept"), table.cls(2, "changed"), table.cls(3, "moved")])
+    with db.begin(pessimistic=True) as txn:
+        table.insert(txn, table.cls(5, "own"))
+        table.put_many(db, [table.cls(2, "changed", 7), table.cls(3, "new"), table.cls(4, "moved")])
+        assert [key for key in range(1, 6) if refusal(txn, table, key, "free").retryable] == [4]
+        names = ["kept", "changed", "moved", "new", "own"]
+        assert [name for name in names if refusal(txn, table, 9, name).retryable] == ["moved", "new"]
+
+
+def test_a_changed_row_is_retryable_if_it_may_have_been_expired(db):
+    table = logins()
+    table.put_many(db, [Login(1), Login(2)])
+    with db.begin(pessimistic=True) as txn:
+        table.get(txn, 1)
+        table.update(db, 2, user=1)
+        assert [refusal(txn, table, key).retryable for key in (1, 2)] == [False, True]
+
+
+def test_a_pessimistic_update_lets_queries_find_the_newer_entries_that_it_keeps(db):
+    table = filled(db, release(NAME, CENTS, index=["name", "cents"]), 1)
+    with db.begin(pessimistic=True) as txn:
+        table.get(txn, 0)
+        table.put(db, table.cls(1, "Ann", 1))
+        table.update(txn, 1, cents=2)
+        assert [table.count(txn, **query) for query in ({"name": "Ann"}, {"cents": 1}, {"cents": 2})] == [1, 0, 1]
+
+
+def test_a_change_writes_and_claims_only_the_entries_that_differ():
+    table = release(NAME, CENTS, unique=["name"], index=["cents"])
+    old = table.rows.new_row(table.cls(1))
+    for changes, claims in [({"name": "Ann"}, ["name"]), ({"cents": 1}, [])]:
+        planned = replacing(old.entries, table.rows.new_row(table.cls(1, **changes)))
+        assert (len(planned.puts), len(planned.deletes)) == (2, 1)
+        assert [entry.index_name for entry in planned.exclusive] == claims
+
+
+@pytest.mark.parametrize("index", [[], ["name"]], ids=str)
+def test_a_batch_learns_whether_its_rows_have_removed_entries(db, index):
+    table = release(NAME, index=index)
+
+    def put(*names):
+        rows = [table.rows.new_row(table.cls(1, name)) for name in names]
+        return in_client(db, lambda core: core.run(table.rows.put_rows, rows))
+
+    assert [put(), put("a"), put("a"), put("b", "c")] == [False, False, False, bool(index)]
+    assert (table.get(db, 1).name, len(entries(db, table))) == ("c", len(index))
+
+
+def test_a_stale_entry_of_an_unbuilt_unique_index_is_replaced_and_a_right_one_is_not(db):
+    filled(db, release(NAME), 1)
+    table = release(NAME, unique=["name"])
+    mine = entry_of(table, 1, "Ann")
+    for stale in (b"\xff", entry_of(table, 0, "Ann").value, entry_of(table, 9, "Ann").value):
+        table.delete(db, 1)
+        write_pairs(db, {mine.key: stale})
+        table.insert(db, table.cls(1, "Ann"))
+        assert entries(db, table) == {mine.key: mine.value}
+    assert isinstance(refusal(db, table, 2, "Ann"), UniqueViolation)
+
+
+def test_a_duplicate_does_not_overwrite_the_covering_entry_of_the_other_row(db):
+    filled(db, release(NAME, CENTS), 1)
+    table = release(NAME, CENTS, unique=[Index("name", covering=["cents"])])
+    table.put(db, table.cls(1))
+    before = entries(db, table)
+    table.update(db, 0, cents=5)
+    assert entries(db, table) == before
+
+
+def test_a_long_entry_of_an_unbuilt_index_is_deleted_only_if_it_exists(db):
+    old, new = release(NAME), release(NAME, index=["name"])
+    room = SURELY_STORABLE - len(entry_of(new, 1).key)
+    for size, is_deleted in [(room, True), (room + 1, False)]:
+        old.put(db, old.cls(1, "x" * size))
+        with db.begin() as txn:
+            new.delete(txn, 1)
+            assert has_written(core_of(txn), entry_of(new, 1, "x" * size).key) == is_deleted
+
+
+def test_a_damaged_row_is_deleted_with_all_its_elements_and_no_others(db):
+    table = filled(db, release(("name", list[str]), index=[Index("name", each="name")]), 2, name=["a", "b"])
+    write_pairs(db, {table.rows.new_row(table.cls(0, [])).row_key: b"\xff"})
+    table.delete(db, 0)
+    assert (len(entries(db, table)), table.check(db).problems) == (2, [])
+
+
+def test_a_put_reads_groups_only_if_the_class_runs_code(db):
+    with db.begin() as txn:
+        for members, revision, count in [({}, None, 1), ({}, "cents", 1), ({"__post_init__": lambda _: None}, None, 2)]:
+            table = release(NAME, CENTS, members=members, groups={"large": ["name"]}, revision=revision)
+            row = table.rows.new_row(table.cls(1))
+            assert table.rows.keys_to_read(core_of(txn), [row]) == list(row.puts)[:count]
+
+
+def test_only_revisions_and_keys_that_may_be_unset_make_a_put_depend_on_the_old_row():
+    for options, wanted in [
+        ({}, False),
+        ({"revision": "cents"}, True),
+        ({"key": "line"}, True),
+        ({"key": ("line", "cents")}, False),
+        ({"key": "line", "ids": Sequence("line")}, False),
+    ]:
+        assert release(CENTS, ("line", int | None, None), **options).rows.put_needs_old_row == wanted
+
+
+def test_no_kind_of_write_replaces_a_row_through_an_unset_key(db):
+    table = filled(db, release(("line", int | None, None), key=("id", "line")), 1)
+    for call, given, error in [
+        (table.put, table.cls(0), RowError),
+        (table.put_many, [table.cls(0, 1), table.cls(0)], RowError),
+        (table.put_many, [table.cls(1), table.cls(1)], RowError),
+        (table.insert, table.cls(0), RowExists),
+        (table.insert_many, [table.cls(0)], RowExists),
+    ]:
+        with pytest.raises(error):
+            call(db, given)
+    assert table.count(db) == 1
+
+
+def test_updates_and_puts_of_read_rows_keep_version_zero(db):
+    filled(db, release(NAME, version=0), 3)
+    new = release(NAME, CENTS)
+    new.update(db, 0, cents=1)
+    new.update_where(db, {"cents": 1}, id=1)
+    db.run(lambda txn: new.put(txn, new.get(txn, 2)))
+    assert new.migrate(db).changed == 3
