@@ -132,6 +132,8 @@ def _shared_metric(figure: _Figure) -> Counter | Gauge:
 class SharedGauges:
     """Writes the figures of this process to files, for scrapes of other processes."""
 
+    _is_due: bool
+
     def __init__(self, in_flight: Callable[[], int]) -> None:
         """`in_flight` returns the number of running calls."""
         self._in_flight = in_flight

@@ -182,9 +182,9 @@ def _real_time(history: TxnHistory) -> Iterator[Finding]:
     moments = [txn.ended or 0 for txn in ended]
     # The highest bound among the first n that ended.
     highest: list[tuple[int, str, Txn]] = []
-    for bound in map(_least_later_start, ended):
-        is_higher = not highest or bound[0] > highest[-1][0]
-        highest.append(bound if is_higher else highest[-1])
+    for least in map(_least_later_start, ended):
+        is_higher = not highest or least[0] > highest[-1][0]
+        highest.append(least if is_higher else highest[-1])
     for txn in history:
         position = bisect_left(moments, txn.begun) - 1
         if txn.stale or txn.start_ts is None or position < 0:
