@@ -9,8 +9,8 @@ from collections.abc import Iterator
 from types import TracebackType
 from typing import Generic
 
-from pytikv.client.watch.changes import C, ChangeSet, Committed, Lag
-from pytikv.client.watch.watch import AsyncWatch
+from pytikv.client.watch.changes import C, ChangeSet, Lag
+from pytikv.client.watch.watch import AsyncWatch, Handled
 from pytikv.errors import ClientClosed, InvalidArgument
 from pytikv.rt.caller import CallerRuntime
 from pytikv.types import Timestamp
@@ -91,7 +91,7 @@ class Watch(Generic[C]):
         self._core._check_ordered()
         return iter(self._next_transaction, None)
 
-    def done(self, handled: Committed | None = None) -> None:
+    def done(self, handled: Handled | None = None) -> None:
         """Confirm a change, a transaction or a progress mark, and all before it. None: all that were returned.
 
         Call this after you have stored its `resume_ts`. The GC barrier of `keep` moves there: at once, or after a

@@ -31,7 +31,7 @@ class Change(NamedTuple):
 
 
 class Committed(Protocol):
-    """What all kinds of changes have: those of keys, those of the records of a table, and whole transactions."""
+    """What all kinds of changes have: those of keys, and those of the records of a table."""
 
     @property
     def commit_ts(self) -> Timestamp:

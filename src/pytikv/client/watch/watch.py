@@ -6,13 +6,13 @@ import warnings
 from collections import deque
 from collections.abc import AsyncIterator, Callable, Coroutine, Generator
 from types import TracebackType
-from typing import Any, Final, Generic, cast
+from typing import Any, Final, Generic, Protocol, cast
 
 from pytikv._interrupts import ignore_timeout
 from pytikv.calls.current import current_deadline
 from pytikv.client.arguments import check_seconds
 from pytikv.client.lifetime import Connection
-from pytikv.client.watch.changes import C, Change, ChangeSet, Committed, Lag
+from pytikv.client.watch.changes import C, Change, ChangeSet, Lag
 from pytikv.client.watch.feed import Feed
 from pytikv.client.watch.inbox import Batch, changes_of
 from pytikv.client.watch.options import Plan
@@ -21,6 +21,15 @@ from pytikv.rt.forks import FORKED, notice_fork
 from pytikv.types import Timestamp
 
 _MAX_WAIT_S: Final = 3600.0
+
+
+class Handled(Protocol):
+    """A change, a transaction or a progress mark."""
+
+    @property
+    def resume_ts(self) -> int:
+        """The position after it."""
+        ...
 
 
 class AsyncWatch(Generic[C]):
@@ -113,7 +122,7 @@ class AsyncWatch(Generic[C]):
         self._check_ordered()
         return _Transactions(self)
 
-    async def done(self, handled: Committed | None = None) -> None:
+    async def done(self, handled: Handled | None = None) -> None:
         """Confirm a change, a transaction or a progress mark, and all before it. None: all that were returned.
 
         Call this after you have stored its `resume_ts`. The GC barrier of `keep` moves there: at once, or after a
@@ -234,11 +243,14 @@ class AsyncWatch(Generic[C]):
         return error or ClientClosed("the client was closed")
 
 
-class _Transactions(AsyncIterator[ChangeSet[C]]):
+class _Transactions(Generic[C]):
     """The iterator of `AsyncWatch.transactions`. Unlike a generator, it survives a cancelled wait."""
 
     def __init__(self, watch: AsyncWatch[C]) -> None:
         self._watch = watch
+
+    def __aiter__(self) -> _Transactions[C]:
+        return self
 
     async def __anext__(self) -> ChangeSet[C]:
         watch = self._watch
