@@ -5,7 +5,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from pytikv.errors import ConfigError, WrongType
-from pytikv.settings.url import Target, parse_target, split_endpoint
+from pytikv.settings.url import Target, is_loopback, parse_target, split_endpoint
 
 
 @pytest.mark.parametrize(
@@ -123,3 +123,8 @@ def test_parsing_never_fails_otherwise(text: str) -> None:
 def test_targets_as_text() -> None:
     assert str(parse_target("tikv://a:1,b:2/ks?key=secret")) == "tikv://a:1,b:2/ks"
     assert str(parse_target("embedded://:memory:x")) == "embedded://:memory:x"
+
+
+def test_only_loopback_addresses_and_localhost_count_as_this_machine():
+    assert all(map(is_loopback, ["127.0.0.1:1", "127.8.0.2:1", "[::1]:1", "localhost:1"]))
+    assert not any(map(is_loopback, ["127.pd.example:1", "localhost.example:1", "192.0.2.1:1"]))

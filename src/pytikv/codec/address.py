@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import ipaddress
+
 
 def join_address(host: str, port: int) -> str:
     """Return ``host:port``, or ``[host]:port`` for an IPv6 host."""
@@ -22,3 +24,11 @@ def split_address(address: str) -> tuple[str, int]:
     if not colon or not port.isascii() or not port.isdigit() or int(port) > 65535:
         raise ValueError(f"{address!r} is not host:port")
     return host, int(port)
+
+
+def is_loopback_host(host: str) -> bool:
+    """Return whether a host is `localhost` or a loopback address. Names are not resolved."""
+    try:
+        return ipaddress.ip_address(host).is_loopback
+    except ValueError:
+        return host == "localhost"

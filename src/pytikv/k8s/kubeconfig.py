@@ -8,7 +8,6 @@ files that do not exist are skipped.
 from __future__ import annotations
 
 import base64
-import ipaddress
 import json
 import logging
 import os
@@ -20,6 +19,7 @@ from urllib.parse import quote, urlsplit
 
 import msgspec
 
+from pytikv.codec.address import is_loopback_host
 from pytikv.errors import ConfigError
 from pytikv.k8s.kubeconfig_file import AuthProvider, ClusterEntry, ExecLogin, UserEntry, load
 from pytikv.settings.kinds import relatives
@@ -193,11 +193,7 @@ def _id_token(provider: AuthProvider, source: str) -> str:
 
 def is_loopback(url: str) -> bool:
     """Return whether a URL names this machine."""
-    host = _host(url)
-    try:
-        return ipaddress.ip_address(host).is_loopback
-    except ValueError:
-        return host == "localhost"
+    return is_loopback_host(_host(url))
 
 
 def _host(url: str) -> str:

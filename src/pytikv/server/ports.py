@@ -13,7 +13,7 @@ import os
 from collections.abc import Callable
 from typing import Final, Protocol
 
-from pytikv.codec.address import join_address, split_address
+from pytikv.codec.address import is_loopback_host, join_address, split_address
 from pytikv.errors import ConfigError
 from pytikv.rt.interface import Future, Listener, Runtime, StreamProtocol, Transport, wake
 from pytikv.rt.tls import TLS, TlsContext, load_server_tls
@@ -50,17 +50,10 @@ def check_exposure(option: str, address: str, *, is_safe: bool, advertise: str |
     host, _ = split_address(address)
     if not host:
         raise ConfigError(f"{option}: {address!r} has no host: use 127.0.0.1{address}, or 0.0.0.0{address}")
-    if not is_safe and not _is_loopback(host):
+    if not is_safe and not is_loopback_host(host):
         raise ConfigError(f"{option}: other machines can reach {host}: use TLS, or allow it with --insecure")
     if advertise is not None and _is_wildcard(host):
         raise ConfigError(f"{option}: clients cannot connect to {host}: set --{advertise}")
-
-
-def _is_loopback(host: str) -> bool:
-    try:
-        return ipaddress.ip_address(host).is_loopback
-    except ValueError:
-        return host == "localhost"
 
 
 def _is_wildcard(host: str) -> bool:

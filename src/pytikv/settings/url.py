@@ -19,7 +19,7 @@ import urllib.parse
 from collections.abc import Mapping, Sequence
 from typing import Final, Literal
 
-from pytikv.codec.address import join_address
+from pytikv.codec.address import is_loopback_host, join_address
 from pytikv.errors import ConfigError, WrongType
 from pytikv.settings.kinds import boolean, is_secret
 
@@ -142,8 +142,7 @@ def is_loopback(endpoint: str) -> bool:
     >>> is_loopback("127.0.0.1:20180"), is_loopback("10.0.0.5:20180")
     (True, False)
     """
-    host = split_endpoint(endpoint)[0]
-    return host in ("localhost", "::1") or host.startswith("127.")
+    return is_loopback_host(split_endpoint(endpoint)[0])
 
 
 def _shown(endpoint: str) -> str:
