@@ -196,7 +196,7 @@ def pairs(name: str, value: Any, wanted: str) -> Labels:
         found = list(value.items())
     if not isinstance(found, (tuple, list)) or not all(map(_is_pair_of_text, found)):
         raise fail(name, wanted, value)
-    return tuple(found)
+    return tuple((key, text) for key, text in found)
 
 
 def _is_pair_of_text(pair: Any) -> bool:

@@ -54,7 +54,7 @@ def run_fleet(seed: int, options: FleetOptions | None = None) -> RawOutcome:
 
 
 class _FleetRun(RawRun):
-    options: FleetOptions
+    options: FleetOptions  # pyright: ignore[reportIncompatibleVariableOverride] (it is set only by the constructor)
     pd_address = f"{PD}:2379"
 
     def start_servers(self) -> None:
