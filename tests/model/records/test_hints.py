@@ -173,8 +173,10 @@ def test_nested_records_store_the_defaults_that_they_were_read_with():
         encode = storing_defaults(cls, msgspec.json.encode)
         assert encode(msgspec.json.decode(whole % b"{}", type=cls)) == whole % b'{"size":5}'
     late = ("late", int, dataclasses.field(default=1, init=False))
-    for slots, names in [(False, {"size"}), (True, set())]:
-        assert class_defaults(dataclasses.make_dataclass("Row", ["id", ("size", int, 5), late], slots=slots)) == names
+    unstored = ("_cache", int, dataclasses.field(default=1, init=False))
+    fields = ["id", ("size", int, 5), late, unstored]
+    for slots, names in [(False, {"size", "late"}), (True, set())]:
+        assert class_defaults(dataclasses.make_dataclass("Row", fields, slots=slots)) == names
 
 
 def test_renames_are_followed_and_the_oldest_name_wins():

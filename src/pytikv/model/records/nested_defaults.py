@@ -11,7 +11,7 @@ import inspect
 from collections.abc import Callable
 from typing import Any, Final
 
-from pytikv.model.records.hints import class_of, dataclass_fields, is_record, member_hints, reachable
+from pytikv.model.records.hints import class_of, dataclass_fields, is_record, member_hints, reachable, unstored_fields
 
 Encode = Callable[[Any], bytes]
 
@@ -50,8 +50,10 @@ def storing_defaults(cls: type, encode: Encode) -> Encode:
 
 
 def class_defaults(cls: Any) -> frozenset[str]:
-    """Return the fields of a dataclass whose defaults Python finds in the class. Empty for other classes."""
-    names = [field.name for field in dataclass_fields(cls) if field.init and field.name in dir(cls)]
+    """Return the stored fields of a dataclass whose defaults Python finds in the class. Empty for other classes."""
+    names = {field.name for field in dataclass_fields(cls) if field.name in dir(cls)}
+    if names:
+        names.difference_update(unstored_fields(cls))
     # A slot or a property takes the place of the default in the class.
     return frozenset(name for name in names if not hasattr(type(inspect.getattr_static(cls, name)), "__get__"))
 
