@@ -43,7 +43,7 @@ def read(file: Path | None = None, query: Any = (), environment: Any = (), **opt
         places.from_query(SCHEMA, dict(query)),
         places.from_arguments(SCHEMA, options),
     ]
-    return places.checked(SCHEMA, places.merged(found))
+    return places.checked(SCHEMA, places.merged(SCHEMA, found))
 
 
 # --- spellings --------------------------------------------------------------------------------------------------------
@@ -314,3 +314,17 @@ def test_labels_may_be_a_list_of_pairs() -> None:
     assert gather_config({"match_labels": [("zone", "z1")]}, {}, {}).config.match_labels == (("zone", "z1"),)
     with pytest.raises(ConfigError, match="'match_labels' must be labels"):
         gather_config({"match_labels": ["zone"]}, {}, {})
+
+
+@pytest.mark.parametrize(
+    ("weaker", "field", "options"),
+    [
+        ({"PYTIKV_BULKHEAD": "64"}, "bulkhead.max_queue", {"bulkhead": {"max_in_flight": 64, "max_queue": 5}}),
+        ({"PYTIKV_BULKHEAD": "64"}, "bulkhead.max_in_flight", {"bulkhead": 5}),
+        ({"PYTIKV_BULKHEAD": "on"}, "bulkhead.max_queue", {"bulkhead": {"max_queue": 5}}),
+        ({"PYTIKV_BULKHEAD": "off"}, "bulkhead.max_queue", {"bulkhead": {"max_queue": 5}}),
+        ({"PYTIKV_SLA": "core=50ms"}, "sla.batch", {"sla": {"core": 0.05, "batch": 5.0}}),
+    ],
+)
+def test_a_field_completes_a_whole_value_of_a_weaker_source(weaker, field, options) -> None:
+    assert gather_config({}, {field: "5"}, weaker).config == ClientConfig(**options)

@@ -338,7 +338,7 @@ def gather_config(
     path = options.get("config") or query.get("config") or environment.get("PYTIKV_CONFIG")
     if path:
         found.insert(0, places.from_file(schema, path))
-    place = places.merged(found)
+    place = places.merged(schema, found)
     return GatheredConfig(ClientConfig(**places.checked(schema, place)), places.sources(place))
 
 

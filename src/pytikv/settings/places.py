@@ -88,14 +88,19 @@ class _Reader:
         return found
 
     def _opened(self, name: str, whole: Given) -> dict[str, Given]:
-        """Return the fields of a whole value, to be completed by single fields. A switch that is on has none."""
+        """Return the fields of a whole value, to be completed by single fields. Raises ConfigError if it is off."""
         value = self._schema.checks[name](name, whole.value)
         if value is None or value is False:
             raise ConfigError(f"option {name!r} is off in {self._where}, but its fields are set there too: remove one")
-        if is_switch(whole.value):
-            return {}
-        fields = value if isinstance(value, Mapping) else dataclasses.asdict(value)
-        return {field: whole._replace(value=part) for field, part in fields.items()}
+        return _fields_of(whole, value)
+
+
+def _fields_of(whole: Given, value: Any) -> dict[str, Given]:
+    """Return the fields of a whole value, whose checked form is `value`. A switch has none."""
+    if value is None or is_switch(whole.value):
+        return {}
+    fields = value if isinstance(value, Mapping) else dataclasses.asdict(value)
+    return {field: whole._replace(value=part) for field, part in fields.items()}
 
 
 def from_arguments(schema: Schema, options: Mapping[str, Any]) -> Place:
@@ -198,14 +203,18 @@ def _known(name: str, schema: Schema, where: str, names: Iterable[str] | None = 
     return option_name(name)
 
 
-def merged(places: Iterable[Place]) -> Place:
+def merged(schema: Schema, places: Iterable[Place]) -> Place:
     """Combine sources. Later sources have precedence."""
     found: Place = {}
     for place in places:
         for name, given in place.items():
-            below = found.get(name)
-            both = isinstance(given, dict) and isinstance(below, dict)
-            found[name] = {**below, **given} if both else given  # type: ignore[dict-item]  # both are dicts
+            if isinstance(given, Given):
+                found[name] = given
+                continue
+            below = found.get(name, {})
+            if isinstance(below, Given):
+                below = _fields_of(below, _checked(schema.checks[name], name, below))
+            found[name] = below | given
     return found
 
 
