@@ -10,6 +10,7 @@ import pytest
     [
         ("pytikv.demo.tables", "Flight"),
         ("pytikv.server.raft.script", "run_script"),
+        ("pytikv.testing.capacity", "Capacity"),
         ("pytikv.testing.fleet", "Fleet"),
         ("pytikv.testing.simulate", "main"),
         ("pytikv.testing.simulation", "run_raw"),

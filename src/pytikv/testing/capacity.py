@@ -1,0 +1,3 @@
+"""Old path of `pytikv.tools.simulation.capacity`."""
+
+from pytikv.tools.simulation.capacity import *  # noqa: F403
