@@ -269,6 +269,22 @@ def test_a_range_of_elements_uses_the_index_only_if_they_sort_like_their_texts(d
         doors.query(db, levels=(Level.HIGH, None))
 
 
+@dataclass
+class Lock:
+    id: int
+    codes: list
+
+
+def test_a_range_of_ints_is_refused_for_elements_without_a_declared_type(db: Any) -> None:
+    locks = Table("lock", Lock, key="id", keys="text", unique=[Index("codes", each="codes")])
+    numbered, named = locks.put_many(db, [Lock(1, [10]), Lock(2, ["b"])])
+    assert list(locks.query(db, codes=10)) == [numbered]
+    assert list(locks.query(db, codes=("a", "c"))) == [named]
+    for bounds in [(2, 30), (2, None), (None, 30), (Level.HIGH, None)]:
+        with pytest.raises(RowError, match=r"do not sort like ints.*list\[int\]"):
+            list(locks.query(db, codes=bounds))
+
+
 def test_a_named_index_finds_the_values_beside_none(db: Any) -> None:
     table = users()
     rows = table.put_many(db, [User(1, None), User(2, "a"), User(3, "b")])

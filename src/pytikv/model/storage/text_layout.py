@@ -74,6 +74,10 @@ def _has_int_elements(records: Records[Any], field: str) -> bool:
     return int in classes or any(type(member.value) is int for member in members)
 
 
+def _plain(value: Any) -> Any:
+    return value.value if isinstance(value, enum.Enum) else value
+
+
 def overlap(one: str, other: str) -> bool:
     """Tell whether entries of two indexes could be confused."""
     return f"{one}_".startswith(f"{other}_") or f"{other}_".startswith(f"{one}_")
@@ -139,9 +143,7 @@ class TextLayout(Layout):
             raise self._records.error(text) from None
 
     def _text(self, part: Part, value: Any, what: str) -> str:
-        plain = value
-        if isinstance(value, enum.Enum):
-            plain = value.value
+        plain = _plain(value)
         for kind, form in _FORMS.items():
             if type(plain) is kind or (kind is not int and isinstance(plain, kind)):
                 try:
@@ -286,7 +288,11 @@ class TextLayout(Layout):
         return (text + b"_", text + b"_" + _END)
 
     def between(self, index: IndexSchema | None, before: Sequence[Any], low: Any, high: Any) -> Range:
-        """Implements `Layout.between`."""
+        """Implements `Layout.between`. Raises RowError for a bound that is an int."""
+        # Only its bounds show that a range is one of ints, if a field does not declare the type of its elements.
+        if int in (type(_plain(low)), type(_plain(high))):
+            text = "has text keys, which do not sort like ints: declare the field as list[int], and pass scan=True"
+            raise self._records.error(text, self.parts_of(index)[len(before)].field)
         start, end = self.equals(index, before)
         if low is not None:
             start = self.encode_parts(index, [*before, low])
