@@ -106,3 +106,9 @@ def v2(keyspace_id: int, *, is_raw: bool) -> KeyCodec:
         raise ValueError(f"the keyspace id must be between 0 and {MAX_KEYSPACE_ID}, not {keyspace_id}")
     number = ((b"r" if is_raw else b"x")[0] << 24) | keyspace_id
     return KeyCodec(_V2, keyspace_id, number.to_bytes(4, "big"), (number + 1).to_bytes(4, "big"), True)
+
+
+def keyspace_ranges(keyspace_id: int) -> list[tuple[bytes, bytes]]:
+    """Return the region borders of a keyspace's raw keys, and those of its transactional keys."""
+    codecs = [v2(keyspace_id, is_raw=is_raw) for is_raw in (True, False)]
+    return [(codec.region_key(codec.prefix), codec.region_key(codec.end)) for codec in codecs]

@@ -34,12 +34,6 @@ _AT_ONCE: Final = 8
 """The most keyspaces to search after one sample."""
 
 
-def keyspace_ranges(keyspace_id: int) -> list[tuple[bytes, bytes]]:
-    """Return the region borders of a keyspace's raw keys, and those of its transactional keys."""
-    codecs = [api.v2(keyspace_id, is_raw=is_raw) for is_raw in (True, False)]
-    return [(codec.region_key(codec.prefix), codec.region_key(codec.end)) for codec in codecs]
-
-
 class Namer:
     """Keeps `atlas` up to date. `keyspaces` has the ids by name, and is empty with API v1."""
 
@@ -93,7 +87,7 @@ class Namer:
 
 
 def _whole(name: str, keyspace_id: int) -> list[Part]:
-    raw, transactional = keyspace_ranges(keyspace_id)
+    raw, transactional = api.keyspace_ranges(keyspace_id)
     return [Part(*raw, "raw keys", keyspace=name), Part(*transactional, "transactional keys", keyspace=name)]
 
 

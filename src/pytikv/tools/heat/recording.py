@@ -17,6 +17,7 @@ from pytikv.client.pd.keyspaces import load_keyspace
 from pytikv.client.pd_http import ask_pd
 from pytikv.client.regions.store_config import agreed_version
 from pytikv.client.requests.cluster import Cluster, open_cluster
+from pytikv.codec.api import keyspace_ranges
 from pytikv.errors import ConfigError, ServerError, TikvError, UnsupportedByServer
 from pytikv.rt.aio import AioRuntime
 from pytikv.settings.client_config import ClientConfig
@@ -24,7 +25,7 @@ from pytikv.tools.doctor.heartbeats import DEFAULT_HEARTBEAT_S, heartbeat_s
 from pytikv.tools.heat import sampling
 from pytikv.tools.heat.atlas import Atlas, printable
 from pytikv.tools.heat.history import History
-from pytikv.tools.heat.naming import Namer, keyspace_ranges
+from pytikv.tools.heat.naming import Namer
 from pytikv.tools.heat.parts import END
 from pytikv.tools.heat.repeats import Repeats
 

@@ -13,12 +13,12 @@ from collections.abc import Callable, Iterable
 from typing import Any, Final
 from urllib.parse import unquote_to_bytes
 
+from pytikv.codec.api import keyspace_ranges
 from pytikv.proto import metapb_pb2 as metapb
 from pytikv.server.http import HttpResponse
 from pytikv.server.pd.errors import PdError
 from pytikv.server.pd.http.call import Call, Page, PageError, bad_request, go_number, unhex
 from pytikv.server.pd.server import PdServer
-from pytikv.server.pd.state.keyspaces import keyspace_ranges
 from pytikv.server.pd.state.regions import RegionInfo, gaps
 
 _MIN_HISTOGRAM_KEYS: Final = 1000

@@ -11,8 +11,7 @@ import re
 from collections.abc import Mapping
 from typing import Final
 
-from pytikv.codec import api
-from pytikv.codec.api import DEFAULT_KEYSPACE_ID, MAX_KEYSPACE_ID
+from pytikv.codec.api import DEFAULT_KEYSPACE_ID, MAX_KEYSPACE_ID, keyspace_ranges
 from pytikv.proto import keyspacepb_pb2 as keyspacepb
 from pytikv.proto import pdpb_pb2 as pdpb
 from pytikv.server.pd.errors import PdError
@@ -78,12 +77,6 @@ class Keyspaces:
     def borders(self) -> set[bytes]:
         """Return the region keys where keyspaces begin and end. PD splits regions there, with any API version."""
         return {key for keyspace_id in list(self._by_id) for part in keyspace_ranges(keyspace_id) for key in part}
-
-
-def keyspace_ranges(keyspace_id: int) -> list[tuple[bytes, bytes]]:
-    """Return the ranges of a keyspace's raw and transactional keys, as region keys."""
-    codecs = [api.v2(keyspace_id, is_raw=is_raw) for is_raw in (True, False)]
-    return [(codec.region_border(codec.prefix), codec.region_border(codec.end)) for codec in codecs]
 
 
 def has_own_gc(config: Mapping[str, str | None]) -> bool:
