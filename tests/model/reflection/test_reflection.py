@@ -186,6 +186,20 @@ def test_old_rows_get_defaults_and_new_names_and_keep_what_does_not_fit(db):
     ]
 
 
+def test_an_index_that_was_built_before_its_field_was_renamed_is_used(db):
+    old = dataclasses.make_dataclass("Old", [("id", int), ("mail", str)])
+    Table("user", old, key="id", unique=[Index("mail", name="address")]).put(db, old(1, "a@x"))
+    new = Table("user", User, key="id", unique=[Index("email", name="address")], renamed={"mail": "email"})
+    catalog = db.snapshot().get(new.rows.catalog.key)
+    apply(db, [new])
+    # Only the description knows the new name.
+    with db.begin() as txn:
+        txn.put(new.rows.catalog.key, catalog)
+    reflected = Table.reflect(db, "user")
+    assert [row["id"] for row in reflected.query(db, email="a@x")] == [1]
+    assert list(reflected.query(db, fields=["email"])) == [{"email": "a@x"}]
+
+
 def test_unions_and_names_that_dicts_have_too(db):
     class Cat(msgspec.Struct, tag=True):
         at: uuid.UUID
