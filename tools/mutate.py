@@ -111,15 +111,13 @@ def copy_repository() -> None:
 
 
 def pytest(arguments: list[str], timeout: float | None = None, **variables: str) -> tuple[int, str]:
-    """Run tests in the copy. Return the exit code and the output. Running out of time counts as a failed test."""
+    """Run tests in the copy. Return the exit code and the output, or raise TimeoutExpired."""
     environment = {**os.environ, "PYTHONPATH": str(COPY / "src"), **variables}
     command = [sys.executable, "-m", "pytest", "-q", "-rf", "--tb=no", *arguments]
     options: dict[str, Any] = {"stdout": subprocess.PIPE, "stderr": subprocess.STDOUT, "start_new_session": True}
     with subprocess.Popen(command, cwd=COPY, env=environment, text=True, **options) as process:
         try:
             output = process.communicate(timeout=timeout)[0]
-        except subprocess.TimeoutExpired:
-            return 1, "FAILED by running out of time"
         finally:
             if process.poll() is None:
                 os.killpg(process.pid, signal.SIGKILL)
@@ -167,6 +165,9 @@ def verdict(fault: Fault, tests: list[str]) -> tuple[str, str]:
     try:
         # Python could take the bytecode of a fault for that of the original, if both have one size and time.
         code, output = pytest(["-x", f"@{listing}"], TIME_LIMIT_S, PYTHONDONTWRITEBYTECODE="1")
+    except subprocess.TimeoutExpired:
+        # A test that hangs fails at its own time limit, so this may only be a long list of tests.
+        return "undecided", f"{len(tests)} tests took more than {TIME_LIMIT_S} s"
     finally:
         path.write_text(original)
     if code == 0:
