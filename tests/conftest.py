@@ -19,11 +19,19 @@ from hypothesis import HealthCheck, settings
 
 from pytikv.model.storage import registry
 from tests.support import older_tikv, selection, watch_witness
+from tests.support.interrupts import leftovers_of_interrupts
 from tests.support.paths import ROOT
 from tests.support.places import db, new_module_place, new_place, real_binaries, short_waits_on_real_tikv
 from tests.support.wire_guard import MARKS, WireGuard
 
-__all__ = ["db", "new_module_place", "new_place", "real_binaries", "short_waits_on_real_tikv"]
+__all__ = [
+    "db",
+    "leftovers_of_interrupts",
+    "new_module_place",
+    "new_place",
+    "real_binaries",
+    "short_waits_on_real_tikv",
+]
 
 # Containers often set this. It would hide output that a command does not flush.
 os.environ.pop("PYTHONUNBUFFERED", None)

@@ -6,7 +6,6 @@ import ast
 import contextlib
 import contextvars
 import functools
-import gc
 import itertools
 import os
 import signal
@@ -27,8 +26,7 @@ from tests.support.interrupts import Interrupt, send, send_in_library
 from tests.support.waiting import until
 
 pytestmark = [
-    # An interrupt may come between the making of a coroutine, socket or stream and its first use.
-    pytest.mark.filterwarnings("ignore:coroutine", "ignore::ResourceWarning"),
+    pytest.mark.usefixtures("leftovers_of_interrupts"),
     pytest.mark.breaks_protocol,
     pytest.mark.breaks_connections,
 ]
@@ -70,7 +68,6 @@ def clients(request, new_place):
             telemetry.install(sink)
         yield made
         telemetry.remove(sink)
-    gc.collect()
 
 
 def settings():
@@ -173,7 +170,6 @@ def test_no_slot_of_a_bulkhead_is_lost(name, new_place, monkeypatch):
     place, one = new_place("served v2"), pytikv.BulkheadPolicy(max_in_flight=1, max_queue_s=20)
     with place.connect_raw(bulkhead=one) as kv, place.connect(bulkhead=one) as db:
         check(Clients(kv, db), [name], [RuntimeError], 1, monkeypatch)
-    gc.collect()
 
 
 @pytest.mark.own_server("it is about the embedded store")

@@ -51,7 +51,7 @@ def look_and_write(db: pytikv.TransactionClient) -> list[object]:
     return seen
 
 
-@pytest.mark.filterwarnings("ignore:coroutine", "ignore::ResourceWarning")
+@pytest.mark.usefixtures("leftovers_of_interrupts")
 @pytest.mark.parametrize(
     ("options", "kind", "step"),
     [

@@ -458,7 +458,7 @@ def test_other_attribute_names_are_in_the_conventions(spans: Spans) -> None:
     assert {"db.system.name", "db.operation.batch.size", "error.type", "rpc.method", "server.port"} <= names
 
 
-@pytest.mark.filterwarnings("ignore:coroutine")
+@pytest.mark.usefixtures("leftovers_of_interrupts")
 def test_opentelemetry_cannot_drop_an_interrupt_at_the_end_of_a_call(spans: Spans) -> None:
     """Its `detach` logs every exception, also that of a signal handler."""
     with pytikv.RawClient.connect("embedded://:memory:") as kv:

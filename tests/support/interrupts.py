@@ -4,14 +4,37 @@ from __future__ import annotations
 
 import ctypes
 import dis
+import gc
 import itertools
 import sys
 import threading
 import traceback
+import warnings
+from collections.abc import Iterator
 from types import FrameType, FunctionType
 from typing import Any
 
+import pytest
+
 _AFTER_AWAIT = 3  # in the two lowest bits of the argument of RESUME
+
+
+@pytest.fixture
+def leftovers_of_interrupts(monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
+    """Allow the coroutines, sockets and streams that an interrupt leaves unused, and keep them from later tests."""
+    report = sys.unraisablehook
+
+    def report_others(failure: Any) -> None:
+        # Python fails to issue a warning if the collector runs inside the constructor of a named tuple.
+        if repr(failure.exc_value) != "KeyError('__import__')":
+            report(failure)
+
+    monkeypatch.setattr(sys, "unraisablehook", report_others)
+    with warnings.catch_warnings():
+        warnings.filterwarnings("ignore", "coroutine .* was never awaited")
+        warnings.simplefilter("ignore", ResourceWarning)
+        yield
+        gc.collect()
 
 
 def _resumes_await(frame: FrameType) -> bool:
