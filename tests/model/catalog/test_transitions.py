@@ -266,6 +266,7 @@ def test_the_wait_for_a_running_commit_ends_at_the_deadline(db):
     in_client(db, check)
 
 
+@pytest.mark.own_server("it checks the length of the lease, which tests on real TiKV shorten")
 def test_a_view_is_recent_for_two_seconds_unless_the_clock_goes_back(db, monkeypatch):
     async def check(core):
         backend, leases = backend_of(core), Leases(b"key")
