@@ -153,6 +153,9 @@ class CallLoop(SocketLoop):
                 # An interrupted `gather` leaves its tasks behind.
                 while self._children:
                     self._children.popitem()[0].close()
+                # An aborted connection must close before its lease ends, or another thread could take it.
+                if self.ready:
+                    self.run_ready()
                 if self.scope.callbacks or self.scope.data:
                     self.scope.end()
                 if self.ready:
@@ -180,7 +183,11 @@ class CallLoop(SocketLoop):
                     raise
                 interrupted = again
         if interrupted is not None:
-            raise interrupted
+            try:
+                raise interrupted
+            finally:
+                # The traceback has this frame. Such a cycle would keep a dropped lease, and so its connection.
+                del interrupted
 
 
 def _restore(before: Context) -> None:

@@ -22,7 +22,7 @@ from collections.abc import Callable, Iterable
 from typing import Any, Final
 
 from pytikv._interrupts import pass_interrupt
-from pytikv.client.connections.slots import NoFreeConnection, Slots, Waiter
+from pytikv.client.connections.slots import EmptySlot, NoFreeConnection, Owner, Slot, Slots, Waiter
 from pytikv.client.connections.tokens import TokenSource
 from pytikv.errors import ClientClosed, ConnectionFailed
 from pytikv.observe.telemetry import as_step
@@ -39,6 +39,7 @@ _RECONNECT_FACTOR: Final = 1.6
 _RECONNECT_CAP_S: Final = 3.0
 _REFUSED_CAP_S: Final = 0.5
 _SHARED_IDLE_CHECK_S: Final = 0.02
+_LOST_CHECK_S: Final = 0.25
 _JITTER: Final = 0.2
 _PD_PING_S: Final = 10.0
 _TOO_MANY_PINGS: Final = "too_many_pings"
@@ -90,17 +91,22 @@ class Connector:
     """Opens and closes the connections of one pool, within the pool's limits. Thread-safe.
 
     `pop_idle` removes and returns the connection that was idle for longest, or None. That connection belongs to no
-    call.
+    call. Its slot goes to the given owner.
     """
 
     def __init__(
-        self, rt: Runtime, settings: PoolSettings, tls: TlsContext | None, pop_idle: Callable[[], ClientChannel | None]
+        self,
+        rt: Runtime,
+        settings: PoolSettings,
+        tls: TlsContext | None,
+        pop_idle: Callable[[Owner], ClientChannel | None],
     ) -> None:
         self._rt = rt
         self._settings = settings
         self._tls = tls
         self._pop_idle = pop_idle
         self._lock = mutex()
+        self._lasting_owner = Owner()
         self.addresses: dict[str, Address] = {}
         self.slots = Slots(rt, settings.max_connections)
 
@@ -124,25 +130,27 @@ class Connector:
 
     # --- opening ------------------------------------------------------------------------------------------------------
 
-    async def connect(self, state: Address, deadline: float) -> ClientChannel:
+    async def connect(self, state: Address, deadline: float, owner: Owner | None = None) -> ClientChannel:
         """Return a new connection, or at the limit a connection that another call has just left.
 
-        `discard` ends the connection.
+        `discard` ends the connection. If `owner` is dropped before that, a later `connect` ends it.
         """
         if self._rt.now() < state.retry_at:
             raise ConnectionFailed(state.last_error.details) from state.last_error
         generation = state.generation
-        waiter = self.slots.take(state.name)
-        spare = None if waiter is None else await self._queue(waiter, deadline)
-        if spare is not None and self.attach(spare):
-            if self.is_fresh(spare) and spare.address == state.name and generation == state.generation:
-                return spare
-            self._abort(spare, "closed to allow another connection")
+        self._close_lost()
+        waiter = self.slots.join(state.name, owner or self._lasting_owner)
+        slot = waiter.slot or await self._queue(waiter, deadline)
+        if not isinstance(slot, EmptySlot) and self.attach(slot):
+            if self.is_fresh(slot) and slot.address == state.name and generation == state.generation:
+                return slot
+            self._abort(slot, "closed to allow another connection")
         try:
             channel = await self._open(state, deadline)
         except BaseException:
-            self.slots.give_back()
+            self.slots.give_back(slot)
             raise
+        self.slots.occupy(slot, channel)
         if self.slots.is_closed:
             self.discard(channel, "closed")
             raise ClientClosed("the client was closed")
@@ -224,29 +232,33 @@ class Connector:
 
     # --- the queue ----------------------------------------------------------------------------------------------------
 
-    async def _queue(self, waiter: Waiter, deadline: float) -> ClientChannel | None:
-        """Wait for a slot, and return the idle connection that occupies it, if any. Raises NoFreeConnection."""
+    async def _queue(self, waiter: Waiter, deadline: float) -> Slot:
+        """Wait for a slot, which an idle connection may occupy. Raises NoFreeConnection."""
         try:
             self.serve_waiters()
-            if waiter.turn.done():
-                return waiter.turn.result()
+            if waiter.slot is not None:
+                return waiter.slot
             return await as_step(
                 self._rt.now, "queue", "connection", self._turn(waiter, deadline), store=waiter.address
             )
         except BaseException:
-            if not self.slots.leave(waiter):
-                self._pass_on(waiter.turn.result())
+            self.slots.leave(waiter)
+            if waiter.slot is not None:
+                self._pass_on(waiter.slot)
             raise
 
-    async def _turn(self, waiter: Waiter, deadline: float) -> ClientChannel | None:
+    async def _turn(self, waiter: Waiter, deadline: float) -> Slot:
         rt = self._rt
+        # A lease reports its end, but nothing reports that a slot was lost or a shared connection has become idle.
+        pause_s = _LOST_CHECK_S if rt.exclusive_connections else _SHARED_IDLE_CHECK_S
         while rt.now() < deadline:
-            # A lease reports its end, but nothing reports that a shared connection has become idle.
-            until = deadline if rt.exclusive_connections else min(deadline, rt.now() + _SHARED_IDLE_CHECK_S)
+            if waiter.slot is not None:
+                return waiter.slot
             try:
-                return await rt.wait(waiter.turn, until)
+                await rt.wait(waiter.turn, min(deadline, rt.now() + pause_s))
             except TimeoutError:
                 pass_interrupt()
+                self._close_lost()
                 self.serve_waiters()
         raise self.none_free(waiter.address)
 
@@ -257,24 +269,34 @@ class Connector:
 
     def serve_waiters(self) -> None:
         """Hand idle connections to the calls in the queue."""
-        while self.slots.waiters and (channel := self._pop_idle()) is not None:
+        owner = Owner()
+        while self.slots.waiters and (channel := self._pop_idle(owner)) is not None:
             self._pass_on(channel)
 
-    def _pass_on(self, spare: ClientChannel | None) -> None:
+    def _pass_on(self, slot: Slot) -> None:
         """Give a slot, and the idle connection that occupies it, to the next call. Free the slot if no call waits."""
-        if spare is not None:
-            if self.slots.hand_over(spare):
+        if not isinstance(slot, EmptySlot):
+            if self.slots.hand_over(slot):
                 return
-            if self.attach(spare):
-                self._abort(spare, "closed because it was idle")
-        self.slots.give_back()
+            if self.attach(slot):
+                self._abort(slot, "closed because it was idle")
+        self.slots.give_back(slot)
 
     # --- closing ------------------------------------------------------------------------------------------------------
 
     def discard(self, channel: ClientChannel, reason: str) -> None:
         """Close a connection at once, and free its slot."""
         self._abort(channel, reason)
-        self.slots.give_back()
+        self.slots.give_back(channel)
+
+    def _close_lost(self) -> None:
+        owner = Owner()
+        for slot in self.slots.adopt_lost(owner):
+            if not isinstance(slot, EmptySlot):
+                # This fails if the interrupt came inside `attach`, but then no call has the connection either.
+                self.attach(slot)
+                self._abort(slot, "the call that used the connection was interrupted")
+            self.slots.give_back(slot)
 
     def _abort(self, channel: ClientChannel, reason: str) -> None:
         self.note_end(channel)

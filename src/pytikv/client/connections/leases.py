@@ -20,6 +20,7 @@ from typing import Any
 
 from pytikv._interrupts import pass_interrupt
 from pytikv.client.connections.connector import Address, Connector, PoolSettings
+from pytikv.client.connections.slots import Owner
 from pytikv.errors import ConnectionFailed
 from pytikv.rt.interface import Runtime
 from pytikv.rt.locks import mutex
@@ -31,11 +32,12 @@ from pytikv.wire.channel import ClientChannel
 class Lease:
     """A channel that can be leased and returned. `since` is when the channel was last returned."""
 
-    __slots__ = ("_generation", "_pool", "_state", "channel", "since")
+    __slots__ = ("_generation", "_owner", "_pool", "_state", "channel", "since")
 
-    def __init__(self, pool: LeasedChannels, state: Address, channel: ClientChannel) -> None:
+    def __init__(self, pool: LeasedChannels, state: Address, channel: ClientChannel, owner: Owner) -> None:
         self.channel = channel
         self.since = 0.0
+        self._owner = owner
         self._pool = pool
         self._state = state
         self._generation = state.generation
@@ -126,9 +128,10 @@ class LeasedChannels:
             return await self.channel(state.name, deadline)
         scope[opening] = SharedFuture()
         try:
-            channel = await self.connector.connect(state, deadline)
+            owner = Owner()
+            channel = await self.connector.connect(state, deadline, owner)
             scope[state] = channel
-            lease = Lease(self, state, channel)
+            lease = Lease(self, state, channel, owner)
             self._rt.at_call_end(lease.end, lease.end_if_unused)
             return channel
         finally:
@@ -191,9 +194,10 @@ class LeasedChannels:
                 return
             self.connector.discard(lease.channel, "closed because it was idle")
 
-    def _pop_idle(self) -> ClientChannel | None:
+    def _pop_idle(self, owner: Owner) -> ClientChannel | None:
         for state in sorted(self.connector.states(), key=_oldest):
             if (lease := _pop_oldest(state)) is not None:
+                self._slots.set_owner(lease.channel, owner)
                 return lease.channel
         return None
 

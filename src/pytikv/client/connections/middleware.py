@@ -44,6 +44,7 @@ from pytikv.client.connections.rpcs import (
     REGION_ERROR,
     is_write_name,
 )
+from pytikv.client.connections.slots import Owner
 from pytikv.client.resilience.admission import Leftover, LockRequest, admitted_at
 from pytikv.client.resilience.guard import Guard, Guards
 from pytikv.errors import ConnectionFailed, Outcome, TikvError, WrongType
@@ -295,18 +296,19 @@ def _status_of(error: BaseException) -> str:
 class DedicatedChannel(MiddlewareChannel):
     """A channel with a dedicated connection, which is opened on first use."""
 
-    __slots__ = ("_opened", "_plain")
+    __slots__ = ("_opened", "_owner", "_plain")
 
     def __init__(
-        self, plain: ConnectionPool, address: str, guard: Guard | None, outer: tuple[Interceptor, ...]
+        self, plain: ConnectionPool, address: str, guard: Guard | None, outer: tuple[Interceptor, ...], owner: Owner
     ) -> None:
         super().__init__(plain, address, guard, outer)
+        self._owner = owner
         self._plain = plain
         self._opened: list[ClientChannel] = []
         self._channel = self._open
 
     async def _open(self, address: str, deadline: float) -> ClientChannel:
-        channel = await self._plain.open_dedicated(address, deadline)
+        channel = await self._plain.open_dedicated(address, deadline, self._owner)
         self._opened.append(channel)
         return channel
 
@@ -341,9 +343,9 @@ class MiddlewarePool:
             channel = self._channels.setdefault(address, channel)
         return channel
 
-    async def open_dedicated(self, address: str, deadline: float) -> DedicatedChannel:
+    async def open_dedicated(self, address: str, deadline: float, owner: Owner) -> DedicatedChannel:
         """Return a channel with a dedicated connection. Close it with `close_dedicated`."""
-        return DedicatedChannel(self.plain, address, self._guard(address), self._interceptors)
+        return DedicatedChannel(self.plain, address, self._guard(address), self._interceptors, owner)
 
     def close_dedicated(self, channel: DedicatedChannel) -> None:
         """Close a channel from `open_dedicated`."""

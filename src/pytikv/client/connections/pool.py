@@ -18,6 +18,7 @@ from google.protobuf.message import DecodeError
 from pytikv.client.connections.connector import Address, PoolSettings
 from pytikv.client.connections.leases import LeasedChannels
 from pytikv.client.connections.shared_channels import SharedChannels
+from pytikv.client.connections.slots import Owner
 from pytikv.client.connections.tokens import TokenSource
 from pytikv.errors import ConnectionFailed, DeadlineExceeded, Overloaded
 from pytikv.observe.state import AddressStats, ClusterStats
@@ -77,23 +78,23 @@ class ConnectionPool:
         assert isinstance(self._channels, SharedChannels)
         self._channels.count_streams(channel, change)
 
-    async def open_dedicated(self, address: str, deadline: float) -> ClientChannel:
+    async def open_dedicated(self, address: str, deadline: float, owner: Owner | None = None) -> ClientChannel:
         """Open a dedicated channel, for a stream that outlives calls. Close it with `close_dedicated`.
 
         For a blocking call, the channel starts attached to the current call. Its owner detaches and attaches it.
+        Code that can be interrupted keeps an `owner` with the channel; see `Connector.connect`.
         """
         if self.tokens is None:
-            return await self._open_dedicated(address, deadline)
-        return await _with_token(self.tokens, self._open_dedicated, address, deadline)
+            return await self._open_dedicated(owner, address, deadline)
+        return await _with_token(self.tokens, partial(self._open_dedicated, owner), address, deadline)
 
-    async def _open_dedicated(self, address: str, deadline: float) -> ClientChannel:
-        channel = await self._connector.connect(self._connector.address(address), deadline)
-        self._connector.slots.count_dedicated(1)
+    async def _open_dedicated(self, owner: Owner | None, address: str, deadline: float) -> ClientChannel:
+        channel = await self._connector.connect(self._connector.address(address), deadline, owner)
+        self._connector.slots.set_dedicated(channel, True)
         return channel
 
     def close_dedicated(self, channel: ClientChannel) -> None:
         """Close a channel from `open_dedicated`."""
-        self._connector.slots.count_dedicated(-1)
         self._connector.discard(channel, "closed")
 
     def forget(self, address: str, *, is_gone: bool = False) -> None:

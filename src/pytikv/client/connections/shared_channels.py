@@ -15,6 +15,7 @@ from typing import Final
 
 from pytikv.client.connections.connector import Address, Connector, PoolSettings
 from pytikv.client.connections.shared_loads import SharedLoads
+from pytikv.client.connections.slots import Owner
 from pytikv.errors import ClientClosed, ConnectionFailed, DeadlineExceeded, Overloaded
 from pytikv.rt.interface import Runtime
 from pytikv.rt.timers import LazyTimer
@@ -92,10 +93,9 @@ class SharedChannels:
 
     def count_streams(self, channel: ClientChannel, change: int) -> None:
         """Note that a long-lived stream on a channel has begun (1) or ended (-1)."""
-        before = len(self._streams)
         if count := self._streams.pop(channel, 0) + change:
             self._streams[channel] = count
-        self._slots.count_dedicated(len(self._streams) - before)
+        self._slots.set_dedicated(channel, count > 0)
 
     def _drop_unusable(self, state: Address) -> None:
         channels, state.channels = state.channels, [channel for channel in state.channels if channel.usable]
@@ -104,7 +104,7 @@ class SharedChannels:
             # An unusable channel closes itself after its last call.
             if not channel.usable:
                 self.connector.note_end(channel)
-                self._slots.give_back()
+                self._slots.give_back(channel)
 
     async def _open_shared(self, state: Address, deadline: float) -> None:
         if state.channels and state.channels[0].usable:
@@ -142,7 +142,7 @@ class SharedChannels:
             return None
         return now + self._idle_timeout_s / 2
 
-    def _pop_idle(self) -> ClientChannel | None:
+    def _pop_idle(self, owner: Owner) -> ClientChannel | None:
         # A channel that was just opened has no calls yet, because those that waited for it run in a later turn.
         before = self._rt.now() - _NEW_S
         states = self._addresses.values()
@@ -153,6 +153,7 @@ class SharedChannels:
             return None
         state, channel = min(idle, key=lambda entry: entry[1].idle_since)
         state.channels = [other for other in state.channels if other is not channel]
+        self._slots.set_owner(channel, owner)
         return channel
 
     def forget(self, state: Address, *, is_gone: bool) -> None:
@@ -178,7 +179,7 @@ class SharedChannels:
             self._timer.cancel()
             for channel in self._pop_all():
                 await channel.close()
-                self._slots.give_back()
+                self._slots.give_back(channel)
 
     def abandon(self, *, forked: bool) -> None:
         """Like `close`, without waiting. `forked`: leave the sockets alone."""
@@ -215,4 +216,4 @@ class SharedChannels:
         while channel.in_flight and channel.usable and not channel.has_timed_out and self._rt.now() < until:
             await self._rt.sleep(0.05)
         await channel.close()
-        self._slots.give_back()
+        self._slots.give_back(channel)

@@ -8,12 +8,16 @@ saves a reconnect. The connection goes to the head of the queue instead if no ca
 Dedicated connections, such as that of the timestamp stream, never become idle. If they have all slots, one more
 connection is allowed, because otherwise no call could reach a store.
 
+An interrupt, such as the exception of a signal handler, can keep any step from giving a slot back. So every slot has an
+`Owner` from its first moment to its last, and `adopt_lost` finds those whose owner is gone.
+
 Thread-safe.
 """
 
 from __future__ import annotations
 
 import dataclasses
+import weakref
 from collections import deque
 from typing import Final
 
@@ -33,16 +37,26 @@ class NoFreeConnection(StillQueued):
     code = Overloaded.code
 
 
+class Owner:
+    """Whoever must give a slot back keeps one of these until then."""
+
+
+class EmptySlot:
+    """A slot whose connection is not open yet."""
+
+
+Slot = ClientChannel | EmptySlot
+
+
 @dataclasses.dataclass(slots=True, eq=False)
 class Waiter:
-    """A call in the queue.
-
-    `turn` gets its slot: with the idle connection that still occupies the slot, or with None.
-    """
+    """A call that wants a slot. `turn` wakes the call when it has one."""
 
     address: str
     since: float
-    turn: SharedFuture[ClientChannel | None] = dataclasses.field(default_factory=SharedFuture)
+    owner: weakref.ref[Owner]
+    slot: Slot | None = None
+    turn: SharedFuture[None] = dataclasses.field(default_factory=SharedFuture)
 
 
 class Slots:
@@ -52,35 +66,57 @@ class Slots:
         self._rt = rt
         self._limit = limit
         self._lock = mutex()
-        self._dedicated = 0
+        self._owners: dict[Slot, weakref.ref[Owner]] = {}
+        self._dedicated: set[Slot] = set()
         self._served_at: dict[str, float] = {}
-        self.taken = 0
         self.waiters: deque[Waiter] = deque()
         self.is_closed = False
 
-    def take(self, address: str) -> Waiter | None:
-        """Take a slot and return None, or join the queue. Raises ClientClosed."""
+    @property
+    def taken(self) -> int:
+        """Number of connections that are open or being opened."""
+        return len(self._owners)
+
+    def join(self, address: str, owner: Owner) -> Waiter:
+        """Join the queue. The waiter has a slot at once if one is free. Raises ClientClosed."""
+        waiter = Waiter(address, self._rt.now(), weakref.ref(owner))
         with self._lock:
             if self.is_closed:
                 raise ClientClosed("the client was closed")
-            if self._has_room():
-                self.taken += 1
-                return None
-            waiter = Waiter(address, self._rt.now())
             self.waiters.append(waiter)
-            return waiter
+            self._admit()
+        return waiter
 
-    def leave(self, waiter: Waiter) -> bool:
-        """Leave the queue. Return False if that is too late: the waiter has a slot, and must give the slot back."""
+    def leave(self, waiter: Waiter) -> None:
+        """Leave the queue. A waiter that has got a slot meanwhile must give it back."""
         with self._lock:
-            if waiter in self.waiters:
+            if waiter.slot is None:
                 self.waiters.remove(waiter)
-            return not waiter.turn.done()
 
-    def give_back(self) -> None:
-        """Free the slot of a connection that was closed or could not be opened."""
+    def occupy(self, slot: Slot, channel: ClientChannel) -> None:
+        """Put a new connection in a slot. From now on, the connection stands for the slot."""
         with self._lock:
-            self.taken -= 1
+            self._owners[channel] = self._owners.pop(slot)
+
+    def set_owner(self, slot: Slot, owner: Owner) -> None:
+        """Give a slot to another owner, while its present owner still exists."""
+        with self._lock:
+            self._owners[slot] = weakref.ref(owner)
+
+    def adopt_lost(self, owner: Owner) -> list[Slot]:
+        """Give `owner` the slots whose owner is gone, and return them."""
+        with self._lock:
+            # An interrupt may also have kept a free slot from its waiter.
+            self._admit()
+            lost = [slot for slot, former in self._owners.copy().items() if former() is None]
+            self._owners.update(dict.fromkeys(lost, weakref.ref(owner)))
+            return lost
+
+    def give_back(self, slot: Slot) -> None:
+        """Free the slot of a connection that was closed or could not be opened. Idempotent."""
+        with self._lock:
+            self._dedicated.discard(slot)
+            self._owners.pop(slot, None)
             self._admit()
 
     def hand_over(self, channel: ClientChannel) -> bool:
@@ -92,14 +128,16 @@ class Slots:
             if now - max(waiter.since, self._served_at.get(waiter.address, waiter.since)) < _PATIENCE_S:
                 waiter = next((one for one in self.waiters if one.address == channel.address), waiter)
             self._served_at[waiter.address] = now
-            self.waiters.remove(waiter)
-            waiter.turn.set_result(channel)
+            self._grant(waiter, channel)
             return True
 
-    def count_dedicated(self, change: int) -> None:
-        """Note that a dedicated connection was opened (1) or is about to be closed (-1)."""
+    def set_dedicated(self, channel: ClientChannel, is_dedicated: bool) -> None:
+        """Note whether a connection is dedicated."""
         with self._lock:
-            self._dedicated += change
+            if is_dedicated and channel in self._owners:
+                self._dedicated.add(channel)
+            else:
+                self._dedicated.discard(channel)
             self._admit()
 
     def is_overdue(self) -> bool:
@@ -114,9 +152,15 @@ class Slots:
             self._admit()
 
     def _has_room(self) -> bool:
-        return self.taken < self._limit or self.taken <= self._dedicated
+        return self.taken < self._limit or self.taken <= len(self._dedicated)
 
     def _admit(self) -> None:
         while self.waiters and (self.is_closed or self._has_room()):
-            self.taken += 1
-            self.waiters.popleft().turn.set_result(None)
+            self._grant(self.waiters[0], EmptySlot())
+
+    def _grant(self, waiter: Waiter, slot: Slot) -> None:
+        # No interrupt can separate the first three steps, because Python handles a signal only after a call.
+        self._owners[slot] = waiter.owner
+        waiter.slot = slot
+        self.waiters.remove(waiter)
+        waiter.turn.set_result(None)

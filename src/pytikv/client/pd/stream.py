@@ -21,6 +21,7 @@ from collections.abc import Coroutine
 from typing import Any, NamedTuple, Protocol
 
 from pytikv.client.connections.pool import ConnectionPool
+from pytikv.client.connections.slots import Owner
 from pytikv.client.pd.members import Way
 from pytikv.client.pd.status import accuses_leader
 from pytikv.client.resilience.guard import Guards, Refused
@@ -56,6 +57,7 @@ class _Opened(NamedTuple):
     stream: ClientStream
     way: Way
     metadata: Metadata
+    owner: Owner
 
 
 class PdStream:
@@ -133,15 +135,16 @@ class PdStream:
         return answer
 
     async def _open(self, way: Way, deadline: float) -> _Opened:
+        owner = Owner()
         if not self._rt.exclusive_connections:
             channel = await self._pool.channel(way.address, deadline)
         else:
-            channel = await self._pool.open_dedicated(way.address, deadline)
+            channel = await self._pool.open_dedicated(way.address, deadline, owner)
         metadata = () if self._pool.tokens is None else self._pool.tokens.metadata
         stream = channel.stream(self._path, deadline=None, metadata=way.metadata)
         if not self._rt.exclusive_connections:
             self._pool.count_streams(channel, 1)
-        return _Opened(channel, stream, way, metadata)
+        return _Opened(channel, stream, way, metadata, owner)
 
     def _pick_up(self, way: Way) -> _Opened | None:
         """Return the idle stream, attached to the current call. Close an unusable stream and return None."""

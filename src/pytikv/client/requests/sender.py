@@ -28,6 +28,7 @@ from pytikv.calls.current import current_context
 from pytikv.client.connections.backoff import Backoffer, RetryRules
 from pytikv.client.connections.middleware import AnyChannel, AnyPool
 from pytikv.client.connections.rpcs import RAW_COPROCESSOR, Kind, Rpc
+from pytikv.client.connections.slots import Owner
 from pytikv.client.regions.cache import CachedRegion, Route
 from pytikv.client.regions.replica_selector import Choice, Health, ReadAs, ReplicaSelector, StoreView, is_tiflash
 from pytikv.client.regions.stores import CachedStore
@@ -305,7 +306,8 @@ class RequestSender(FailureHandler):
             return True
 
     async def _ask_alone(self, request: Request, way: str, data: bytes, deadline: float) -> bytes:
-        channel: Any = await self._pool.open_dedicated(way, deadline)  # each kind of pool closes its own kind
+        owner = Owner()
+        channel: Any = await self._pool.open_dedicated(way, deadline, owner)  # each kind of pool closes its own kind
         try:
             return await _unary(channel, request, data, deadline)
         finally:
