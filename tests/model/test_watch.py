@@ -72,7 +72,8 @@ def test_changes_equal_the_snapshots_around_their_commits(db, watcher, layout, o
     with begun(watcher, users, ordered=ordered) as changes:
         for step in range(12):
             before, keys = dict(state), chance.sample(range(4), 2)
-            with db.begin() as txn:
+            # On real TiKV, a commit after a split can outlast the default TTL. The watch would then roll it back.
+            with db.begin(lock_ttl_ms=60_000) as txn:
                 others.put(txn, User(step))
                 for key in keys:
                     if key in state and chance.random() < 0.3:
