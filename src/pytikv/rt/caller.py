@@ -186,7 +186,7 @@ class CallLoop(SocketLoop):
             try:
                 raise interrupted
             finally:
-                # The traceback has this frame. Such a cycle would keep a dropped lease, and so its connection.
+                # Break the cycle between this frame and the traceback, which would keep a lost lease alive.
                 del interrupted
 
 

@@ -37,6 +37,7 @@ class Lease:
     def __init__(self, pool: LeasedChannels, state: Address, channel: ClientChannel, owner: Owner) -> None:
         self.channel = channel
         self.since = 0.0
+        # Without this reference, the pool would close the channel as lost.
         self._owner = owner
         self._pool = pool
         self._state = state

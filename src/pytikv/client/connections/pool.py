@@ -81,8 +81,8 @@ class ConnectionPool:
     async def open_dedicated(self, address: str, deadline: float, owner: Owner | None = None) -> ClientChannel:
         """Open a dedicated channel, for a stream that outlives calls. Close it with `close_dedicated`.
 
-        For a blocking call, the channel starts attached to the current call. Its owner detaches and attaches it.
-        Code that can be interrupted keeps an `owner` with the channel; see `Connector.connect`.
+        For a blocking call, the channel starts attached to the current call. The caller detaches and attaches it.
+        If you pass an `owner`, keep a reference to it. The pool may close the channel once the owner is gone.
         """
         if self.tokens is None:
             return await self._open_dedicated(owner, address, deadline)

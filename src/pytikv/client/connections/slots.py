@@ -8,8 +8,8 @@ saves a reconnect. The connection goes to the head of the queue instead if no ca
 Dedicated connections, such as that of the timestamp stream, never become idle. If they have all slots, one more
 connection is allowed, because otherwise no call could reach a store.
 
-An interrupt, such as the exception of a signal handler, can keep any step from giving a slot back. So every slot has an
-`Owner` from its first moment to its last, and `adopt_lost` finds those whose owner is gone.
+An interrupt, such as the exception of a signal handler, can stop a call before it gives its slot back. So every slot
+has an `Owner`, and `adopt_lost` finds those whose owner is gone.
 
 Thread-safe.
 """
@@ -38,7 +38,7 @@ class NoFreeConnection(StillQueued):
 
 
 class Owner:
-    """Whoever must give a slot back keeps one of these until then."""
+    """A token that shows a slot is in use. Keep a reference to it, or the pool will close the slot's connection."""
 
 
 class EmptySlot:
@@ -50,7 +50,7 @@ Slot = ClientChannel | EmptySlot
 
 @dataclasses.dataclass(slots=True, eq=False)
 class Waiter:
-    """A call that wants a slot. `turn` wakes the call when it has one."""
+    """A call that waits for a slot. `turn` completes when `slot` is set."""
 
     address: str
     since: float
@@ -88,25 +88,25 @@ class Slots:
         return waiter
 
     def leave(self, waiter: Waiter) -> None:
-        """Leave the queue. A waiter that has got a slot meanwhile must give it back."""
+        """Leave the queue. If the waiter already has a slot, the caller must give it back."""
         with self._lock:
             if waiter.slot is None:
                 self.waiters.remove(waiter)
 
     def occupy(self, slot: Slot, channel: ClientChannel) -> None:
-        """Put a new connection in a slot. From now on, the connection stands for the slot."""
+        """Put a new connection in a slot. To free the slot later, pass `channel` to `give_back`."""
         with self._lock:
             self._owners[channel] = self._owners.pop(slot)
 
     def set_owner(self, slot: Slot, owner: Owner) -> None:
-        """Give a slot to another owner, while its present owner still exists."""
+        """Change the owner of a slot. Keep a reference to the old owner until this returns."""
         with self._lock:
             self._owners[slot] = weakref.ref(owner)
 
     def adopt_lost(self, owner: Owner) -> list[Slot]:
-        """Give `owner` the slots whose owner is gone, and return them."""
+        """Return the slots whose owner no longer exists. They now belong to `owner`."""
         with self._lock:
-            # An interrupt may also have kept a free slot from its waiter.
+            # An interrupted call may have freed a slot without passing it to the next waiter.
             self._admit()
             lost = [slot for slot, former in self._owners.copy().items() if former() is None]
             self._owners.update(dict.fromkeys(lost, weakref.ref(owner)))
@@ -132,7 +132,7 @@ class Slots:
             return True
 
     def set_dedicated(self, channel: ClientChannel, is_dedicated: bool) -> None:
-        """Note whether a connection is dedicated."""
+        """Mark a connection as dedicated, or remove the mark."""
         with self._lock:
             if is_dedicated and channel in self._owners:
                 self._dedicated.add(channel)

@@ -306,6 +306,7 @@ class RequestSender(FailureHandler):
             return True
 
     async def _ask_alone(self, request: Request, way: str, data: bytes, deadline: float) -> bytes:
+        # This variable keeps the owner alive until the channel is closed.
         owner = Owner()
         channel: Any = await self._pool.open_dedicated(way, deadline, owner)  # each kind of pool closes its own kind
         try:
