@@ -22,20 +22,16 @@ from pytikv.observe import telemetry
 from pytikv.rt import caller
 from pytikv.server.storage.latches import Latches
 from tests.support.every_call import CALLS, Clients, prepare, run_now
-from tests.support.interrupts import Interrupt, send, send_in_library
+from tests.support.interrupts import PACKAGE, Interrupt, TimeLimit, send, send_in_library
 from tests.support.waiting import until
 
 pytestmark = [
     pytest.mark.usefixtures("leftovers_of_interrupts"),
+    # An interrupt may come between opening a socket or stream and its first use.
+    pytest.mark.filterwarnings("ignore::ResourceWarning"),
     pytest.mark.breaks_protocol,
     pytest.mark.breaks_connections,
 ]
-
-PACKAGE = os.path.dirname(pytikv.__file__)
-
-
-class TimeLimit(Exception):
-    """Like the soft time limit of Celery."""
 
 
 class HardTimeLimit(BaseException):

@@ -12,13 +12,9 @@ from typing import Any
 import pytest
 
 import pytikv
-from tests.support.interrupts import Interrupt
+from tests.support.interrupts import Interrupt, TimeLimit
 
 KEYS = (b"a", b"b")
-
-
-class TimeLimit(Exception):
-    """An exception from a program's signal handler, like celery's soft time limit."""
 
 
 @pytest.fixture
@@ -52,6 +48,7 @@ def look_and_write(db: pytikv.TransactionClient) -> list[object]:
 
 
 @pytest.mark.usefixtures("leftovers_of_interrupts")
+@pytest.mark.filterwarnings("ignore::ResourceWarning")
 @pytest.mark.parametrize(
     ("options", "kind", "step"),
     [

@@ -15,7 +15,7 @@ import pytest
 from pytikv.rt import shared
 from pytikv.rt.caller import CallerRuntime, CallLoop
 from pytikv.rt.shared import Combiner, SharedFuture, SingleFlight
-from tests.support.interrupts import Interrupt
+from tests.support.interrupts import Interrupt, TimeLimit
 from tests.support.runtimes import Collector
 from tests.support.waiting import until
 
@@ -184,10 +184,6 @@ def test_before_the_first_wait(caller: CallerRuntime) -> None:
         caller.run(call())
     assert ended == ["ended"]
     assert caller.run(nothing()) == "goes on"
-
-
-class TimeLimit(Exception):
-    """An exception from a program's signal handler, like celery's soft time limit."""
 
 
 @pytest.mark.parametrize("kind", [TimeLimit, SystemExit])

@@ -6,6 +6,7 @@ import ctypes
 import dis
 import gc
 import itertools
+import os
 import sys
 import threading
 import traceback
@@ -16,12 +17,19 @@ from typing import Any
 
 import pytest
 
+import pytikv
+
+PACKAGE = os.path.dirname(pytikv.__file__)
 _AFTER_AWAIT = 3  # in the two lowest bits of the argument of RESUME
+
+
+class TimeLimit(Exception):
+    """An exception from a signal handler, like the soft time limit of Celery."""
 
 
 @pytest.fixture
 def leftovers_of_interrupts(monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
-    """Allow the coroutines, sockets and streams that an interrupt leaves unused, and keep them from later tests."""
+    """Allow coroutines that never started, and collect the test's garbage so that it cannot fail a later test."""
     report = sys.unraisablehook
 
     def report_others(failure: Any) -> None:
@@ -32,7 +40,6 @@ def leftovers_of_interrupts(monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
     monkeypatch.setattr(sys, "unraisablehook", report_others)
     with warnings.catch_warnings():
         warnings.filterwarnings("ignore", "coroutine .* was never awaited")
-        warnings.simplefilter("ignore", ResourceWarning)
         yield
         gc.collect()
 

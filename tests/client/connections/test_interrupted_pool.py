@@ -1,4 +1,4 @@
-"""Wherever a blocking call is interrupted, the pool loses no slot and gets back no connection that is closing."""
+"""An interrupted call never leaks a connection slot, and never returns a closing connection to the pool."""
 
 import contextlib
 import itertools
@@ -6,24 +6,20 @@ import os
 
 import pytest
 
-import pytikv
 from pytikv.client.connections.leases import Lease
 from pytikv.rt import caller
-from tests.support.interrupts import Interrupt
+from tests.support.interrupts import PACKAGE, Interrupt, TimeLimit
 
 pytestmark = [
     pytest.mark.usefixtures("leftovers_of_interrupts"),
+    # An interrupt may come between opening a socket or stream and its first use.
+    pytest.mark.filterwarnings("ignore::ResourceWarning"),
     pytest.mark.breaks_protocol,
     pytest.mark.breaks_connections,
     pytest.mark.own_server("repeats each call hundreds of times, and the store plays no part"),
 ]
 
-PACKAGE = os.path.dirname(pytikv.__file__)
 CLIENT = os.path.join(PACKAGE, "client")
-
-
-class TimeLimit(Exception):
-    """Like the soft time limit of Celery."""
 
 
 @pytest.fixture
@@ -37,7 +33,7 @@ def pool_of(client):
 
 
 def check(client, call, *, within=PACKAGE, prepare=lambda: None):
-    """Interrupt `call` at every point. The next call must succeed, and need no more connections than the first."""
+    """Interrupt `call` at every point. Each time, check that the next call works and that no connection has leaked."""
     call()
     before = pool_of(client).open_connections
     for number in itertools.count():
