@@ -30,6 +30,11 @@ COMMITS_BETWEEN_FAULTS = 25
 PATIENCE_S = 120
 
 
+def holders(region):
+    """Return the ids of the stores that have a replica of a region."""
+    return {peer["store_id"] for peer in region["peers"]}
+
+
 class Faults:
     """The faults of one run. Each method blocks until its fault has happened."""
 
@@ -50,32 +55,42 @@ class Faults:
         with pytikv.TransactionClient.connect(self._cluster.url, timeout=PATIENCE_S) as db:
             self._regions += db.split([self._borders.pop(), self._borders.pop()])
 
-    def _some_region(self):
-        """Return a region of the workload, the stores with its replicas, and the other stores."""
-        region = self._cluster.launcher.region(self._rng.choice(self._regions))
-        holders = {peer["store_id"] for peer in region["peers"]}
-        stores = self._cluster.stores
-        return region["id"], [s for s in stores if s.id in holders], [s for s in stores if s.id not in holders]
-
     def move_leader(self):
-        region, holders, _ = self._some_region()
-        leader = self._cluster.leader(region)
-        self._cluster.transfer_leader(region, next(store for store in holders if store.name != leader.name))
-
-    def move_replica(self):
-        region, _, (target, *_) = self._some_region()
-        source, launcher = self._cluster.leader(region), self._cluster.launcher
-        order = {"name": "transfer-peer", "region_id": region, "from_store_id": source.id, "to_store_id": target.id}
+        region_id, launcher = self._rng.choice(self._regions), self._cluster.launcher
+        source = self._cluster.leader(region_id)
 
         def missing():
-            if source.id not in {peer["store_id"] for peer in launcher.region(region)["peers"]}:
+            region = launcher.region(region_id)
+            if launcher.leader(region) not in (source.id, None):
                 return None
-            # PD refuses an order while it has one for this region, and drops one that is outdated.
-            with contextlib.suppress(ClusterError):
-                launcher.pd("operators", "POST", order)
-            return f"region {region} is still on {source.name}"
+            return self._order("transfer-leader", region, to_store_id=min(holders(region) - {source.id}))
 
         launcher.wait(missing)
+
+    def move_replica(self):
+        region_id, launcher = self._rng.choice(self._regions), self._cluster.launcher
+        source = self._cluster.leader(region_id)
+
+        def missing():
+            region = launcher.region(region_id)
+            if source.id not in holders(region):
+                return None
+            # PD also moves replicas by itself, so the free store changes. During a move there is none.
+            free = {store.id for store in self._cluster.stores} - holders(region)
+            if not free:
+                return f"a replica of {region} is still moving"
+            return self._order("transfer-peer", region, from_store_id=source.id, to_store_id=min(free))
+
+        launcher.wait(missing)
+
+    def _order(self, name, region, **stores):
+        """Give PD an order, and return what we now wait for."""
+        try:
+            self._cluster.launcher.pd("operators", "POST", {"name": name, "region_id": region["id"], **stores})
+        except ClusterError as error:
+            # PD refuses an order while it has one for this region, and drops one that is outdated.
+            return f"PD refuses {name} for {region}: {error}"
+        return f"PD has not finished {name} for {region}"
 
     def kill_leader(self):
         self._cluster.leader(self._rng.choice(self._regions)).kill()
