@@ -52,7 +52,7 @@ demo: $(STAMP) ## Load a real data set into the embedded store and read it back
 test: $(STAMP) ## Run the quick tests on all cores (ARGS="-k raw" selects some and runs them in one process; WORKERS=2)
 	$(BIN)/python -m pytest -n $(WORKERS) --dist worksteal $(ARGS)
 
-test-long: $(STAMP) ## Run the long tests: fault runs, simulations and large inputs
+test-long: $(STAMP) ## Run the long tests: fault runs, simulations, large inputs and others that take seconds
 	$(BIN)/python -m pytest -n $(WORKERS) --dist worksteal --long -m long $(ARGS)
 
 test-tikv: $(STAMP) ## Run the tests on real PD and TiKV (BINARIES=~/.tiup, or a folder with pd-server and tikv-server)

@@ -57,7 +57,7 @@ def test_a_wrong_delete(db):
     assert_whole(db, users)
 
 
-@pytest.mark.long(after=1, on_tikv=True)
+@pytest.mark.long(on_tikv=True)
 def test_a_lost_cluster(data, place, db, tmp_path):
     old = data.filled(raw=0)
     with pytikv.TransactionClient.connect(old) as lost:

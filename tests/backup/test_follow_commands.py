@@ -23,6 +23,7 @@ from tests.support.waiting import until
 pytestmark = pytest.mark.process
 
 
+@pytest.mark.long(on_tikv=True)
 def test_the_switch_over(data, keyspaces, tmp_path):
     source, target = data.filled(keyspaces(), txn=20, raw=3), keyspaces()
     with Process(tmp_path / "copy", "copy", source, target, "--kind", "txn") as follower:

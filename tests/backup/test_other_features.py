@@ -53,6 +53,7 @@ def test_an_unfinished_run_stops_watches_too(data, move):
     assert run("watch", "--from", "1", "--url", url).stderr.endswith("leave out --from to watch from now\n")
 
 
+@pytest.mark.long(after=2, on_tikv=True)
 @pytest.mark.parametrize("ordered", [True, False])
 @pytest.mark.parametrize("is_live", [True, False])
 def test_an_open_watch_raises_before_it_delivers_a_change_of_the_run(data, db, move, is_live, ordered):

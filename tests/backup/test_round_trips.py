@@ -332,6 +332,7 @@ def test_large_values_after_many_small_values_do_not_fill_the_memory(data, folde
         tracemalloc.stop()
 
 
+@pytest.mark.long(on_tikv=True)
 @pytest.mark.breaks_connections
 @pytest.mark.parametrize("kind", ["txn", "raw"])
 def test_values_that_do_not_fit_into_a_page_are_read_singly(data, keyspaces, monkeypatch, kind):

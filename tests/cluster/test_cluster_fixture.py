@@ -14,6 +14,7 @@ from pytikv.tools.demo import outage
 pytestmark = pytest.mark.process
 
 
+@pytest.mark.long
 @pytest.mark.own_server("a fault that only our stores can simulate")
 def test_writes_go_on_while_a_leader_is_cut_off(tikv_cluster):
     with pytikv.RawClient.connect(tikv_cluster.url) as client:
@@ -33,6 +34,7 @@ def test_the_next_test_finds_all_servers_running(tikv_cluster):
     assert perform(tikv_cluster, slow) == "store-2 sends with a delay of 10 ms"
 
 
+@pytest.mark.long
 @pytest.mark.own_server("a fault that only our stores can simulate")
 def test_stores_learn_their_faults_when_they_run_again(tikv_cluster):
     def simulated(store):
@@ -77,6 +79,7 @@ def test_all_stores_are_killed_and_restarted_one_after_the_other(tikv_cluster):
         client.put(b"restarted", b"1")
 
 
+@pytest.mark.long(on_tikv=True)
 def test_from_asyncio(async_tikv_cluster):
     assert [store.state for store in async_tikv_cluster.stores] == ["running"] * 3
     assert len({store.id for store in async_tikv_cluster.stores}) == 3

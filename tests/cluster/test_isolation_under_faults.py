@@ -7,7 +7,6 @@ The workload and the judges are those of the simulations. Here the servers are p
 from __future__ import annotations
 
 import asyncio
-import contextlib
 import random
 from collections import Counter, defaultdict
 

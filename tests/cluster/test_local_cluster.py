@@ -23,6 +23,7 @@ from tests.support.waiting import until_async
 pytestmark = pytest.mark.process
 
 
+@pytest.mark.long
 def test_a_cluster_survives_the_loss_of_servers(binaries, home_of_clusters):
     with LocalCluster(3, binaries=str(binaries)) as cluster:
         with pytikv.RawClient.connect(cluster.url) as client:
@@ -175,6 +176,7 @@ def test_clients_find_out_the_api_version(home_of_clusters, monkeypatch):
             assert db.snapshot().get(b"k") is None
 
 
+@pytest.mark.long
 def test_a_server_that_fails_ends_the_start_with_its_log(binaries, home_of_clusters):
     configs = {"store_config": {"log": {"level": "fatal"}}}
     with pytest.raises(ClusterError, match="told to fail"):
@@ -182,6 +184,7 @@ def test_a_server_that_fails_ends_the_start_with_its_log(binaries, home_of_clust
     assert not list(home_of_clusters.iterdir())
 
 
+@pytest.mark.long
 def test_a_cancelled_start_leaves_nothing_behind(home_of_clusters):
     async def body():
         starting = asyncio.create_task(AsyncLocalCluster(1).__aenter__())

@@ -67,12 +67,13 @@ def test_by_unary_calls(scenario: Tree) -> None:
     run(scenario, "unary")
 
 
+@pytest.mark.long(after=32)
 @each_scenario
 def test_by_batch_commands(scenario: Tree) -> None:
     run(scenario, "batch")
 
 
-@pytest.mark.long(after=1)
+@pytest.mark.long
 @pytest.mark.parametrize("api", VERSIONS)
 def test_with_raft(api: str, tmp_path: Path) -> None:
     """All scenarios of a version run on the same store, because it takes longer to start."""

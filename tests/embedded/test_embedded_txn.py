@@ -333,7 +333,7 @@ def test_run_and_attempts_try_again(db: pytikv.TransactionClient) -> None:
     assert db.snapshot().get(b"k") == b"42"
 
 
-@pytest.mark.long(after=1)
+@pytest.mark.long
 def test_a_hot_key_is_tried_for_as_long_as_there_is_time(target: str) -> None:
     """Not only for ten attempts."""
     with pytikv.TransactionClient.connect(target) as db:

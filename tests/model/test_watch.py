@@ -62,6 +62,7 @@ LAYOUTS = {
 }
 
 
+@pytest.mark.long(after=4, on_tikv=True)
 @pytest.mark.parametrize("ordered", [True, False])
 @pytest.mark.parametrize("layout", LAYOUTS)
 def test_changes_equal_the_snapshots_around_their_commits(db, watcher, layout, ordered):

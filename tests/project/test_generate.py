@@ -60,6 +60,7 @@ def test_changes_reach_the_twin(package):
     assert "self._last_core._backend.get(key)" in after
 
 
+@pytest.mark.long
 def test_an_option_is_declared_once(package):
     new = '    pace: int = field(default=1, metadata=kinds.kind(kinds.integer(1, 9), view="raw"))\n    batch_keys: '
     replace(package / "settings/client_config.py", "    batch_keys: ", new)

@@ -18,6 +18,7 @@ MODULE_LINES_MAX = 800
 FUNCTION_LINES_MAX = 70
 
 
+@pytest.mark.long
 def test_import_contracts_hold() -> None:
     tool = Path(sys.executable).with_name("lint-imports")
     if not tool.exists():

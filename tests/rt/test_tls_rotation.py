@@ -36,6 +36,7 @@ def copy_files(folder: Path, files: TLS) -> TLS:
     return TLS(*paths)
 
 
+@pytest.mark.long
 @pytest.mark.process
 def test_all_certificates_rotate_while_a_client_works(tmp_path: Path, authority: Any, other_authority: Any) -> None:
     old_client = authority.sign("client", "client")

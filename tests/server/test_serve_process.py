@@ -55,6 +55,7 @@ async def timestamps(rt, channel, header, count: int):
         yield (answer.timestamp.physical << 18) + answer.timestamp.logical
 
 
+@pytest.mark.long(after=1)
 @pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM])
 @pytest.mark.parametrize("on_disk", [False, True])
 def test_one_line_and_a_clean_end(start_server, tmp_path, number, on_disk):

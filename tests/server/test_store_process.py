@@ -47,6 +47,7 @@ def fill(client: RawClient) -> None:
         client.put(b"%d" % number, bytes(60_000))
 
 
+@pytest.mark.long
 def test_a_store_whose_disk_fails_ends_with_an_error(tmp_path: Path) -> None:
     with program(PD, str(tmp_path / "pd")) as (_, pd), program(STORE, str(tmp_path / "store"), pd) as (store, _):
         with RawClient.connect(f"tikv://{pd}", timeout=2) as client, pytest.raises(TikvError):
@@ -64,6 +65,7 @@ def tikv_server(pd: str) -> subprocess.Popen[str]:
     return subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True)
 
 
+@pytest.mark.long
 def test_a_signal_ends_the_wait_for_pd() -> None:
     with socket.socket() as closed:
         closed.bind(("127.0.0.1", 0))

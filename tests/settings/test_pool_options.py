@@ -29,6 +29,7 @@ def pool_of(client: Any) -> Any:
     return core._connection.backend._cluster.connections
 
 
+@pytest.mark.long
 def test_max_connections_bounds_the_whole_pool(server: ServerProcess) -> None:
     seen: list[int] = []
     with pytikv.RawClient.connect(server.url, max_connections=2) as kv:
@@ -49,6 +50,7 @@ def test_max_connections_bounds_the_whole_pool(server: ServerProcess) -> None:
     assert max(seen) <= 2
 
 
+@pytest.mark.long
 def test_grpc_concurrency_bounds_the_connections_of_a_loop(server: ServerProcess) -> None:
     async def connections(most: int) -> int:
         async with await pytikv.AsyncRawClient.connect(server.url, grpc_concurrency=most) as kv:

@@ -7,6 +7,8 @@ import logging
 import socket
 import threading
 
+import pytest
+
 from pytikv.testing.leaks import LeakGuard
 
 
@@ -19,6 +21,7 @@ def test_no_leak() -> None:
     thread.join()
 
 
+@pytest.mark.long
 def test_leaked_thread() -> None:
     guard = LeakGuard()
     done = threading.Event()

@@ -67,6 +67,7 @@ def test_leak(pytikv_leak_guard):
 """
 
 
+@pytest.mark.long
 @pytest.mark.process
 def test_fixtures_in_a_separate_project(tmp_path: Path) -> None:
     (tmp_path / "test_project.py").write_text(PROJECT)

@@ -117,6 +117,7 @@ def test_an_event_loop_reaches_more_stores_than_it_has_connections(fakes) -> Non
     asyncio.run(main())
 
 
+@pytest.mark.long(on_tikv=True)
 def test_transactions_share_one_connection_beside_the_timestamp_stream(tikv_server) -> None:
     with pytikv.TransactionClient.connect(tikv_server.url, max_connections=1) as db, ThreadPoolExecutor(4) as threads:
 

@@ -55,6 +55,7 @@ def test_concurrent_callers_share_requests(fakes, with_pd) -> None:
     with_pd(cluster.endpoints, main)
 
 
+@pytest.mark.long
 def test_at_most_ten_thousand_callers_a_request(fakes, with_pd) -> None:
     cluster = fakes.cluster()
 

@@ -119,6 +119,7 @@ def test_asyncio_with_many_in_flight(serving, mode: str) -> None:
         asyncio.run(body(server.url, server.api_version))
 
 
+@pytest.mark.long
 def test_a_response_of_more_than_64_mib(serving) -> None:
     with serving("1") as server, server.connect() as kv:
         for n in range(10):

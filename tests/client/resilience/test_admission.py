@@ -21,6 +21,7 @@ def far_away(scene, seconds=0.05):
     scene.world.network.set_link(Link(seconds, seconds), store_name(1), "client")
 
 
+@pytest.mark.long(after=2)
 @pytest.mark.parametrize("options", [GUIDE, {"bulkhead": 4}, {"bulkhead": NO_QUEUE}], ids=["guide", "four", "one"])
 @pytest.mark.parametrize("name", ["batch_put", "batch_get", "batch_delete", "batch"])
 def test_the_only_call_is_not_refused(play, name, options):

@@ -70,6 +70,7 @@ async def commit_during_an_outage(fleet, rt, db, protocol, down_s):
     await rt.gather(restart(), *(txn.commit() for txn in txns))
 
 
+@pytest.mark.long(after=2)
 @each_guard
 @pytest.mark.parametrize("protocol", PROTOCOLS)
 def test_a_commit_that_is_under_way_outlasts_a_restart(fleet, rt, options, protocol):
@@ -93,6 +94,7 @@ def test_such_a_commit_ends_at_its_deadline_and_new_calls_still_fail_at_once(fle
 # --- clean-up ---------------------------------------------------------------------------------------------------------
 
 
+@pytest.mark.long(after=1)
 @each_guard
 def test_locks_of_a_rollback_during_an_outage_go_soon_after_it(fleet, rt, options):
     async def give_up(txn):
@@ -173,6 +175,7 @@ def test_regions_that_stay_missing_use_the_budget(fleet, rt):
         read_moved_regions(fleet, rt, {"retry_budget": 0.1}, times=1000)
 
 
+@pytest.mark.long(after=1)
 @pytest.mark.parametrize(
     ("options", "hold_s"),
     [

@@ -84,6 +84,7 @@ def test_a_breaker_fails_fast(fault: StoreFault) -> None:
     assert_unchanged(outage.others)
 
 
+@pytest.mark.long
 def test_a_breaker_sends_reads_to_replicas() -> None:
     """If replicas may serve reads, none is refused."""
     outage = broken(StoreFault.SLOW, replica_read="prefer_leader")

@@ -334,6 +334,7 @@ def test_waiters_are_told_when_the_breaker_opens(play):
     play(script)
 
 
+@pytest.mark.long
 def test_the_adaptive_limit_finds_the_capacity_of_the_store(play):
     async def script(scene):
         policy = LimitPolicy(initial=64, min=2, max=256)

@@ -37,6 +37,7 @@ def test_what_was_consumed_is_reported() -> None:
     assert told.r_r_u == pytest.approx(told.kv_read_rpc_count * READ_RU, rel=0.05)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("clients", [1, 4])
 def test_a_group_gets_what_flows_in_and_no_more(clients: int) -> None:
     async def script(run: LoadRun) -> None:

@@ -259,6 +259,7 @@ def test_outcomes_hold_when_the_server_is_killed(start_server: Callable[..., Any
 TIMEOUT_S = 1.0
 
 
+@pytest.mark.long
 def test_nothing_outlasts_its_time(start_server: Callable[..., Any]) -> None:
     server = start_server(api_version="2")
     url = server.url
@@ -435,6 +436,7 @@ with pytikv.TransactionClient.connect(url) as db:
 """
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("ahead_s", [3600, -3600])
 def test_a_clock_that_is_wrong_by_an_hour(
     start_server: Callable[..., Any], start_child: Callable[..., Child], ahead_s: int

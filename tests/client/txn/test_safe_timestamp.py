@@ -166,6 +166,7 @@ async def reaches(ts, ask):
             await asyncio.sleep(0.02)
 
 
+@pytest.mark.long
 @pytest.mark.own_server("cuts the links of a store")
 def test_a_store_that_has_lost_the_others_stops_it_and_still_serves_it(tmp_path):
     async def test(cluster):

@@ -218,6 +218,7 @@ def test_an_unordered_watch_delivers_commits_over_the_buffer_once(seeds, limit):
     assert portions
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("ordered", [True, False])
 def test_a_backlog_that_fills_the_file_leaves_room_for_commits_over_the_buffer(seeds, monkeypatch, ordered):
     monkeypatch.setattr(spill, "BUFFERS_IN_FILE", 40)

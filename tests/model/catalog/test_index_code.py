@@ -57,6 +57,7 @@ def releases_are_separate_programs(monkeypatch):
     monkeypatch.setattr("pytikv.model.table.register", lambda schema: None)
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize(
     "declare", [with_property, with_condition, with_cached_property, with_cached_method, with_post_init, with_validator]
 )

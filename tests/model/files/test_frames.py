@@ -116,6 +116,7 @@ def test_maps_become_dicts_at_any_depth(loaded):
     assert loaded(pa.table({"id": [1], "other": pa.array([value], outer)}))[0].other == value
 
 
+@pytest.mark.long(on_tikv=True)
 def test_frames_of_dask(loaded):
     import dask.dataframe
 

@@ -290,7 +290,7 @@ def block_taken_again(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(IdBlocks, "_reserve", fetch)
 
 
-@pytest.mark.long(after=1)
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("plant", "work"),
     [

@@ -185,6 +185,7 @@ def test_invalid_cursors(db: pytikv.TransactionClient, books: Table[Book]) -> No
                 books.page(txn, limit=limit)
 
 
+@pytest.mark.long(on_tikv=True)
 def test_a_cursor_stays_valid_in_other_processes_and_without_its_row(
     db: pytikv.TransactionClient, books: Table[Book]
 ) -> None:

@@ -143,6 +143,7 @@ def setting(**members):
     return {"version": 1, "upgrade": {0: Upgrade(upgrade, changes=["lines"])}}
 
 
+@pytest.mark.long(after=9, on_tikv=True)
 @pytest.mark.parametrize("make", CLASSES.values(), ids=CLASSES)
 @pytest.mark.parametrize("index", INDEXES.values(), ids=INDEXES)
 @pytest.mark.parametrize("place", [name for name in PLACES if name != "set"])

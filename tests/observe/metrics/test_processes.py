@@ -138,6 +138,7 @@ def test_a_missing_directory(tmp_path: Path) -> None:
     assert "No such file or directory" in text
 
 
+@pytest.mark.long
 def test_gauges_of_several_processes(tmp_path: Path) -> None:
     text = run(
         """

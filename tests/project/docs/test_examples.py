@@ -137,7 +137,7 @@ def run_command(command: str, folder: Path, url: str) -> str:
     return done.stdout
 
 
-@pytest.mark.long(after=3)
+@pytest.mark.long
 @pytest.mark.process
 @pytest.mark.parametrize("page", with_python(PAGES, "python"), ids=lambda p: str(p.relative_to(ROOT)))
 def test_python_examples(page: Path, server_url: str, closed_address: str, tmp_path: Path) -> None:
@@ -150,6 +150,7 @@ def test_python_examples(page: Path, server_url: str, closed_address: str, tmp_p
     run_program(page, program(page, {**addresses, "/tmp/": f"{tmp_path}/"}), tmp_path)
 
 
+@pytest.mark.long(after=1)
 @pytest.mark.process
 @pytest.mark.parametrize("page", with_python(ON_SERVERS, "python"), ids=lambda p: str(p.relative_to(ROOT)))
 def test_python_examples_on_a_server(page: Path, tmp_path: Path) -> None:
@@ -160,7 +161,7 @@ def test_python_examples_on_a_server(page: Path, tmp_path: Path) -> None:
         run_program(page, source, tmp_path)
 
 
-@pytest.mark.long(after=1)
+@pytest.mark.long
 @pytest.mark.process
 @pytest.mark.parametrize("page", with_python(PAGES, "console"), ids=lambda p: str(p.relative_to(ROOT)))
 def test_console_examples(page: Path, server_url: str, tmp_path: Path) -> None:

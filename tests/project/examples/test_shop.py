@@ -100,6 +100,7 @@ def test_the_guide_shows_real_code():
         assert " ".join(excerpt.split()) in " ".join(source.split())
 
 
+@pytest.mark.long
 @pytest.mark.skipif(not shutil.which("curl"), reason="curl is not installed")
 def test_the_requests_of_the_guide_on_the_embedded_store(tmp_path):
     script, output = re.search(r"```sh\n(SHOP=.*?)```\s+```text[^\n]*\n(.*?)```", GUIDE, re.DOTALL).groups()

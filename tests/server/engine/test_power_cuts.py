@@ -102,7 +102,7 @@ def damage_log(log: Path, start: int, how: Callable[[bytearray, int], None], at:
     log.write_bytes(data[:start] + rest)
 
 
-@pytest.mark.long(after=2)
+@pytest.mark.long
 @pytest.mark.parametrize("sync", [True, False])
 @pytest.mark.parametrize("how", SPOILS)
 def test_a_power_cut_loses_only_the_last_writes(
@@ -115,6 +115,7 @@ def test_a_power_cut_loses_only_the_last_writes(
         assert DURABLE <= survivors(path, sync=sync) <= WRITTEN
 
 
+@pytest.mark.long(after=1)
 @pytest.mark.parametrize("how", [zeros, lost_page, garbage])
 def test_damage_before_durable_writes_is_an_error(
     image: StoreCopy, tmp_path: Path, how: Callable[[bytearray, int], None], caplog: pytest.LogCaptureFixture

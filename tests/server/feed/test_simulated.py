@@ -88,11 +88,13 @@ def options(seed, **fixed):
     return TxnRunOptions.draw(seed, **{"gc": False, "operations": 8, "clients": 3, "keys": 2, **mixed, **fixed})
 
 
+@pytest.mark.long(after=1)
 @pytest.mark.parametrize("seed", [1, 3, 4, 5, 9])
 def test_one_store(seed):
     OneStore(seed, options(seed)).check()
 
 
+@pytest.mark.long(after=1)
 @pytest.mark.parametrize("seed", [0, 1, 2])
 def test_raft_stores(seed):
     RaftStores(seed, milder(options(seed))).check()

@@ -118,6 +118,7 @@ def frequent_thread_switches() -> Iterator[None]:
     sys.setswitchinterval(before)
 
 
+@pytest.mark.long
 def test_repeated_reads_return_the_same(engine: Engine) -> None:
     racers = Racers(engine)
     racers.race(racers.read, racers.read, racers.write)

@@ -33,6 +33,7 @@ from tests.support.served_stores import Cluster, calls, run
 from tests.support.waiting import until_async
 
 
+@pytest.mark.long
 def test_a_deadlock_across_stores_is_found_at_once(tmp_path: Path) -> None:
     async def test(cluster: Cluster) -> None:
         async with await pytikv.AsyncTransactionClient.connect(cluster.url) as db:
@@ -71,6 +72,7 @@ def test_compare_and_swaps_at_the_same_time(tmp_path: Path) -> None:
     run(test, tmp_path)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("is_served", [True, False])
 def test_each_raw_read_asks_one_follower_and_at_most_the_leader(tmp_path, monkeypatch, is_served) -> None:
     monkeypatch.setattr("pytikv.client.regions.slowness.is_suspicious", lambda pace: False)
@@ -96,6 +98,7 @@ def test_each_raw_read_asks_one_follower_and_at_most_the_leader(tmp_path, monkey
     run(test, tmp_path)
 
 
+@pytest.mark.long
 def test_followers_respond_to_stale_reads_by_themselves(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     # On a loaded machine, the client might avoid a follower as slow.
     monkeypatch.setattr("pytikv.client.regions.slowness.is_suspicious", lambda pace: False)
@@ -134,6 +137,7 @@ def test_followers_respond_to_stale_reads_by_themselves(tmp_path: Path, monkeypa
     run(test, tmp_path)
 
 
+@pytest.mark.long
 def test_pd_learns_sizes_and_a_member_far_behind_gets_a_snapshot(tmp_path: Path) -> None:
     async def test(cluster: Cluster) -> None:
         pairs = {b"key %d" % number: bytes(10_000) for number in range(400)}
@@ -200,6 +204,7 @@ def test_a_leader_that_was_a_learner_is_one_of_its_regions_peers(tmp_path: Path)
     run(test, tmp_path)
 
 
+@pytest.mark.long
 def test_pd_has_no_gap_after_a_split(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Some clients give up when PD knows no region for a key."""
     process, gaps = Coordinator._process, list[bytes]()
@@ -237,6 +242,7 @@ def test_region_errors_are_valid_messages(tmp_path: Path) -> None:
     run(test, tmp_path)
 
 
+@pytest.mark.long
 def test_a_follower_tells_a_client_that_has_the_address_of_another_store(tmp_path: Path) -> None:
     """After a restart with other ports, the leader in a not_leader would lead the client to the same address."""
 
@@ -258,6 +264,7 @@ def test_a_follower_tells_a_client_that_has_the_address_of_another_store(tmp_pat
     run(test, tmp_path)
 
 
+@pytest.mark.long
 def test_an_outdated_client_gets_all_parts_of_a_split_region(tmp_path: Path) -> None:
     async def test(cluster: Cluster) -> None:
         (store, peer), *_ = cluster.leaders()
@@ -285,6 +292,7 @@ def test_stale_reads_see_one_snapshot_under_faults(monkeypatch: pytest.MonkeyPat
         assert outcome.ok, outcome.describe()
 
 
+@pytest.mark.long
 def test_a_region_whose_leader_has_vanished_gets_another(tmp_path: Path) -> None:
     """Nobody notices as long as the region is not used, because the leader's store is alive."""
 

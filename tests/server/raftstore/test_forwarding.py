@@ -137,6 +137,7 @@ def test_a_target_that_is_no_address_cancels_the_call():
     simulate(test)
 
 
+@pytest.mark.long
 def test_a_follower_of_a_cluster_forwards_to_the_leader(tmp_path):
     async def test(cluster):
         ((leader, peer),) = cluster.leaders()

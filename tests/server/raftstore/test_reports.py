@@ -16,6 +16,7 @@ from tests.support.served_stores import Cluster, calls, run
 from tests.support.waiting import until_async
 
 
+@pytest.mark.long
 def test_the_resolved_timestamp_follows_the_clock_and_stops_at_a_lock(tmp_path, monkeypatch):
     monkeypatch.setattr(resolved, "_EVERY_S", 0.02)
     monkeypatch.setattr(resolved, "_REST", 0)
@@ -44,6 +45,7 @@ def test_the_resolved_timestamp_follows_the_clock_and_stops_at_a_lock(tmp_path, 
     run(test, tmp_path)
 
 
+@pytest.mark.long
 def test_logs_tell_of_lost_stores_and_elections(tmp_path, caplog):
     caplog.set_level(logging.INFO, "pytikv.server")
 
@@ -65,6 +67,7 @@ def test_logs_tell_of_lost_stores_and_elections(tmp_path, caplog):
     run(test, tmp_path)
 
 
+@pytest.mark.long
 def test_a_new_store_refuses_to_join_real_stores(tmp_path):
     async def test(cluster: Cluster) -> None:
         pd, member = cluster.pd.pd, cluster.stores[0]

@@ -60,6 +60,7 @@ def test_a_leader_serves_although_its_lease_ends_before_the_confirmation(tmp_pat
     served_stores.run(test, tmp_path)
 
 
+@pytest.mark.long
 def test_a_server_uses_its_options(tmp_path: Path) -> None:
     async def test(cluster: served_stores.Cluster) -> None:
         async with pytikv.AsyncRawClient.connect(cluster.url) as kv:

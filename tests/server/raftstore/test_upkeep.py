@@ -21,6 +21,7 @@ from tests.support.served_stores import Cluster, run
 from tests.support.waiting import until_async
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("limit", [{"region_split_keys": 100}, {"region_split_size_bytes": 10_000}])
 def test_a_region_that_grew_under_another_leader_is_split(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, limit):
     async def test(cluster: Cluster) -> None:

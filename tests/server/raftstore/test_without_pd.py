@@ -11,6 +11,7 @@ from tests.support.served_stores import Cluster, calls, run
 from tests.support.waiting import until_async
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("api_version", ["1", "2"])
 def test_a_new_leader_refuses_only_writes_that_need_a_timestamp(tmp_path: Path, api_version: str) -> None:
     async def test(cluster: Cluster) -> None:

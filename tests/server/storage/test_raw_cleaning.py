@@ -62,6 +62,7 @@ def test_an_import_causes_little_cleaning() -> None:
     assert store.looked_at < 60_000
 
 
+@pytest.mark.long
 def test_hot_keys_among_many_others(engine: Engine) -> None:
     store = Store(engine)
     for start in range(0, 20_000, 1000):
@@ -75,6 +76,7 @@ def test_hot_keys_among_many_others(engine: Engine) -> None:
     assert most < 20_050 + 2 * EVERY
 
 
+@pytest.mark.long
 def test_scattered_writes() -> None:
     store, rng = Store(MemoryEngine()), random.Random(1)
     keys = [b"r%06d" % n for n in range(10_000)]

@@ -352,6 +352,7 @@ def long_history(count: int) -> TxnHistory:
     return made
 
 
+@pytest.mark.long
 def test_thousands_of_transactions_are_checked_in_linear_time() -> None:
     sizes = []
     for count in (1000, 4000):
@@ -362,6 +363,7 @@ def test_thousands_of_transactions_are_checked_in_linear_time() -> None:
     assert sizes[1] < 5 * sizes[0]
 
 
+@pytest.mark.long
 def test_components_of_a_long_ring_and_a_chain() -> None:
     """There is no recursion: a ring of a hundred thousand nodes is one component, and a chain has none."""
     size = 100_000

@@ -224,6 +224,7 @@ def with_unknown_outcomes(seed: int) -> TxnHistory:
     return made
 
 
+@pytest.mark.long
 @given(st.builds(with_unknown_outcomes, st.integers(0, 2**40)))
 @settings(max_examples=500, deadline=None)
 def test_valid_history_with_unknown_outcomes_is_accepted(made: TxnHistory) -> None:

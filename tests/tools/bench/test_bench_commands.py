@@ -36,6 +36,7 @@ def test_points(run: Run, kind: str, flags: list[str]) -> None:
     assert {name: one["operations"] for name, one in record["results"].items()} == {kind: 200}
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     "flags", [["--threads", "2"], ["--asyncio", "2"], ["--threads", "2", "--rate", "5000"]], ids=lambda flags: flags[-2]
 )

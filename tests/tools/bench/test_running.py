@@ -58,6 +58,7 @@ def test_ycsb(url: str, letter: str, api: str, use_asyncio: bool) -> None:
     assert everything(url) == []
 
 
+@pytest.mark.long(after=1)
 @pytest.mark.parametrize("use_asyncio", RUNTIMES)
 @pytest.mark.parametrize(("api", "pessimistic"), [("raw", False), ("txn", False), ("txn", True)])
 def test_the_totals_agree_with_every_transfer_in_conflict(

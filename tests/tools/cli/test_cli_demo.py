@@ -84,6 +84,7 @@ def test_demo_of_some_days(run: Run) -> None:
     assert record["sales"] == []
 
 
+@pytest.mark.long
 @needs_data
 def test_demo_with_metrics_and_traffic(run: Run, monkeypatch: pytest.MonkeyPatch) -> None:
     from pytikv.observe import metrics

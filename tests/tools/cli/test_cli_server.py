@@ -70,6 +70,7 @@ def test_export_and_import(run: Run, tmp_path: Path) -> None:
     assert run("scan", "--limit", "0").out.count("\n") == 3000
 
 
+@pytest.mark.long(on_tikv=True)
 @pytest.mark.skipif(not installed(dataset.FLIGHTS), reason="the demonstration's data is not installed")
 def test_demo(run: Run, url: str) -> None:
     record = run("demo", "--rows", "300", "--buyers", "8", "--seats", "40", "--url", url, "--json").json()

@@ -45,6 +45,7 @@ def test_sweep_deletes_the_expired_rows(table):
     assert (refused.code, "has no rows that expire" in refused.err) == (2, True)
 
 
+@pytest.mark.long
 @pytest.mark.process
 def test_sweep_repeats_until_ctrl_c(table, url):
     command = [sys.executable, "-m", "pytikv", "table", "sweep", "ticket", "--every", "0.01", "--json", "--url", url]

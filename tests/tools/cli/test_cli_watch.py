@@ -83,6 +83,7 @@ def test_api_v1_needs_its_option(run):
         assert run(*words, "--api-v1").out == f"{ts}\tput\tu_1\t1\n"
 
 
+@pytest.mark.long
 @pytest.mark.process
 @pytest.mark.parametrize(("end", "code"), [("SIGINT", 130), ("SIGTERM", 143), ("closed pipe", 141)])
 def test_each_change_is_flushed_and_the_end_leaves_the_position(end, code):

@@ -121,6 +121,7 @@ def test_large_values_of_transactions(server: ServerProcess) -> None:
     assert "txn page: 3.1 MB" in seen.words("values")
 
 
+@pytest.mark.long
 def test_a_lock_whose_owner_has_died(server: ServerProcess) -> None:
     program = (
         "import os, sys, pytikv\n"
@@ -168,6 +169,7 @@ def test_a_safe_point_that_has_never_moved(
         assert Seen(server.url).severity("gc") == severity
 
 
+@pytest.mark.long
 def test_a_distant_store() -> None:
     with ServerProcess(None, *behind_a_proxy()) as server:
         pd_port = int(server.url.rpartition(":")[2])
@@ -295,6 +297,7 @@ def test_certificates(tmp_path: Path, days: float, severity: str, words: str) ->
     assert str(cert) not in seen.text
 
 
+@pytest.mark.long
 def test_an_expired_certificate(tmp_path: Path) -> None:
     cert, key = certificate(tmp_path, -1)
     with ServerProcess(None, "--cert", str(cert), "--key", str(key)) as server:
@@ -319,6 +322,7 @@ def test_a_port_without_tls_has_no_certificate(server: ServerProcess, tmp_path: 
     assert seen.severity("tls") == "unknown"
 
 
+@pytest.mark.long
 def test_a_certificate_for_another_name(tmp_path: Path) -> None:
     cert, key = certificate(tmp_path, 90)
     with ServerProcess(None, "--cert", str(cert), "--key", str(key)) as server:
@@ -366,6 +370,7 @@ def test_busy_threads_are_found() -> None:
             thread.join()
 
 
+@pytest.mark.long
 def test_calls_that_wait_for_connections_are_found() -> None:
     with ServerProcess() as server, server.client(max_connections=2, timeout=20) as client:
         client.get(b"k")
@@ -410,6 +415,7 @@ def test_values_at_both_ends_are_sampled(server: ServerProcess) -> None:
     assert "1,0" in seen.words("values"), "a bounded number of values"
 
 
+@pytest.mark.long
 def test_an_unreachable_store() -> None:
     """PD is reached through a proxy, and the store's port is closed."""
     with ServerProcess(None, *behind_a_proxy()) as server:

@@ -248,7 +248,7 @@ def run_unit_tests(rules: Path, tests: list[dict[str, object]]) -> None:
     promtool("test", "rules", "tests.yml", cwd=rules)
 
 
-@pytest.mark.long(after=3)
+@pytest.mark.long
 @needs_promtool
 @pytest.mark.parametrize("name", CASES)
 def test_alerts_fire_only_when_they_should(rules: Path, name: str) -> None:

@@ -34,7 +34,7 @@ def test_raw_histories_are_linearizable(first: int) -> None:
         assert outcome.counts()["ok"] > outcome.options.keys
 
 
-@pytest.mark.long(after=1)
+@pytest.mark.long
 @pytest.mark.parametrize(
     "fault", ["_disorder_messages", "_turn_clock", "_slow_disk", "_fill_disk", "_drop_replica", "_slow_network"]
 )
@@ -81,6 +81,7 @@ def found(message: str, *, first_seed: int = 0, seeds: int = 12, **options: Any)
     return False
 
 
+@pytest.mark.long
 def test_a_response_before_the_group_commits_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
     def at_once(self: Serving, ticket: int, tell: Callable[[StorageError | None], None]) -> None:
         self._context.rt.call_soon(lambda: tell(None))

@@ -140,6 +140,7 @@ def test_a_store_continues_to_work_for_callers_that_gave_up() -> None:
     assert run.fleet.tallies[1].served > 0.9 * 6 * capacity.per_second
 
 
+@pytest.mark.long
 def test_a_bounded_queue_refuses_as_tikv_does() -> None:
     capacity = Capacity(workers=2, service_seconds=0.02, queue_limit=4)
     options = {"timeout": 0.2, "rpc_timeout": 0.2}

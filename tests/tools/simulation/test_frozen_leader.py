@@ -18,6 +18,7 @@ CALLS = {
 }
 
 
+@pytest.mark.long(after=2)
 @pytest.mark.parametrize("cancel_after", [0.1, 1.0], ids=["cancelled", "timed out"])
 @pytest.mark.parametrize("is_connected", [True, False])
 @pytest.mark.parametrize("call", CALLS.values(), ids=CALLS)

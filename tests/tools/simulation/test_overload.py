@@ -14,6 +14,7 @@ from pytikv.tools.simulation.overload import GUARDS, Curve, OverloadOptions, Poi
 LOADS = (0.5, 1.0, 2.0)
 
 
+@pytest.mark.long
 def test_with_protection_goodput_stays_high() -> None:
     curve = Curve("with guards", tuple(run_point(1, load, GUARDS) for load in LOADS))
     assert curve.at(2.0).goodput >= 0.9 * curve.peak  # the goal was 0.8

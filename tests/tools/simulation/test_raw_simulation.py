@@ -91,6 +91,7 @@ def test_server_that_responds_before_the_flush_is_found() -> None:
     assert "none of these can come next" in first_violation(sync=False)
 
 
+@pytest.mark.long
 def test_server_that_returns_unflushed_data_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
     """Writes wait for the disk, but reads do not wait for the writes that they see."""
     monkeypatch.setattr(pending_writes.PendingWrites, "gate", lambda self, key, body: body)
@@ -192,6 +193,7 @@ def test_command_can_be_interrupted_and_continued(
     assert "continue with --start 7" in out
 
 
+@pytest.mark.long
 def test_command_prints_a_failing_seed_that_replays(
     capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:

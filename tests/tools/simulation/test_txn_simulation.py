@@ -47,6 +47,7 @@ def test_snapshot_isolation_holds(first: int) -> None:
         checked_run(seed)
 
 
+@pytest.mark.long
 def test_a_seed_replays_exactly() -> None:
     first, second = run_txn(3), run_txn(3)
     assert first.digest == second.digest
@@ -229,7 +230,7 @@ FIRST_SEEDS: dict[Plant | None, int] = {
     ],
     ids=lambda value: value.__name__ if callable(value) else None,
 )
-@pytest.mark.long(after=1)
+@pytest.mark.long
 def test_a_planted_mistake_is_found(
     plant: Plant | None, fixed: dict[str, Any], shown: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:

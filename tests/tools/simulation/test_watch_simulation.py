@@ -37,6 +37,7 @@ def test_lost_history_is_reported(monkeypatch):
     assert outcome.counts()["losses of history"] > 0
 
 
+@pytest.mark.long
 def test_watches_deliver_the_committed_versions_of_a_cluster():
     outcome = run_cluster_watch(1, draw_watch_options(1, **STORMY))
     assert outcome.ok, outcome.describe()
@@ -64,6 +65,7 @@ def is_found(text, options=STORMY, **consumers):
     return any(text in short_run(seed, options, **consumers).describe() for seed in range(20))
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("ordered", [True, False])
 @pytest.mark.breaks_watches
 def test_a_lost_row_is_found(monkeypatch, ordered):
@@ -92,6 +94,7 @@ def test_a_hole_after_garbage_collection_is_found(monkeypatch):
     assert is_found("where the store has", CALM, keeps=False, handle_seconds=0.5)
 
 
+@pytest.mark.long
 @pytest.mark.breaks_watches
 def test_subscribing_again_from_a_commit_timestamp_is_found(monkeypatch):
     end = Frontier.end

@@ -16,6 +16,7 @@ from tests.support.recording_sink import recorder
 __all__ = ["recorder"]
 
 
+@pytest.mark.long
 def test_a_run_passes_and_replays_exactly():
     first, second = run_zones_raw(0), run_zones_raw(0)
     assert first.ok, first.describe()

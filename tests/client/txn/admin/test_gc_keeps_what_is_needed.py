@@ -59,6 +59,7 @@ async def collect(cluster: Cluster, collector: str) -> Any:
 # --- barriers and readers ---------------------------------------------------------------------------------------------
 
 
+@pytest.mark.long(after=2)
 @pytest.mark.tikv("8.5", None)
 @pytest.mark.parametrize(("keyspace", "collector"), list(itertools.product(["a", "own"], ["b", "own", "raw"])))
 def test_a_barrier_keeps_its_data_and_reads_fail_without_the_barrier(

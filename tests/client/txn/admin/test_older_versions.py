@@ -51,6 +51,7 @@ async def release(backend: Any, start_ts: int, key: bytes) -> None:
     await send_to_key(backend, rpcs.KV_PESSIMISTIC_ROLLBACK, wire, request, backend.call())
 
 
+@pytest.mark.long
 def test_the_main_tests_run_under_each_profile(pytestconfig: pytest.Config) -> None:
     """`MAIN_TESTS` names files, fixtures and tests by text, so a rename could end these runs unnoticed."""
     files = [f"tests/{name}" for name in MAIN_TESTS]

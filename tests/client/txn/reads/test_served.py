@@ -395,6 +395,7 @@ def test_readers_see_all_or_nothing(db: Db, case: Case, way: str) -> None:
     assert read(db.client.snapshot(), "scan", KEYS) == case.wanted
 
 
+@pytest.mark.long(after=7, on_tikv=True)
 @pytest.mark.parametrize(
     ("case", "pessimistic"),
     [
@@ -458,6 +459,7 @@ def test_a_short_life_is_waited_for(db: Db) -> None:
     assert db.locks() == []
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 def test_many_leftover_locks(db: Db) -> None:
     """The locks of a large transaction are resolved by region, not by key."""
     names = [b"k%04d" % n for n in range(2000)]

@@ -50,6 +50,7 @@ def write(txn: pytikv.Transaction, key: bytes, value: bytes) -> None:
 # --- sizes ------------------------------------------------------------------------------------------------------------
 
 
+@pytest.mark.long(after=2, on_tikv=True)
 @pytest.mark.parametrize("kind", KINDS)
 def test_an_entry_over_the_store_s_limit(db: pytikv.TransactionClient, kind: str) -> None:
     txn = db.begin(max_entry_bytes=32 * MIB, **KINDS[kind])

@@ -318,7 +318,7 @@ def test_a_waiter_continues_when_the_lock_is_released(store: Store, fair: bool, 
     store.run(run(), node)
 
 
-@pytest.mark.long(after=1)
+@pytest.mark.long
 @pytest.mark.parametrize("others", [(), (b"m",), (b"a", b"m", b"z")], ids=["alone", "one more", "several"])
 @pytest.mark.parametrize("border", [None, b"n"], ids=["one region", "two regions"])
 def test_writers_of_a_hot_key_take_turns(store: Store, others: tuple[bytes, ...], border: bytes | None) -> None:

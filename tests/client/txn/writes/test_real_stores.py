@@ -414,6 +414,7 @@ def _pipelined_dies(place: Place, db: Any, served: bool) -> None:
 # --- responses that the wire loses ------------------------------------------------------------------------------------
 
 
+@pytest.mark.long(after=1)
 @pytest.mark.parametrize("kind", ["2PC", "async commit", "1PC", "pessimistic 2PC"])
 @pytest.mark.parametrize("times", [1, 1000], ids=["once", "for ever"])
 @pytest.mark.parametrize("place", ["server v2"], indirect=True)
