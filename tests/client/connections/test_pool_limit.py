@@ -11,7 +11,9 @@ import pytest
 
 import pytikv
 from pytikv import AsyncRawClient
+from pytikv.client.connections.connector import Connector
 from pytikv.client.connections.pool import ConnectionPool, PoolSettings
+from pytikv.client.connections.slots import Owner
 from pytikv.client.txn.writes.pessimistic import PessimisticLocks
 from pytikv.rt.aio import AioRuntime
 from pytikv.rt.caller import CallerRuntime
@@ -250,3 +252,42 @@ def test_threads_that_wait_for_a_lock_leave_connections_for_its_owner(monkeypatc
         assert [call.result() for call in calls] == [None] * 16
         assert db.snapshot().get(b"key") == b"17"
     assert max(counts) <= 4
+
+
+def test_watches_leave_all_connections_to_calls() -> None:
+    with (
+        ServerProcess(api_version="2") as server,
+        pytikv.TransactionClient.connect(server.url, max_connections=4) as db,
+        contextlib.ExitStack() as stack,
+    ):
+        watches = [stack.enter_context(db.watch(prefix=b"limit/watched")) for _ in range(6)]
+        db.run(lambda txn: txn.put(b"limit/watched", b"1"))
+        assert [watch.poll(60).value for watch in watches] == [b"1"] * 6
+        cluster, both_have_one = db._core._backend._cluster, threading.Barrier(2)
+
+        async def hold() -> None:
+            await cluster.connections.channel(server.pd_address, cluster.rt.now() + 10)
+            both_have_one.wait(10)
+
+        with ThreadPoolExecutor(2) as threads:
+            list(threads.map(lambda _: db._rt.run(hold()), range(2)))
+
+
+def test_calls_in_a_long_queue_seldom_wake_up() -> None:
+    """Thousands of threads that wake up would take the CPU from the calls that they wait for."""
+
+    async def wake_ups(world: World, calls: int) -> int:
+        rt, looks = world.process(f"main-{calls}"), []
+        connector = Connector(rt, PoolSettings(max_connections=1), None, pop_idle=looks.append)
+        state, owner = connector.address("127.0.0.1:1"), Owner()
+        connector.slots.join(state.name, owner)
+
+        async def wait() -> None:
+            with pytest.raises(pytikv.Overloaded):
+                await connector.connect(state, rt.now() + 1)
+
+        await rt.gather(*(wait() for _ in range(calls)))
+        return len(looks)
+
+    with World(1) as world:
+        assert world.run(wake_ups(world, 400)) < 4 * world.run(wake_ups(world, 40))

@@ -40,6 +40,7 @@ _RECONNECT_CAP_S: Final = 3.0
 _REFUSED_CAP_S: Final = 0.5
 _SHARED_IDLE_CHECK_S: Final = 0.02
 _LOST_CHECK_S: Final = 0.25
+_EAGER_WAITERS: Final = 8
 _JITTER: Final = 0.2
 _PD_PING_S: Final = 10.0
 _TOO_MANY_PINGS: Final = "too_many_pings"
@@ -251,6 +252,8 @@ class Connector:
         rt = self._rt
         # A lease reports its end, but nothing reports that a slot was lost or a shared connection has become idle.
         pause_s = _LOST_CHECK_S if rt.exclusive_connections else _SHARED_IDLE_CHECK_S
+        # One check serves the whole queue. If thousands of threads checked as often, they would starve running calls.
+        pause_s *= 1 + len(self.slots.waiters) // _EAGER_WAITERS
         while rt.now() < deadline:
             if waiter.slot is not None:
                 return waiter.slot

@@ -70,7 +70,7 @@ class ConnectionPool:
 
     @property
     def open_connections(self) -> int:
-        """Number of connections that are open or being opened."""
+        """Number of connections that are open or being opened, except for exempt ones."""
         return self._connector.slots.taken
 
     def count_streams(self, channel: ClientChannel, change: int) -> None:
@@ -92,6 +92,10 @@ class ConnectionPool:
         channel = await self._connector.connect(self._connector.address(address), deadline, owner)
         self._connector.slots.set_dedicated(channel, True)
         return channel
+
+    def exempt(self, channel: ClientChannel) -> None:
+        """Stop counting a dedicated channel toward `max_connections`. It still needs `close_dedicated`."""
+        self._connector.slots.give_back(channel)
 
     def close_dedicated(self, channel: ClientChannel) -> None:
         """Close a channel from `open_dedicated`."""

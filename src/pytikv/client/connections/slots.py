@@ -6,7 +6,7 @@ saves a reconnect. The connection goes to the head of the queue instead if no ca
 `_PATIENCE_S`.
 
 Dedicated connections, such as that of the timestamp stream, never become idle. If they have all slots, one more
-connection is allowed, because otherwise no call could reach a store.
+connection is allowed, because otherwise no call could reach a store. A watch needs a slot only while it connects.
 
 An interrupt, such as the exception of a signal handler, can stop a call before it gives its slot back. So every slot
 has an `Owner`, and `adopt_lost` finds those whose owner is gone.
@@ -113,7 +113,7 @@ class Slots:
             return lost
 
     def give_back(self, slot: Slot) -> None:
-        """Free the slot of a connection that was closed or could not be opened. Idempotent."""
+        """Free the slot of a connection that was closed, could not be opened, or no longer counts. Idempotent."""
         with self._lock:
             self._dedicated.discard(slot)
             self._owners.pop(slot, None)

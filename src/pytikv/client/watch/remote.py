@@ -87,6 +87,8 @@ class ClusterStores:
         is_old = Feature.DEREGISTER.is_missing_in(store.version, store.git_hash)
         pool = self._cluster.connections
         channel = await pool.open_dedicated(store.address, deadline)
+        # Watches keep their connections for days, so a few of them over many stores would leave none for calls.
+        pool.exempt(channel)
         try:
             return _Link(pool, channel, self._cluster.cluster_id, is_old=is_old, is_urgent=is_urgent)
         except RpcError as error:
