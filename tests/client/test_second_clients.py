@@ -60,6 +60,7 @@ def test_a_private_store_has_no_second_client(tikv, tikv_db):
         pytikv.RawClient.connect(private)
 
 
+@pytest.mark.long
 @pytest.mark.process
 def test_raw_regions_are_split_and_listed(served):
     with pytikv.RawClient.connect(served) as kv:

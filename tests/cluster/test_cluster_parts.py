@@ -371,6 +371,7 @@ time.sleep(1000)
 """
 
 
+@pytest.mark.long(after=1)
 @pytest.mark.parametrize("end", ["close", "forget", "kill"])
 def test_nothing_outlives_a_launcher_but_its_forked_child(tmp_path, end):
     command = [sys.executable, "-c", LAUNCHER, str(tmp_path / "log"), end]
@@ -391,6 +392,7 @@ def test_nothing_outlives_a_launcher_but_its_forked_child(tmp_path, end):
             os.kill(child, signal.SIGKILL)
 
 
+@pytest.mark.long
 def test_a_development_server_ends_with_the_program_that_started_it():
     text = "from pytikv.testing.server import ServerProcess as S; s = S(); s.start(); print(s.pid, flush=True); input()"
     command = [sys.executable, "-c", text]
@@ -401,6 +403,7 @@ def test_a_development_server_ends_with_the_program_that_started_it():
     until(lambda: not runs(pid), 60)
 
 
+@pytest.mark.long
 def test_modules_in_the_current_directory_do_not_replace_pythons(tmp_path, monkeypatch):
     (tmp_path / "queue.py").write_text("raise SystemExit('this is not the queue of Python')")
     monkeypatch.chdir(tmp_path)

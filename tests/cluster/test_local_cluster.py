@@ -276,6 +276,7 @@ def test_binaries_without_a_folder_are_searched_and_commands_print_json(binaries
         assert json.loads(cli("down", "--json").stdout) == {"cluster": name, "state": "deleted"}
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("flag", ["--config-store", "--config-pd"])
 def test_an_unknown_option_is_named_with_its_file_and_line(home_of_clusters, tmp_path, flag):
     config = tmp_path / "mine.toml"

@@ -81,6 +81,7 @@ def test_the_server_keeps_its_methods(tmp_path, folder):
     assert "1 passed" in output, output
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("value", "said"), [("nowhere", "`tiup install pd tikv`"), ("", "is empty")])
 def test_no_test_runs_without_the_binaries(tmp_path, value, said):
     output = run_pytest(tmp_path, PROJECT, f"--pytikv-binaries={value}")

@@ -60,6 +60,7 @@ def read(data: bytes) -> bytes | None:
     return None if answer.not_found else answer.value
 
 
+@pytest.mark.long
 @given(st.one_of(keys, st.binary(min_size=16_380, max_size=16_390)))
 def test_values_are_read(value: bytes) -> None:
     assert decode_get(kvrpcpb.RawGetResponse(value=value).SerializeToString()) == value

@@ -562,6 +562,7 @@ def test_unlimited_nesting(txn: Any) -> None:
         table.get(txn, 1)
 
 
+@pytest.mark.long
 @settings(max_examples=200)
 @given(data=st.binary(max_size=20), key=st.binary(max_size=20))
 def test_damaged_entries_are_an_error(data: bytes, key: bytes) -> None:

@@ -139,6 +139,7 @@ def test_the_parts_add_up(calls: list[Call], span: tuple[float, float]) -> None:
     assert all(seconds >= -1e-9 for seconds in shares.values())
 
 
+@pytest.mark.long
 @given(some_calls())
 def test_the_parts_of_one_call_add_up_to_its_duration(calls: list[Call]) -> None:
     for record in calls:
@@ -146,6 +147,7 @@ def test_the_parts_of_one_call_add_up_to_its_duration(calls: list[Call]) -> None
         assert math.isclose(sum(attribute_call(record).values()), record.ended - record.began, abs_tol=1e-9)
 
 
+@pytest.mark.long
 @given(some_calls())
 def test_the_result_equals_a_brute_force_calculation(calls: list[Call]) -> None:
     """Apply the rule to each eighth of a second separately."""
@@ -196,6 +198,7 @@ def test_extra_cpu_time_is_taken_from_requests() -> None:
     assert by_part(move_cpu(shares, 99.0)) == {Part.CLIENT: 5.0, Part.BACKOFF: 5.0, Part.APPLICATION: 9.0}
 
 
+@pytest.mark.long
 @given(some_calls(), spans, st.floats(0, 20))
 def test_the_parts_add_up_with_cpu_time(calls: list[Call], span: tuple[float, float], cpu_s: float) -> None:
     shares = move_cpu(attribute(calls, *span), cpu_s)

@@ -112,6 +112,7 @@ def test_other_text_is_not_redacted() -> None:
     assert scrub(text) == text
 
 
+@pytest.mark.long(after=2)
 @pytest.mark.parametrize(
     "text",
     ["a-", "token", "token-", "token ", "token= ", "token='", 'token="', "a+", "x://", "://a:", "bearer ", "pass", "-"],

@@ -299,6 +299,7 @@ def test_a_rich_console_shows_tables(report: Report) -> None:
     assert "<get>" in text
 
 
+@pytest.mark.long
 @pytest.mark.process
 def test_a_real_server_reports_its_time() -> None:
     from pytikv.testing.server import ServerProcess
@@ -315,6 +316,7 @@ def test_a_real_server_reports_its_time() -> None:
         assert sum(stats.count for stats in report.stores.values()) >= 40
 
 
+@pytest.mark.long
 @pytest.mark.process
 def test_a_lock_wait_does_not_count_as_network() -> None:
     from pytikv.testing.server import ServerProcess

@@ -31,6 +31,7 @@ def kinds(record: CallRecord) -> list[tuple[str, str]]:
     return [(step.kind, step.name) for step in record.steps]
 
 
+@pytest.mark.long
 def test_gets_and_a_new_connection(recorder: RecordingSink, tmp_path: Path) -> None:
     with ServerProcess(str(tmp_path)) as server, server.client() as client:
         client.get(b"k")
@@ -49,6 +50,7 @@ def test_gets_and_a_new_connection(recorder: RecordingSink, tmp_path: Path) -> N
     assert [step for _, step in recorder.steps] == [*first.steps, *second.steps, *third.steps]
 
 
+@pytest.mark.long
 def test_a_transaction(recorder: RecordingSink, server: ServerProcess) -> None:
     with pytikv.TransactionClient.connect(server.url) as db:
         with db.begin(async_commit=False, one_pc=False) as txn:
@@ -125,6 +127,7 @@ def registry() -> Iterator[CollectorRegistry]:
     assert telemetry.sinks() == ()
 
 
+@pytest.mark.long
 def test_a_dead_store_causes_retries_and_opens_the_breaker(registry: CollectorRegistry) -> None:
     states: list[dict[tuple[str, ...], float]] = []
 

@@ -148,6 +148,7 @@ def test_operations_of_other_modules(db, registry, tmp_path):
     assert samples(registry, "tikv_table_rows_returned_total") == {("arrow", sales.name): len(SALES)}
 
 
+@pytest.mark.long
 def test_the_number_of_table_labels_is_bounded(db, registry):
     snapshot = db.snapshot()
     for at in range(MAX_TABLES + 5):
@@ -169,6 +170,7 @@ def test_a_span_names_table_index_and_rows(db):
     assert {one.name for one in inner if one.parent == span.context} == {"snapshot_scan", "snapshot_batch_get"}
 
 
+@pytest.mark.long
 def test_a_slow_operation_has_one_line_with_the_requests_of_its_calls(slow_lines, caplog):
     with ServerProcess() as server, pytikv.TransactionClient.connect(server.url, slow_log=1e-9) as db:
         db.run(sales.put_many, SALES)

@@ -114,6 +114,7 @@ def test_a_cancelled_call_ends_its_span(exporter: InMemorySpanExporter) -> None:
     assert (cancelled.attributes or {})["error.type"] == "cancelled"
 
 
+@pytest.mark.long
 @pytest.mark.process
 def test_stores_get_the_trace_ids(exporter: InMemorySpanExporter) -> None:
     heard: list[bytes] = []
@@ -136,6 +137,7 @@ def test_stores_get_the_trace_ids(exporter: InMemorySpanExporter) -> None:
     assert (rpc.attributes or {})["tikv.region_id"] == (calls[0].attributes or {})["tikv.region_id"]
 
 
+@pytest.mark.long
 @pytest.mark.process
 def test_a_lock_wait_is_a_child_span(exporter: InMemorySpanExporter) -> None:
     with ServerProcess() as server, pytikv.TransactionClient.connect(server.url) as client:

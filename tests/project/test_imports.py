@@ -63,6 +63,7 @@ def test_heavy_modules_stay_unimported(code, unused):
     assert not imported
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("is_remote", [False, True], ids=["embedded", "remote"])
 def test_reads_and_writes_import_nothing_once_the_client_is_connected(is_remote, request):
     url = request.getfixturevalue("clean_tikv_server").url if is_remote else "embedded://:memory:"
@@ -118,6 +119,7 @@ def test_each_module_has_the_commands_that_are_listed_for_it():
         assert list(typer.main.get_group(make_app(name)).commands) == [name]
 
 
+@pytest.mark.long
 def test_a_file_that_a_users_module_left_open_is_flushed_at_the_exit(tmp_path):
     (tmp_path / "audited.py").write_text("""
 import dataclasses

@@ -67,6 +67,7 @@ def test_one_line_and_a_clean_end(start_server, tmp_path, number, on_disk):
     assert "Traceback" not in server.stderr()
 
 
+@pytest.mark.long
 def test_the_server_stops_while_clients_are_busy(start_server):
     server = start_server()
 
@@ -133,6 +134,7 @@ def test_invalid_paths(start_server, tmp_path, as_nobody):
         assert "Traceback" not in server.stderr()
 
 
+@pytest.mark.long
 def test_a_read_only_file_system(tmp_path):
     """A read-only mount affects root too. The mount disappears with its namespace."""
     mount = 'mount -t tmpfs -o ro none "$0" && exec "$@"'
@@ -160,6 +162,7 @@ def test_a_second_server_names_the_first(start_server, tmp_path):
     start_server(path=str(tmp_path))
 
 
+@pytest.mark.long
 def test_the_directory_is_private(start_server, tmp_path):
     start_server(path=str(tmp_path / "data"))
     assert os.stat(tmp_path / "data").st_mode & 0o777 == 0o700

@@ -237,6 +237,7 @@ VALUES = st.sampled_from(["1", "'x'", '"""\n[t]\nk = 1\n"""', "[\n 1,\n 2\n]", "
 NOISE = st.sampled_from(["", "\n", "# a = 1\n", "\n# [x]\n\n", "\t \n"])
 
 
+@pytest.mark.long
 @given(st.lists(st.tuples(NOISE, VALUES), max_size=8), st.lists(st.tuples(NOISE, VALUES), max_size=8))
 def test_every_key_is_found_on_its_line(tops: list[tuple[str, str]], inner: list[tuple[str, str]]) -> None:
     text, expected = "", {}

@@ -253,6 +253,7 @@ runs = st.builds(
 )
 
 
+@pytest.mark.long
 @given(runs)
 @settings(max_examples=150, deadline=None)
 def test_valid_runs_are_accepted(operations: list[Operation]) -> None:
@@ -271,6 +272,7 @@ def test_valid_runs_are_accepted(operations: list[Operation]) -> None:
         assert all(later.returned is None or later.returned > o.invoked for later in report.order[index + 1 :])
 
 
+@pytest.mark.long
 @given(runs, st.data())
 @settings(max_examples=100, deadline=None)
 def test_falsified_runs_are_rejected(operations: list[Operation], data: st.DataObject) -> None:
@@ -309,6 +311,7 @@ def brute_force(operations: list[Operation]) -> bool:
     return search(live, None)
 
 
+@pytest.mark.long
 @given(
     st.builds(real_run, st.integers(0, 2**32), st.integers(1, 7), st.integers(2, 4), st.just(True)),
     st.integers(0, 2**16),

@@ -157,6 +157,7 @@ def test_server_process_keeps_its_data_and_its_address(tmp_path: Path) -> None:
         assert server.stop() == 0
 
 
+@pytest.mark.long
 @pytest.mark.process
 def test_server_that_does_not_start_reports_why(tmp_path: Path) -> None:
     (tmp_path / "file").write_text("")
@@ -164,6 +165,7 @@ def test_server_that_does_not_start_reports_why(tmp_path: Path) -> None:
         ServerProcess(str(tmp_path / "file" / "data")).start()
 
 
+@pytest.mark.long
 @pytest.mark.process
 def test_calls_to_a_paused_server_end_by_their_deadline() -> None:
     with ServerProcess() as server, server.client(timeout=0.3) as client:

@@ -214,6 +214,7 @@ def busy_world(seed: int) -> str:
         return world.digest
 
 
+@pytest.mark.long
 def test_same_seed_gives_the_same_run_in_every_process() -> None:
     digests = []
     for hash_seed in ("0", "4711"):

@@ -196,6 +196,7 @@ def test_a_leader_that_hangs_is_replaced(fakes, with_pd) -> None:
     with_pd(cluster.endpoints, main, timeout_s=0.2)
 
 
+@pytest.mark.long
 def test_an_election_is_waited_out(fakes, with_pd) -> None:
     cluster = fakes.cluster(2)
     cluster.regions = [fakes.region(1, b"", b"")]

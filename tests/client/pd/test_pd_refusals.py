@@ -73,6 +73,7 @@ def test_a_lasting_rate_limit_is_reported(fakes, with_pd) -> None:
     with_pd(cluster.endpoints, main)
 
 
+@pytest.mark.long(after=1)
 @pytest.mark.parametrize(
     ("status", "text", "error"),
     [

@@ -203,6 +203,7 @@ def test_the_leader_is_lost(fakes, with_pd) -> None:
     with_pd(cluster.endpoints, main)
 
 
+@pytest.mark.long
 def test_a_stream_that_stalls_is_replaced(fakes, with_pd) -> None:
     cluster = fakes.cluster(2)
 

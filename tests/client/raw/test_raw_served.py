@@ -253,6 +253,7 @@ def test_a_cut_connection_is_replaced(proxied) -> None:
         assert kv.get(b"k") == b"%d" % n
 
 
+@pytest.mark.long
 def test_a_lost_response_is_undetermined_where_that_is_wanted(proxied) -> None:
     kv, proxy = proxied
     careful = kv.with_options(retry_lost_writes=False)

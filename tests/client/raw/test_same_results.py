@@ -42,6 +42,7 @@ def test_single_keys(kv) -> None:
     assert kv.get(b"k") is None
 
 
+@pytest.mark.long(after=2, on_tikv=True)
 def test_batches_and_scans(kv) -> None:
     keys = [b"%04d" % n for n in range(1500)]
     kv.batch_put((key, b"v" + key) for key in keys)
@@ -179,6 +180,7 @@ def test_raw_data_in_the_families_of_transactions(kv, cf: str, request) -> None:
     assert (other.get(b"k"), other.batch_get([b"k"]), list(other.scan()), other.exists(b"k")) == (None, {}, [], False)
 
 
+@pytest.mark.long(after=2, on_tikv=True)
 def test_atomic_mode(kv) -> None:
     atomic = kv.with_options(atomic=True)
     atomic.put(b"k", b"v")

@@ -45,6 +45,7 @@ def store_address(server):
         return host, int(port)
 
 
+@pytest.mark.long
 def test_threads_share_the_slots_of_a_store(server, proxy):
     policy = BulkheadPolicy(max_in_flight=2, max_queue=2, max_queue_s=0.05)
     with server.client(bulkhead=policy, breaker=True, retry_budget=True, adaptive_limit=True) as kv:
@@ -71,6 +72,7 @@ def test_threads_share_the_slots_of_a_store(server, proxy):
         assert (state.in_flight, state.queued) == (0, 0)
 
 
+@pytest.mark.long
 def test_a_breaker_opens_and_closes_for_a_blocking_client(server, proxy):
     with server.client(breaker=QUICK, timeout=0.6, rpc_timeout=0.2) as kv:
         through(kv._core, proxy)

@@ -47,6 +47,7 @@ class Model:
             self.inside.append(self.waiting.popleft())
 
 
+@pytest.mark.long
 @settings(max_examples=150, deadline=None)
 @given(
     st.integers(1, 4),

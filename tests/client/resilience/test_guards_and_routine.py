@@ -165,6 +165,7 @@ def read_moved_regions(fleet, rt, options, times):
     return run(fleet, rt, AsyncRawClient, {**options, "interceptors": (moved,)}, use)
 
 
+@pytest.mark.long(after=1)
 @each_guard
 def test_a_batch_finds_many_regions_that_have_moved(fleet, rt, options):
     assert read_moved_regions(fleet, rt, options, times=1) == {}

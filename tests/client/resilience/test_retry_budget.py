@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from fractions import Fraction
 
+import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
@@ -11,6 +12,7 @@ from pytikv.client.resilience.retry_budget import RetryBudget
 from pytikv.settings.policies import RetryBudgetPolicy
 
 
+@pytest.mark.long
 @settings(max_examples=200, deadline=None)
 @given(st.lists(st.tuples(st.integers(0, 20), st.booleans()), max_size=200))
 def test_the_budget_equals_exact_arithmetic(steps: list[tuple[int, bool]]) -> None:

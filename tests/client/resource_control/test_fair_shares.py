@@ -52,6 +52,7 @@ def test_a_group_gets_what_flows_in_and_no_more(clients: int) -> None:
     assert set(errors_of(run.answers)) == {"Overloaded"}
 
 
+@pytest.mark.long
 def test_requests_continue_while_pd_is_unreachable() -> None:
     async def script(run: LoadRun) -> None:
         run.fleet.pd.resource_groups.add(settings("some", 100))

@@ -92,6 +92,7 @@ def test_requests_are_held_to_their_group(server_and_groups: tuple[str, Groups])
         assert kv.with_options(resource_group="").get(b"k1") == b"v"
 
 
+@pytest.mark.long
 @pytest.mark.process
 def test_groups_of_a_keyspace_come_before_those_of_none() -> None:
     """PD 9 has separate groups for each keyspace."""
@@ -114,6 +115,7 @@ def test_groups_of_a_keyspace_come_before_those_of_none() -> None:
             groups.close()
 
 
+@pytest.mark.long
 @pytest.mark.process
 def test_without_the_option_the_name_only_travels(server_and_groups: tuple[str, Groups]) -> None:
     url, groups = server_and_groups
@@ -130,6 +132,7 @@ def test_without_the_option_the_name_only_travels(server_and_groups: tuple[str, 
     assert names == ["poor"] * 50
 
 
+@pytest.mark.long
 @pytest.mark.process
 def test_groups_beyond_the_limit_are_not_cached(
     server_and_groups: tuple[str, Groups], monkeypatch: pytest.MonkeyPatch

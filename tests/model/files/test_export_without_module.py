@@ -62,7 +62,7 @@ def class_of(kind, **fields):
     return dataclasses.make_dataclass("Row", listed)
 
 
-@pytest.mark.long(after=1)
+@pytest.mark.long(on_tikv=True)
 @pytest.mark.parametrize("codec", ["json", "msgpack"])
 @settings(
     max_examples=50, deadline=None, derandomize=True, suppress_health_check=list(HealthCheck), phases=[Phase.generate]

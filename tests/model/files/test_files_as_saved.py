@@ -205,6 +205,7 @@ TEXTS = (
 )
 
 
+@pytest.mark.long
 @settings(max_examples=40)
 @given(
     st.lists(TEXTS, min_size=1, max_size=8), st.sampled_from(["", "NA", "NULL", r"\N"]), st.sampled_from([",", "\t"])

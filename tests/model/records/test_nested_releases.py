@@ -93,6 +93,7 @@ CLASSES = {
 }
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("make", CLASSES.values(), ids=CLASSES)
 @pytest.mark.parametrize("changed", ["sku", "name"])
 def test_an_element_is_recognized_by_the_first_field_of_its_own_class(db, make, changed):

@@ -58,6 +58,7 @@ def marked(descending: list[bool], values: tuple[Any, ...]) -> tuple[Any, ...]:
     return tuple(Desc(value) if down else value for down, value in zip(descending, values, strict=True))
 
 
+@pytest.mark.long
 @given(two_of_one_shape())
 def test_bytes_sort_like_values(case: tuple[list[bool], tuple[Any, ...], tuple[Any, ...]]) -> None:
     descending, first, second = case

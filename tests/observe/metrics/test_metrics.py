@@ -96,6 +96,7 @@ def test_values_are_counted_in_their_buckets() -> None:
     assert [count for _, count, _ in cell.buckets()[0]] == [2, 5, 7, 9]
 
 
+@pytest.mark.long
 def test_requests_to_stores(registry: CollectorRegistry, server: ServerProcess) -> None:
     with server.client() as client:
         client.put(b"a", b"1")

@@ -59,6 +59,7 @@ def run(program: str, **environment: str) -> str:
     return done.stdout
 
 
+@pytest.mark.long
 def test_a_forked_child_counts_from_zero() -> None:
     text = run(
         """
@@ -102,6 +103,7 @@ def test_a_forked_child_closes_the_server_of_its_parent() -> None:
     assert text == "free\n"
 
 
+@pytest.mark.long
 def test_several_processes_are_merged(tmp_path: Path) -> None:
     text = run(
         """

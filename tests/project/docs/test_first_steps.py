@@ -6,6 +6,7 @@ import sys
 import tomllib
 from importlib import metadata
 
+import pytest
 from packaging.requirements import Requirement
 from packaging.utils import canonicalize_name
 
@@ -56,6 +57,7 @@ def missing_from(extras, modules):
     return {module for module in others if names.isdisjoint(map(canonicalize_name, homes[module]))}
 
 
+@pytest.mark.long
 def test_the_readme_first_installs_what_a_service_and_its_examples_need():
     first = EXTRAS.search(README)[1]
     examples = re.findall(r"^```python\b.*?\n(.*?)^```", README, re.MULTILINE | re.DOTALL)

@@ -152,6 +152,7 @@ def test_stale_lock_file_does_not_block(tmp_path: Path) -> None:
     engine.close()
 
 
+@pytest.mark.long
 def test_everything_acknowledged_survives_kill(tmp_path: Path) -> None:
     code = """
         import sys, threading
@@ -266,6 +267,7 @@ def test_a_truncated_end_of_the_log_is_dropped(tmp_path: Path) -> None:
     engine.close()
 
 
+@pytest.mark.long(after=1)
 @pytest.mark.parametrize("pattern", ["MANIFEST-*", "CURRENT", "*.sst"])
 def test_damaged_or_missing_rocksdb_files(tmp_path: Path, pattern: str) -> None:
     fill(tmp_path / "db", compact=True)

@@ -53,6 +53,7 @@ def watching(test, url="embedded://:memory:"):
     asyncio.run(main())
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("on_disk", [False, True])
 def test_subscriptions_miss_nothing_that_threads_write(tmp_path, on_disk):
     url = f"embedded://{tmp_path}/db" if on_disk else "embedded://:memory:feed"

@@ -3,6 +3,7 @@
 import contextlib
 import dataclasses
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -41,6 +42,7 @@ def test_only_encoded_keys_are_decoded(key, at, removed, inserted):
         assert [rows.plain_key(data)] == (memcomparable.decode_all([data]) or [None])
 
 
+@pytest.mark.long
 @given(st.lists(LOCKS, max_size=12))
 def test_earlier_locks_do_not_change_a_result(locks):
     decoder = rows._LockDecoder()
@@ -82,6 +84,7 @@ def test_shared_seeks_find_the_old_values_of_single_reads(records, reads):
             assert context.old_value(key, NOW + ts) == MvccReader(engine).get(key, NOW + ts)
 
 
+@pytest.mark.long
 @given(st.dictionaries(KEYS, st.tuples(st.sampled_from([None, 0, 1]), st.integers(0, 1), st.integers(2, 3), SHORT)))
 def test_earlier_records_of_a_write_do_not_change_a_row(commits):
     def rows_of(writes):

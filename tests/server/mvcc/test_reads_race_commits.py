@@ -127,6 +127,7 @@ def test_repeated_reads_return_the_same(engine: Engine) -> None:
         assert racers.storage.get(key, ts) == value, f"{key!r} at {ts} changed afterwards"
 
 
+@pytest.mark.long
 def test_garbage_collection_does_not_affect_readers(engine: Engine) -> None:
     racers = Racers(engine)
     racers.race(racers.collect, racers.read_and_move_the_safe_point, racers.write)

@@ -116,11 +116,13 @@ def test_the_common_record_of_nine_bytes_of_start_ts(start_ts: int, value: bytes
     assert short_put_value(write.encode()) == value
 
 
+@pytest.mark.long
 @given(locks())
 def test_lock_records_round_trip(lock: Lock) -> None:
     assert decode_lock(lock.encode()) == lock
 
 
+@pytest.mark.long
 @given(writes(), st.data())
 def test_a_truncated_write_record_is_damaged_or_shorter(write: Write, data: st.DataObject) -> None:
     encoded = write.encode()

@@ -59,6 +59,7 @@ def test_a_deadlock_across_stores_is_found_at_once(tmp_path: Path) -> None:
     run(test, tmp_path)
 
 
+@pytest.mark.long
 def test_compare_and_swaps_at_the_same_time(tmp_path: Path) -> None:
     async def test(cluster: Cluster) -> None:
         async with await pytikv.AsyncRawClient.connect(cluster.url) as db, asyncio.timeout(20):
@@ -168,6 +169,7 @@ def test_pd_learns_sizes_and_a_member_far_behind_gets_a_snapshot(tmp_path: Path)
     run(test, tmp_path)
 
 
+@pytest.mark.long
 def test_stores_execute_changes_that_pd_orders_together(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """A real PD puts one or more changes into an order of this form."""
     message = Order.message
@@ -189,6 +191,7 @@ def test_stores_execute_changes_that_pd_orders_together(tmp_path: Path, monkeypa
     run(test, tmp_path)
 
 
+@pytest.mark.long
 def test_a_leader_that_was_a_learner_is_one_of_its_regions_peers(tmp_path: Path) -> None:
     """client-java refuses a region whose leader differs from all peers, even if only in its role."""
 

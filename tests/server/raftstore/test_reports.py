@@ -80,6 +80,7 @@ def test_a_new_store_refuses_to_join_real_stores(tmp_path):
     run(test, tmp_path)
 
 
+@pytest.mark.long
 def test_a_store_is_not_dialled_at_an_address_that_only_pds_disk_has(tmp_path):
     """After a cluster's folder was copied, the store of the original listens there, with the same id."""
 

@@ -47,6 +47,7 @@ def test_slower_stores_take_no_longer_leases_than_others_grant_by_default() -> N
     assert Timing(0.05).lease_s < Timing().lease_s == Timing(1.0).lease_s
 
 
+@pytest.mark.long
 def test_a_leader_serves_although_its_lease_ends_before_the_confirmation(tmp_path: Path, monkeypatch) -> None:
     monkeypatch.setattr(Timing, "lease_s", 0.02)
 

@@ -38,6 +38,7 @@ def test_a_region_that_grew_under_another_leader_is_split(tmp_path: Path, monkey
     run(test, tmp_path, **limit)
 
 
+@pytest.mark.long
 def test_no_garbage_is_collected_from_half_a_snapshot(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """The record of a delete would be removed before the value that it hides has arrived."""
     monkeypatch.setattr(snapshots, "_CHUNK_BYTES", 1)

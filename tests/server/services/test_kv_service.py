@@ -102,6 +102,7 @@ def test_hot_snapshot_reads_are_decoded_like_protobuf(context: bytes, key: bytes
         assert parts[1:] == (expected.key, expected.version)
 
 
+@pytest.mark.long
 @given(data=st.binary(max_size=60), tail=st.binary(max_size=8), cut=st.integers(0, 60))
 @settings(max_examples=300)
 def test_hot_requests_are_never_misread(data: bytes, tail: bytes, cut: int) -> None:

@@ -38,6 +38,7 @@ def busy(latches: Latches, keys: list[bytes]) -> Hold:
     return caught.value.hold
 
 
+@pytest.mark.long
 @given(st.lists(st.tuples(KEYS, st.booleans()), max_size=12), st.randoms())
 def test_commands_run_in_the_order_of_their_arrival(commands: list[tuple[list[bytes], bool]], random) -> None:
     """The commands on each key run in order and never overlap. Some commands leave before their turn."""

@@ -86,6 +86,7 @@ def test_scattered_writes() -> None:
     assert store.entries < 30_000
 
 
+@pytest.mark.long
 def test_expired_values_are_removed_during_writes() -> None:
     store = Store(MemoryEngine(), ApiVersion.V1TTL)
     for start in range(0, 40_000, 500):

@@ -128,6 +128,7 @@ def test_wrong_share_and_wrong_file(run: Run, tmp_path: Path) -> None:
     assert "is not a JSON report" in done.stderr
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("flags", [["--threads", "3"], ["--asyncio", "3", "--pessimistic"]])
 def test_tables(run: Run, flags: list[str]) -> None:
     done = run("table", "booking", "-n", "60", "--records", "2", "--warmup", "0", *flags, "--json")

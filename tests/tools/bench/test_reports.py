@@ -54,6 +54,7 @@ def report(latency_s: float = 0.001, *, spread: float = 0.1, seed: int = 1, inte
     return Report(**(values | more))
 
 
+@pytest.mark.long
 def test_statistics_of_samples() -> None:
     recorder = Recorder(["read", "update"], measured_from_s=1.0, has_rate=True)
     assert recorder.close_interval(0.9, 0.0) is None
@@ -95,6 +96,7 @@ def test_histograms_limit_their_values_and_clear() -> None:
     assert (len(one), one.summary(), one.percentile_us(99)) == (0, {}, 0.0)
 
 
+@pytest.mark.long
 def test_json_round_trip() -> None:
     made = report()
     assert from_json(to_json(made)) == made
@@ -109,6 +111,7 @@ def test_json_round_trip() -> None:
             from_json(text, "old.json")
 
 
+@pytest.mark.long
 def test_csv_has_a_line_for_each_operation() -> None:
     rows = list(csv.DictReader(io.StringIO(to_csv(report()))))
     assert [row["operation"] for row in rows] == ["read", "<update>"]
@@ -117,6 +120,7 @@ def test_csv_has_a_line_for_each_operation() -> None:
     assert float(rows[0]["response_p50_us"]) > float(rows[0]["service_p50_us"])
 
 
+@pytest.mark.long
 def test_page_needs_no_other_files() -> None:
     page = to_html(report(missed=7, interrupted=True, check={"is_sound": False, "text": "the books DO NOT BALANCE"}))
     assert page.count("<svg") == 3
@@ -134,6 +138,7 @@ def test_page_needs_no_other_files() -> None:
     )
 
 
+@pytest.mark.long
 def test_comparison_of_equal_reports_finds_nothing() -> None:
     deltas = compared(report(seed=1), report(seed=2))
     assert {(delta.operation, delta.figure) for delta in deltas} >= {("read", "per_second"), ("read", "p99_us")}
@@ -141,6 +146,7 @@ def test_comparison_of_equal_reports_finds_nothing() -> None:
     assert differences(report(), report()) == []
 
 
+@pytest.mark.long
 def test_comparison_finds_what_is_slower() -> None:
     before, after = report(0.001), report(0.002, load={"runtime": "threads", "workers": 4})
     deltas = {(delta.operation, delta.figure): delta for delta in compared(before, after)}
@@ -153,6 +159,7 @@ def test_comparison_finds_what_is_slower() -> None:
     assert differences(before, after) == ["workers: 2 and 4", "rate: 100.0 and None"]
 
 
+@pytest.mark.long
 def test_noise_and_few_intervals_are_not_significant() -> None:
     few = compared(report(0.001, intervals=3), report(0.002, intervals=3))
     assert not any(delta.is_significant for delta in few)

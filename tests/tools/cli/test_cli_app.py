@@ -30,6 +30,7 @@ def pytikv(*words: str, **options: Any) -> subprocess.CompletedProcess[str]:
     )
 
 
+@pytest.mark.long
 def test_help_names_all_commands(run: Run) -> None:
     out = run("--help").out
     assert all(command in out for command in COMMANDS)
@@ -41,6 +42,7 @@ def test_version(run: Run) -> None:
     assert run("--version").out.startswith("pytikv ")
 
 
+@pytest.mark.long
 def test_no_server_at_the_address(run: Run) -> None:
     with socket.create_server(("127.0.0.1", 0)) as unused:
         port = unused.getsockname()[1]
@@ -112,6 +114,7 @@ def test_real_process_and_no_traceback(tmp_path: Path) -> None:
     assert "Traceback" not in done.stderr
 
 
+@pytest.mark.long
 def test_a_real_process_can_load_every_command() -> None:
     done = pytikv("--help")
     assert (done.returncode, done.stderr) == (0, "")

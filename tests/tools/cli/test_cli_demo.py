@@ -357,6 +357,7 @@ def test_missing_package_is_named_with_the_install_command() -> None:
         next(dataset.read(missing))
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("flags", [[], ["--asyncio"]])
 def test_bench(run: Run, flags: list[str]) -> None:
     record = run("bench", "-n", "200", "-c", "4", "--keys", "20", "--json", *flags).json()

@@ -44,6 +44,7 @@ def examples(page):
     return lines
 
 
+@pytest.mark.long
 def test_each_page_begins_with_an_example_of_its_command(pages):
     for name, page in pages.items():
         assert any(f"pytikv {name}" in example for example in examples(page)), name

@@ -54,6 +54,7 @@ def test_stores_and_regions(run: Run) -> None:
     assert "-inf" in run("regions", "--limit", "1").out
 
 
+@pytest.mark.long(on_tikv=True)
 def test_stores_of_a_keyspace(run: Run) -> None:
     with ServerProcess(None, "--keyspace", "shop", api_version="2") as server:
         done = run("stores", "--url", f"{server.url}/shop", "--json")
@@ -89,6 +90,7 @@ def test_wrong_api_version_is_a_usage_error(run: Run, url: str) -> None:
     assert "api_version" in done.err
 
 
+@pytest.mark.long
 def test_serve_prints_one_line_and_stops_with_code_0(tmp_path: Path) -> None:
     with ServerProcess(str(tmp_path / "data"), api_version="2") as server:
         with server.client() as client:

@@ -123,6 +123,7 @@ def ids(done: Any) -> list[int]:
     return [row["id"] for row in done.json_lines()]
 
 
+@pytest.mark.long(after=2)
 @pytest.mark.parametrize(
     ("words", "found"),
     [

@@ -65,6 +65,7 @@ def test_update_converts_values_and_keeps_the_indexes(shop):
     assert shop("table", "check", "user").code == 0
 
 
+@pytest.mark.long(after=1)
 @pytest.mark.parametrize(
     ("words", "says"),
     [
@@ -248,6 +249,7 @@ rows, models = Table("row", Row, key="id"), Table("model", Outer, key="id")
 """
 
 
+@pytest.mark.long(after=1)
 @pytest.mark.parametrize(
     ("table", "field", "value", "unknown"),
     [

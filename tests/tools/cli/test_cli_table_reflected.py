@@ -134,6 +134,7 @@ class Status(enum.Enum):
     GONE = "cancelled"
 
 
+@pytest.mark.long(after=1)
 @pytest.mark.parametrize(
     ("condition", "count"),
     [

@@ -86,6 +86,7 @@ def test_stores_that_a_watch_can_crash_are_named() -> None:
         assert "8.5.3, use 8.5.4 or later" in Seen(served.url).words("versions")
 
 
+@pytest.mark.long
 def test_a_healthy_server(server: ServerProcess) -> None:
     seen = Seen(server.url)
     assert seen.code == 0, seen.text
@@ -222,6 +223,7 @@ def test_wrong_usage() -> None:
     assert "secret" not in CliRunner().invoke(app, ["doctor", "--url", "tikv://me:secret@127.0.0.1:1"]).output
 
 
+@pytest.mark.long
 def test_stores_of_api_version_2() -> None:
     with ServerProcess(api_version="2") as server:
         seen = Seen(server.url)
@@ -314,6 +316,7 @@ def test_a_certificate_is_not_judged_if_the_server_is_down(tmp_path: Path) -> No
     assert seen.severity("tls") == "unknown"
 
 
+@pytest.mark.long
 def test_a_port_without_tls_has_no_certificate(server: ServerProcess, tmp_path: Path) -> None:
     cert, _ = certificate(tmp_path, 90)
     seen = Seen(f"{server.url}?ca={cert}&timeout=0.5")
@@ -348,6 +351,7 @@ def process_findings(url: str) -> str:
     return asyncio.run(ask())
 
 
+@pytest.mark.long
 def test_busy_threads_are_found() -> None:
     stop = threading.Event()
 

@@ -27,6 +27,7 @@ def read(board: Board) -> dict[str, Any]:
     return found
 
 
+@pytest.mark.long
 @needs_sdk
 def test_the_files_are_up_to_date() -> None:
     command = [sys.executable, "tools/gen_dashboards.py", "--check"]

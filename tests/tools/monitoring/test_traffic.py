@@ -4,12 +4,15 @@ from __future__ import annotations
 
 import threading
 
+import pytest
+
 import pytikv
 from pytikv.testing.server import ServerProcess
 from pytikv.tools.demo.traffic import Traffic
 from tests.support.waiting import until
 
 
+@pytest.mark.long
 def test_traffic_runs_all_operations_and_its_totals_agree() -> None:
     with (
         pytikv.RawClient.connect("embedded://:memory:traffic") as raw,
@@ -22,6 +25,7 @@ def test_traffic_runs_all_operations_and_its_totals_agree() -> None:
     assert report.summary()["seconds"] >= 1.5
 
 
+@pytest.mark.long
 def test_traffic_survives_a_lost_server() -> None:
     with ServerProcess() as server:
         url = f"{server.url}?timeout=0.3"

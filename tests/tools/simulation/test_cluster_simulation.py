@@ -52,6 +52,7 @@ def test_replicas_move_between_five_stores() -> None:
     assert {"replicas moved", "store lost"} <= outcome.faults.keys()
 
 
+@pytest.mark.long
 def test_a_learner_whose_connection_broke_is_promoted() -> None:
     """The learner has all entries, but PD waits until the leader has heard from the learner again."""
     outcome = run_cluster_raw(6669)

@@ -74,6 +74,7 @@ def test_a_region_that_was_split_is_found() -> None:
     )
 
 
+@pytest.mark.long
 def test_crash_and_restart() -> None:
     async def script(run: LoadRun) -> None:
         await run.until(1)
@@ -131,6 +132,7 @@ def test_a_store_executes_as_much_as_its_workers_can() -> None:
     assert percentile(late, 0.5) > 5 * percentile(early, 0.5)
 
 
+@pytest.mark.long
 def test_a_store_continues_to_work_for_callers_that_gave_up() -> None:
     """Above its capacity and without a queue limit, the store is busy, but no caller gets a response in time."""
     capacity = Capacity(workers=2, service_seconds=0.02)

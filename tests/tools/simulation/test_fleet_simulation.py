@@ -67,6 +67,7 @@ def first_violation(**fixed: Any) -> str:
     pytest.fail(f"{MUTANT_SEEDS} seeds did not find the mistake")
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("guards", [(("replica_read", "mixed"),), (("hedge_after_ms", 1.0), ("hedge_ratio", 1.0))])
 def test_a_lagging_replica_is_found(monkeypatch: pytest.MonkeyPatch, guards: tuple[tuple[str, Any], ...]) -> None:
     """This proves that reads, including hedged reads, are sent to replicas and checked."""

@@ -55,6 +55,7 @@ def test_histories_are_linearizable_although_enough_faults_occur() -> None:
     assert sum(c["ok"] for c in counts) > 1000
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("seed", [3, 14])
 def test_a_seed_replays_exactly(seed: int) -> None:
     first, second = run_raw(seed), run_raw(seed)
@@ -149,6 +150,7 @@ def test_client_that_repeats_a_compare_and_swap_is_found(monkeypatch: pytest.Mon
     assert "cas(" in first_violation(13, retry_lost_writes=True)
 
 
+@pytest.mark.long
 def test_repeated_puts_are_not_linearizable_as_documented() -> None:
     first_violation(40, retry_lost_writes=True)
 

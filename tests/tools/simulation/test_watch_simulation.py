@@ -45,6 +45,7 @@ def test_watches_deliver_the_committed_versions_of_a_cluster():
     assert "leader moved" in outcome.faults
 
 
+@pytest.mark.long
 def test_watches_deliver_the_same_if_no_resolved_timestamp_ever_advances(monkeypatch, seeds):
     monkeypatch.setattr(LostLocks, "oldest", lambda locks, bounds: 1)
     outcomes = [short_run(seed) for seed in seeds(20, least=1, seconds=1)]
@@ -87,6 +88,7 @@ def test_a_missing_barrier_is_found(monkeypatch):
     assert is_found("history was lost in spite of keep", CALM, keeps=True)
 
 
+@pytest.mark.long
 @pytest.mark.breaks_watches
 def test_a_hole_after_garbage_collection_is_found(monkeypatch):
     monkeypatch.setattr(feed, "_check_history", lambda ts, safe_point: None)

@@ -246,6 +246,7 @@ def test_every_cluster_becomes_complete_and_balanced(homes, lost, state):
     assert spread(world.leaders(), up) <= 2
 
 
+@pytest.mark.long
 @given(st.lists(st.tuples(st.permutations([1, 2, 3, 4, 5]), st.sampled_from([0, 5, 96])), min_size=1, max_size=12))
 def test_replicas_are_distributed_by_size(regions):
     world = World(5)
