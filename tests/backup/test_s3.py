@@ -64,7 +64,6 @@ def s3():
             server.kill()
 
 
-@pytest.mark.long(on_tikv=True)
 def test_back_up_and_restore(s3, data, keyspaces):
     source, target = data.filled(keyspaces()), keyspaces()
     # Web consoles create a folder as an empty object.

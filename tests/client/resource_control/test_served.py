@@ -69,7 +69,6 @@ def put_all(kv: pytikv.RawClient, count: int) -> None:
         kv.put(b"p%d" % n, b"v")
 
 
-@pytest.mark.long
 @pytest.mark.process
 def test_requests_are_held_to_their_group(server_and_groups: tuple[str, Groups]) -> None:
     url, groups = server_and_groups

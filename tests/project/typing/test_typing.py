@@ -16,7 +16,6 @@ HERE = pathlib.Path(__file__).parent
 PROGRAMS = ["public_api.py", "model_api.py", "batch_api.py"]
 
 
-@pytest.mark.long
 @pytest.mark.timeout(300)
 def test_public_api_types() -> None:
     pytest.importorskip("mypy")
