@@ -158,6 +158,7 @@ class PdCluster:
         assert not (await self.call("PutStore", store=self.store(store_id))).header.HasField("error")
         await self.beat(store_id)
         self.listen(store_id)
+        await self.until_reported()
         return store_id
 
     async def beat(self, store_id: int):
@@ -197,7 +198,17 @@ class PdCluster:
             self.report(self.leaders[region.id])
 
     async def until(self, is_so) -> None:
-        await until_async(is_so, self.regions)
+        """Wait for a state of the stores, and until PD has processed their reports of it."""
+        await until_async(lambda: is_so() and all(map(self._is_known, self.regions.values())), self.regions)
+
+    async def until_reported(self) -> None:
+        await self.until(lambda: True)
+
+    def _is_known(self, region: metapb.Region) -> bool:
+        known = self.process.pd.regions.get(region.id)
+        if known is None or known.leader is None:
+            return False
+        return known.meta == region and known.leader.store_id == self.leaders[region.id]
 
 
 @pytest.fixture
