@@ -13,8 +13,8 @@ from pytikv.errors import ConnectionFailed, DeadlineExceeded, InvalidArgument, S
 from pytikv.proto import pdpb_pb2 as pdpb
 from pytikv.rt.caller import CallerRuntime
 from pytikv.types import MAX_TIMESTAMP, Timestamp
-from pytikv.wire.channel import ChannelConfig
-from pytikv.wire.errors import RpcError, Status
+from pytikv.wire.channel import ChannelConfig, ClientChannel
+from pytikv.wire.errors import ConnectFailed, RpcError, Status
 
 
 def test_ascending(fakes, with_pd) -> None:
@@ -304,6 +304,22 @@ def test_read_timestamps_must_not_lie_in_the_future(fakes, with_pd) -> None:
         for wrong in (-1, 1 << 63, MAX_TIMESTAMP - 1, MAX_TIMESTAMP + 1):
             with pytest.raises(InvalidArgument):
                 await pd.tso.validate_read_ts(wrong, until)
+
+    with_pd(cluster.endpoints, main)
+
+
+def test_a_call_that_ends_while_it_connects_names_pd(fakes, with_pd, monkeypatch) -> None:
+    cluster = fakes.cluster()
+
+    async def main(pd, rt):
+        async def time_out(channel, host, port, deadline, tls):
+            await rt.sleep(deadline - rt.now())
+            raise ConnectFailed(f"{host}:{port}: connecting timed out", reason="timeout")
+
+        pd._connections.forget(cluster.members[0].address)
+        monkeypatch.setattr(ClientChannel, "connect", time_out)
+        with pytest.raises(TikvError, match="PD"):
+            await pd.tso.get(rt.now() + 0.2)
 
     with_pd(cluster.endpoints, main)
 

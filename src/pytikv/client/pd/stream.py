@@ -136,10 +136,13 @@ class PdStream:
 
     async def _open(self, way: Way, deadline: float) -> _Opened:
         owner = Owner()
-        if not self._rt.exclusive_connections:
-            channel = await self._pool.channel(way.address, deadline)
-        else:
-            channel = await self._pool.open_dedicated(way.address, deadline, owner)
+        try:
+            if not self._rt.exclusive_connections:
+                channel = await self._pool.channel(way.address, deadline)
+            else:
+                channel = await self._pool.open_dedicated(way.address, deadline, owner)
+        except ConnectionFailed as error:
+            raise ConnectionFailed(f"could not connect to PD: {error}") from error
         metadata = () if self._pool.tokens is None else self._pool.tokens.metadata
         stream = channel.stream(self._path, deadline=None, metadata=way.metadata)
         if not self._rt.exclusive_connections:
