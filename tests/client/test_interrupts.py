@@ -197,6 +197,21 @@ def test_at_every_point_of_a_lock_wait_that_expires(new_place):
             break
 
 
+@pytest.mark.own_server("it is about the embedded store")
+def test_a_lock_wait_that_expires_does_not_take_it_for_its_own_timeout(new_place):
+    tasks = os.path.join(PACKAGE, "rt", "tasks.py")
+    for number in itertools.count():
+        with new_place().connect() as db, db.begin(pessimistic=True) as holder, db.begin(pessimistic=True) as txn:
+            holder.lock_keys([b"k"])
+            interrupt = Interrupt(number, TimeoutError, within=tasks)
+            with pytest.raises((TimeoutError, pytikv.LockTimeout)) as caught, interrupt:
+                txn.lock_keys([b"k"], wait=0.01)
+            txn.rollback()
+        if not interrupt.has_come:
+            break
+        assert caught.type is TimeoutError, interrupt.place
+
+
 def test_a_thread_gets_its_latch_although_an_interrupt_kept_it_from_being_woken():
     def interrupted():
         raise TimeLimit

@@ -44,10 +44,13 @@ def leftovers_of_interrupts(monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
         gc.collect()
 
 
-def _resumes_await(frame: FrameType) -> bool:
-    """The profiler reports this as a call, but Python delivers no signal there: the inner coroutine comes first."""
+def _checks_for_signals(frame: FrameType) -> bool:
+    """Return whether Python checks for signals at what the profiler reports as a call.
+
+    It does so only at RESUME, which `throw` skips, and not after an `await`, where the inner coroutine comes first.
+    """
     opcode, argument = frame.f_code.co_code[frame.f_lasti :][:2]
-    return dis.opname[opcode] == "RESUME" and argument & 3 == _AFTER_AWAIT
+    return dis.opname[opcode] == "RESUME" and argument & 3 != _AFTER_AWAIT
 
 
 def send(kind: type[BaseException]) -> None:
@@ -90,7 +93,7 @@ class Interrupt:
         if getattr(function, "__name__", "") == "__enter__":
             # Here Python 3.14 leaks the lock of any `with` statement; see docs/reference/versions.md.
             return
-        if event == "call" and _resumes_await(frame):
+        if event == "call" and not _checks_for_signals(frame):
             return
         self._left -= 1
         if self._left < 0:
