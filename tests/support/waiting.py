@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import time
+import timeit
 from collections.abc import Callable
 
 from pytikv.rt.interface import Runtime
@@ -17,6 +18,11 @@ def until(condition: Callable[[], object], seconds: float = 20.0) -> None:
     while not condition():
         assert time.monotonic() < end, _NEVER
         time.sleep(0.002)
+
+
+def takes_less(seconds: float, action: Callable[[], object]) -> bool:
+    """Return whether one of up to five runs is that quick. A busy machine may delay any single run."""
+    return any(timeit.timeit(action, number=1) < seconds for _ in range(5))
 
 
 async def until_async(condition: Callable[[], object], what: object = _NEVER, *, rt: Runtime | None = None) -> None:

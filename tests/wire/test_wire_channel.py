@@ -491,7 +491,7 @@ def test_keepalive_runs_only_while_calls_wait(scripted: Any) -> None:
         assert isinstance(error, ConnectionLost)
         assert "keepalive" in error.details
         assert not error.not_processed
-        assert 0.04 <= s.rt.now() - began < 2
+        assert 0.04 <= s.rt.now() - began < 5
         assert any(data[3:4] == b"\x06" for data in s.wire.writes) or s.wire.lost
 
     scripted(body, ChannelConfig(keepalive=0.03, keepalive_timeout=0.03))

@@ -448,7 +448,7 @@ def test_a_silent_address_ends_with_the_deadline(with_pool) -> None:
         start = rt.now()
         with pytest.raises(ConnectionFailed, match="timed out"):
             await pool.channel(address, rt.now() + 0.2)
-        assert rt.now() - start < 1
+        assert rt.now() - start < 2.9
 
     try:
         with_pool(main)

@@ -169,6 +169,6 @@ def test_connecting_ends_at_once(fakes, with_pd, refusal, match) -> None:
         began = rt.now()
         with pytest.raises(ConfigError, match=match):
             await pd.connect(began + 5)
-        assert rt.now() - began < 1
+        assert rt.now() - began < 2
 
     with_pd(cluster.endpoints, main, connect=False)

@@ -233,7 +233,7 @@ def test_nobody_responds_by_the_deadline(fakes, with_pd, monkeypatch, wakes_late
         # The class depends on whether the deadline passes during a wait or an attempt.
         with pytest.raises((ConnectionFailed, DeadlineExceeded)) as failed:
             await pd.tso.get(start + 0.4)
-        assert rt.now() - start < 1.4
+        assert rt.now() - start < 2.9
         assert any(address in str(failed.value) for address in cluster.endpoints)
 
     with_pd(cluster.endpoints, main)

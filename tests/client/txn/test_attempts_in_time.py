@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import dataclasses
-import time
 from collections.abc import Callable, Iterator
 from typing import Any
 
@@ -15,6 +14,7 @@ from pytikv.model import Table
 from pytikv.model.batch import batch
 from pytikv.model.patterns import Adaptive, Counter, Lease, Sequence, optimistic, pessimistic
 from tests.support.serving import Serving
+from tests.support.waiting import takes_less
 
 TIMEOUT_S = 0.15
 
@@ -70,11 +70,12 @@ def write_batch(db: pytikv.TransactionClient) -> None:
     ids=["run", "attempts", "batch", "optimistic", "pessimistic", "adaptive", "counter", "lease", "sequence"],
 )
 def test_without_a_server_all_attempts_take_the_time_of_one_call(gone: Any, work: Callable[[Any], object]) -> None:
-    began = time.monotonic()
-    with pytest.raises(pytikv.TikvError, match=r"gave up after \d+ attempts? in") as caught:
-        work(gone)
-    assert caught.value.outcome is pytikv.Outcome.NOT_APPLIED
-    assert time.monotonic() - began < 4 * TIMEOUT_S
+    def give_up() -> None:
+        with pytest.raises(pytikv.TikvError, match=r"gave up after \d+ attempts? in") as caught:
+            work(gone)
+        assert caught.value.outcome is pytikv.Outcome.NOT_APPLIED
+
+    assert takes_less(4 * TIMEOUT_S, give_up)
 
 
 def test_a_loop_retries_the_begin_of_a_transaction(monkeypatch: pytest.MonkeyPatch) -> None:

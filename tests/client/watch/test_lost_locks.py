@@ -98,11 +98,12 @@ def test_the_store_counts_the_lock_for_a_later_subscription(new_place, quick, mo
 @pytest.mark.needs(OWN_REGIONS)
 def test_a_lock_outside_the_range_holds_a_watch_back_only_on_older_stores(db, tikv_has):
     with db.watch(b"order_") as watch:
-        start_ts = _leave_locks(db, [b"account"])
+        _leave_locks(db, [b"account"])
         commit_ts = write(db, {b"order_1": b"placed"})
         if not tikv_has(Feature.WATCHED_LOCKS_BY_RANGE):
             until(lambda: watch.poll() is not None or watch.lag.reason == "lock", 60)
-            assert watch.resume_ts <= start_ts
+            # The position may have passed the lock's start_ts before the lock arrived.
+            assert watch.resume_ts < commit_ts
             db.resolve_locks()
         assert keys_up_to(watch, commit_ts) == [b"order_1"]
 

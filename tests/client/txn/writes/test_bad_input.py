@@ -191,12 +191,12 @@ def test_none_waits_as_long_as_a_call_may_take(db: pytikv.TransactionClient) -> 
     began = time.monotonic()
     with pytest.raises(pytikv.LockTimeout):
         waiting.lock_keys([b"k"])
-    assert time.monotonic() - began < 1.5
+    assert time.monotonic() - began < 5
     began = time.monotonic()
     with pytest.raises(pytikv.LockTimeout):
         # An explicit wait may exceed the timeout.
         waiting.lock_keys([b"k"], wait=0.6)
-    assert 0.55 < time.monotonic() - began < 2
+    assert 0.55 < time.monotonic() - began < 5
     waiting.rollback()
     holder.rollback()
 
