@@ -10,7 +10,6 @@ from typing import Any
 
 import pytest
 
-import pytikv
 from pytikv.client.txn import record_batches as batches
 from pytikv.embedded.txn import EmbeddedTxn
 from pytikv.errors import InvalidArgument, Outcome
@@ -18,6 +17,8 @@ from pytikv.model import Table, UniqueViolation
 from pytikv.model.batch import BatchWriter, batch, multi_get
 from pytikv.observe import telemetry
 from tests.support.model_drivers import DRIVERS
+from tests.support.older_tikv import OWN_REGIONS
+from tests.support.waiting import until
 
 
 @dataclasses.dataclass
@@ -342,10 +343,10 @@ def catalog_is_read_once(monkeypatch):
     monkeypatch.setattr("pytikv.model.catalog.leases.LEASE_S", 600)
 
 
+@pytest.mark.needs(OWN_REGIONS)
 @pytest.mark.usefixtures("catalog_is_read_once")
-def test_new_rows_take_a_timestamp_and_a_prewrite(tikv_server: Any) -> None:
-    tikv_server.clear()
-    with pytikv.TransactionClient.connect(tikv_server.url) as db:
+def test_new_rows_take_a_timestamp_and_a_prewrite(new_place: Any) -> None:
+    with new_place("served v2").connect() as db:
         for start in (0, 10):  # the first batch learns the region, and creates the catalog's row
             with requests() as sent, db.batch() as writer:
                 for n in range(start, start + 10):
@@ -354,10 +355,10 @@ def test_new_rows_take_a_timestamp_and_a_prewrite(tikv_server: Any) -> None:
     assert sent == ["request", "KvPrewrite"]  # the first one is for a timestamp
 
 
+@pytest.mark.needs(OWN_REGIONS)
 @pytest.mark.usefixtures("catalog_is_read_once")
-def test_deletions_among_new_rows_are_read_together(tikv_server: Any) -> None:
-    tikv_server.clear()
-    with pytikv.TransactionClient.connect(tikv_server.url) as db:
+def test_deletions_among_new_rows_are_read_together(new_place: Any) -> None:
+    with new_place("served v2").connect() as db:
         with db.batch() as writer:
             for n in range(10):
                 writer.put(users, user(n))
@@ -370,13 +371,15 @@ def test_deletions_among_new_rows_are_read_together(tikv_server: Any) -> None:
     assert [name for name in sent if name != "request"] == ["KvBatchGet", "KvBatchGet", "KvPrewrite"]
 
 
+@pytest.mark.needs(OWN_REGIONS)
 @pytest.mark.usefixtures("catalog_is_read_once")
-def test_a_hundred_keys_take_one_round_of_requests(tikv_server: Any) -> None:
-    tikv_server.clear()
-    with pytikv.TransactionClient.connect(tikv_server.url) as db:
+def test_a_hundred_keys_take_one_round_of_requests(new_place: Any) -> None:
+    with new_place("served v2").connect() as db:
         with db.batch() as writer:
             for n in range(100):
                 writer.put(users, user(n, photo=b"p" * 5000))
+        # The other keys are committed in the background, and a read that meets a lock is sent again.
+        until(lambda: not db.list_locks())
         db.split([users.rows.layout.row_key(users.rows.layout.encoded(50))])
         snapshot = db.snapshot()
         users.get_many(snapshot, range(100))  # now the client knows the regions
