@@ -17,11 +17,13 @@ import pytest
 import typer.main
 from hypothesis import HealthCheck, settings
 
+from pytikv.cluster import ports
 from pytikv.model.storage import registry
 from tests.support import older_tikv, selection, watch_witness
 from tests.support.interrupts import leftovers_of_interrupts
 from tests.support.paths import ROOT
 from tests.support.places import db, new_module_place, new_place, real_binaries, short_waits_on_real_tikv
+from tests.support.ports import OWN_PORTS
 from tests.support.wire_guard import MARKS, WireGuard
 
 __all__ = [
@@ -39,6 +41,9 @@ os.environ.pop("PYTHONUNBUFFERED", None)
 # A shell ignores Ctrl-C in the commands that a script runs in the background, and so would every process of a test.
 if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
     signal.signal(signal.SIGINT, signal.default_int_handler)
+
+# Clusters with different XDG_DATA_HOME do not see each other, so one could take the port of another's killed server.
+ports._FREE = OWN_PORTS
 
 # Each run uses the same examples, without time limits, because a slow machine is not an error.
 settings.register_profile("pytikv", derandomize=True, deadline=None, suppress_health_check=[HealthCheck.too_slow])

@@ -3,14 +3,21 @@
 from __future__ import annotations
 
 import contextlib
+import os
 import random
 import socket
+
+_WORKER = int(os.environ.get("PYTEST_XDIST_WORKER", "gw0").removeprefix("gw"))
+_WORKERS = int(os.environ.get("PYTEST_XDIST_WORKER_COUNT", "1"))
+
+OWN_PORTS = range(10_000 + _WORKER, 20_000, min(_WORKERS, 48))
+"""The ports of this worker, at least 200. Clusters that run in a child process choose higher ones."""
 
 
 def free_port() -> int:
     """Return a free port below the range of outgoing connections, so that it stays free until it is used."""
     while True:
-        port = random.randrange(20_000, 32_000)
+        port = random.choice(OWN_PORTS)
         with socket.socket() as tried, contextlib.suppress(OSError):
             tried.bind(("127.0.0.1", port))
             return port
