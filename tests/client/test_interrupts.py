@@ -184,32 +184,20 @@ def test_a_refused_command_of_the_embedded_store_keeps_no_latch(new_place, monke
 
 
 @pytest.mark.own_server("it is about the embedded store")
-def test_at_every_point_of_a_lock_wait_that_expires(new_place):
-    queues = os.path.join(PACKAGE, "server", "storage", "lock_waiting.py")
+@pytest.mark.parametrize(
+    ("kind", "path"), [(TimeLimit, "server/storage/lock_waiting.py"), (TimeoutError, "rt/tasks.py")]
+)
+def test_at_every_point_of_a_lock_wait_that_expires(new_place, kind, path):
     for number in itertools.count():
         with new_place().connect() as db, db.begin(pessimistic=True) as holder, db.begin(pessimistic=True) as txn:
             holder.lock_keys([b"k"])
-            interrupt = Interrupt(number, TimeLimit, within=queues)
-            with pytest.raises((TimeLimit, pytikv.LockTimeout)), interrupt:
+            interrupt = Interrupt(number, kind, within=str(Path(PACKAGE, path)))
+            with pytest.raises((kind, pytikv.LockTimeout)) as caught, interrupt:
                 txn.lock_keys([b"k"], wait=0.01)
             txn.rollback()
         if not interrupt.has_come:
             break
-
-
-@pytest.mark.own_server("it is about the embedded store")
-def test_a_lock_wait_that_expires_does_not_take_it_for_its_own_timeout(new_place):
-    tasks = os.path.join(PACKAGE, "rt", "tasks.py")
-    for number in itertools.count():
-        with new_place().connect() as db, db.begin(pessimistic=True) as holder, db.begin(pessimistic=True) as txn:
-            holder.lock_keys([b"k"])
-            interrupt = Interrupt(number, TimeoutError, within=tasks)
-            with pytest.raises((TimeoutError, pytikv.LockTimeout)) as caught, interrupt:
-                txn.lock_keys([b"k"], wait=0.01)
-            txn.rollback()
-        if not interrupt.has_come:
-            break
-        assert caught.type is TimeoutError, interrupt.place
+        assert caught.type is kind, interrupt.place
 
 
 def test_a_thread_gets_its_latch_although_an_interrupt_kept_it_from_being_woken():
