@@ -50,7 +50,7 @@ def put_back(data, url, pairs):
 @pytest.mark.breaks_watches
 @pytest.mark.parametrize("function", [backup, copy])
 def test_a_directory_that_was_put_back_ends_the_follower(data, tmp_path, function):
-    """The store has two histories here. On a fast machine their timestamps overlap."""
+    """The restored store may reuse the timestamps of lost commits, so watches cannot be checked against it."""
     source = data.filled(f"embedded://{tmp_path}/shop", txn=3, raw=0)
     target = tmp_path / "log" if function is backup else data.new()
     with running(function, source, target):

@@ -378,7 +378,7 @@ def test_a_hundred_keys_take_one_round_of_requests(new_place: Any) -> None:
         with db.batch() as writer:
             for n in range(100):
                 writer.put(users, user(n, photo=b"p" * 5000))
-        # The other keys are committed in the background, and a read that meets a lock is sent again.
+        # Secondary keys are committed in the background, and a read that meets a lock is sent again.
         until(lambda: not db.list_locks())
         db.split([users.rows.layout.row_key(users.rows.layout.encoded(50))])
         snapshot = db.snapshot()

@@ -45,9 +45,9 @@ def leftovers_of_interrupts(monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
 
 
 def _checks_for_signals(frame: FrameType) -> bool:
-    """Return whether Python checks for signals at what the profiler reports as a call.
+    """Return whether a signal handler could run at this "call" event of the profiler.
 
-    It does so only at RESUME, which `throw` skips, and not after an `await`, where the inner coroutine comes first.
+    Python checks for signals in the RESUME instruction, unless it follows an `await`. `throw()` skips RESUME.
     """
     opcode, argument = frame.f_code.co_code[frame.f_lasti :][:2]
     return dis.opname[opcode] == "RESUME" and argument & 3 != _AFTER_AWAIT

@@ -10,8 +10,9 @@ import socket
 _WORKER = int(os.environ.get("PYTEST_XDIST_WORKER", "gw0").removeprefix("gw"))
 _WORKERS = int(os.environ.get("PYTEST_XDIST_WORKER_COUNT", "1"))
 
+# `choose_ports` draws 200 candidates, so the step is limited to leave each worker that many ports.
 OWN_PORTS = range(10_000 + _WORKER, 20_000, min(_WORKERS, 48))
-"""The ports of this worker, at least 200. Clusters that run in a child process choose higher ones."""
+"""The ports that this test worker may use. Clusters started by a child process use ports from 20,000 up."""
 
 
 def free_port() -> int:

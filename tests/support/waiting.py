@@ -21,7 +21,7 @@ def until(condition: Callable[[], object], seconds: float = 20.0) -> None:
 
 
 def takes_less(seconds: float, action: Callable[[], object]) -> bool:
-    """Return whether one of up to five runs is that quick. A busy machine may delay any single run."""
+    """Return whether `action` finishes within `seconds`. It gets five tries, because the machine may be busy."""
     return any(timeit.timeit(action, number=1) < seconds for _ in range(5))
 
 
