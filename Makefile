@@ -1,10 +1,10 @@
-# Every target creates .venv from locks/dev.txt if necessary, with uv if it is installed, otherwise with pip. `make`
-# alone lists the targets.
+# Each target adds the packages that it needs to .venv, with uv if it is installed, otherwise with pip. `make` alone
+# lists the targets.
 
 PYTHON ?= python3
 VENV   := .venv
 BIN    := $(VENV)/bin
-STAMP  := $(VENV)/.locked
+HAS    := $(VENV)/.has
 ARGS   ?=
 BINARIES ?= $(TIKV_BINARIES)
 # Processes for `make test`: one more than there are cores, because some tests wait. With ARGS, it uses one.
@@ -15,24 +15,38 @@ CLIENT_TESTS := $(addprefix tests/,rt wire codec embedded settings/test_url.py m
                 $(wildcard tests/test_*.py) --ignore=tests/client/resilience
 MUTATE_TOOLS := 'cosmic-ray~=8.4' 'pytest-cov~=7.0'
 
+# Modules are compiled at their first import, not when they are installed, so Python must keep the result.
+unexport PYTHONDONTWRITEBYTECODE
+
+ifeq ($(shell command -v uv),)
+CREATE  := $(PYTHON) -m venv --clear $(VENV)
+INSTALL := $(BIN)/python -m pip install --quiet --disable-pip-version-check --no-compile --use-pep517
+else
+CREATE  := uv venv --quiet --clear --python $(PYTHON) $(VENV)
+INSTALL := uv pip install --quiet --python $(BIN)/python
+endif
+INSTALL += --no-deps --no-build-isolation
+LOCKED  := --require-hashes -c locks/dev.txt -r
+
+# Two installers must not write to one environment at once.
+.NOTPARALLEL:
 .DEFAULT_GOAL := help
 .PHONY: help tools kube demo test test-long test-tikv newest pure-protobuf lint type sim mutate bench interop docs check generate proto lock clean
 
 help: ## List the targets
 	@grep -E '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | sed -E 's/:.*## /\t/' | expand -t 16
 
-$(STAMP): locks/dev.txt pyproject.toml
+$(HAS)-base: locks/dev.txt locks/base.txt pyproject.toml src/pytikv/_version.py
 	@$(PYTHON) -c 'import sys; sys.exit(0 if sys.version_info >= (3, 11) else "pytikv needs Python 3.11 or newer, this is " + sys.version.split()[0] + "; try: make PYTHON=python3.11")'
-	@echo "setting up $(VENV)"
-	@if command -v uv >/dev/null 2>&1; then \
-	  uv venv --quiet --clear --python $(PYTHON) $(VENV) && \
-	  uv pip install --quiet --python $(BIN)/python --no-deps --require-hashes -r locks/dev.txt && \
-	  uv pip install --quiet --python $(BIN)/python --no-deps --editable . ; \
-	else \
-	  $(PYTHON) -m venv --clear $(VENV) && \
-	  $(BIN)/python -m pip install --quiet --disable-pip-version-check --no-deps --require-hashes -r locks/dev.txt && \
-	  $(BIN)/python -m pip install --quiet --disable-pip-version-check --no-deps --editable . ; \
-	fi
+	@echo "creating $(VENV) and installing pytikv"
+	@$(CREATE)
+	@$(INSTALL) $(LOCKED) locks/base.txt
+	@$(INSTALL) --editable .
+	@touch $@
+
+$(HAS)-%: locks/%.txt $(HAS)-base
+	@echo "installing about $$(grep -c == $<) packages from $<"
+	@$(INSTALL) $(LOCKED) $<
 	@touch $@
 
 tools: ## Install Prometheus, valgrind, Chromium and uWSGI from Debian, which some tests and benchmarks need; without root, only name them
@@ -43,19 +57,19 @@ tools: ## Install Prometheus, valgrind, Chromium and uWSGI from Debian, which so
 	  apt-get update -qq && DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends $$missing >/dev/null; \
 	else echo "not installed:$$missing; tests and benchmarks that need them are skipped"; fi
 
-kube: $(STAMP) ## Install a Kubernetes API server and TiDB Operator's CRDs, which tests/k8s needs
+kube: $(HAS)-base ## Install a Kubernetes API server and TiDB Operator's CRDs, which tests/k8s needs
 	$(BIN)/python tools/kube.py
 
-demo: $(STAMP) ## Load a real data set into the embedded store and read it back
+demo: $(HAS)-demo ## Load real flights into the embedded store, query them and sell seats
 	$(BIN)/pytikv demo $(ARGS)
 
-test: $(STAMP) ## Run the quick tests on all cores (ARGS="-k raw" selects some and runs them in one process; WORKERS=2)
+test: $(HAS)-test ## Run the quick tests on all cores (ARGS="-k raw" selects some and runs them in one process; WORKERS=2)
 	$(BIN)/python -m pytest -n $(WORKERS) --dist worksteal $(ARGS)
 
-test-long: $(STAMP) ## Run the long tests: fault runs, simulations, large inputs and others that take seconds
+test-long: $(HAS)-test ## Run the long tests: fault runs, simulations, large inputs and others that take seconds
 	$(BIN)/python -m pytest -n $(WORKERS) --dist worksteal --long -m long $(ARGS)
 
-test-tikv: $(STAMP) ## Run the tests on real PD and TiKV (BINARIES=~/.tiup, or a folder with pd-server and tikv-server)
+test-tikv: $(HAS)-test ## Run the tests on real PD and TiKV (BINARIES=~/.tiup, or a folder with pd-server and tikv-server)
 	@[ -n "$(BINARIES)" ] || { echo "make test-tikv needs real servers. Install them with \`tiup install pd:v8.5.7 tikv:v8.5.7\`" \
 	  "and pass BINARIES=~/.tiup, or pass a folder with pd-server and tikv-server." >&2; exit 2; }
 	$(BIN)/python -m pytest -n $(WORKERS) --dist worksteal --pytikv-binaries="$(BINARIES)" $(ARGS)
@@ -74,41 +88,41 @@ newest: ## Run the clients' tests on the newest supported Python, from PATH or c
 pure-protobuf: ## Run the clients' tests with the protobuf that is written in Python, which free-threaded Python gets
 	PROTOCOL_BUFFERS_PYTHON_IMPLEMENTATION=python $(MAKE) test WORKERS=$(WORKERS) ARGS="$(if $(strip $(ARGS)),$(ARGS),tests/client)"
 
-lint: $(STAMP) ## Check style, import rules and generated files
+lint: $(HAS)-lint ## Check style, import rules and generated files
 	$(BIN)/ruff check .
 	$(BIN)/ruff format --check .
 	$(BIN)/lint-imports
 	$(BIN)/python tools/generate.py --check
 	$(BIN)/python tools/gen_proto.py --check
 
-type: $(STAMP) ## Run mypy --strict and pyright
+type: $(HAS)-test $(HAS)-type ## Run mypy --strict and pyright
 	$(BIN)/mypy
 	$(BIN)/pyright
 
-sim: $(STAMP) ## Run simulations with faults (SEEDS=1000, ARGS="--kind txn")
+sim: $(HAS)-test ## Run simulations with faults (SEEDS=1000, ARGS="--kind txn")
 	$(BIN)/python -m pytikv.tools.simulation.simulate $(if $(SEEDS),--seeds $(SEEDS)) $(ARGS)
 
 mutate: ## Plant faults in the source and report those that no test notices (SEED=1, FAULTS=100)
-	$(MAKE) VENV=.cache/venv-mutate .cache/venv-mutate/.locked
+	$(MAKE) VENV=.cache/venv-mutate .cache/venv-mutate/.has-test
 	.cache/venv-mutate/bin/python -m ensurepip >/dev/null
 	.cache/venv-mutate/bin/python -m pip install --quiet --disable-pip-version-check $(MUTATE_TOOLS)
 	.cache/venv-mutate/bin/python tools/mutate.py $(if $(SEED),--seed $(SEED)) $(if $(FAULTS),--faults $(FAULTS)) $(ARGS)
 
-bench: $(STAMP) ## Compare the speed with a bare socket and other Python clients (ARGS=--quick)
+bench: $(HAS)-test ## Compare the speed with a bare socket and other Python clients (ARGS=--quick)
 	$(BIN)/python benchmarks/run.py $(ARGS)
 
-interop: $(STAMP) ## Test our server with Go, Rust, Java and Python clients, if their compilers are installed
+interop: $(HAS)-interop ## Test our server with Go, Rust, Java and Python clients, if their compilers are installed
 	$(BIN)/python interop/run.py $(ARGS)
 
-docs: $(STAMP) ## Build the documentation into site/
+docs: $(HAS)-docs ## Build the documentation into site/
 	$(BIN)/mkdocs build --strict
 
 check: lint type test ## Run lint, type and test
 
-generate: $(STAMP) ## Generate the blocking twins and the types of options
+generate: $(HAS)-lint ## Generate the blocking twins and the types of options
 	$(BIN)/python tools/generate.py
 
-proto: $(STAMP) ## Generate src/pytikv/proto from proto/
+proto: $(HAS)-base ## Generate src/pytikv/proto from proto/
 	$(BIN)/python tools/gen_proto.py
 
 lock: ## Update the pinned dependencies (needs uv)
