@@ -95,12 +95,13 @@ def test_errors_are_one_line(error: Exception, code: int, text: str, capsys: pyt
     assert err.count("\n") == 1
 
 
-def test_missing_extra_is_one_line(tmp_path: Path) -> None:
+@pytest.mark.parametrize(("words", "extra"), [([], "cli"), (["demo"], "demo")])
+def test_missing_extra_is_one_line(tmp_path: Path, words: list[str], extra: str) -> None:
     (tmp_path / "typer.py").write_text("raise ModuleNotFoundError(\"No module named 'typer'\", name='typer')\n")
     code = f"import sys; sys.path.insert(0, {str(tmp_path)!r}); from pytikv.tools.cli import main; main()"
-    done = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=False)
+    done = subprocess.run([sys.executable, "-c", code, *words], capture_output=True, text=True, check=False)
     assert (done.returncode, done.stdout) == (2, "")
-    assert done.stderr == 'error: the command line needs typer: run pip install "pytikv[cli]"\n'
+    assert done.stderr == f'error: the command line needs typer: run pip install "pytikv[{extra}]"\n'
 
 
 @pytest.mark.long

@@ -35,7 +35,9 @@ def main() -> None:
     except ModuleNotFoundError as error:
         if (error.name or "").partition(".")[0] not in _EXTRA:
             raise
-        sys.stderr.write(f'error: the command line needs {error.name}: run pip install "pytikv[cli]"\n')
+        # The demo's extra includes the command line, so one installation is enough.
+        extra = "demo" if sys.argv[1:2] == ["demo"] else "cli"
+        sys.stderr.write(f'error: the command line needs {error.name}: run pip install "pytikv[{extra}]"\n')
         raise SystemExit(2) from None
     if isinstance(sys.stdout, io.TextIOWrapper):
         # Print characters that the terminal's encoding lacks. Send each line at once, also into a pipe: scripts wait

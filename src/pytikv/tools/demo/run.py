@@ -58,6 +58,9 @@ class Listener(Protocol):
     def step(self, done: int) -> None:
         """Report the number of finished steps."""
 
+    def answered(self, report: DemoReport) -> None:
+        """Report the results of all queries. The sale of seats follows, and takes longer than they did."""
+
 
 @dataclasses.dataclass(slots=True)
 class DemoReport:
@@ -101,6 +104,7 @@ class Demo:
             asked.ask(min(self._plan.questions, len(source.flights)))
         self._read_everything(source)
         self._count_in_indexes(source)
+        self._listener.answered(self.report)
         self._sell_seats(source)
         self.report.seconds = time.perf_counter() - started
         return self.report
