@@ -1,0 +1,53 @@
+"""The version, the changelog and the list of releases agree, and the docs pin a commit that exists."""
+
+import re
+import subprocess
+
+import pytest
+from packaging.version import Version
+
+import pytikv
+from tests.support.paths import ROOT
+
+PAGE = (ROOT / "docs" / "reference" / "compatibility.md").read_text()
+RELEASES = re.findall(r"^\| (\S+) \| \d{4}-\d\d-\d\d \| `(\w+)` \|$", PAGE, re.MULTILINE)
+HEADINGS = re.findall(r"^## (.+)", (ROOT / "CHANGELOG.md").read_text(), re.MULTILINE)
+VERSION = Version(pytikv.__version__)
+
+
+@pytest.fixture
+def git():
+    def run(*words):
+        return subprocess.run(["git", *words], cwd=ROOT, capture_output=True, text=True, check=True).stdout.strip()
+
+    if not (ROOT / ".git").exists() or run("rev-parse", "--is-shallow-repository") == "true":
+        pytest.skip("this copy lacks the repository's history")
+    return run
+
+
+def test_the_changelog_has_this_version_and_then_each_release():
+    current = f"{VERSION.base_version} (unreleased)" if VERSION.is_devrelease else str(VERSION)
+    released = [version for version, _ in RELEASES if not Version(version).is_devrelease]
+    assert [current, *released] == HEADINGS
+
+
+def test_this_version_is_newer_than_every_release():
+    assert max(Version(version) for version, _ in RELEASES) < VERSION
+
+
+def test_each_release_is_an_earlier_commit_with_its_version(git):
+    history = git("rev-list", "HEAD").split()
+    for version, commit in RELEASES:
+        assert commit in history
+        assert f'__version__ = "{version}"' in git("show", f"{commit}:src/pytikv/_version.py")
+
+
+def test_only_one_commit_has_the_number_of_a_release(git):
+    previous = git("show", "HEAD~:src/pytikv/_version.py")
+    assert VERSION.is_devrelease or f'"{VERSION}"' not in previous, "list the release and set the next .dev0 version"
+
+
+def test_the_docs_pin_the_newest_release():
+    pages = [ROOT / "README.md", *(ROOT / "docs").rglob("*.md")]
+    pins = {pin for page in pages for pin in re.findall(r"git\+URL@([\w.]+)", page.read_text())}
+    assert pins == {RELEASES[0][1]}
