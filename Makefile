@@ -11,9 +11,18 @@ BINARIES ?= $(TIKV_BINARIES)
 WORKERS ?= $(if $(strip $(ARGS)),0,$(shell echo $$(($$(getconf _NPROCESSORS_ONLN) + 1))))
 
 NEWEST       := 3.14
-CLIENT_TESTS := $(addprefix tests/,rt wire codec embedded settings/test_url.py model/queries client) \
-                $(wildcard tests/test_*.py) --ignore=tests/client/resilience
-MUTATE_TOOLS := 'cosmic-ray~=8.4' 'pytest-cov~=7.0'
+MUTATE_TOOLS := 'cosmic-ray~=8.4'
+
+# A new Python changes event loops, threads, signals, forks, TLS, the collector, pickles, annotations and bytecode.
+PYTHON_TESTS := $(addprefix tests/,test_*.py rt wire embedded calls settings/test_url.py client/test_*.py \
+                  client/connections client/raw/test_raw_served.py client/txn/test_*.py client/watch/test_lifetime.py \
+                  model/queries model/records/test_hints.py model/description/test_class_types.py)
+# The runtimes of protobuf differ in the values that they accept, in their errors and in their reference cycles.
+PROTOBUF_TESTS := $(addprefix tests/client/,test_every_write.py test_iterables.py test_no_cycles.py test_long_scans.py \
+                    pd/test_unreadable_responses.py raw/test_raw_remote.py regions/test_request_forms.py \
+                    requests/test_request_outcomes.py resilience/test_responses.py txn/reads/test_remote_txn.py \
+                    txn/writes/test_bad_input.py txn/writes/test_commit.py txn/writes/test_unreadable_responses.py \
+                    watch/test_recorded.py)
 
 # Modules are compiled at their first import, not when they are installed, so Python must keep the result.
 unexport PYTHONDONTWRITEBYTECODE
@@ -26,27 +35,32 @@ CREATE  := uv venv --quiet --clear --python $(PYTHON) $(VENV)
 INSTALL := uv pip install --quiet --python $(BIN)/python
 endif
 INSTALL += --no-deps --no-build-isolation
-LOCKED  := --require-hashes -c locks/dev.txt -r
+
+# Installs the packages of the first prerequisite from their entries in locks/dev.txt, which have the hashes.
+define install_locked
+awk 'NR == FNR { wanted[$$1]; next } /^[a-z0-9]/ { keep = ($$1 in wanted) } keep' $< locks/dev.txt > $@.txt
+$(INSTALL) --require-hashes -r $@.txt
+endef
 
 # Two installers must not write to one environment at once.
 .NOTPARALLEL:
 .DEFAULT_GOAL := help
-.PHONY: help tools kube demo test test-long test-tikv newest pure-protobuf lint type sim mutate bench interop docs check generate proto lock clean
+.PHONY: help tools kube demo test test-long test-tikv newest pure-protobuf coverage lint type sim mutate bench interop docs check generate proto lock clean
 
 help: ## List the targets
 	@grep -E '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | sed -E 's/:.*## /\t/' | expand -t 16
 
-$(HAS)-base: locks/dev.txt locks/base.txt pyproject.toml src/pytikv/_version.py
+$(HAS)-base: locks/base.txt locks/dev.txt pyproject.toml src/pytikv/_version.py
 	@$(PYTHON) -c 'import sys; sys.exit(0 if sys.version_info >= (3, 11) else "pytikv needs Python 3.11 or newer, this is " + sys.version.split()[0] + "; try: make PYTHON=python3.11")'
 	@echo "creating $(VENV) and installing pytikv"
 	@$(CREATE)
-	@$(INSTALL) $(LOCKED) locks/base.txt
+	@$(install_locked)
 	@$(INSTALL) --editable .
 	@touch $@
 
 $(HAS)-%: locks/%.txt $(HAS)-base
 	@echo "installing about $$(grep -c == $<) packages from $<"
-	@$(INSTALL) $(LOCKED) $<
+	@$(install_locked)
 	@touch $@
 
 tools: ## Install Prometheus, valgrind, Chromium and uWSGI from Debian, which some tests and benchmarks need; without root, only name them
@@ -74,7 +88,7 @@ test-tikv: $(HAS)-test ## Run the tests on real PD and TiKV (BINARIES=~/.tiup, o
 	  "and pass BINARIES=~/.tiup, or pass a folder with pd-server and tikv-server." >&2; exit 2; }
 	$(BIN)/python -m pytest -n $(WORKERS) --dist worksteal --pytikv-binaries="$(BINARIES)" $(ARGS)
 
-newest: ## Run the clients' tests on the newest supported Python, from PATH or conda-forge; without it, only name it
+newest: ## Run the tests that depend on Python's version with the newest one, from PATH or conda-forge; without it, only name it
 	@python=$$(command -v python$(NEWEST)); \
 	if ! "$$python" -c '' 2>/dev/null; then \
 	  python=$(CURDIR)/.cache/python$(NEWEST)/bin/python; \
@@ -82,11 +96,14 @@ newest: ## Run the clients' tests on the newest supported Python, from PATH or c
 	    micromamba create -y -q -p $(CURDIR)/.cache/python$(NEWEST) -c conda-forge python=$(NEWEST) >/dev/null; \
 	fi; \
 	if [ -x "$$python" ]; then $(MAKE) test PYTHON="$$python" VENV=.cache/venv$(NEWEST) WORKERS=$(WORKERS) \
-	  ARGS="$(if $(strip $(ARGS)),$(ARGS),$(CLIENT_TESTS))"; \
+	  ARGS="$(if $(strip $(ARGS)),$(ARGS),$(PYTHON_TESTS))"; \
 	else echo "not installed: python$(NEWEST); its tests are skipped"; fi
 
-pure-protobuf: ## Run the clients' tests with the protobuf that is written in Python, which free-threaded Python gets
-	PROTOCOL_BUFFERS_PYTHON_IMPLEMENTATION=python $(MAKE) test WORKERS=$(WORKERS) ARGS="$(if $(strip $(ARGS)),$(ARGS),tests/client)"
+pure-protobuf: ## Run the tests that depend on protobuf with its pure Python runtime, which free-threaded Python gets
+	PROTOCOL_BUFFERS_PYTHON_IMPLEMENTATION=python $(MAKE) test WORKERS=$(WORKERS) ARGS="$(if $(strip $(ARGS)),$(ARGS),$(PROTOBUF_TESTS))"
+
+coverage: ## Measure the line and branch coverage of all tests, on the newest Python, where it costs little time
+	$(MAKE) newest WORKERS=$(WORKERS) ARGS="--long --cov $(ARGS)"
 
 lint: $(HAS)-lint ## Check style, import rules and generated files
 	$(BIN)/ruff check .
@@ -98,6 +115,7 @@ lint: $(HAS)-lint ## Check style, import rules and generated files
 type: $(HAS)-test $(HAS)-type ## Run mypy --strict and pyright
 	$(BIN)/mypy
 	$(BIN)/pyright
+	$(BIN)/pyright --project tests/project/typing
 
 sim: $(HAS)-test ## Run simulations with faults (SEEDS=1000, ARGS="--kind txn")
 	$(BIN)/python -m pytikv.tools.simulation.simulate $(if $(SEEDS),--seeds $(SEEDS)) $(ARGS)

@@ -4,27 +4,13 @@ from __future__ import annotations
 
 import ast
 import re
-import subprocess
-import sys
 from collections.abc import Iterator
-from pathlib import Path
-
-import pytest
 
 from tests.support.paths import ROOT
 
 SOURCES = sorted(p for p in (ROOT / "src").rglob("*.py") if "_pb2" not in p.name)
 MODULE_LINES_MAX = 800
 FUNCTION_LINES_MAX = 70
-
-
-@pytest.mark.long
-def test_import_contracts_hold() -> None:
-    tool = Path(sys.executable).with_name("lint-imports")
-    if not tool.exists():
-        pytest.skip("import-linter is not installed")
-    done = subprocess.run([tool, "--no-cache"], cwd=ROOT, capture_output=True, text=True, check=False)
-    assert done.returncode == 0, done.stdout + done.stderr
 
 
 def functions_in(node: ast.AST) -> Iterator[ast.FunctionDef | ast.AsyncFunctionDef]:

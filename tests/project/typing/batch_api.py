@@ -1,4 +1,4 @@
-"""Uses of batch writers and bulk loads for type checkers. test_typing.py checks this file without running it."""
+"""Uses of batch writers and bulk loads for type checkers. `make type` checks this file without running it."""
 
 from __future__ import annotations
 

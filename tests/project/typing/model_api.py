@@ -1,4 +1,4 @@
-"""Uses of tables for type checkers. test_typing.py checks this file without running it."""
+"""Uses of tables for type checkers. `make type` checks this file without running it."""
 
 from collections.abc import AsyncIterator, Iterator
 from dataclasses import dataclass

@@ -1,4 +1,4 @@
-"""Calls of the public API for type checkers. test_typing.py checks this file without running it."""
+"""Calls of the public API for type checkers. `make type` checks this file without running it."""
 
 from collections.abc import AsyncIterator, Iterator
 from typing import Any, assert_type
