@@ -20,7 +20,7 @@ from pathlib import Path
 from types import TracebackType
 from typing import Any
 
-from programs import BIN, HERE, Skipped, run_build, tool
+from programs import BIN, GO_FLAGS, HERE, Skipped, run_build, tool
 from results import Result
 
 _START_SECONDS = 20.0
@@ -44,7 +44,7 @@ service:
 def build() -> str:
     """Build the collector and return its path. Raises Skipped if Go or a module is missing."""
     try:
-        run_build([tool("go"), "build", "-o", str(BIN / "otel"), "."], HERE / "otel")
+        run_build([tool("go"), "build", *GO_FLAGS, "-o", str(BIN / "otel"), "."], HERE / "otel")
     except RuntimeError as error:
         raise Skipped(f"the collector cannot be built: {str(error)[-200:]}") from None
     return str(BIN / "otel")

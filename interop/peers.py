@@ -25,8 +25,8 @@ def interpreter() -> Path:
         fcntl.flock(lock, fcntl.LOCK_EX)
         if not stamp.exists() or stamp.read_text() != wanted:
             venv.create(PEERS, with_pip=True, clear=True)
-            install = [str(python), "-m", "pip", "install", "--quiet", "--disable-pip-version-check", *PACKAGES]
-            subprocess.run(install, check=True, stdout=sys.stderr)
+            install = [str(python), "-m", "pip", "install", "--quiet", "--disable-pip-version-check", "--no-compile"]
+            subprocess.run([*install, *PACKAGES], check=True, stdout=sys.stderr)
             stamp.write_text(wanted)
     return python
 

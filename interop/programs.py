@@ -14,6 +14,8 @@ import peers
 
 HERE = Path(__file__).resolve().parent
 BIN = HERE / "bin"
+GO_FLAGS = ("-gcflags=all=-N -l -dwarf=false", "-ldflags=-s -w")
+"""No optimization and no debug information: these programs take minutes to build and seconds to run."""
 _BUILD_SECONDS = 1200
 
 
@@ -65,7 +67,7 @@ def run_build(command: Sequence[str], directory: Path, **environment: str) -> No
 def _go(directory: str) -> Callable[[], list[str]]:
     @functools.cache
     def build() -> list[str]:
-        run_build([tool("go"), "build", "-o", str(BIN / directory), "."], HERE / directory)
+        run_build([tool("go"), "build", *GO_FLAGS, "-o", str(BIN / directory), "."], HERE / directory)
         return [str(BIN / directory)]
 
     return build
@@ -73,8 +75,14 @@ def _go(directory: str) -> Callable[[], list[str]]:
 
 @functools.cache
 def _rust() -> list[str]:
-    run_build([tool("cargo"), "build", "--locked"], HERE / "rust", CARGO_PROFILE_DEV_DEBUG="0")
-    return [str(HERE / "rust" / "target" / "debug" / "pytikv-interop")]
+    # Clones share the compiled dependencies, as they do with Go and Maven.
+    target = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache") / "pytikv-interop"
+    settings = {"CARGO_TARGET_DIR": str(target), "CARGO_PROFILE_DEV_DEBUG": "0", "CARGO_INCREMENTAL": "0"}
+    # Cargo compares the times of files, and could take the program of another clone for this one's.
+    (HERE / "rust" / "src" / "main.rs").touch()
+    run_build([tool("cargo"), "build", "--locked"], HERE / "rust", **settings)
+    BIN.mkdir(exist_ok=True)
+    return [str(shutil.copy(target / "debug" / "pytikv-interop", BIN / "rust"))]
 
 
 @functools.cache

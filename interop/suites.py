@@ -8,10 +8,10 @@ import subprocess
 import time
 import urllib.request
 
-from programs import BIN, HERE, Skipped, run_build, tool
+from programs import BIN, GO_FLAGS, HERE, Skipped, run_build, tool
 from results import Result
 
-H2SPEC = "v2.2.1+incompatible"
+H2SPEC = "github.com/summerwind/h2spec/cmd/h2spec@v2.2.1+incompatible"
 
 
 def h2spec(address: str) -> Result:
@@ -23,7 +23,7 @@ def h2spec(address: str) -> Result:
     with urllib.request.urlopen(f"http://{address}/pd/api/v1/stores", timeout=10) as answer:
         address = json.load(answer)["stores"][0]["store"]["address"]
     try:
-        run_build([tool("go"), "install", f"github.com/summerwind/h2spec/cmd/h2spec@{H2SPEC}"], HERE, GOBIN=str(BIN))
+        run_build([tool("go"), "install", *GO_FLAGS, H2SPEC], HERE, GOBIN=str(BIN))
     except (Skipped, RuntimeError) as reason:
         result.skipped = str(reason)[:80]
         return result

@@ -33,7 +33,7 @@ def compiler() -> Path:
     wanted = "\n".join(COMPILER)
     if not stamp.exists() or stamp.read_text() != wanted:
         venv.create(home, with_pip=True, clear=True)
-        subprocess.run([python, "-m", "pip", "install", "--quiet", *COMPILER], check=True)
+        subprocess.run([python, "-m", "pip", "install", "--quiet", "--no-compile", *COMPILER], check=True)
         stamp.write_text(wanted)
     return python
 

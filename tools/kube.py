@@ -28,6 +28,8 @@ PACKAGES = ("kubernetes-server=1.34", "kubernetes-client=1.34", "etcd")
 CONTROLLER_GEN = "sigs.k8s.io/controller-tools/cmd/controller-gen@v0.16.5"
 API_TYPES = "github.com/pingcap/tidb-operator/pkg/apis/pingcap/v1alpha1"
 CRD_OPTIONS = "crd:crdVersions=v1,allowDangerousTypes=true,maxDescLen=0"
+# The flags of interop/programs.py, so that Go can reuse the packages that it compiled there.
+GO_FLAGS = ("-gcflags=all=-N -l -dwarf=false", "-ldflags=-s -w")
 
 
 def install_programs() -> str:
@@ -56,8 +58,8 @@ def make_crds() -> str:
     environment = {**os.environ, "GOBIN": str(HOME / "bin")}
     made = HOME / "crds.new"
     generate = [str(HOME / "bin" / "controller-gen"), CRD_OPTIONS, f"paths={API_TYPES}", f"output:crd:dir={made}"]
-    build = [go, "build", "-o", str(judge), "./judge"]
-    for command in ([go, "install", CONTROLLER_GEN], generate, build):
+    build = [go, "build", *GO_FLAGS, "-o", str(judge), "./judge"]
+    for command in ([go, "install", *GO_FLAGS, CONTROLLER_GEN], generate, build):
         if subprocess.run(command, cwd=ROOT / "tests" / "k8s" / "crds", env=environment, check=False).returncode:
             return "the CRDs of TiDB Operator could not be generated"
     shutil.rmtree(crds, ignore_errors=True)
