@@ -15,14 +15,17 @@ from typing import Any
 
 import pytest
 import typer.main
+import typer.testing
 from hypothesis import HealthCheck, settings
+from hypothesis.internal.conjecture import providers
 
+from pytikv.client.txn.reads.visibility import Visibility
 from pytikv.cluster import ports
 from pytikv.model.storage import registry
 from tests.support import older_tikv, selection, watch_witness
 from tests.support.interrupts import leftovers_of_interrupts
 from tests.support.paths import ROOT
-from tests.support.places import db, new_module_place, new_place, real_binaries, short_waits_on_real_tikv
+from tests.support.places import db, new_module_place, new_place, real_binaries
 from tests.support.ports import OWN_PORTS
 from tests.support.wire_guard import MARKS, WireGuard
 
@@ -32,11 +35,14 @@ __all__ = [
     "new_module_place",
     "new_place",
     "real_binaries",
-    "short_waits_on_real_tikv",
 ]
 
 # Containers often set this. It would hide output that a command does not flush.
 os.environ.pop("PYTHONUNBUFFERED", None)
+
+# Options in the developer's environment must not change what the tests see.
+for variable in [name for name in os.environ if name.startswith("PYTIKV_")]:
+    del os.environ[variable]
 
 # A shell ignores Ctrl-C in the commands that a script runs in the background, and so would every process of a test.
 if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
@@ -46,16 +52,18 @@ if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
 ports._FREE = OWN_PORTS
 
 # Each run uses the same examples, without time limits, because a slow machine is not an error.
-settings.register_profile("pytikv", derandomize=True, deadline=None, suppress_health_check=[HealthCheck.too_slow])
+settings.register_profile(
+    "pytikv", max_examples=40, derandomize=True, deadline=None, suppress_health_check=[HealthCheck.too_slow]
+)
+settings.register_profile("thorough", settings.get_profile("pytikv"), max_examples=1000, derandomize=False)
 settings.load_profile("pytikv")
 
+# Hypothesis would parse all imported modules of the project, and mix their literals into its examples. That is slow,
+# and the examples of a test would depend on which tests ran before it.
+providers._get_local_constants = functools.cache(providers.Constants)
 
-@pytest.fixture(autouse=True)
-def nothing_is_left_behind(request: pytest.FixtureRequest) -> None:
-    """Fail every test that leaves threads, tasks or sockets."""
-    # A client that the tests of a module share opens its connections to real TiKV during one of them.
-    if not (request.config.getoption("--pytikv-binaries") and "new_module_place" in request.fixturenames):
-        request.getfixturevalue("pytikv_leak_guard")
+# `CliRunner` would build the parsers of all commands for each call, which takes longer than most commands.
+typer.testing._get_command = functools.cache(typer.main.get_command)
 
 
 def pytest_addoption(pluginmanager: pytest.PytestPluginManager) -> None:
@@ -85,6 +93,8 @@ def pytest_collection(session: pytest.Session) -> Generator[None, object, object
         gc.collect()
         gc.freeze()
         gc.enable()
+        # With the default of 700, most objects of a test would be searched several times before it ends.
+        gc.set_threshold(10_000)
 
 
 def _import_own_share(config: pytest.Config) -> None:
@@ -104,30 +114,11 @@ def _import_own_share(config: pytest.Config) -> None:
 
 
 @pytest.fixture(autouse=True, scope="session")
-def commands_are_built_once() -> Iterator[None]:
-    """`CliRunner` would build the parsers of all commands for each call, which takes longer than most commands."""
-    with pytest.MonkeyPatch.context() as patch:
-        patch.setattr("typer.testing._get_command", functools.cache(typer.main.get_command))
-        yield
-
-
-@pytest.fixture(autouse=True, scope="session")
 def wire_guard() -> Iterator[WireGuard]:
     guard = WireGuard()
     with pytest.MonkeyPatch.context() as patch:
         guard.install(patch)
         yield guard
-
-
-@pytest.fixture(autouse=True)
-def no_retry_hides_a_fault(request: pytest.FixtureRequest, wire_guard: WireGuard) -> Iterator[None]:
-    """Fail every test with a protocol error, a request that would crash TiKV, or a reconnect that no fault explains."""
-    yield
-    marks = {mark.name for mark in request.node.iter_markers()}
-    tests_the_server = request.node.nodeid.startswith(("tests/server/", "tests/conformance/", "tests/interop/"))
-    found = wire_guard.findings(marks, tests_the_server=tests_the_server)
-    if found:
-        pytest.fail("; ".join(found[:5]) + " (see tests/support/wire_guard.py)", pytrace=False)
 
 
 @pytest.fixture(autouse=True, scope="session")
@@ -137,18 +128,36 @@ def witness() -> Iterator[watch_witness.Witness]:
 
 
 @pytest.fixture(autouse=True)
-def watches_deliver_the_versions(request: pytest.FixtureRequest, witness: watch_witness.Witness) -> Iterator[None]:
-    """Fail every test in which a watch delivered anything else than the versions in the store."""
+def guarded(request: pytest.FixtureRequest, wire_guard: WireGuard, witness: watch_witness.Witness) -> Iterator[None]:
+    """Fail a test that leaks, hides a fault on the wire, or has a watch that differs from the store.
+
+    This is a single fixture, because pytest needs longer for a fixture than for these checks.
+    """
+    is_on_tikv = bool(request.config.getoption("--pytikv-binaries"))
+    # A client that the tests of a module share opens its connections to real TiKV during one of them.
+    if not (is_on_tikv and "new_module_place" in request.fixturenames):
+        request.getfixturevalue("pytikv_leak_guard")
+    patch = request.getfixturevalue("monkeypatch")
+    # A test may reuse the table names of other tests.
+    patch.setattr(registry, "_registered", weakref.WeakValueDictionary())
+    if is_on_tikv:
+        # On a cluster, garbage collection and changes of an index wait for other programs. A test has none.
+        patch.setattr(Visibility, "notice_s", 0.0)
+        patch.setattr("pytikv.model.catalog.leases.LEASE_S", 0.2)
     yield
-    found = witness.findings()
-    if found and request.node.get_closest_marker("breaks_watches") is None:
-        pytest.fail("; ".join(found[:5]) + " (see tests/support/watch_witness.py)", pytrace=False)
+    _fail_on_findings(request.node, wire_guard, witness)
 
 
-@pytest.fixture(autouse=True)
-def tables_of_others_are_unknown(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Allow a test to reuse the table names of other tests."""
-    monkeypatch.setattr(registry, "_registered", weakref.WeakValueDictionary())
+def _fail_on_findings(test: pytest.Item, wire_guard: WireGuard, witness: watch_witness.Witness) -> None:
+    marks = {mark.name for mark in test.iter_markers()}
+    tests_the_server = test.nodeid.startswith(("tests/server/", "tests/conformance/", "tests/interop/"))
+    # Both must be asked before either fails the test, or the next test would get the other's findings.
+    in_watches = witness.findings()
+    on_the_wire = wire_guard.findings(marks, tests_the_server=tests_the_server)
+    if on_the_wire:
+        pytest.fail("; ".join(on_the_wire[:5]) + " (see tests/support/wire_guard.py)", pytrace=False)
+    if in_watches and "breaks_watches" not in marks:
+        pytest.fail("; ".join(in_watches[:5]) + " (see tests/support/watch_witness.py)", pytrace=False)
 
 
 class StoreChecks:
@@ -220,10 +229,3 @@ def pytest_terminal_summary(terminalreporter: Any) -> None:
     if short:
         terminalreporter.section("simulations that had no time for all their seeds")
         terminalreporter.write_line("\n".join(short))
-
-
-@pytest.fixture(autouse=True, scope="session")
-def no_configuration_from_outside() -> None:
-    """Options in the developer's environment must not change what the tests see."""
-    for name in [name for name in os.environ if name.startswith("PYTIKV_")]:
-        del os.environ[name]

@@ -127,14 +127,6 @@ new_place = pytest.fixture(_places, name="new_place")
 new_module_place = pytest.fixture(_places, name="new_module_place", scope="module")
 
 
-@pytest.fixture(autouse=True)
-def short_waits_on_real_tikv(pytestconfig: pytest.Config, monkeypatch: pytest.MonkeyPatch) -> None:
-    """On a cluster, garbage collection and changes of an index wait for other programs. A test has none."""
-    if pytestconfig.getoption("--pytikv-binaries"):
-        monkeypatch.setattr(Visibility, "notice_s", 0.0)
-        monkeypatch.setattr("pytikv.model.catalog.leases.LEASE_S", 0.2)
-
-
 @pytest.fixture(scope="session")
 def real_binaries(_real_stores: RealStores | None) -> str | None:
     """The argument `binaries` for a test that starts its own `LocalCluster`."""

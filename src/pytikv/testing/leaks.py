@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import contextlib
 import gc
-import glob
 import logging
 import os
 import threading
@@ -73,9 +72,13 @@ class _Complaints(logging.Handler):
 
 def _open_sockets() -> set[str]:
     """Return the inodes of this process's sockets. Empty if /proc is not available."""
+    try:
+        descriptors = os.listdir("/proc/self/fd")
+    except OSError:
+        return set()
     targets = []
-    for path in glob.glob("/proc/self/fd/*"):
+    for descriptor in descriptors:
         # A descriptor may have been closed since it was listed.
         with contextlib.suppress(OSError):
-            targets.append(os.readlink(path))
+            targets.append(os.readlink(f"/proc/self/fd/{descriptor}"))
     return {target for target in targets if target.startswith("socket:")}
