@@ -3,7 +3,11 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
+from collections.abc import Callable
+from functools import partial
 from pathlib import Path
+from typing import Any
 
 import pytest
 
@@ -14,78 +18,79 @@ from pytikv.server.storage.api_version import ApiVersion
 from tests.conformance.conformance_clusters import InProcess, ShiftedRuntime, replicated, served
 from tests.conformance.conformance_format import Tree
 from tests.conformance.conformance_runner import Runner, load
+from tests.conformance.conftest import DAMAGING
+from tests.support import loop_clock
 
 VERSIONS = {"v1": ApiVersion.V1, "v1ttl": ApiVersion.V1TTL, "v2": ApiVersion.V2}
 
 
-ALL = [scenario for _, scenario in load()]
-each_scenario = pytest.mark.parametrize("scenario", ALL, ids=[scenario["name"] for scenario in ALL])
+BY_AREA = load()
+ALL = [scenario for _, scenario in BY_AREA]
+
+
+def groups() -> dict[str, list[Tree]]:
+    """The scenarios that share a store, which takes longer to start than a scenario runs. Each has its own keys."""
+    found: dict[str, list[Tree]] = {}
+    for area, scenario in BY_AREA:
+        name = scenario["name"] if scenario["name"] in DAMAGING else f"{area} {scenario['api']}"
+        found.setdefault(name, []).append(scenario)
+    return found
+
+
+GROUPS = groups()
+each_group = pytest.mark.parametrize("scenarios", GROUPS.values(), ids=GROUPS)
 
 
 def test_all_scenarios_are_there() -> None:
-    recorded = [scenario for area, scenario in load() if area != "from_source"]
+    recorded = [scenario for area, scenario in BY_AREA if area != "from_source"]
     assert len(recorded) == 308
 
 
-async def play(rt: ShiftedRuntime, scenario: Tree, transport: str, engine: Engine | None) -> list[str]:
-    version = VERSIONS[scenario["api"]]
-    if engine is not None:
-        return await Runner(InProcess(rt, engine, version)).play(scenario)
-    async with served(rt, version.value, batch=transport == "batch") as cluster:
-        return await Runner(cluster).play(scenario)
+def run(scenarios: list[Tree], start: Callable[[ShiftedRuntime, str], Any]) -> None:
+    """Play scenarios on the cluster of the context manager `start(rt, api_version)`."""
 
-
-def run(scenario: Tree, transport: str, engine: Engine | None = None) -> None:
-    async def main() -> list[str]:
+    async def main() -> dict[str, list[str]]:
         rt = ShiftedRuntime()
         try:
-            return await play(rt, scenario, transport, engine)
+            async with start(rt, VERSIONS[scenarios[0]["api"]].value) as cluster:
+                runner = Runner(cluster)
+                return {each["name"]: lines for each in scenarios if (lines := await runner.play(each))}
         finally:
             await rt.close()
 
-    assert asyncio.run(asyncio.wait_for(main(), 30)) == []
+    assert loop_clock.run(asyncio.wait_for(main(), 120)) == {}
 
 
-@each_scenario
-def test_in_memory(scenario: Tree) -> None:
-    run(scenario, "none", MemoryEngine())
+def in_process(engine: Engine) -> Callable[[ShiftedRuntime, str], Any]:
+    return lambda rt, version: contextlib.nullcontext(InProcess(rt, engine, ApiVersion(version)))
 
 
-@pytest.mark.long(after=32)
-@each_scenario
-def test_on_rocksdb(scenario: Tree, tmp_path: Path) -> None:
-    engine = RocksEngine(str(tmp_path / "db"))
-    try:
-        run(scenario, "none", engine)
-    finally:
-        engine.close()
+@pytest.mark.parametrize("scenarios", [pytest.param([each], id=each["name"]) for each in ALL])
+def test_in_memory(scenarios: list[Tree]) -> None:
+    run(scenarios, in_process(MemoryEngine()))
 
 
-@pytest.mark.long(after=48)
-@each_scenario
-def test_by_unary_calls(scenario: Tree) -> None:
-    run(scenario, "unary")
+@pytest.mark.long(after=4)
+@each_group
+def test_on_rocksdb(scenarios: list[Tree], tmp_path: Path) -> None:
+    with contextlib.closing(RocksEngine(str(tmp_path / "db"))) as engine:
+        run(scenarios, in_process(engine))
 
 
-@pytest.mark.long(after=32)
-@each_scenario
-def test_by_batch_commands(scenario: Tree) -> None:
-    run(scenario, "batch")
+@pytest.mark.long(after=7)
+@each_group
+def test_by_unary_calls(scenarios: list[Tree]) -> None:
+    run(scenarios, partial(served, batch=False))
+
+
+@pytest.mark.long(after=4)
+@each_group
+def test_by_batch_commands(scenarios: list[Tree]) -> None:
+    run(scenarios, partial(served, batch=True))
 
 
 @pytest.mark.long
 @pytest.mark.parametrize("api", VERSIONS)
 def test_with_raft(api: str, tmp_path: Path) -> None:
     """All scenarios of a version run on the same store, because it takes longer to start."""
-
-    async def main() -> dict[str, list[str]]:
-        rt = ShiftedRuntime()
-        try:
-            async with replicated(rt, VERSIONS[api].value, tmp_path) as cluster:
-                runner = Runner(cluster)
-                found = {each["name"]: await runner.play(each) for each in ALL if each["api"] == api}
-                return {name: lines for name, lines in found.items() if lines}
-        finally:
-            await rt.close()
-
-    assert asyncio.run(asyncio.wait_for(main(), 120)) == {}
+    run([each for each in ALL if each["api"] == api], partial(replicated, path=tmp_path))

@@ -96,6 +96,7 @@ def test_the_leader_of_a_replicated_region_reports_traffic_and_its_end(tmp_path,
             while not any(one.traffic.written_bytes and one.traffic.read_bytes and one.interval_s for one in regions):
                 await raw.put(b"k", VALUE)
                 await raw.get(b"k")
+                await asyncio.sleep(0.05)
         await until_async(lambda: not any(one.traffic.written_bytes or one.traffic.read_bytes for one in regions))
 
     served_stores.run(test, tmp_path)

@@ -19,6 +19,7 @@ from pytikv.server.pd.config import PdProcessConfig
 from pytikv.server.pd_process import PdProcess
 from pytikv.server.serve import ServeConfig, Server
 from pytikv.wire.channel import ClientChannel
+from tests.support import loop_clock
 from tests.support.waiting import until_async
 
 ANY = "127.0.0.1:0"
@@ -226,6 +227,6 @@ def run(tmp_path):
                 await cluster.stop()
                 await rt.close()
 
-        asyncio.run(asyncio.wait_for(main(), 30))
+        loop_clock.run(asyncio.wait_for(main(), 30))
 
     return with_cluster

@@ -1,8 +1,7 @@
-"""PD and three stores in this process, on real sockets."""
+"""PD and three stores in this process, on real sockets. `run` gives them a simulated clock."""
 
 from __future__ import annotations
 
-import asyncio
 import contextlib
 from collections.abc import AsyncIterator, Awaitable, Callable
 from pathlib import Path
@@ -17,6 +16,7 @@ from pytikv.server.raftstore.peer import Peer
 from pytikv.server.store_config import StoreServerConfig
 from pytikv.server.store_server import StoreServer
 from pytikv.wire.channel import ClientChannel
+from tests.support import loop_clock
 from tests.support.waiting import until_async
 
 ANY = "127.0.0.1:0"
@@ -84,7 +84,7 @@ def run(test: Callable[[Cluster], Awaitable[None]], path: Path, **options: Any) 
         finally:
             await rt.close()
 
-    asyncio.run(main())
+    loop_clock.run(main())
 
 
 @contextlib.asynccontextmanager

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import time
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -43,14 +42,14 @@ def test_a_deadlock_across_stores_is_found_at_once(tmp_path: Path) -> None:
             one, other = await db.begin(pessimistic=True), await db.begin(pessimistic=True)
             await one.lock_keys([b"a"])
             await other.lock_keys([b"z"])
-            began = time.monotonic()
+            began = cluster.pd.rt.now()
             waits = {
                 asyncio.ensure_future(one.lock_keys([b"z"])): one,
                 asyncio.ensure_future(other.lock_keys([b"a"])): other,
             }
             (first,), (second,) = await asyncio.wait(waits, return_when=asyncio.FIRST_COMPLETED)
             assert isinstance(first.exception(), pytikv.Deadlock)
-            assert time.monotonic() - began < 0.9, "found by the detector, not after the longest wait"
+            assert cluster.pd.rt.now() - began < 0.9, "found by the detector, not after the longest wait"
             await waits[first].rollback()
             await second
             await waits[second].rollback()
@@ -115,6 +114,7 @@ def test_followers_respond_to_stale_reads_by_themselves(tmp_path: Path, monkeypa
             async with asyncio.timeout(20):
                 while not any(peer.safe_ts >= past for peer in followers):
                     assert await stale(past).get(b"a") == b"1"
+                    await asyncio.sleep(0.02)
 
             async def unreachable(*_: object) -> Serving:
                 raise TimeoutError

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from random import Random
 
 import pytest
@@ -125,10 +125,10 @@ async def live(fleet: Fleet, wire: Wire) -> None:
 
 
 @pytest.mark.long
-def test_nothing_is_lost_by_a_power_cut(seeds: Callable[..., Iterator[int]]) -> None:
+def test_nothing_is_lost_by_a_power_cut() -> None:
     cuts = 0
     # 121: a store that returns is updated by hibernating groups. 122: a leader that removes itself is replaced.
-    for seed in (121, 122, *seeds(40, least=10, seconds=2)):
+    for seed in (121, 122, *range(10)):
         rng = Random(seed)
 
         async def test(wire: Wire, rng: Random = rng) -> None:

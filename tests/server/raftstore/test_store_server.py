@@ -25,6 +25,7 @@ from pytikv.server.store_config import StoreServerConfig
 from pytikv.server.store_server import StoreServer
 from pytikv.wire.channel import ClientChannel
 from pytikv.wire.errors import RpcError
+from tests.support import loop_clock
 from tests.support.waiting import until_async
 
 ANY = "127.0.0.1:0"
@@ -71,7 +72,7 @@ def run(test: Callable[[AioRuntime], Awaitable[None]]) -> None:
         finally:
             await rt.close()
 
-    asyncio.run(main())
+    loop_clock.run(main())
 
 
 def test_regions_are_replicated_and_survive_their_leader(tmp_path: Path) -> None:
