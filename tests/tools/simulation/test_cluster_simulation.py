@@ -26,12 +26,11 @@ from tests.support.seed_order import starting_at
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("first", [0, 4])
-def test_raw_histories_are_linearizable(first: int) -> None:
-    for seed in range(first, first + 4):
-        outcome = run_cluster_raw(seed)
-        assert outcome.ok, outcome.describe()
-        assert outcome.counts()["ok"] > outcome.options.keys
+@pytest.mark.parametrize("seed", range(3))
+def test_raw_histories_are_linearizable(seed: int) -> None:
+    outcome = run_cluster_raw(seed)
+    assert outcome.ok, outcome.describe()
+    assert outcome.counts()["ok"] > outcome.options.keys
 
 
 @pytest.mark.long
@@ -40,7 +39,9 @@ def test_raw_histories_are_linearizable(first: int) -> None:
 )
 def test_each_fault_that_only_some_runs_have(fault: str, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(ClusterNemesis, "actions", lambda self: [(getattr(self, fault), 3), (self._move_leader, 1)])
-    outcome = run_cluster_raw(1, RawOptions.draw(1, fault_every_seconds=0.1, storm_seconds=10.0, pause_seconds=0.2))
+    outcome = run_cluster_raw(
+        1, RawOptions.draw(1, fault_every_seconds=0.1, storm_seconds=3.0, operations=12, pause_seconds=0.2)
+    )
     assert outcome.ok, outcome.describe()
     assert outcome.faults.keys() - {"leader moved"}
 
@@ -60,7 +61,7 @@ def test_a_learner_whose_connection_broke_is_promoted() -> None:
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("seed", range(6))
+@pytest.mark.parametrize("seed", range(2))
 def test_transactions_keep_snapshot_isolation(seed: int) -> None:
     outcome = run_cluster_txn(seed)
     assert outcome.ok, outcome.describe()

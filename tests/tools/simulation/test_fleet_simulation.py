@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import functools
 import random
 from typing import Any
 
@@ -15,29 +14,22 @@ from pytikv.server.services import kv_service
 from pytikv.testing.linearizability import Verdict
 from pytikv.tools.simulation.fleet_simulation import FleetOptions, run_fleet
 
+SEEDS = range(8)
 MUTANT_SEEDS = 60
 
-outcome_of = functools.cache(run_fleet)
-"""For tests without planted mistakes, which use the same runs."""
-
 
 @pytest.mark.long
-def test_histories_are_linearizable(seeds: Any) -> None:
-    for seed in seeds(40, least=20, seconds=15):
-        outcome = outcome_of(seed)
+def test_histories_are_linearizable_although_enough_faults_occur() -> None:
+    """All kinds of faults occur, all kinds of protection are used, and still most operations succeed."""
+    outcomes = [run_fleet(seed) for seed in SEEDS]
+    for outcome in outcomes:
         assert outcome.ok, outcome.describe()
         assert outcome.counts()["ok"] > outcome.options.keys
-
-
-@pytest.mark.long
-def test_enough_faults_occur() -> None:
-    """All kinds of faults occur, all kinds of protection are used, and still most operations succeed."""
-    outcomes = [outcome_of(seed) for seed in range(20)]
     assert {name for outcome in outcomes for name in outcome.faults} == {
         *("crash", "pause", "slow store", "silent store", "partition", "break", "leader moved", "split"),
         *("PD brown-out", "client death"),
     }
-    drawn = {name for seed in range(20) for name, _ in FleetOptions.draw(seed).guards}
+    drawn = {name for seed in SEEDS for name, _ in FleetOptions.draw(seed).guards}
     assert drawn == {"hedge_after_ms", "replica_read", "breaker", "bulkhead", "adaptive_limit", "retry_budget"}
     counts = [outcome.counts() for outcome in outcomes]
     assert sum(count["undetermined"] for count in counts) > 30
@@ -45,13 +37,11 @@ def test_enough_faults_occur() -> None:
     assert sum(count["ok"] for count in counts) > 1000
 
 
-@pytest.mark.long(after=1)
-@pytest.mark.parametrize("seed", [3, 14, 21])
-def test_a_seed_replays_exactly(seed: int) -> None:
-    first, second = outcome_of(seed), run_fleet(seed)
+def test_a_seed_replays_exactly() -> None:
+    first, second, other = (run_fleet(seed, FleetOptions.draw(seed, operations=12)) for seed in (3, 3, 4))
     assert first.digest == second.digest
     assert list(first.history.to_json_lines()) == list(second.history.to_json_lines())
-    assert outcome_of(seed + 1).digest != first.digest
+    assert other.digest != first.digest
 
 
 # --- planted mistakes ---

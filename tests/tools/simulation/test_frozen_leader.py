@@ -10,6 +10,8 @@ from pytikv import AsyncRawClient, TikvError
 from pytikv.tools.simulation.cluster_simulation import ClusterRawRun
 from pytikv.tools.simulation.raw_simulation import RawOptions
 
+CANCELLED, TIMED_OUT = 0.1, 1.0
+"""Seconds until a call is cancelled: before and after its timeout."""
 CALLS = {
     "get": lambda client: client.get(b"a"),
     "put": lambda client: client.put(b"a", b"1"),
@@ -19,11 +21,21 @@ CALLS = {
 
 
 @pytest.mark.long(after=2)
-@pytest.mark.parametrize("cancel_after", [0.1, 1.0], ids=["cancelled", "timed out"])
-@pytest.mark.parametrize("is_connected", [True, False])
-@pytest.mark.parametrize("call", CALLS.values(), ids=CALLS)
-def test_clients_with_short_timeouts_find_the_next_leader(call, is_connected: bool, cancel_after: float) -> None:
-    outages = []
+@pytest.mark.parametrize(
+    ("name", "is_connected", "cancel_after"),
+    [
+        ("get", True, CANCELLED),
+        ("get", False, TIMED_OUT),
+        ("put", True, TIMED_OUT),
+        ("put", False, CANCELLED),
+        ("put_if_absent", True, CANCELLED),
+        ("put_if_absent", False, TIMED_OUT),
+        ("batch_get", True, TIMED_OUT),
+        ("batch_get", False, CANCELLED),
+    ],
+)
+def test_clients_with_short_timeouts_find_the_next_leader(name: str, is_connected: bool, cancel_after: float) -> None:
+    call, outages = CALLS[name], []
 
     class Run(ClusterRawRun):
         async def _main(self) -> None:

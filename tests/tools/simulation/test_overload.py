@@ -5,31 +5,41 @@ from __future__ import annotations
 import json
 import pathlib
 import xml.etree.ElementTree
+from dataclasses import replace
+from functools import partial
 
 import pytest
 
-from pytikv.tools.simulation import overload_report, simulate
+from pytikv.tools.simulation import overload, overload_report, simulate
+from pytikv.tools.simulation.load import LoadRun
 from pytikv.tools.simulation.overload import GUARDS, Curve, OverloadOptions, Point, run_point
 
 LOADS = (0.5, 1.0, 2.0)
 
 
+@pytest.fixture
+def options(monkeypatch: pytest.MonkeyPatch) -> OverloadOptions:
+    """All load goes to one store. Queues and limits belong to a store, so further stores would only repeat it."""
+    monkeypatch.setattr(overload, "LoadRun", partial(LoadRun, regions=(b"a",)))
+    return OverloadOptions(stores=1, seconds=6)
+
+
 @pytest.mark.long
-def test_with_protection_goodput_stays_high() -> None:
-    curve = Curve("with guards", tuple(run_point(1, load, GUARDS) for load in LOADS))
+def test_with_protection_goodput_stays_high(options: OverloadOptions) -> None:
+    curve = Curve("with guards", tuple(run_point(1, load, GUARDS, options) for load in LOADS))
     assert curve.at(2.0).goodput >= 0.9 * curve.peak  # the goal was 0.8
     # Calls are refused immediately and do not time out.
     assert set(curve.at(2.0).errors) <= {"Overloaded", "CircuitOpen"}
     assert curve.at(0.5).errors == {}
     assert curve.at(0.5).goodput == curve.at(0.5).offered
-    assert curve.peak >= 0.95 * OverloadOptions().per_second
+    assert curve.peak >= 0.95 * options.per_second
 
 
 @pytest.mark.long
-def test_without_protection_goodput_falls_to_zero() -> None:
+def test_without_protection_goodput_falls_to_zero(options: OverloadOptions) -> None:
     """The stores work at full capacity, but for calls that have already timed out."""
-    curve = Curve("without", tuple(run_point(1, load, None, OverloadOptions(seconds=5)) for load in (1.0, 1.25, 2.0)))
-    assert curve.at(1.0).goodput >= 0.95 * OverloadOptions().per_second
+    curve = Curve("without", tuple(run_point(1, load, None, replace(options, seconds=5)) for load in (1.0, 1.25, 2.0)))
+    assert curve.at(1.0).goodput >= 0.95 * options.per_second
     for load in (1.25, 2.0):
         assert curve.at(load).goodput < 0.1 * curve.peak
         assert set(curve.at(load).errors) == {"DeadlineExceeded"}
@@ -38,31 +48,31 @@ def test_without_protection_goodput_falls_to_zero() -> None:
 
 @pytest.mark.long
 @pytest.mark.parametrize("guard", [{"adaptive_limit": True}, {"bulkhead": 4}])
-def test_each_limit_alone_is_enough(guard: dict[str, object]) -> None:
-    point = run_point(2, 2.0, guard)
-    assert point.goodput >= 0.9 * OverloadOptions().per_second
+def test_each_limit_alone_is_enough(guard: dict[str, object], options: OverloadOptions) -> None:
+    point = run_point(2, 2.0, guard, options)
+    assert point.goodput >= 0.9 * options.per_second
 
 
 @pytest.mark.long
 @pytest.mark.parametrize(("clients", "share"), [(1, 0.9), (16, 0.7)])
-def test_the_limits_work_for_any_number_of_clients(clients: int, share: float) -> None:
+def test_the_limits_work_for_any_number_of_clients(clients: int, share: float, options: OverloadOptions) -> None:
     """Each client finds its own limit. Sixteen begin with 512 requests to each store, which executes 200 a second."""
-    options = OverloadOptions(clients=clients)
+    options = replace(options, seconds=8, clients=clients)
     assert run_point(1, 2.0, GUARDS, options).goodput >= share * options.per_second
 
 
 @pytest.mark.long
-def test_many_clients_recover_from_an_initial_overload() -> None:
+def test_many_clients_recover_from_an_initial_overload(options: OverloadOptions) -> None:
     """Each of 64 clients sends at most three requests at a time, and needs some seconds to learn the limit."""
-    options = OverloadOptions(clients=64, warm_seconds=13, seconds=16)
+    options = replace(options, clients=64, warm_seconds=13, seconds=16)
     assert run_point(1, 2.0, GUARDS, options).goodput >= 0.8 * options.per_second
 
 
 @pytest.mark.long
 def test_points_are_reproducible() -> None:
-    options = OverloadOptions(seconds=2, warm_seconds=1)
-    assert run_point(5, 1.5, GUARDS, options) == run_point(5, 1.5, GUARDS, options)
-    assert run_point(5, 1.5, GUARDS, options) != run_point(6, 1.5, GUARDS, options)
+    options = OverloadOptions(seconds=0.6, warm_seconds=0.2)
+    first, again, other = (run_point(seed, 1.5, GUARDS, options) for seed in (5, 5, 6))
+    assert first == again != other
 
 
 # --- the chart ---

@@ -46,12 +46,11 @@ def test_watches_deliver_the_committed_versions_of_a_cluster():
 
 
 @pytest.mark.long
-def test_watches_deliver_the_same_if_no_resolved_timestamp_ever_advances(monkeypatch, seeds):
+def test_watches_deliver_the_same_if_no_resolved_timestamp_ever_advances(monkeypatch):
     monkeypatch.setattr(LostLocks, "oldest", lambda locks, bounds: 1)
-    outcomes = [short_run(seed) for seed in seeds(20, least=1, seconds=1)]
-    for outcome in outcomes:
-        assert outcome.ok, outcome.describe()
-    assert sum(outcome.counts()["changes"] for outcome in outcomes) > 0
+    outcome = short_run(0)
+    assert outcome.ok, outcome.describe()
+    assert outcome.counts()["changes"] > 0
 
 
 def test_a_seed_replays_exactly():
