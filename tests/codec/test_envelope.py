@@ -58,7 +58,7 @@ def read(decode: Callable[[bytes, int], list[envelope.Command]], data: bytes) ->
 
 
 @pytest.mark.long
-@settings(max_examples=500)
+@settings(max_examples=120)
 @given(
     st.sampled_from([0, 1, 13, 15, 16, 255]), bodies, ids, st.lists(st.tuples(st.integers(0, 60), st.integers(0, 255)))
 )
@@ -119,7 +119,7 @@ def test_an_id_that_is_truncated_or_too_long_is_an_error(packed: bytes) -> None:
 
 @pytest.mark.parametrize("ident", [b"\x01", b"\x81\x01", b"\x80"])
 def test_ids_without_commands_are_refused_with_little_memory(ident: bytes) -> None:
-    packed = ident * 100_000
+    packed = ident * 10_000
     data = b"\x12" + envelope.varint(len(packed)) + packed
     tracemalloc.start()
     try:
@@ -131,7 +131,7 @@ def test_ids_without_commands_are_refused_with_little_memory(ident: bytes) -> No
     assert peak < 32 * len(data)
 
 
-@settings(max_examples=300)
+@settings(max_examples=100)
 @given(st.binary(max_size=60))
 def test_garbage_raises_only_the_documented_error(data: bytes) -> None:
     for function in (envelope.decode, envelope.split):

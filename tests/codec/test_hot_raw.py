@@ -20,6 +20,8 @@ from pytikv.codec.hot_raw import (
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
 
 keys = st.one_of(st.binary(max_size=80), st.binary(min_size=120, max_size=140), st.binary(min_size=500, max_size=530))
+# Hypothesis cannot draw so many bytes. From 16,384 on, a length has three bytes.
+values = keys | st.integers(16_380, 16_390).map(lambda size: b"v" * size)
 cfs = st.sampled_from(["", "default", "lock", "write"])
 ttls = st.one_of(st.just(0), st.integers(1, (1 << 63) - 1))
 
@@ -29,7 +31,7 @@ def test_get(key: bytes, cf: str) -> None:
     assert encode_get(key, cf.encode()) == kvrpcpb.RawGetRequest(key=key, cf=cf).SerializeToString()
 
 
-@given(keys, st.one_of(keys, st.binary(min_size=16_380, max_size=16_390)), ttls, st.booleans(), cfs)
+@given(keys, values, ttls, st.booleans(), cfs)
 def test_put(key: bytes, value: bytes, ttl: int, for_cas: bool, cf: str) -> None:
     expected = kvrpcpb.RawPutRequest(key=key, value=value, ttl=ttl, for_cas=for_cas, cf=cf)
     assert encode_put(key, value, ttl, for_cas, cf.encode()) == expected.SerializeToString()
@@ -61,7 +63,7 @@ def read(data: bytes) -> bytes | None:
 
 
 @pytest.mark.long
-@given(st.one_of(keys, st.binary(min_size=16_380, max_size=16_390)))
+@given(values)
 def test_values_are_read(value: bytes) -> None:
     assert decode_get(kvrpcpb.RawGetResponse(value=value).SerializeToString()) == value
 
@@ -95,7 +97,7 @@ def test_borders_of_lengths(size: int) -> None:
 
 
 @pytest.mark.long
-@given(st.lists(st.tuples(keys, st.one_of(keys, st.binary(min_size=16_380, max_size=16_390))), max_size=8), ttls, cfs)
+@given(st.lists(st.tuples(keys, values), max_size=8), ttls, cfs)
 def test_pairs_are_encoded(pairs: list[tuple[bytes, bytes]], ttl: int, cf: str) -> None:
     rest = kvrpcpb.RawBatchPutRequest(cf=cf, for_cas=True, ttls=[ttl])
     whole = kvrpcpb.RawBatchPutRequest(pairs=[kvrpcpb.KvPair(key=k, value=v) for k, v in pairs])

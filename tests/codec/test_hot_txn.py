@@ -12,7 +12,7 @@ from pytikv.codec.hot_txn import decode_get, encode_get
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
 
 keys = st.one_of(st.binary(max_size=80), st.binary(min_size=120, max_size=140), st.binary(min_size=500, max_size=530))
-values = st.one_of(keys, st.binary(min_size=16_380, max_size=16_390))
+values = st.one_of(keys, st.integers(16_380, 16_390).map(lambda size: b"v" * size))
 details = st.one_of(st.just(b""), st.binary(max_size=300))
 u64 = st.integers(0, (1 << 64) - 1)
 

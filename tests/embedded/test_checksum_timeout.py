@@ -31,19 +31,24 @@ def test_without_the_package(monkeypatch: pytest.MonkeyPatch) -> None:
 
 @pytest.mark.parametrize("place", ["memory", "disk"])
 def test_the_timeout_ends_a_checksum(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, place: str) -> None:
-    # The slow implementation needs seconds for this data.
-    monkeypatch.setattr(raw_commands, "crc64", crc64_by_table)
+    summed = []
+
+    def slow_crc64(data: bytes) -> int:
+        summed.append(data)
+        time.sleep(0.02)
+        return 0
+
+    monkeypatch.setattr(raw_commands, "crc64", slow_crc64)
     url = "embedded://:memory:shared" if place == "memory" else f"embedded://{tmp_path}/db?sync=off"
 
     async def ask() -> None:
-        async with await pytikv.AsyncRawClient.connect(url, timeout=0.1) as kv:
-            await kv.checksum()
+        async with await pytikv.AsyncRawClient.connect(url) as kv:
+            await kv.with_options(timeout=0.05).checksum()
 
     with pytikv.RawClient.connect(url) as kv:
-        kv.batch_put({b"%d" % n: bytes(500_000) for n in range(100)})
-        began = time.process_time()
+        kv.batch_put({b"%d" % n: bytes(70_000) for n in range(20)})
         with pytest.raises(pytikv.DeadlineExceeded):
-            kv.with_options(timeout=0.1).checksum()
+            kv.with_options(timeout=0.05).checksum()
         with pytest.raises(pytikv.DeadlineExceeded):
             asyncio.run(ask())
-        assert time.process_time() - began < 1.5
+        assert len(summed) <= 2 * 3, "the time of each call is over after its third pair"

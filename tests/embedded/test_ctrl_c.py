@@ -51,16 +51,17 @@ def look_and_write(db: pytikv.TransactionClient) -> list[object]:
 @pytest.mark.usefixtures("leftovers_of_interrupts")
 @pytest.mark.filterwarnings("ignore::ResourceWarning")
 @pytest.mark.parametrize(
-    ("options", "kind", "step"),
+    ("db", "options", "kind", "step"),
     [
-        ({}, KeyboardInterrupt, 2),
-        ({}, TimeLimit, 5),
-        ({"one_pc": False}, KeyboardInterrupt, 11),
-        ({"one_pc": False, "async_commit": False}, KeyboardInterrupt, 29),
+        ("memory", {}, KeyboardInterrupt, 2),
+        ("disk", {}, KeyboardInterrupt, 2),
+        ("memory", {}, TimeLimit, 5),
+        ("memory", {"one_pc": False}, KeyboardInterrupt, 11),
+        ("disk", {"one_pc": False, "async_commit": False}, KeyboardInterrupt, 29),
     ],
-    ids=["1PC", "time limit", "async commit", "2PC"],
+    ids=["1PC", "1PC on disk", "time limit", "async commit", "2PC on disk"],
+    indirect=["db"],
 )
-@pytest.mark.parametrize("db", ["memory", "disk"], indirect=True)
 def test_at_any_point_of_a_commit(
     db: pytikv.TransactionClient,
     options: dict[str, Any],

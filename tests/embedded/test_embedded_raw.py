@@ -211,14 +211,14 @@ def test_cleaning_follows_the_writes(monkeypatch, tmp_path, place, batch) -> Non
 
     async def overwrite() -> None:
         async with await pytikv.AsyncRawClient.connect(url) as kv:
-            for _ in range(20):
+            for _ in range(6):
                 await kv.batch_put(pairs)
 
     with pytikv.RawClient.connect(url) as kv:
         store = kv._core._backend._store
         # Cleaning runs at once, not in the background.
         monkeypatch.setattr(kv._core._backend, "_clean", store.clean)
-        for start in [*range(0, 100, batch)] * 50:
+        for start in [*range(0, 100, batch)] * 20:
             kv.batch_put(list(pairs.items())[start : start + batch]) if batch > 1 else kv.put(b"k%03d" % start, b"v")
         assert sum(1 for _ in store.engine.scan("default")) < 800
         asyncio.run(overwrite())

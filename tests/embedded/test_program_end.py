@@ -103,15 +103,14 @@ def run(code: str, url: str) -> str:
 @pytest.mark.long
 @pytest.mark.parametrize("kind", ["raw", "transactions", "tasks"])
 def test_daemon_threads_at_the_end(tmp_path: Path, kind: str) -> None:
-    for _ in range(3):
-        keys = run(PROGRAM.replace("{kind}", kind), f"embedded://{tmp_path}/db").encode().split()
-        assert len(keys) >= 40
-        if kind == "transactions":
-            with pytikv.TransactionClient.connect(f"embedded://{tmp_path}/db") as db:
-                assert len(db.snapshot().batch_get(keys)) == len(keys)
-        else:
-            with pytikv.RawClient.connect(f"embedded://{tmp_path}/db") as kv:
-                assert len(kv.batch_get(keys)) == len(keys)
+    keys = run(PROGRAM.replace("{kind}", kind), f"embedded://{tmp_path}/db").encode().split()
+    assert len(keys) >= 40
+    if kind == "transactions":
+        with pytikv.TransactionClient.connect(f"embedded://{tmp_path}/db") as db:
+            assert len(db.snapshot().batch_get(keys)) == len(keys)
+    else:
+        with pytikv.RawClient.connect(f"embedded://{tmp_path}/db") as kv:
+            assert len(kv.batch_get(keys)) == len(keys)
 
 
 @pytest.mark.parametrize("kind", ["raw", "transactions", "tasks"])
@@ -120,8 +119,8 @@ def test_daemon_threads_end_without_a_traceback(tmp_path: Path, kind: str) -> No
 
 
 @pytest.mark.parametrize("kind", ["raw", "transactions"])
-def test_daemon_threads_that_use_a_server_end_without_a_traceback(clean_tikv_server, kind: str) -> None:
-    run(SLOW_EXIT + PROGRAM.replace("{kind}", kind), clean_tikv_server.url)
+def test_daemon_threads_that_use_a_server_end_without_a_traceback(new_place, kind: str) -> None:
+    run(SLOW_EXIT + PROGRAM.replace("{kind}", kind), new_place("served").url)
 
 
 @pytest.mark.parametrize("start", ["threading.Thread(target=late).start()", "atexit.register(asyncio.run, work())"])

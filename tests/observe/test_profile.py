@@ -21,6 +21,7 @@ from pytikv.observe.profile import profile
 from pytikv.observe.report import MethodStats, Report, StoreStats
 from pytikv.observe.telemetry import Telemetry, current_record
 from pytikv.rt.clock import ambient_clock
+from tests.support.serving import Serving
 
 
 class Clock:
@@ -300,11 +301,9 @@ def test_a_rich_console_shows_tables(report: Report) -> None:
 
 
 @pytest.mark.long
-@pytest.mark.process
 def test_a_real_server_reports_its_time() -> None:
-    from pytikv.testing.server import ServerProcess
 
-    with ServerProcess() as server, pytikv.TransactionClient.connect(server.url) as client:
+    with Serving() as server, pytikv.TransactionClient.connect(server.url) as client:
         with profile() as report:
             for number in range(20):
                 with client.begin() as txn:
@@ -317,11 +316,9 @@ def test_a_real_server_reports_its_time() -> None:
 
 
 @pytest.mark.long
-@pytest.mark.process
 def test_a_lock_wait_does_not_count_as_network() -> None:
-    from pytikv.testing.server import ServerProcess
 
-    with ServerProcess() as server, pytikv.TransactionClient.connect(server.url) as client:
+    with Serving() as server, pytikv.TransactionClient.connect(server.url) as client:
         with client.begin(pessimistic=True) as holder:
             holder.lock_keys([b"k"])
             with profile() as report, client.begin(pessimistic=True) as waiter, contextlib.suppress(pytikv.LockTimeout):

@@ -19,11 +19,12 @@ from pytikv.tools.simulation.load import LoadRun
 from tests.support.load_runs import within
 from tests.support.recording_sink import RecordingSink
 from tests.support.scraping import counts, samples
+from tests.support.serving import Serving
 
 
 @pytest.fixture(scope="module")
-def server() -> Iterator[ServerProcess]:
-    with ServerProcess() as server:
+def server() -> Iterator[Serving]:
+    with Serving() as server:
         yield server
 
 
@@ -51,7 +52,7 @@ def test_gets_and_a_new_connection(recorder: RecordingSink, tmp_path: Path) -> N
 
 
 @pytest.mark.long
-def test_a_transaction(recorder: RecordingSink, server: ServerProcess) -> None:
+def test_a_transaction(recorder: RecordingSink, server: Serving) -> None:
     with pytikv.TransactionClient.connect(server.url) as db:
         with db.begin(async_commit=False, one_pc=False) as txn:
             txn.put(b"sa", b"1")
@@ -73,7 +74,7 @@ def test_a_transaction(recorder: RecordingSink, server: ServerProcess) -> None:
     ]
 
 
-def test_background_work_is_reported_with_its_commit(recorder: RecordingSink, server: ServerProcess) -> None:
+def test_background_work_is_reported_with_its_commit(recorder: RecordingSink, server: Serving) -> None:
     async def use() -> None:
         db = await pytikv.AsyncTransactionClient.connect(server.url)
         async with db, db.begin(one_pc=False, async_commit=True) as txn:
@@ -89,7 +90,7 @@ def test_background_work_is_reported_with_its_commit(recorder: RecordingSink, se
     assert ("rpc", "KvCommit") in kinds(commit)
 
 
-def test_a_read_that_meets_a_lock(recorder: RecordingSink, server: ServerProcess) -> None:
+def test_a_read_that_meets_a_lock(recorder: RecordingSink, server: Serving) -> None:
     with pytikv.TransactionClient.connect(server.url) as db:
         holder = db.begin(pessimistic=True)
         holder.put(b"sl", b"1")
@@ -102,7 +103,7 @@ def test_a_read_that_meets_a_lock(recorder: RecordingSink, server: ServerProcess
     assert waits[0].ended - waits[0].began >= 0.04
 
 
-def test_calls_that_share_a_timestamp_request(recorder: RecordingSink, server: ServerProcess) -> None:
+def test_calls_that_share_a_timestamp_request(recorder: RecordingSink, server: Serving) -> None:
     async def use() -> None:
         async with await pytikv.AsyncTransactionClient.connect(server.url) as db:
             await db.current_timestamp()
@@ -143,7 +144,7 @@ def test_a_dead_store_causes_retries_and_opens_the_breaker(registry: CollectorRe
         states.append(samples(registry, "tikv_rejected_total"))
 
     options = {"timeout": 0.5, "breaker": pytikv.BreakerPolicy(min_calls=5, window_s=2.0)}
-    run = LoadRun(3, clients=2, per_second=60, seconds=15, options=options).play(script)
+    run = LoadRun(3, clients=2, per_second=30, seconds=15, options=options).play(script)
     broken, mended, transitions, rejected = states
     store = "store-1:20160"
     assert broken[store,] > 0

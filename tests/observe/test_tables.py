@@ -24,8 +24,8 @@ from pytikv.observe.log_lines import FACTS
 from pytikv.observe.metrics.families import MAX_TABLES, OTHER_TABLES
 from pytikv.observe.rate_limit import RateLimit
 from pytikv.observe.telemetry import Telemetry
-from pytikv.testing.server import ServerProcess
 from tests.support.scraping import counts, samples
+from tests.support.serving import Serving
 
 URL = "embedded://:memory:"
 
@@ -172,7 +172,7 @@ def test_a_span_names_table_index_and_rows(db):
 
 @pytest.mark.long
 def test_a_slow_operation_has_one_line_with_the_requests_of_its_calls(slow_lines, caplog):
-    with ServerProcess() as server, pytikv.TransactionClient.connect(server.url, slow_log=1e-9) as db:
+    with Serving() as server, pytikv.TransactionClient.connect(server.url, slow_log=1e-9) as db:
         db.run(sales.put_many, SALES)
         snapshot = db.snapshot()
         sales.first(snapshot, shop=0)

@@ -3,36 +3,44 @@
 from __future__ import annotations
 
 import logging
-import socket
-import time
+import threading
 
 import pytest
-from opentelemetry.exporter.otlp.proto.http.trace_exporter import OTLPSpanExporter
 from opentelemetry.sdk.trace import TracerProvider
-from opentelemetry.sdk.trace.export import BatchSpanProcessor
+from opentelemetry.sdk.trace.export import BatchSpanProcessor, SpanExporter, SpanExportResult
 
 import pytikv
 from pytikv.observe import tracing
 
 
+class StuckExporter(SpanExporter):
+    """Waits for a collector that does not respond."""
+
+    def __init__(self) -> None:
+        self.is_waiting, self.gives_up = threading.Event(), threading.Event()
+
+    def export(self, spans: object) -> SpanExportResult:
+        self.is_waiting.set()
+        self.gives_up.wait(60)
+        self.gives_up.set()
+        return SpanExportResult.FAILURE
+
+
 def test_an_exporter_without_a_collector_does_not_delay_calls(caplog: pytest.LogCaptureFixture) -> None:
-    # The socket is bound but does not listen, so connections fail at once.
-    with socket.socket() as probe:
-        probe.bind(("127.0.0.1", 0))
-        provider = TracerProvider()
-        exporter = OTLPSpanExporter(f"http://127.0.0.1:{probe.getsockname()[1]}/v1/traces", timeout=1)
-        provider.add_span_processor(
-            BatchSpanProcessor(exporter, schedule_delay_millis=10, max_queue_size=64, max_export_batch_size=64)
-        )
-        began = time.monotonic()
+    provider, exporter = TracerProvider(), StuckExporter()
+    provider.add_span_processor(BatchSpanProcessor(exporter, max_queue_size=8, max_export_batch_size=1))
+    try:
         with (
             caplog.at_level(logging.CRITICAL),
             tracing.enable(provider),
             pytikv.RawClient.connect("embedded://:memory:") as client,
         ):
             # This is more than the processor's queue holds.
-            for number in range(500):
+            for number in range(20):
                 client.put(b"k%d" % number, b"v")
-            assert client.get(b"k499") == b"v"
-        assert time.monotonic() - began < 5.0
+                assert exporter.is_waiting.wait(60)
+            assert client.get(b"k19") == b"v"
+        assert not exporter.gives_up.is_set()
+    finally:
+        exporter.gives_up.set()
         provider.shutdown()

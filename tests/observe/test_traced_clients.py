@@ -16,7 +16,7 @@ from opentelemetry.sdk.trace.export.in_memory_span_exporter import InMemorySpanE
 import pytikv
 from pytikv.observe import telemetry, tracing
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
-from pytikv.testing.server import ServerProcess
+from tests.support.serving import Serving
 
 EMBEDDED = "embedded://:memory:"
 
@@ -115,7 +115,6 @@ def test_a_cancelled_call_ends_its_span(exporter: InMemorySpanExporter) -> None:
 
 
 @pytest.mark.long
-@pytest.mark.process
 def test_stores_get_the_trace_ids(exporter: InMemorySpanExporter) -> None:
     heard: list[bytes] = []
 
@@ -127,7 +126,7 @@ def test_stores_get_the_trace_ids(exporter: InMemorySpanExporter) -> None:
         assert isinstance(answer, bytes)
         return answer
 
-    with ServerProcess() as server, pytikv.RawClient.connect(server.url, interceptors=listen) as client:
+    with Serving() as server, pytikv.RawClient.connect(server.url, interceptors=listen) as client:
         client.get(b"k")
     calls: list[ReadableSpan] = [span for span in exporter.get_finished_spans() if span.name == "raw_get"]
     assert [bytes.fromhex(f"{span.context.trace_id:032x}") for span in calls] == heard
@@ -138,9 +137,8 @@ def test_stores_get_the_trace_ids(exporter: InMemorySpanExporter) -> None:
 
 
 @pytest.mark.long
-@pytest.mark.process
 def test_a_lock_wait_is_a_child_span(exporter: InMemorySpanExporter) -> None:
-    with ServerProcess() as server, pytikv.TransactionClient.connect(server.url) as client:
+    with Serving() as server, pytikv.TransactionClient.connect(server.url) as client:
         holder, waiter = client.begin(pessimistic=True), client.begin(pessimistic=True)
         holder.lock_keys([b"k"])
         with pytest.raises(pytikv.LockTimeout):

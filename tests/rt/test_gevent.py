@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import subprocess
 import sys
-from collections.abc import Callable
-from typing import Any
 
 import pytest
+
+from tests.support.serving import Serving
 
 pytest.importorskip("gevent")
 
@@ -81,10 +81,10 @@ if "close" in sys.argv:
 
 
 @pytest.mark.parametrize(("first", "second", "end"), [(PATCH, IMPORT, "exit"), (IMPORT, PATCH, "close")])
-def test_clients_work_in_greenlets(start_server: Callable[..., Any], first: str, second: str, end: str) -> None:
-    server = start_server()
-    command = [sys.executable, "-W", "ignore", "-c", f"{first}\n{second}\n{PROGRAM}", server.url, end]
-    done = subprocess.run(command, capture_output=True, text=True, timeout=60, check=False)
+def test_clients_work_in_greenlets(first: str, second: str, end: str) -> None:
+    with Serving() as server:
+        command = [sys.executable, "-W", "ignore", "-c", f"{first}\n{second}\n{PROGRAM}", server.url, end]
+        done = subprocess.run(command, capture_output=True, text=True, timeout=60, check=False)
     assert done.stderr == ""
     assert done.returncode == 0
     assert done.stdout.splitlines() == [

@@ -13,6 +13,7 @@ import pytest
 import pytikv
 from pytikv.rt.caller import CallerRuntime
 from tests.support.runtimes import Collector
+from tests.support.waiting import until
 
 HOST = "store.test"
 
@@ -80,7 +81,7 @@ def test_callers_share_a_look_up(caller: CallerRuntime, resolver: Resolver) -> N
 
 @pytest.mark.parametrize("outage", ["silent", "failing"])
 def test_known_addresses_are_used_during_an_outage_of_the_name_servers(
-    real_harness: Any, resolver: Resolver, echo_port: int, outage: str
+    real_harness: Any, resolver: Resolver, echo_port: int, outage: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async def scenario(rt: Any) -> None:
         async def echo() -> None:
@@ -93,10 +94,12 @@ def test_known_addresses_are_used_during_an_outage_of_the_name_servers(
         resolver.answers.set()
         await echo()
         if outage == "silent":
+            monkeypatch.setattr("pytikv.rt.names._PATIENCE_S", 0.02)
             resolver.answers.clear()
         else:
             resolver.failure = socket.gaierror(socket.EAI_AGAIN, "temporary failure in name resolution")
         await echo()
+        until(lambda: resolver.asked >= 2)
         assert resolver.asked == 2
 
     real_harness.run(scenario)

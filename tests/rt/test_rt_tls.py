@@ -147,7 +147,9 @@ def test_system_trust_store() -> None:
     assert load_client_tls(TLS()).context().verify_mode == ssl.CERT_REQUIRED
 
 
-def test_errors_at_the_start_name_the_file(authority: Any, tmp_path: Path) -> None:
+def test_errors_at_the_start_name_the_file(authority: Any, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    # Each case without `ca` would load all authorities of the system.
+    monkeypatch.setenv("SSL_CERT_FILE", authority.ca)
     good, other = authority.sign("good", "x"), authority.sign("other", "x")
     missing, garbage = str(tmp_path / "missing.pem"), str(tmp_path / "garbage.pem")
     Path(garbage).write_text("no certificate")

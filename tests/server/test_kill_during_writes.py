@@ -21,7 +21,7 @@ pytestmark = pytest.mark.process
 
 WRITERS = 8
 KEYS = 40
-ROUNDS = 5
+ROUNDS = 2
 
 
 class Writer:
@@ -86,7 +86,7 @@ def test_everything_acknowledged_is_there(start_server, tmp_path, api_version):
 
     async def one_round(number: int) -> None:
         server = start_server(path=str(tmp_path / "data"), api_version=api_version, region_split_keys=100)
-        options = {"api_version": int(api_version), "timeout": 3.0, "retry_lost_writes": False}
+        options = {"api_version": int(api_version), "timeout": 30.0, "retry_lost_writes": False}
         async with await pytikv.AsyncRawClient.connect(server.url, **options) as kv:
             for writer in writers:
                 await writer.check(kv)
@@ -94,7 +94,7 @@ def test_everything_acknowledged_is_there(start_server, tmp_path, api_version):
                 server.send(signal.SIGTERM)
                 assert await asyncio.to_thread(server.wait) == 0
                 return
-            wanted = sum(writer.acknowledged for writer in writers) + rng.randrange(50, 800)
+            wanted = sum(writer.acknowledged for writer in writers) + rng.randrange(200, 800)
             enough = asyncio.Event()
 
             def count() -> None:

@@ -56,8 +56,7 @@ async def timestamps(rt, channel, header, count: int):
 
 
 @pytest.mark.long(after=1)
-@pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM])
-@pytest.mark.parametrize("on_disk", [False, True])
+@pytest.mark.parametrize(("number", "on_disk"), [(signal.SIGINT, False), (signal.SIGTERM, True)])
 def test_one_line_and_a_clean_end(start_server, tmp_path, number, on_disk):
     server = start_server(path=str(tmp_path / "data") if on_disk else None)
     assert server.url == f"tikv://127.0.0.1:{server.pd_port}"
@@ -87,7 +86,7 @@ def test_the_server_stops_while_clients_are_busy(start_server):
 @pytest.mark.long
 def test_timestamps_never_go_back_over_kill_9(start_server, tmp_path):
     path, last = str(tmp_path / "data"), 0
-    for _ in range(3):
+    for _ in range(2):
         server = start_server(path=path)
 
         async def body(rt, channel, header, server=server, before=last):

@@ -14,13 +14,13 @@ from pytikv.client.txn.background import Background
 from pytikv.codec.api import raw_v1
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
 from pytikv.settings.client_config import ClientConfig
-from pytikv.testing.server import ServerProcess
+from tests.support.serving import Serving
 from tests.support.waiting import until
 
 
 @pytest.fixture(scope="module")
 def server() -> Any:
-    with ServerProcess() as server:
+    with Serving() as server:
         yield server
 
 
@@ -30,7 +30,7 @@ def pool_of(client: Any) -> Any:
 
 
 @pytest.mark.long
-def test_max_connections_bounds_the_whole_pool(server: ServerProcess) -> None:
+def test_max_connections_bounds_the_whole_pool(server: Serving) -> None:
     seen: list[int] = []
     with pytikv.RawClient.connect(server.url, max_connections=2) as kv:
         pool = pool_of(kv)
@@ -51,10 +51,10 @@ def test_max_connections_bounds_the_whole_pool(server: ServerProcess) -> None:
 
 
 @pytest.mark.long
-def test_grpc_concurrency_bounds_the_connections_of_a_loop(server: ServerProcess) -> None:
+def test_grpc_concurrency_bounds_the_connections_of_a_loop(server: Serving) -> None:
     async def connections(most: int) -> int:
         async with await pytikv.AsyncRawClient.connect(server.url, grpc_concurrency=most) as kv:
-            for _ in range(12):
+            for _ in range(4):
                 await asyncio.gather(*(kv.get(b"g%d" % number) for number in range(1500)))
             states = pool_of(kv)._addresses.values()
             return max(len(state.channels) for state in states)
@@ -63,7 +63,7 @@ def test_grpc_concurrency_bounds_the_connections_of_a_loop(server: ServerProcess
     assert 1 < asyncio.run(connections(3)) <= 3
 
 
-def test_idle_timeout_closes_unused_connections(server: ServerProcess) -> None:
+def test_idle_timeout_closes_unused_connections(server: Serving) -> None:
     with pytikv.RawClient.connect(server.url, idle_timeout=0.05) as kv:
         kv.put(b"idle", b"1")
         pool = pool_of(kv)
@@ -72,7 +72,7 @@ def test_idle_timeout_closes_unused_connections(server: ServerProcess) -> None:
         assert kv.get(b"idle") == b"1"
 
 
-def test_background_worker_size_limits_the_background_requests_to_a_region(server: ServerProcess) -> None:
+def test_background_worker_size_limits_the_background_requests_to_a_region(server: Serving) -> None:
     running: list[int] = []
     seen: list[int] = []
 

@@ -22,7 +22,8 @@ def test_no_leak() -> None:
 
 
 @pytest.mark.long
-def test_leaked_thread() -> None:
+def test_leaked_thread(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("pytikv.testing.leaks._PATIENCE_SECONDS", 0.04)
     guard = LeakGuard()
     done = threading.Event()
     thread = threading.Thread(target=done.wait, name="forgotten")
@@ -40,7 +41,8 @@ def test_thread_that_is_about_to_end_is_awaited() -> None:
     assert guard.finish() == []
 
 
-def test_leaked_socket() -> None:
+def test_leaked_socket(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("pytikv.testing.leaks._PATIENCE_SECONDS", 0.04)
     guard = LeakGuard()
     with socket.create_server(("127.0.0.1", 0)):
         leaks = guard.finish()

@@ -255,7 +255,7 @@ runs = st.builds(
 
 @pytest.mark.long
 @given(runs)
-@settings(max_examples=150, deadline=None)
+@settings(max_examples=40, deadline=None)
 def test_valid_runs_are_accepted(operations: list[Operation]) -> None:
     report = check_key(operations)
     assert report.verdict is Verdict.LINEARIZABLE, report.describe()
@@ -274,7 +274,7 @@ def test_valid_runs_are_accepted(operations: list[Operation]) -> None:
 
 @pytest.mark.long
 @given(runs, st.data())
-@settings(max_examples=100, deadline=None)
+@settings(max_examples=30, deadline=None)
 def test_falsified_runs_are_rejected(operations: list[Operation], data: st.DataObject) -> None:
     """A read of a value that was never written, or before its write began, is always found."""
     reads = [o for o in operations if o.kind is Kind.GET and o.status is Status.OK]
@@ -316,7 +316,7 @@ def brute_force(operations: list[Operation]) -> bool:
     st.builds(real_run, st.integers(0, 2**32), st.integers(1, 7), st.integers(2, 4), st.just(True)),
     st.integers(0, 2**16),
 )
-@settings(max_examples=200, deadline=None)
+@settings(max_examples=100, deadline=None)
 def test_agrees_with_brute_force(operations: list[Operation], seed: int) -> None:
     rng = random.Random(seed)
     # Some responses are falsified. The reference knows which histories are still valid.

@@ -62,7 +62,8 @@ def test_names():
     from pytikv import testing
     assert all(getattr(testing, name) for name in testing.__all__)
 
-def test_leak(pytikv_leak_guard):
+def test_leak(monkeypatch, pytikv_leak_guard):
+    monkeypatch.setattr("pytikv.testing.leaks._PATIENCE_SECONDS", 0.04)
     threading.Thread(target=threading.Event().wait, daemon=True, name="forgotten").start()
 """
 
@@ -168,11 +169,11 @@ def test_server_that_does_not_start_reports_why(tmp_path: Path) -> None:
 @pytest.mark.long
 @pytest.mark.process
 def test_calls_to_a_paused_server_end_by_their_deadline() -> None:
-    with ServerProcess() as server, server.client(timeout=0.3) as client:
+    with ServerProcess() as server, server.client() as client:
         client.put(b"k", b"v")
         server.pause()
         with pytest.raises((pytikv.DeadlineExceeded, pytikv.ConnectionFailed)):
-            client.get(b"k")
+            client.with_options(timeout=0.3).get(b"k")
         server.resume()
         assert client.with_options(timeout=10.0).get(b"k") == b"v"
         server.pause()

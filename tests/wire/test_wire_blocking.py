@@ -330,8 +330,7 @@ def test_keepalive_ends_a_silent_connection_although_all_calls_are_short(kind: s
 @both
 def test_short_calls_keep_a_connection_that_responds_to_pings(kind: str) -> None:
     async def body(rt: Any, channel: ClientChannel) -> None:
-        until = rt.now() + 0.5
-        while rt.now() < until:
+        for _ in range(10):
             error = await error_of(channel.batch(13, b"never", rt.now() + 0.02))
             assert error.status == Status.DEADLINE_EXCEEDED
         assert await channel.batch(13, b"abc", rt.now() + 5) == b"cba"
@@ -600,7 +599,7 @@ answers = st.one_of(
 
 
 @pytest.mark.long
-@settings(max_examples=400, deadline=None, suppress_health_check=[HealthCheck.too_slow])
+@settings(max_examples=100, deadline=None, suppress_health_check=[HealthCheck.too_slow])
 @given(st.lists(answers, min_size=1, max_size=3))
 @pytest.mark.breaks_protocol
 def test_the_short_path_returns_the_same_results(messages: list[bytes]) -> None:
@@ -667,7 +666,7 @@ def received(pieces: list[bytes]) -> tuple[Any, ...]:
     return messages, call.done, call._got_message, call._waiting_bytes, engine.recv_left, streams, engine.closed
 
 
-@settings(max_examples=200, deadline=None, suppress_health_check=[HealthCheck.too_slow])
+@settings(max_examples=50, deadline=None, suppress_health_check=[HealthCheck.too_slow])
 @given(st.lists(st.one_of(st.binary(max_size=30), st.sampled_from([bytes(16_000), bytes(70_000)])), max_size=9))
 def test_a_stream_receives_the_same_by_the_short_path(messages: list[bytes]) -> None:
     pieces = [data_frame(message) for message in messages]

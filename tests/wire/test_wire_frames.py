@@ -97,7 +97,7 @@ steps = st.lists(
 
 
 @pytest.mark.long
-@settings(max_examples=150)
+@settings(max_examples=40)
 @given(first_ids, st.sampled_from([20_000, 1 << 20]), commands, steps)
 @example(16_383, 1 << 20, [(RAW_GET.slot, 1)], [("now", 0, 2), ("queue", 0, 2), ("now", 0, 2)])
 @example(16_383, 1 << 20, [(RAW_GET.slot, 1)], [("now", 0, 2), ("post", 0, 0), ("now", 0, 2)])

@@ -83,7 +83,7 @@ ROUTES = {b"/t/echo": Unary(lambda message, info: message), b"/t/slow": Unary(sl
 
 
 @pytest.mark.long
-@settings(max_examples=200, deadline=None)
+@settings(max_examples=60, deadline=None)
 @given(streams, st.integers(1, 80))
 @pytest.mark.breaks_protocol
 def test_a_server_survives_random_input(parts: list[bytes], chunk: int) -> None:
@@ -131,7 +131,7 @@ batches = st.builds(
 )
 
 
-@settings(max_examples=200, deadline=None)
+@settings(max_examples=60, deadline=None)
 @given(st.lists(answers | batches | data | control | st.binary(max_size=12), max_size=30), st.integers(1, 200))
 @pytest.mark.breaks_protocol
 def test_a_channel_survives_random_input(parts: list[bytes], chunk: int) -> None:

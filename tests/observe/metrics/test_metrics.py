@@ -15,8 +15,8 @@ import pytikv
 from pytikv.errors import ConfigError, WrongType
 from pytikv.observe import metrics, telemetry
 from pytikv.observe.metrics.histogram import FULL
-from pytikv.testing.server import ServerProcess
 from tests.support.scraping import counts, samples
+from tests.support.serving import Serving
 
 TRACE = "4bf92f3577b34da6a3ce929d0e0e4736"
 
@@ -32,8 +32,8 @@ def registry() -> Iterator[CollectorRegistry]:
 
 
 @pytest.fixture(scope="module")
-def server() -> Iterator[ServerProcess]:
-    with ServerProcess() as server:
+def server() -> Iterator[Serving]:
+    with Serving() as server:
         yield server
 
 
@@ -97,8 +97,8 @@ def test_values_are_counted_in_their_buckets() -> None:
 
 
 @pytest.mark.long
-def test_requests_to_stores(registry: CollectorRegistry, server: ServerProcess) -> None:
-    with server.client() as client:
+def test_requests_to_stores(registry: CollectorRegistry, server: Serving) -> None:
+    with server.connect() as client:
         client.put(b"a", b"1")
         for _ in range(3):
             assert client.get(b"a") == b"1"
@@ -121,8 +121,8 @@ def test_requests_to_stores(registry: CollectorRegistry, server: ServerProcess) 
     assert samples(registry, "tikv_batch_keys_sum") == {("raw_batch_get",): 3}
 
 
-def test_a_closed_client_has_no_gauges(registry: CollectorRegistry, server: ServerProcess) -> None:
-    with server.client() as client:
+def test_a_closed_client_has_no_gauges(registry: CollectorRegistry, server: Serving) -> None:
+    with server.connect() as client:
         client.get(b"a")
         assert samples(registry, "tikv_pool_connections") != {}
     for name in (
@@ -133,7 +133,7 @@ def test_a_closed_client_has_no_gauges(registry: CollectorRegistry, server: Serv
     ):
         assert samples(registry, name) == {}
     # Both clients are counted together.
-    with server.client() as one, server.client() as other:
+    with server.connect() as one, server.connect() as other:
         one.get(b"a")
         other.get(b"a")
         assert samples(registry, "tikv_pool_connections_max") == {(): 512}
@@ -141,7 +141,7 @@ def test_a_closed_client_has_no_gauges(registry: CollectorRegistry, server: Serv
     assert counts(registry, "tikv_request_duration_seconds") == {("raw_get", "ok"): 3}
 
 
-def test_transactions(registry: CollectorRegistry, server: ServerProcess) -> None:
+def test_transactions(registry: CollectorRegistry, server: Serving) -> None:
     with pytikv.TransactionClient.connect(server.url) as db:
         with db.begin() as txn:
             txn.put(b"ta", b"1")
@@ -180,7 +180,7 @@ def test_a_read_that_meets_a_lock(registry: CollectorRegistry) -> None:
     assert samples(registry, "tikv_txn_conflicts_total") == {("KeyLocked",): 1}
 
 
-def test_running_asynchronous_calls(registry: CollectorRegistry, server: ServerProcess) -> None:
+def test_running_asynchronous_calls(registry: CollectorRegistry, server: Serving) -> None:
     async def use() -> None:
         async with await pytikv.AsyncRawClient.connect(server.url) as client:
             await client.get(b"k")

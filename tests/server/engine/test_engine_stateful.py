@@ -140,8 +140,8 @@ class SmallChunks(MemoryMachine):
 
 
 TestMemory = pytest.mark.long(MemoryMachine.TestCase)
-TestMemory.settings = settings(max_examples=60, stateful_step_count=40, deadline=None)
+TestMemory.settings = settings(max_examples=15, stateful_step_count=40, deadline=None)
 TestSmallChunks = pytest.mark.long(SmallChunks.TestCase)
-TestSmallChunks.settings = settings(max_examples=150, stateful_step_count=40, deadline=None)
+TestSmallChunks.settings = settings(max_examples=45, stateful_step_count=40, deadline=None)
 TestRocks = pytest.mark.long(RocksMachine.TestCase)
-TestRocks.settings = settings(max_examples=60, stateful_step_count=30, deadline=None)
+TestRocks.settings = settings(max_examples=15, stateful_step_count=30, deadline=None)

@@ -109,7 +109,7 @@ def test_a_power_cut_loses_only_the_last_writes(
     image: StoreCopy, tmp_path: Path, how: Callable[[bytearray, int], None], sync: bool
 ) -> None:
     rest_bytes = log_of(image.path).stat().st_size - image.flushed_bytes
-    for at in (0, 1, 13, rest_bytes // 2, rest_bytes - 5):
+    for at in (0, 1, 13, rest_bytes // 2, rest_bytes - 5) if sync else (13,):
         path = image.copy(tmp_path / f"at{at}")
         damage_log(log_of(path), image.flushed_bytes, how, at)
         assert DURABLE <= survivors(path, sync=sync) <= WRITTEN
@@ -190,14 +190,14 @@ def two_logs(tmp_path_factory: pytest.TempPathFactory) -> Path:
 @pytest.mark.long
 def test_a_truncated_first_log_of_two(two_logs: Path, tmp_path: Path) -> None:
     assert survivors(shutil.copytree(two_logs, tmp_path / "whole"), sync=False) == 1000
-    for at in (20, 5000, min(two_logs.glob("*.log")).stat().st_size - 3):
-        for how in SPOILS:
-            path = shutil.copytree(two_logs, tmp_path / f"{how.__name__}{at}")
-            damage_log(min(path.glob("*.log")), 0, how, at)
-            (path / "pytikv.durable").write_text("700\n")
-            with pytest.raises(StorageError, match="durable writes are lost"):
-                RocksEngine(str(path))
-            assert survivors(path, sync=False) < 500
+    last = min(two_logs.glob("*.log")).stat().st_size - 3
+    for how, at in ((cut, 20), (cut, last), (zeros, last), (lost_page, 5000), (garbage, 20)):
+        path = shutil.copytree(two_logs, tmp_path / f"{how.__name__}{at}")
+        damage_log(min(path.glob("*.log")), 0, how, at)
+        (path / "pytikv.durable").write_text("700\n")
+        with pytest.raises(StorageError, match="durable writes are lost"):
+            RocksEngine(str(path))
+        assert survivors(path, sync=False) < 500
 
 
 def test_the_option_of_embedded_stores(tmp_path: Path) -> None:

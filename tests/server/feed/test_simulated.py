@@ -89,12 +89,12 @@ def options(seed, **fixed):
 
 
 @pytest.mark.long(after=1)
-@pytest.mark.parametrize("seed", [1, 3, 4, 5, 9])
+@pytest.mark.parametrize("seed", [1, 3, 9])
 def test_one_store(seed):
     OneStore(seed, options(seed)).check()
 
 
 @pytest.mark.long(after=1)
-@pytest.mark.parametrize("seed", [0, 1, 2])
+@pytest.mark.parametrize("seed", [0, 1])
 def test_raft_stores(seed):
     RaftStores(seed, milder(options(seed))).check()

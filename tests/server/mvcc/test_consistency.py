@@ -10,6 +10,7 @@ import pytest
 from pytikv.codec import memcomparable
 from pytikv.errors import StorageError
 from pytikv.server.engine.interface import CF_DEFAULT, CF_LOCK, CF_WRITE, Engine
+from pytikv.server.engine.memory import MemoryEngine
 from pytikv.server.mvcc import consistency
 from pytikv.server.mvcc.consistency import Grade, RawData, check_consistency
 from pytikv.server.mvcc.keys import data_key
@@ -166,7 +167,8 @@ DAMAGES: dict[str, tuple[Plant, str]] = {
 
 
 @pytest.mark.parametrize("name", DAMAGES)
-def test_damage_is_found(engine: Engine, name: str) -> None:
+def test_damage_is_found(name: str) -> None:
+    engine = MemoryEngine()
     plant, text = DAMAGES[name]
     fill_with_valid_data(engine)
     plant(engine)

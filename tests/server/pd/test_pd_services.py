@@ -381,20 +381,20 @@ def test_health_and_etcd(with_server):
     with_server(body)
 
 
-@pytest.mark.parametrize("name", PD_UNARY)
 @pytest.mark.breaks_protocol
-def test_wrong_cluster_and_malformed_requests(with_server, name):
+def test_wrong_cluster_and_malformed_requests(with_server):
     async def body(calls):
         need = calls.server.pd.cluster_id
-        for wrong in (0, need + 1):
-            request = request_type(name)(header=pdpb.RequestHeader(cluster_id=wrong))
+        for name in PD_UNARY:
+            for wrong in (0, need + 1):
+                request = request_type(name)(header=pdpb.RequestHeader(cluster_id=wrong))
+                with pytest.raises(RpcError) as refused:
+                    await calls.channel.unary(f"/pdpb.PD/{name}", request.SerializeToString(), deadline=calls.deadline)
+                assert refused.value.status == Status.FAILED_PRECONDITION, name
+                assert refused.value.details == f"mismatch cluster id, need {need} but got {wrong}", name
             with pytest.raises(RpcError) as refused:
-                await calls.channel.unary(f"/pdpb.PD/{name}", request.SerializeToString(), deadline=calls.deadline)
-            assert refused.value.status == Status.FAILED_PRECONDITION
-            assert refused.value.details == f"mismatch cluster id, need {need} but got {wrong}"
-        with pytest.raises(RpcError) as refused:
-            await calls.channel.unary(f"/pdpb.PD/{name}", b"\xff\xff\xff", deadline=calls.deadline)
-        assert refused.value.status == Status.INTERNAL
+                await calls.channel.unary(f"/pdpb.PD/{name}", b"\xff\xff\xff", deadline=calls.deadline)
+            assert refused.value.status == Status.INTERNAL, name
 
     with_server(body)
 

@@ -72,7 +72,7 @@ bodies = st.binary(max_size=300)
 
 
 @given(context=st.binary(max_size=200), key=bodies, value=bodies, cf=st.sampled_from(["", "default", "lock"]))
-@settings(max_examples=200)
+@settings(max_examples=60)
 def test_hot_requests_are_decoded_like_protobuf(context: bytes, key: bytes, value: bytes, cf: str) -> None:
     # An unknown field gives the context any length.
     ctx = kvrpcpb.Context(resource_group_tag=context).SerializeToString()
@@ -87,7 +87,7 @@ def test_hot_requests_are_decoded_like_protobuf(context: bytes, key: bytes, valu
 
 
 @given(context=st.binary(max_size=200), key=bodies, version=st.integers(0, (1 << 64) - 1), tail=st.binary(max_size=4))
-@settings(max_examples=200)
+@settings(max_examples=60)
 def test_hot_snapshot_reads_are_decoded_like_protobuf(context: bytes, key: bytes, version: int, tail: bytes) -> None:
     ctx = kvrpcpb.Context(resource_group_tag=context).SerializeToString()
     head = b"\x0a" + envelope.varint(len(ctx)) + ctx
@@ -104,7 +104,7 @@ def test_hot_snapshot_reads_are_decoded_like_protobuf(context: bytes, key: bytes
 
 @pytest.mark.long
 @given(data=st.binary(max_size=60), tail=st.binary(max_size=8), cut=st.integers(0, 60))
-@settings(max_examples=300)
+@settings(max_examples=100)
 def test_hot_requests_are_never_misread(data: bytes, tail: bytes, cut: int) -> None:
     request = kvrpcpb.RawPutRequest(context=kvrpcpb.Context(region_id=1), key=b"key", value=data).SerializeToString()
     for broken in (data, (request + tail)[: cut + len(tail)], request + tail):

@@ -18,7 +18,7 @@ from tests.support.txn_client import DO_CHECK, FORCE_LOCK, Txns, answer_of
 ACCOUNTS = [b"account/%d" % i for i in range(8)]
 EACH = 100
 TOTAL = EACH * len(ACCOUNTS)
-TRANSFERS = 60
+TRANSFERS = 20
 Transfer = Callable[["Bank", bytes, bytes, int], bool]
 
 

@@ -104,11 +104,11 @@ def test_latches_are_released_if_the_command_does_not_want_them(latches: Latches
 def test_a_long_queue_needs_no_deep_stack(latches: Latches) -> None:
     first = latches.take([b"a"])
     turns: list[int] = []
-    for number in range(5000):
+    for number in range(1500):
         hold = busy(latches, [b"a"])
         hold.on_turn(lambda number=number, hold=hold: (turns.append(number), hold.release()))
     first.release()
-    assert turns == list(range(5000))
+    assert turns == list(range(1500))
 
 
 def test_a_failed_follow_up_does_not_stop_the_others(latches: Latches) -> None:

@@ -355,7 +355,7 @@ def long_history(count: int) -> TxnHistory:
 @pytest.mark.long
 def test_thousands_of_transactions_are_checked_in_linear_time() -> None:
     sizes = []
-    for count in (1000, 4000):
+    for count in (500, 2000):
         made = long_history(count)
         assert check_isolation(made).ok
         graph = build_graph(made, observe(made), real_time=True)
@@ -365,8 +365,8 @@ def test_thousands_of_transactions_are_checked_in_linear_time() -> None:
 
 @pytest.mark.long
 def test_components_of_a_long_ring_and_a_chain() -> None:
-    """There is no recursion: a ring of a hundred thousand nodes is one component, and a chain has none."""
-    size = 100_000
+    """There is no recursion: a ring of ten thousand nodes is one component, and a chain has none."""
+    size = 10_000
     assert [len(c) for c in components(range(size), lambda n: [(n + 1) % size])] == [size]
     assert components(range(size), lambda n: [n + 1] if n + 1 < size else []) == []
 

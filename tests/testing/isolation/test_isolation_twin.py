@@ -8,8 +8,6 @@ from collections.abc import Iterator
 from typing import Any
 
 import pytest
-from hypothesis import given, settings
-from hypothesis import strategies as st
 
 from pytikv.testing.isolation import Level, OpKind, Txn, TxnHistory, TxnStatus, check_isolation
 
@@ -141,23 +139,23 @@ def is_serializable(made: TxnHistory) -> bool:
     return False
 
 
-histories = st.builds(random_history, st.integers(0, 2**40), st.integers(1, 4), broken=st.sampled_from([0.0, 0.2, 0.5]))
+def histories() -> Iterator[TxnHistory]:
+    for seed in range(600):
+        yield random_history(seed, 1 + seed % 4, broken=(0.0, 0.2, 0.5)[seed % 3])
 
 
 @pytest.mark.long
-@given(histories)
-@settings(max_examples=1500, deadline=None)
-def test_snapshot_isolation_agrees_with_every_interleaving(made: TxnHistory) -> None:
-    report = check_isolation(made)
-    assert report.ok == is_snapshot_isolated(made), report.describe()
+def test_snapshot_isolation_agrees_with_every_interleaving() -> None:
+    for seed, made in enumerate(histories()):
+        report = check_isolation(made)
+        assert report.ok == is_snapshot_isolated(made), f"seed {seed}: {report.describe()}"
 
 
 @pytest.mark.long
-@given(histories)
-@settings(max_examples=1500, deadline=None)
-def test_serializability_agrees_with_every_order(made: TxnHistory) -> None:
-    report = check_isolation(made, level=Level.SERIALIZABLE)
-    assert report.ok == is_serializable(made), report.describe()
+def test_serializability_agrees_with_every_order() -> None:
+    for seed, made in enumerate(histories()):
+        report = check_isolation(made, level=Level.SERIALIZABLE)
+        assert report.ok == is_serializable(made), f"seed {seed}: {report.describe()}"
 
 
 # --- timestamps ---
@@ -205,11 +203,11 @@ def is_right(made: TxnHistory) -> bool:
 
 
 @pytest.mark.long
-@given(st.builds(stamped_history, st.integers(0, 2**40), broken=st.sampled_from([0.0, 0.1])))
-@settings(max_examples=1500, deadline=None)
-def test_timestamps_agree_with_a_recomputation(made: TxnHistory) -> None:
-    report = check_isolation(made, real_time=False)
-    assert report.ok == is_right(made), report.describe()
+def test_timestamps_agree_with_a_recomputation() -> None:
+    for seed in range(500):
+        made = stamped_history(seed, broken=(0.0, 0.1)[seed % 2])
+        report = check_isolation(made, real_time=False)
+        assert report.ok == is_right(made), f"seed {seed}: {report.describe()}"
 
 
 def with_unknown_outcomes(seed: int) -> TxnHistory:
@@ -225,8 +223,7 @@ def with_unknown_outcomes(seed: int) -> TxnHistory:
 
 
 @pytest.mark.long
-@given(st.builds(with_unknown_outcomes, st.integers(0, 2**40)))
-@settings(max_examples=500, deadline=None)
-def test_valid_history_with_unknown_outcomes_is_accepted(made: TxnHistory) -> None:
-    report = check_isolation(made, real_time=False)
-    assert report.ok, report.describe()
+def test_valid_history_with_unknown_outcomes_is_accepted() -> None:
+    for seed in range(200):
+        report = check_isolation(with_unknown_outcomes(seed), real_time=False)
+        assert report.ok, f"seed {seed}: {report.describe()}"

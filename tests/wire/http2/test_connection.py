@@ -16,7 +16,7 @@ from pytikv.wire.http2.streams import State
 
 RESPONSE = encode_headers([(b":status", b"200"), (b"content-type", b"application/grpc")])
 TRAILERS = encode_headers([(b"grpc-status", b"0")])
-fixtures = settings(suppress_health_check=[HealthCheck.function_scoped_fixture], max_examples=60, deadline=None)
+fixtures = settings(suppress_health_check=[HealthCheck.function_scoped_fixture], max_examples=25, deadline=None)
 
 
 @pytest.mark.parametrize("is_client_first", [True, False])

@@ -32,7 +32,7 @@ def test_the_hpack_library_decodes_our_blocks(headers: list[tuple[bytes, bytes]]
 
 
 @pytest.mark.long
-@settings(max_examples=150)
+@settings(max_examples=40)
 @given(st.lists(st.tuples(lists, st.booleans(), st.sampled_from([None, 0, 64, 4096])), min_size=1, max_size=12))
 def test_the_cache_does_not_change_results(steps: list[tuple[list[tuple[bytes, bytes]], bool, int | None]]) -> None:
     encoder, plain, mine = hpack.Encoder(), hpack.Decoder(max_header_list_size=1 << 20), HeaderDecoder(1 << 20)

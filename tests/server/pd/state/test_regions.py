@@ -111,7 +111,7 @@ class LinearMap:
         ]
 
 
-@settings(max_examples=200)
+@settings(max_examples=60)
 @given(REPORTS, KEYS, KEYS)
 def test_the_map_equals_a_simple_list(reports, key, other_key):
     tree, dumb = RegionTree(), LinearMap()

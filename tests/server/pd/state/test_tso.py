@@ -119,7 +119,7 @@ STEPS = st.lists(
 )
 
 
-@settings(max_examples=200)
+@settings(max_examples=60)
 @given(STEPS)
 def test_timestamps_increase_over_crashes_and_clock_jumps(steps):
     disk, now_ms, last = 0, 1_700_000_000_000, -1

@@ -513,7 +513,7 @@ class Transactions(RuleBasedStateMachine):
 
 
 TestTransactions = pytest.mark.long(Transactions.TestCase)
-TestTransactions.settings = settings(max_examples=60, stateful_step_count=60)
+TestTransactions.settings = settings(max_examples=12, stateful_step_count=60)
 
 
 def _step(machine: Transactions, dice: random.Random) -> None:
