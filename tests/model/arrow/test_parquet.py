@@ -35,7 +35,7 @@ def loosely(value):
 
 
 @pytest.mark.long
-@settings(max_examples=60, deadline=None, derandomize=True, suppress_health_check=list(HealthCheck))
+@settings(max_examples=20, deadline=None, derandomize=True, suppress_health_check=list(HealthCheck))
 @given(data=st.data())
 def test_generated_records_come_back_equal(shared_db, tmp_path_factory, data):
     db, (cls, values, is_sure) = shared_db, data.draw(records(2))

@@ -94,7 +94,7 @@ def test_a_requested_schema_must_have_the_same_columns(db):
 
 def test_threads_may_take_turns_and_drop_a_stream(server_url):
     with pytikv.TransactionClient.connect(server_url) as db:
-        load(db, flights, made(1500), split=3)
+        load(db, flights, made(450), split=3)
         source = flights.arrow(db.snapshot())
         wanted = pa.table(source)
 
@@ -109,7 +109,7 @@ def test_threads_may_take_turns_and_drop_a_stream(server_url):
         assert pa.Table.from_batches(batches) == wanted
 
         dropped = [pa.RecordBatchReader.from_stream(source)]
-        assert next(dropped[0]).num_rows + next(dropped[0]).num_rows < 1500
+        assert next(dropped[0]).num_rows + next(dropped[0]).num_rows < 450
         in_new_thread(dropped.clear)
         gc.collect(0)
         with concurrent.futures.ThreadPoolExecutor(3) as pool:

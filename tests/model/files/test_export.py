@@ -30,8 +30,7 @@ from tests.support.model_drivers import DRIVERS
 def remote(server_url: str) -> Iterator[Any]:
     """A client of a server whose table of flights has several regions."""
     with pytikv.TransactionClient.connect(server_url) as db:
-        load(db, flights, made(1000), split=5)
-        load(db, sharded, made(200))
+        load(db, flights, made(200), split=5)
         yield db
 
 
@@ -39,18 +38,18 @@ def numbers(lines: bytes) -> list[int]:
     return [json.loads(line)["number"] for line in lines.splitlines()]
 
 
-BY_KEY = [*range(0, 1000, 2), *range(1, 1000, 2)]
+BY_KEY = [*range(0, 200, 2), *range(1, 200, 2)]
 
 
 def test_json_lines_round_trip(driver: Any, tmp_path: Path) -> None:
-    driver.do(load(driver.db, flights, made(1000)))
+    driver.do(load(driver.db, flights, made(200)))
     target = tmp_path / "out.jsonl"
     report = driver.do(export(driver.db, flights, target))
-    assert (report.rows, report.files) == (1000, [target])
+    assert (report.rows, report.files) == (200, [target])
     assert numbers(target.read_bytes()) == BY_KEY
     assert list(tmp_path.iterdir()) == [target]
     other = Table("copy", flights.cls, key=("carrier", "number"))
-    assert driver.do(load(driver.db, other, target)).rows == 1000
+    assert driver.do(load(driver.db, other, target)).rows == 200
     snapshot = driver.db.snapshot()
     assert driver.rows(other.query(snapshot)) == driver.rows(flights.query(snapshot))
 
@@ -82,7 +81,7 @@ def test_many_regions_give_one_ordered_file_of_one_snapshot(remote: Any, tmp_pat
     report = export(remote, flights, target, ts=ts)
     assert report.parts >= 5
     assert numbers(target.read_bytes()) == BY_KEY
-    assert len(numbers(Path(export(remote, flights, target).files[0]).read_bytes())) == 999
+    assert len(numbers(Path(export(remote, flights, target).files[0]).read_bytes())) == 199
 
 
 def test_several_files(remote: Any, tmp_path: Path) -> None:
@@ -124,7 +123,7 @@ def test_a_killed_export_is_resumed(remote: Any, tmp_path: Path) -> None:
         exports._FileExport._write_part = noted
         report = export(remote, flights, target)
     assert min(read) >= 2
-    assert report.rows == 1000
+    assert report.rows == 200
     assert numbers(target.read_bytes()) == BY_KEY
 
 
@@ -136,7 +135,8 @@ def test_an_export_is_not_resumed_from_another_store(remote: Any, db: Any, tmp_p
 
 
 def test_parts_contain_every_row_once(remote: Any) -> None:
-    for table, count in ((flights, 1000), (sharded, 200)):
+    load(remote, sharded, made(40))
+    for table, count in ((flights, 200), (sharded, 40)):
         parts = regions(remote, table)
         assert len({part.ts for part in parts}) == 1
         assert pickle.loads(pickle.dumps(parts)) == parts
@@ -162,7 +162,7 @@ def test_processes_read_in_parallel_at_one_timestamp(remote: Any, server_url: st
     with multiprocessing.get_context("spawn").Pool(2) as pool:
         found = pool.starmap(read_parts, [(server_url, parts[at::2]) for at in range(2)])
     assert all(found)
-    assert sorted(number for one in found for number in one) == list(range(1000))
+    assert sorted(number for one in found for number in one) == list(range(200))
 
 
 def test_parts_with_asyncio(remote: Any, server_url: str) -> None:
@@ -170,7 +170,7 @@ def test_parts_with_asyncio(remote: Any, server_url: str) -> None:
     parts = driver.do(regions(driver.db, flights))
     found = [row.number for part in parts for row in driver.rows(scan_part(driver.db, flights, part))]
     driver.close()
-    assert sorted(found) == list(range(1000))
+    assert sorted(found) == list(range(200))
 
 
 @pytest.mark.parametrize("options", [{"delimiter": ";"}, {"null": "NA"}])

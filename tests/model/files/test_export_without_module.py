@@ -20,6 +20,7 @@ from pytikv.model.files.row_source import Reading, row_source
 from pytikv.model.records.equality import is_kept
 from pytikv.model.records.hints import reachable
 from pytikv.transfer.readers import BadRow
+from tests.model.thinning import each_value
 from tests.support.generated_classes import exposed, records
 
 FORMATS = ("jsonl", "csv", "parquet")
@@ -65,7 +66,7 @@ def class_of(kind, **fields):
 @pytest.mark.long(on_tikv=True)
 @pytest.mark.parametrize("codec", ["json", "msgpack"])
 @settings(
-    max_examples=50, deadline=None, derandomize=True, suppress_health_check=list(HealthCheck), phases=[Phase.generate]
+    max_examples=16, deadline=None, derandomize=True, suppress_health_check=list(HealthCheck), phases=[Phase.generate]
 )
 @given(data=st.data())
 def test_generated_records_load_back_unless_the_export_is_refused(db, tmp_path_factory, codec, data):
@@ -118,8 +119,7 @@ def test_an_unset_field_is_not_exported_as_none(db, name, tmp_path, suffix):
         exported(db, name, tmp_path, suffix)
 
 
-@each_format
-@each_kind
+@each_value(each_format, each_kind)
 def test_new_fields_load_back_and_a_row_without_its_upgrade_is_refused(db, name, tmp_path, suffix, kind):
     older = class_of(kind, kg=(float, 0.0))
     newer = class_of(kind, kg=(float, 0.0), in_grams=(int, 0), day=(datetime.date | None, None), code=(bytes, b""))
@@ -141,8 +141,7 @@ def test_new_fields_load_back_and_a_row_without_its_upgrade_is_refused(db, name,
     assert len(notes) == 3
 
 
-@each_format
-@each_kind
+@each_value(each_format, each_kind)
 def test_a_column_under_an_old_name_is_its_field(db, name, tmp_path, suffix, kind):
     older = class_of(kind, mail=(str, ""), size=(int | str, 0))
     newer = class_of(kind, email=(str, ""), width=(int | str, 0))

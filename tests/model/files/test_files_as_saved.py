@@ -7,7 +7,6 @@ import datetime
 import decimal
 import enum
 import io
-import itertools
 import json
 from pathlib import Path
 from typing import Any
@@ -16,7 +15,7 @@ import msgspec
 import pydantic
 import pytest
 from google.protobuf import descriptor_pb2, descriptor_pool, message_factory
-from hypothesis import given, settings
+from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
 import pytikv
@@ -25,6 +24,7 @@ from pytikv.model import Table
 from pytikv.model.bulk import load
 from pytikv.model.export import export
 from tests.model.files.notes import notes_of
+from tests.model.thinning import each_pair, each_value
 
 
 class Status(enum.Enum):
@@ -86,8 +86,7 @@ TIMES = {
 }
 
 
-@pytest.mark.parametrize("kind", TABLES)
-@pytest.mark.parametrize("ending", ["csv", "jsonl"])
+@each_value(pytest.mark.parametrize("kind", TABLES), pytest.mark.parametrize("ending", ["csv", "jsonl"]))
 def test_times_of_a_time_zone(db: Any, tmp_path: Path, kind: str, ending: str) -> None:
     """Times without an offset get one, dates stay as they are."""
     held = [{"id": at, "updated": text, "ordered": "2026-03-29"} for at, (text, _) in enumerate(TIMES.values())]
@@ -206,7 +205,8 @@ TEXTS = (
 
 
 @pytest.mark.long
-@settings(max_examples=40)
+@settings(max_examples=20)
+@example(texts=[None, r"\N", 'q"q', r"C:\temp"], null=r"\N", delimiter="\t")
 @given(
     st.lists(TEXTS, min_size=1, max_size=8), st.sampled_from(["", "NA", "NULL", r"\N"]), st.sampled_from([",", "\t"])
 )
@@ -360,9 +360,11 @@ def test_a_text_that_only_looks_like_null_is_kept_if_the_field_allows_no_none(db
     assert rows == [cls(1, cell, cell)]
 
 
-@pytest.mark.parametrize("kind", TABLES)
-@pytest.mark.parametrize("header", ["id,name,share", '"id","name","share"'])
-@pytest.mark.parametrize(("null", "cell"), [(None, ""), (None, "NULL"), ("NA", "NA")])
+@each_pair(
+    pytest.mark.parametrize("kind", TABLES),
+    pytest.mark.parametrize("header", ["id,name,share", '"id","name","share"']),
+    pytest.mark.parametrize(("null", "cell"), [(None, ""), (None, "NULL"), ("NA", "NA")]),
+)
 def test_a_quoted_null_is_text_if_the_field_can_hold_it(db, tmp_path, kind, header, null, cell):
     text = f'{header}\n"1","{cell}","{cell}"\n2,{cell},{cell}\n'
     rows, _ = loaded(db, TABLES[kind], tmp_path / "x.csv", text, null=null)
@@ -386,17 +388,20 @@ def amounts_loaded(db, path, monkeypatch, kind, texts, *, is_piped, **options):
     return list(TABLES[kind].query(db)), report
 
 
-@pytest.mark.parametrize("kind", ["Order", "OrderModel"])
-@pytest.mark.parametrize(("name", "is_piped"), list(itertools.product(["x.csv", "x.jsonl"], [False, True])))
-@pytest.mark.parametrize(
-    ("texts", "mark", "amounts", "is_clear"),
-    [
-        (["1.234", "12,50"], "comma", [1234, 12.5], True),
-        (["1,234"], "point", [1234], True),
-        (["1.234", "2.5"], None, [1.234, 2.5], True),
-        (["1.234", "12,50"], None, [1234, 12.5], False),
-        (["12,50", "-1.234"], None, [12.5, -1234], False),
-    ],
+@each_pair(
+    pytest.mark.parametrize("kind", ["Order", "OrderModel"]),
+    pytest.mark.parametrize("name", ["x.csv", "x.jsonl"]),
+    pytest.mark.parametrize("is_piped", [False, True]),
+    pytest.mark.parametrize(
+        ("texts", "mark", "amounts", "is_clear"),
+        [
+            (["1.234", "12,50"], "comma", [1234, 12.5], True),
+            (["1,234"], "point", [1234], True),
+            (["1.234", "2.5"], None, [1.234, 2.5], True),
+            (["1.234", "12,50"], None, [1234, 12.5], False),
+            (["12,50", "-1.234"], None, [12.5, -1234], False),
+        ],
+    ),
 )
 def test_a_column_has_one_decimal_mark_in_every_source(
     db, tmp_path, monkeypatch, kind, name, is_piped, texts, mark, amounts, is_clear

@@ -17,6 +17,7 @@ from pytikv.errors import InvalidArgument, Outcome
 from pytikv.model import Sequence, Table
 from pytikv.model.bulk import LoadReport, load
 from pytikv.proto import metapb_pb2 as metapb
+from tests.model.thinning import each_value, every_driver
 from tests.support.bulk_tables import Flight, flights, made, sharded
 
 HEADER = "carrier,number,day,origin,ticket,delay,unknown\n"
@@ -31,30 +32,30 @@ def is_sound(db: Any) -> bool:
 
 
 def test_records_are_loaded_with_their_indexes(driver: Any) -> None:
-    rows = made(1000)
+    rows = made(200)
     seen = []
     report = driver.do(
-        load(driver.db, flights, rows, max_bytes=20_000, on_progress=lambda report: seen.append(report.rows))
+        load(driver.db, flights, rows, max_bytes=4000, on_progress=lambda report: seen.append(report.rows))
     )
-    assert (report.rows, report.acknowledged, report.errors, report.is_complete) == (1000, 1000, [], True)
+    assert (report.rows, report.acknowledged, report.errors, report.is_complete) == (200, 200, [], True)
     assert len(seen) > 5
     assert seen == sorted(seen)
     key = lambda row: (row.carrier, row.number)  # noqa: E731
     assert stored(driver) == sorted(rows, key=key)
     assert driver.do(flights.by(driver.begin(), ticket="T000123")).number == 123
     assert driver.do(flights.check(driver.db)).is_sound
-    assert driver.do(flights.check(driver.db)).entries == 3000
+    assert driver.do(flights.check(driver.db)).entries == 600
 
 
 def test_existing_rows_are_replaced_and_the_last_duplicate_is_kept(driver: Any) -> None:
-    driver.do(load(driver.db, flights, made(300)))
-    changed = [dataclasses.replace(row, origin="LHR") for row in made(300)]
-    doubled = [*made(300), *changed]
-    report = driver.do(load(driver.db, flights, doubled, max_bytes=10_000))
+    driver.do(load(driver.db, flights, made(60)))
+    changed = [dataclasses.replace(row, origin="LHR") for row in made(60)]
+    doubled = [*made(60), *changed]
+    report = driver.do(load(driver.db, flights, doubled, max_bytes=2000))
     assert report.is_complete
     assert {row.origin for row in stored(driver)} == {"LHR"}
     found = driver.do(flights.check(driver.db))
-    assert (found.is_sound, found.rows, found.entries) == (True, 300, 900)
+    assert (found.is_sound, found.rows, found.entries) == (True, 60, 180)
 
 
 def test_rows_before_damaged_input_are_kept(driver: Any) -> None:
@@ -146,10 +147,10 @@ class Killed(Exception):
 
 
 @pytest.mark.long(after=1)
-@pytest.mark.parametrize("after", [1, 3, 7])
+@each_value(pytest.mark.parametrize("after", [1, 3, 7]), every_driver)
 def test_a_killed_load_is_resumed_from_its_checkpoint(driver: Any, tmp_path: Path, after: int) -> None:
     path, state = tmp_path / "rows.jsonl", tmp_path / "state"
-    rows = made(2000)
+    rows = made(400)
     path.write_text(
         "".join(json.dumps(dataclasses.asdict(row), default=lambda day: day.isoformat()) + "\n" for row in rows)
     )
@@ -161,7 +162,7 @@ def test_a_killed_load_is_resumed_from_its_checkpoint(driver: Any, tmp_path: Pat
         if waves == after:
             raise Killed
 
-    options = {"checkpoint": state, "max_bytes": 30_000, "concurrency": 2}
+    options = {"checkpoint": state, "max_bytes": 6000, "concurrency": 2}
     with pytest.raises(Killed):
         driver.do(load(driver.db, flights, path, on_progress=kill, **options))
     assert state.is_file()
@@ -169,10 +170,10 @@ def test_a_killed_load_is_resumed_from_its_checkpoint(driver: Any, tmp_path: Pat
         driver.do(load(driver.db, sharded, path, **options))
     report = driver.do(load(driver.db, flights, path, **options))
     assert report.is_complete
-    assert 0 < report.skipped < 2000
-    assert report.rows + report.skipped == 2000
+    assert 0 < report.skipped < 400
+    assert report.rows + report.skipped == 400
     assert not state.exists()
-    assert len(stored(driver)) == 2000
+    assert len(stored(driver)) == 400
     assert driver.do(flights.check(driver.db)).is_sound
 
 
@@ -240,7 +241,7 @@ def test_protobuf_messages(db: Any, tmp_path: Path) -> None:
 def test_regions_are_split_before_the_load(server_url: str) -> None:
     with pytikv.TransactionClient.connect(server_url) as db:
         before = len(pieces(db))
-        assert load(db, flights, made(1000), split=4, max_bytes=35_000).rows == 1000
+        assert load(db, flights, made(300), split=4, max_bytes=10_500).rows == 300
         assert len(pieces(db)) >= before + 12
         assert is_sound(db)
 

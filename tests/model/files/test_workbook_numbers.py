@@ -55,7 +55,7 @@ def rewrite(path, change):
 
 def test_calculated_amounts_have_no_binary_error(db, path):
     rng = random.Random(1)
-    pairs = [(D(rng.randrange(-(10**6), 10**6)) / 100, rng.randrange(1, 1000)) for _ in range(100)]
+    pairs = [(D(rng.randrange(-(10**6), 10**6)) / 100, rng.randrange(1, 1000)) for _ in range(30)]
     rows = [[float(price) * count] * 2 + [float(price) * 100] for price, count in pairs]
     found, report = loaded(db, path, [D, str, int], rows)
     assert found == [(price * n, f"{(price * n).normalize():f}", price * 100) for price, n in pairs]

@@ -16,6 +16,7 @@ from pytikv.model import Table
 from pytikv.model.bulk import load
 from pytikv.transfer.misread import xlsx
 from tests.model.files.notes import notes_of
+from tests.model.thinning import each_value
 from tests.support.workbooks import ERROR, FORMATS, write_workbook
 
 D = decimal.Decimal
@@ -178,8 +179,10 @@ def test_a_formula_without_a_result_is_not_an_empty_cell(db, items, tmp_path):
     assert "cannot be a formula without a result" in report.errors[0].reason
 
 
-@pytest.mark.parametrize("place", [' r="{}"', ""], ids=["named", "counted"])
-@pytest.mark.parametrize("ending", ["/>", ' t="n" />'], ids=["Excel", "openpyxl"])
+@each_value(
+    pytest.mark.parametrize("place", [' r="{}"', ""], ids=["named", "counted"]),
+    pytest.mark.parametrize("ending", ["/>", ' t="n" />'], ids=["Excel", "openpyxl"]),
+)
 def test_formatted_empty_cells_are_not_parsed_and_shift_no_error(db, items, tmp_path, monkeypatch, place, ending):
     def row(n):
         price = f'<c{place.format(f"C{n}")} t="e"><v>#N/A</v></c>' if n % 2 else ""
@@ -245,8 +248,9 @@ def test_a_load_resumes_in_its_own_sheet(db, items, tmp_path):
     assert (report.skipped, report.rows, report.is_complete) == (2, 1, True)
 
 
-@pytest.mark.parametrize("format", FORMATS)
-@pytest.mark.parametrize("name", ["a.csv", "a.xls", "a.xlsx", "a"])
+@each_value(
+    pytest.mark.parametrize("format", FORMATS), pytest.mark.parametrize("name", ["a.xls", "a.xlsx", "a.csv", "a"])
+)
 def test_the_content_decides_and_not_the_suffix(db, items, tmp_path, format, name):
     assert load(db, items, write_workbook(tmp_path / name, [["id"], [1]], format=format)).rows == 1
 

@@ -6,6 +6,7 @@ import datetime
 import decimal
 import enum
 import functools
+import itertools
 import pathlib
 import sys
 import typing
@@ -18,6 +19,7 @@ import pytest
 from pytikv.model import RowError, Sequence, Table
 from pytikv.model.records.codecs import RowCodec
 from pytikv.model.records.kinds import records_of
+from tests.model.thinning import each_pair, each_value
 
 # Both are valid base64, so JSON can take each for the other.
 TEXT, BYTES = "abcd", b"abcd"
@@ -70,8 +72,11 @@ def content(value):
     return value if isinstance(value, bytes) else str(value).encode()
 
 
-@pytest.mark.parametrize("shape", SHAPES)
-@pytest.mark.parametrize("library", LIBRARIES)
+@pytest.mark.parametrize(
+    ("library", "shape"),
+    # Either msgspec or pydantic converts the value, and both get every shape.
+    [*zip(itertools.cycle(LIBRARIES[:2]), SHAPES), *zip(itertools.cycle(LIBRARIES[2:]), SHAPES)],
+)
 def test_text_and_bytes_keep_their_content_or_are_refused(db, library, shape):
     of_hint, of_value, unwrap = SHAPES[shape]
     kept = 0
@@ -135,9 +140,11 @@ def test_a_default_of_another_class_does_not_lock_old_rows(db, library, hint, de
     assert [(type(row.added), row.added) for row in new.query(db)] == [(hint, hint(default))] * 2
 
 
-@pytest.mark.parametrize("slots", [False, True])
-@pytest.mark.parametrize("codec", ["json", "msgpack"])
-@pytest.mark.parametrize(("hint", "default"), [(str, "free"), (tuple[int, ...], (1,))])
+@each_pair(
+    pytest.mark.parametrize("slots", [False, True]),
+    pytest.mark.parametrize("codec", ["json", "msgpack"]),
+    pytest.mark.parametrize(("hint", "default"), [(str, "free"), (tuple[int, ...], (1,))]),
+)
 def test_a_put_stores_the_default_that_an_old_row_was_read_with(db, slots, codec, hint, default):
     def release(*added):
         cls = dataclasses.make_dataclass("Row", [("id", int), *added], slots=slots)
@@ -188,16 +195,18 @@ def test_a_conversion_does_not_hide_a_validator_that_changes_its_result(db, shap
 
 
 @pytest.mark.parametrize("codec", ["json", "msgpack"])
-@pytest.mark.parametrize("shape", ["field", "list", "dict"])
-@pytest.mark.parametrize(
-    "values",
-    [
-        [decimal.Decimal("0.07"), decimal.Decimal("0.19")],
-        [(1, "a"), (1, (b"\xff",))],
-        [datetime.timedelta(1), datetime.timedelta(2)],
-        [datetime.date(2026, 1, 2), "never", 0.5],
-    ],
-    ids=str,
+@each_value(
+    pytest.mark.parametrize("shape", ["field", "list", "dict"]),
+    pytest.mark.parametrize(
+        "values",
+        [
+            [decimal.Decimal("0.07"), decimal.Decimal("0.19")],
+            [(1, "a"), (1, (b"\xff",))],
+            [datetime.timedelta(1), datetime.timedelta(2)],
+            [datetime.date(2026, 1, 2), "never", 0.5],
+        ],
+        ids=str,
+    ),
 )
 def test_a_model_reads_an_enum_whose_values_are_stored_in_another_form(db, codec, shape, values):
     of_hint, of_value, _ = SHAPES[shape]

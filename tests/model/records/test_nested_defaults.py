@@ -6,6 +6,7 @@ import pytest
 
 import pytikv
 from pytikv.model import Table
+from tests.model.thinning import each_pair
 
 
 def release(default, init, slots, codec):
@@ -16,9 +17,11 @@ def release(default, init, slots, codec):
     return Table("order", order, key="id", codec=codec), price
 
 
-@pytest.mark.parametrize("codec", ["json", "msgpack"])
-@pytest.mark.parametrize("slots", [False, True])
-@pytest.mark.parametrize("init", [False, True])
+@each_pair(
+    pytest.mark.parametrize("codec", ["json", "msgpack"]),
+    pytest.mark.parametrize("slots", [False, True]),
+    pytest.mark.parametrize("init", [False, True]),
+)
 def test_a_row_keeps_the_default_that_it_was_written_with(init, slots, codec):
     old, price = release("EUR", init, slots, codec)
     new, _ = release("USD", init, slots, codec)

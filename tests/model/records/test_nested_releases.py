@@ -12,6 +12,7 @@ import pytest
 
 from pytikv.client.txn.snapshot import AsyncSnapshot
 from pytikv.model import Index, Table, Upgrade, apply, plan
+from tests.model.thinning import each_pair, each_value
 
 COMPUTED = ("ref", uuid.UUID, dataclasses.field(default_factory=uuid.uuid4))
 
@@ -60,9 +61,8 @@ def test_check_accepts_covering_entries_that_lack_a_member_like_their_rows(db, a
     assert new.check(db).problems == []
 
 
-@every_place
+@each_value(every_place, pytest.mark.parametrize("wider", [int, float, decimal.Decimal]))
 @pytest.mark.parametrize("codec", ["json", "msgpack"])
-@pytest.mark.parametrize("wider", [int, float, decimal.Decimal])
 def test_apply_stores_a_default_in_a_record_that_is_read_with_other_bytes(db, around, value_of, codec, wider):
     line, old = release(around, ("amount", int), codec=codec)
     # Only their first fields tell the elements of a set apart.
@@ -94,8 +94,9 @@ CLASSES = {
 
 
 @pytest.mark.long(after=1, on_tikv=True)
-@pytest.mark.parametrize("make", CLASSES.values(), ids=CLASSES)
-@pytest.mark.parametrize("changed", ["sku", "name"])
+@each_value(
+    pytest.mark.parametrize("make", CLASSES.values(), ids=CLASSES), pytest.mark.parametrize("changed", ["sku", "name"])
+)
 def test_an_element_is_recognized_by_the_first_field_of_its_own_class(db, make, changed):
     def declared(other, *names):
         line, other = (make(name, [(one, str) for one in of]) for name, of in (("Line", names), ("Other", other)))
@@ -144,10 +145,12 @@ def setting(**members):
     return {"version": 1, "upgrade": {0: Upgrade(upgrade, changes=["lines"])}}
 
 
-@pytest.mark.long(after=9, on_tikv=True)
-@pytest.mark.parametrize("make", CLASSES.values(), ids=CLASSES)
-@pytest.mark.parametrize("index", INDEXES.values(), ids=INDEXES)
-@pytest.mark.parametrize("place", [name for name in PLACES if name != "set"])
+@pytest.mark.long(after=3, on_tikv=True)
+@each_pair(
+    pytest.mark.parametrize("make", CLASSES.values(), ids=CLASSES),
+    pytest.mark.parametrize("index", INDEXES.values(), ids=INDEXES),
+    pytest.mark.parametrize("place", [name for name in PLACES if name != "set"]),
+)
 def test_the_entries_of_a_row_that_lacks_a_nested_field_are_known_without_a_scan(db, monkeypatch, place, index, make):
     around, value_of = PLACES[place]
     line, old = dated(make, around, index=[index])

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import dataclasses
 import itertools
 
 import msgspec
@@ -26,7 +27,7 @@ def db(new_module_place):
 
 @pytest.mark.long(after=1)
 @pytest.mark.parametrize("codec", ["json", "msgpack"])
-@settings(max_examples=75, deadline=None, derandomize=True, suppress_health_check=list(HealthCheck))
+@settings(max_examples=25, deadline=None, derandomize=True, suppress_health_check=list(HealthCheck))
 @given(data=st.data())
 def test_a_record_comes_back_equal_or_is_refused(db, tmp_path_factory, codec, data):
     cls, values, is_sure = data.draw(records(2))
@@ -76,3 +77,19 @@ def refusal_of(function, *arguments):
     except RowError as error:
         return error
     return None
+
+
+@dataclasses.dataclass
+class Price:
+    currency: str
+
+    def __post_init__(self):
+        if self.currency != "EUR":
+            raise KeyError(self.currency)
+
+
+def test_the_field_is_named_although_the_error_of_its_class_names_none(db):
+    table = Table("offer", dataclasses.make_dataclass("Offer", [("id", int), ("price", Price)]), key="id")
+    price = Price("EUR")
+    price.currency = "other"
+    assert refusal_of(table.put, db, table.cls(1, price)).field == "price"

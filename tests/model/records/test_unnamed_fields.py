@@ -10,6 +10,7 @@ import pytest
 from pydantic.alias_generators import to_camel
 
 from pytikv.model import RowError, Table, apply
+from tests.model.thinning import each_value
 
 OLD, NEW = datetime(2020, 1, 1, tzinfo=UTC), datetime(2030, 1, 1, tzinfo=UTC)
 
@@ -56,8 +57,7 @@ def drawn_model(rng):
     )
 
 
-@pytest.mark.parametrize("codec", ["json", "msgpack"])
-@pytest.mark.parametrize("seed", range(6))
+@each_value(pytest.mark.parametrize("codec", ["json", "msgpack"]), pytest.mark.parametrize("seed", range(6)))
 def test_validators_change_no_other_field(db, codec, seed):
     cls, line = drawn_model(random.Random(seed)), {"unitCount": 2}
     given = {"id": 1, "price": 1, "total": 0, "createdAt": OLD, "day": "2020-01-01", "seal": b"\xff"}

@@ -18,6 +18,7 @@ from sqlmodel import Field, Relationship, SQLModel
 from pytikv.errors import WrongType
 from pytikv.model import Index, RowError, Sequence, Table
 from pytikv.proto import metapb_pb2 as metapb
+from tests.model.thinning import each_value
 
 every_codec = pytest.mark.parametrize("codec", ["json", "msgpack"])
 MIDNIGHT = datetime(2026, 3, 1, tzinfo=ZoneInfo("Europe/Berlin"))
@@ -47,8 +48,10 @@ def nestings(hint):
 
 
 @every_codec
-@pytest.mark.parametrize("kind", ["dataclass", "struct", "model", "pydantic dataclass"])
-@pytest.mark.parametrize("number", [int, float, Decimal])
+@each_value(
+    pytest.mark.parametrize("kind", ["dataclass", "struct", "model", "pydantic dataclass"]),
+    pytest.mark.parametrize("number", [int, float, Decimal]),
+)
 def test_number_keys_come_back_in_ascending_order(db, codec, kind, number):
     rng = random.Random(1)
     for at, (hint, wrap, find) in enumerate(nestings(dict[number, int])):

@@ -11,6 +11,7 @@ import pydantic
 import pytest
 
 from pytikv.model import Index, RowError, Table
+from tests.model.thinning import each_pair, each_value
 
 KINDS = ("dataclass", "struct", "pydantic")
 every_class_and_codec = pytest.mark.parametrize(
@@ -45,8 +46,7 @@ def release(kind, codec, *, has_floor, **options):
     return address, user, Table("user", user, key="id", codec=codec, **options)
 
 
-@every_class_and_codec
-@pytest.mark.parametrize("groups", [None, {"places": ["home", "past"]}])
+@each_value(every_class_and_codec, pytest.mark.parametrize("groups", [None, {"places": ["home", "past"]}]))
 def test_an_update_keeps_unknown_members_of_nested_records(db, kind, codec, groups):
     address, user, new = release(kind, codec, has_floor=True)
     home, rome, bern = (address(city=city, floor=floor) for city, floor in (("Oslo", 3), ("Rome", 4), ("Bern", 5)))
@@ -168,8 +168,10 @@ def test_an_index_covers_a_renamed_field_under_both_names(db):
     assert list(declared("phone").query(db.snapshot(), city="Oslo", fields=["phone"])) == [{"phone": "111"}]
 
 
-@every_class_and_codec
-@pytest.mark.parametrize("options", [{}, {"groups": {"contact": ["email"]}}, {"keys": "text"}])
+@each_value(
+    every_class_and_codec,
+    pytest.mark.parametrize("options", [{}, {"groups": {"contact": ["email"]}}, {"keys": "text"}]),
+)
 def test_a_release_that_has_dropped_the_rename_keeps_the_old_name_current(db, kind, codec, options):
     user = make_class(kind, id=(int, 0), email=(str, ""), visits=(int, 0))
 
@@ -262,10 +264,12 @@ def test_an_update_is_refused_if_a_part_of_it_would_not_be_read(db):
     assert table.get(db, 1).limits == wanted
 
 
-@pytest.mark.parametrize("codec", ["json", "msgpack"])
-@pytest.mark.parametrize("extra", ["ignore", "forbid"])
-@pytest.mark.parametrize("renamed", [{}, {"mail": "email"}])
-@pytest.mark.parametrize("groups", [{}, {"contact": ["email"]}])
+@each_pair(
+    pytest.mark.parametrize("codec", ["json", "msgpack"]),
+    pytest.mark.parametrize("extra", ["ignore", "forbid"]),
+    pytest.mark.parametrize("renamed", [{}, {"mail": "email"}]),
+    pytest.mark.parametrize("groups", [{}, {"contact": ["email"]}]),
+)
 def test_a_validator_sees_the_members_that_the_class_lacks(db, codec, extra, renamed, groups):
     class After(pydantic.BaseModel, extra=extra):
         id: int

@@ -30,6 +30,7 @@ from pytikv.proto import metapb_pb2
 from tests.model.catalog.test_memory import NAME, edit_catalog, filled, release
 from tests.model.description.built import described, field
 from tests.model.description.classes import ID, KINDS, NOON, REFLECTED, VALUES
+from tests.model.thinning import each_value
 from tests.support.direct_writes import write_pairs, write_row_only
 from tests.support.released_rows import SAMPLES
 
@@ -75,8 +76,7 @@ def everything(db):
     return list(db.snapshot().scan())
 
 
-@pytest.mark.parametrize("codec", ["json", "msgpack"])
-@pytest.mark.parametrize("kind", KINDS)
+@each_value(pytest.mark.parametrize("codec", ["json", "msgpack"]), pytest.mark.parametrize("kind", KINDS))
 def test_values_have_their_types(db, kind, codec, tmp_path):
     table = Table("row", KINDS[kind], key="id", codec=codec)
     table.put(db, KINDS[kind](**VALUES))

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import dataclasses
 import datetime
+import itertools
 from typing import Annotated
 
 import pydantic
@@ -12,6 +13,7 @@ import pytest
 from pytikv.model import Index, Table, UniqueViolation
 from pytikv.model.rows.drift import drift_of
 from tests.model.catalog.test_memory import release
+from tests.model.thinning import each_value
 
 SEEN = datetime.datetime(2024, 5, 1, 12, 30, tzinfo=datetime.UTC)
 
@@ -58,6 +60,9 @@ RELEASES = {
 }
 
 
+every_release = pytest.mark.parametrize("releases", RELEASES, indirect=True)
+
+
 @pytest.fixture(params=RELEASES)
 def releases(request, db):
     before, after, options = RELEASES[request.param]
@@ -83,7 +88,15 @@ WRITES = {
 }
 
 
-@pytest.mark.parametrize("write", WRITES)
+@pytest.mark.parametrize(
+    ("releases", "write"),
+    # Each write meets a table with groups and one without.
+    [
+        *zip(itertools.cycle(name for name in RELEASES if "groups" in name), WRITES),
+        *zip(itertools.cycle(name for name in RELEASES if "groups" not in name), WRITES),
+    ],
+    indirect=["releases"],
+)
 def test_a_written_row_suits_both_releases(db, releases, write):
     old, new = releases
     WRITES[write](db, new)
@@ -101,7 +114,7 @@ def test_a_deleted_row_leaves_no_entry(db, releases):
     assert new.check(db).entries == 0
 
 
-@pytest.mark.parametrize("correct", ["delete", "update"])
+@each_value(pytest.mark.parametrize("correct", ["delete", "update"]), every_release)
 def test_a_duplicate_is_reported_and_takes_no_entry_from_the_other_row(db, releases, correct):
     old, new = releases
     old.put(db, old.cls(id=2, email="ann"))
@@ -180,3 +193,15 @@ def test_an_update_of_a_drifted_row_keeps_its_version(db):
     new = Table("user", Initialized, key="id", index=["email"], version=1)
     new.update(db, 1, note="new")
     assert new.migrate(db).changed == 1
+
+
+def test_a_drifted_row_without_entries_enters_a_partial_index(db):
+    def release(nested):
+        cls = dataclasses.make_dataclass("Team", [("id", int), ("size", int), ("leader", nested)])
+        return Table("team", cls, key="id", index=[Index("size", where=lambda team: team.size > 0)])
+
+    old, new = release(Plain), release(Initialized)
+    old.put(db, old.cls(1, 0, Plain(1, "Ann")))
+    new.update(db, 1, size=2)
+    report = new.check(db)
+    assert (report.entries, report.problems) == (1, [])

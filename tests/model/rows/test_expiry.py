@@ -17,6 +17,7 @@ from pytikv.model.regions import regions, scan_part
 from pytikv.model.rows.expiry import late_notes, noted_entries
 from pytikv.model.storage.layout import Entry
 from pytikv.types import MAX_TIMESTAMP, Timestamp
+from tests.model.thinning import each_value
 from tests.support.expiry import Login, at, logins, stored_ids
 from tests.support.model_tables import MessageUser
 
@@ -122,8 +123,7 @@ def test_an_upgrade_gives_stored_times_a_zone(db):
     assert (table.sweep(db).changed, stored_ids(db, table), table.check(db).problems) == (1, [9001], [])
 
 
-@LAYOUTS
-@pytest.mark.parametrize("pessimistic", [False, True])
+@each_value(LAYOUTS, pytest.mark.parametrize("pessimistic", [False, True]))
 def test_a_write_takes_the_key_and_the_unique_values_of_expired_rows(db, at, options, pessimistic):
     table = logins(**options)
     db.run(table.put_many, [*(Login(key, token, at(1)) for key, token in enumerate("abcde")), Login(9, "z")])

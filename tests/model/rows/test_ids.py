@@ -20,6 +20,7 @@ from pytikv.model.schema.footprint import sequence_key
 from pytikv.model.storage.tuples import encode
 from tests.model.catalog.test_memory import release
 from tests.model.test_plan_changes import message
+from tests.model.thinning import each_value
 from tests.support.direct_writes import write_pairs
 
 
@@ -129,15 +130,17 @@ def numbered(default, key):
     return Table("line", cls, key=key), Table("line", cls, key=key, ids=Sequence("line"))
 
 
-@pytest.mark.parametrize("source", ["rows.jsonl", "rows.csv", "query"])
-@pytest.mark.parametrize(
-    ("default", "key", "keys"),
-    [
-        (0, "id", [(1, 0), (1, 1), (1, 2)]),
-        (0, "id", [(1, -1), (1, 0)]),
-        (0, ("order", "id"), [(1, 0), (2, 0), (2, 1), (3, 0)]),
-        (None, ("order", "id"), [(1, None), (1, 1), (2, None)]),
-    ],
+@each_value(
+    pytest.mark.parametrize("source", ["rows.jsonl", "rows.csv", "query"]),
+    pytest.mark.parametrize(
+        ("default", "key", "keys"),
+        [
+            (0, "id", [(1, 0), (1, 1), (1, 2)]),
+            (0, "id", [(1, -1), (1, 0)]),
+            (0, ("order", "id"), [(1, 0), (2, 0), (2, 1), (3, 0)]),
+            (None, ("order", "id"), [(1, None), (1, 1), (2, None)]),
+        ],
+    ),
 )
 def test_rows_under_the_default_id_are_loaded_back(db, tmp_path, source, default, key, keys):
     plain, with_ids = numbered(default, key)

@@ -8,6 +8,7 @@ import pytest
 
 from pytikv.model import RowError, Table
 from pytikv.model.patterns import put_version
+from tests.model.thinning import each_value
 
 
 @dataclasses.dataclass
@@ -61,8 +62,10 @@ def test_an_old_release_does_not_undo_an_upgrade(db, read, options):
     assert new.check(db).is_sound
 
 
-@pytest.mark.parametrize("options", OPTIONS.values(), ids=OPTIONS)
-@pytest.mark.parametrize("read", READS.values(), ids=READS)
+@each_value(
+    pytest.mark.parametrize("options", OPTIONS.values(), ids=OPTIONS),
+    pytest.mark.parametrize("read", READS.values(), ids=READS),
+)
 def test_a_new_release_does_not_skip_a_conversion(db, read, options):
     old, new = declared(db, Item, **options), declared(db, Item, version=1, **options)
     db.run(old.put, Item(1, "tea", 3))

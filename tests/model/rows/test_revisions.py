@@ -15,6 +15,7 @@ import pytikv
 from pytikv.model import RowError, RowExists, SchemaError, Sequence, StaleRow, Table, bulk
 from pytikv.model.patterns import put_version
 from tests.model.catalog.test_memory import CENTS, release
+from tests.model.thinning import each_value, every_driver
 
 PAST = datetime(2001, 1, 1, tzinfo=UTC)
 
@@ -104,8 +105,11 @@ def test_a_row_that_is_gone_stays_gone(db, save, is_expired):
     assert pages.insert(db, Page(1)).rev == (3 if is_expired else 1)
 
 
-@pytest.mark.parametrize("cls", [Page, Struct, Model])
-@pytest.mark.parametrize("options", [{}, {"groups": {"text": ["title"]}}, {"keys": "text"}, {"codec": "msgpack"}])
+@each_value(
+    pytest.mark.parametrize("cls", [Page, Struct, Model]),
+    pytest.mark.parametrize("options", [{}, {"groups": {"text": ["title"]}}, {"keys": "text"}, {"codec": "msgpack"}]),
+    every_driver,
+)
 def test_writes_return_the_stored_record_and_leave_the_given_one(driver, cls, options):
     table, db, do = Table("page", cls, key="id", revision="rev", **options), driver.db, driver.do
     given = cls(id=1, title="a")

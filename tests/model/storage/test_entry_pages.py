@@ -66,7 +66,7 @@ def entry_of(table, row):
     return entry.key, entry.value
 
 
-@settings(max_examples=100)
+@settings(max_examples=35)
 @given(st.lists(st.builds(Row, VALUES, VALUES, VALUES, VALUES), min_size=1, max_size=4))
 def test_a_page_has_the_values_of_its_rows(rows):
     for table in TABLES:

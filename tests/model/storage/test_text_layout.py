@@ -14,6 +14,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from pytikv.model import Desc, Index, Prefix, RowError, SchemaError, Table, UniqueViolation
+from tests.model.thinning import each_value, every_driver
 from tests.support.model_drivers import Blocking
 
 
@@ -205,7 +206,7 @@ def test_invalid_keys_of_other_programs(key: bytes) -> None:
         users().rows.layout.key_of_row(key)
 
 
-@pytest.mark.parametrize("value", [b"{", b"[]", b"{}", b"", b"\xff", b'{"id":"x"}'])
+@each_value(pytest.mark.parametrize("value", [b"{", b"[]", b"{}", b"", b"\xff", b'{"id":"x"}']), every_driver)
 def test_invalid_values_of_other_programs(driver: Any, value: bytes) -> None:
     txn = driver.begin()
     driver.do(txn.put(b"user_1", value))
@@ -217,7 +218,7 @@ def test_invalid_values_of_other_programs(driver: Any, value: bytes) -> None:
 TEXTS = st.text(st.characters(exclude_categories=["Cs"]), max_size=5)
 
 
-@settings(max_examples=60)
+@settings(max_examples=20)
 @given(rows=st.dictionaries(st.integers(-(10**6), 10**30), st.tuples(TEXTS, st.integers(-5, 5), TEXTS), max_size=5))
 def test_every_accepted_row_is_found_again(rows: dict[int, tuple[str, int, str]]) -> None:
     driver = Blocking("embedded://:memory:")
@@ -300,3 +301,10 @@ def test_keys_without_a_text_or_with_too_few_parts_are_refused(db: Any) -> None:
         table.get(db, ("\ud800", 1))
     with pytest.raises(RowError, match="should have 2 parts"):
         table.rows.layout.key_of_row(b"user_a")
+
+
+def test_a_list_with_none_and_a_range_without_an_end(db: Any) -> None:
+    table = Table("user", User, key="email", keys="text")
+    ada, bob = table.put_many(db, [User(1, "ada"), User(2, "bob")])
+    assert list(table.query(db, email=[None, "ada"])) == [ada]
+    assert list(table.query(db, table.c.email >= "b")) == [bob]

@@ -10,7 +10,7 @@ import uuid
 from typing import Any
 
 import pytest
-from hypothesis import given
+from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from pytikv.errors import InvalidArgument, WrongType
@@ -59,6 +59,7 @@ def marked(descending: list[bool], values: tuple[Any, ...]) -> tuple[Any, ...]:
 
 
 @pytest.mark.long
+@settings(max_examples=100)
 @given(two_of_one_shape())
 def test_bytes_sort_like_values(case: tuple[list[bool], tuple[Any, ...], tuple[Any, ...]]) -> None:
     descending, first, second = case
