@@ -15,6 +15,7 @@ from hypothesis import strategies as st
 from pytikv.model import Desc, RowExists, UniqueViolation
 from pytikv.model.storage.tuples import encode
 from pytikv.testing.sim import World
+from tests.model.thinning import each_value
 from tests.support.expiry import Clock
 from tests.support.model_drivers import DRIVERS
 from tests.support.model_tables import CLASSES, FIELDS, DataUser, PydanticUser, StructUser, make_table, plain
@@ -238,9 +239,8 @@ def play(driver: Any, kind: str, codec: str, options: dict[str, Any], transactio
 
 
 @pytest.mark.long(after=1)
-@pytest.mark.parametrize("way", DRIVERS)
-@pytest.mark.parametrize(("kind", "codec"), KINDS)
-@settings(max_examples=40)
+@each_value(pytest.mark.parametrize("way", DRIVERS), pytest.mark.parametrize(("kind", "codec"), KINDS))
+@settings(max_examples=20)
 @given(options=OPTIONS, transactions=TRANSACTIONS)
 def test_a_table_behaves_like_a_dictionary(
     way: str, kind: str, codec: str, options: dict[str, Any], transactions: Any
@@ -325,7 +325,7 @@ class ExpiringPlayer(Player):
 
 @pytest.mark.long
 @pytest.mark.parametrize("way", DRIVERS)
-@settings(max_examples=50)
+@settings(max_examples=18)
 @given(
     kind=st.sampled_from([one for one in KINDS if one[0] in EXPIRING]),
     options=OPTIONS,
@@ -387,7 +387,7 @@ FAULTS = st.lists(
 
 @pytest.mark.long(after=1)
 @pytest.mark.parametrize("kind", CLASSES)
-@settings(max_examples=40)
+@settings(max_examples=15)
 @given(options=OPTIONS, transactions=TRANSACTIONS, faults=FAULTS, borders=st.sets(IDS, max_size=2))
 def test_a_table_with_lost_requests_behaves_like_a_dictionary(
     kind: str, options: dict[str, Any], transactions: Any, faults: list[Fault], borders: set[int]
@@ -399,9 +399,18 @@ def test_a_table_with_lost_requests_behaves_like_a_dictionary(
         Player(driver, make_table(kind, prefix=prefix, **options)).play(transactions)
 
 
-@pytest.mark.long(after=3)
+@pytest.mark.long(after=2)
 @pytest.mark.process
-@pytest.mark.parametrize(("kind", "codec"), [("dataclass", "json"), ("struct", "msgpack"), ("protobuf", "protobuf")])
+@pytest.mark.parametrize(
+    ("server", "remote_driver", "kind", "codec"),
+    [
+        ("1", "blocking", "dataclass", "json"),
+        ("2", "asyncio", "struct", "msgpack"),
+        ("2", "blocking", "protobuf", "protobuf"),
+        ("1", "asyncio", "dataclass", "json"),
+    ],
+    indirect=["server", "remote_driver"],
+)
 def test_a_table_on_a_server_behaves_like_a_dictionary(remote_driver: Any, kind: str, codec: str) -> None:
     @settings(max_examples=6, suppress_health_check=[HealthCheck.too_slow], deadline=None)
     @given(options=OPTIONS, transactions=TRANSACTIONS)

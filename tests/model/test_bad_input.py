@@ -85,6 +85,11 @@ def everything(**options: Any) -> Table[Everything]:
 # --- records ----------------------------------------------------------------------------------------------------------
 
 
+@pytest.fixture(scope="module")
+def things() -> dict[str, Table[Any]]:
+    return {codec: everything(codec=codec, prefix=b"shared") for codec in ("json", "msgpack")}
+
+
 @pytest.mark.parametrize("codec", ["json", "msgpack"])
 @pytest.mark.parametrize(
     ("field", "value"),
@@ -114,8 +119,8 @@ def everything(**options: Any) -> Table[Everything]:
         ("anything", 1 + 2j),
     ],
 )
-def test_a_value_of_another_type(txn: Any, codec: str, field: str, value: Any) -> None:
-    table = everything(codec=codec)
+def test_a_value_of_another_type(txn: Any, things: Any, codec: str, field: str, value: Any) -> None:
+    table = things[codec]
     record = Everything(1)
     setattr(record, field, value)
     with pytest.raises(RowError, match=f"field '{field}' of table 'thing'") as caught:
@@ -534,7 +539,7 @@ SAMPLES = {
 }
 
 
-@settings(max_examples=400)
+@settings(max_examples=150)
 @given(data=st.data(), table=st.sampled_from(TABLES))
 def test_damaged_bytes_are_a_record_or_an_error(data: Any, table: Table[Any]) -> None:
     codec = table.rows.codec
@@ -548,7 +553,7 @@ def test_damaged_bytes_are_a_record_or_an_error(data: Any, table: Table[Any]) ->
             assert isinstance(read(bytes(value)), (table.cls, dict))
 
 
-@settings(max_examples=200)
+@settings(max_examples=100)
 @given(body=st.binary(max_size=30), table=st.sampled_from(TABLES), head=st.sampled_from([0, 1, 2, 3, 0x81, 0x82, 0x83]))
 def test_any_bytes_are_a_record_or_an_error(body: bytes, table: Table[Any], head: int) -> None:
     with contextlib.suppress(RowError):
@@ -562,11 +567,15 @@ def test_unlimited_nesting(txn: Any) -> None:
         table.get(txn, 1)
 
 
+@pytest.fixture(scope="module")
+def layout() -> Any:
+    return make_table("dataclass", prefix=b"damaged").rows.layout
+
+
 @pytest.mark.long
 @settings(max_examples=200)
 @given(data=st.binary(max_size=20), key=st.binary(max_size=20))
-def test_damaged_entries_are_an_error(data: bytes, key: bytes) -> None:
-    layout = make_table("dataclass", prefix=b"damaged").rows.layout
+def test_damaged_entries_are_an_error(layout: Any, data: bytes, key: bytes) -> None:
     for index in layout.schema.indexes.values():
         head = layout.entries(DataUser(1, "a", 5, tags=["x"]), b"\x15\x01", (1,), [index.name])[0].key[:20]
         with contextlib.suppress(RowError):

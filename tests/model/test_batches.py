@@ -16,6 +16,7 @@ from pytikv.errors import InvalidArgument, Outcome
 from pytikv.model import Table, UniqueViolation
 from pytikv.model.batch import BatchWriter, batch, multi_get
 from pytikv.observe import telemetry
+from tests.model.thinning import each_value, every_driver
 from tests.support.model_drivers import DRIVERS
 from tests.support.older_tikv import OWN_REGIONS
 from tests.support.waiting import until
@@ -108,7 +109,7 @@ def test_a_value_moves_from_a_row_that_goes_to_another(driver: Any, is_known: bo
     assert driver.do(users.check(driver.db)).is_sound
 
 
-@pytest.mark.parametrize("step", [1, -1])
+@each_value(pytest.mark.parametrize("step", [1, -1]), every_driver)
 def test_rows_take_over_the_values_of_their_neighbours(driver: Any, monkeypatch: pytest.MonkeyPatch, step: int) -> None:
     """As when somebody is inserted into a numbered list. The rows are in several transactions."""
     monkeypatch.setattr(EmbeddedTxn, "prewrite_bytes", 2000)
@@ -124,7 +125,7 @@ def test_rows_take_over_the_values_of_their_neighbours(driver: Any, monkeypatch:
     assert driver.do(users.check(driver.db)).is_sound
 
 
-@pytest.mark.parametrize("options", [{}, {"shards": 8}], ids=str)
+@each_value(pytest.mark.parametrize("options", [{}, {"shards": 8}], ids=str), every_driver)
 def test_rows_are_written_in_the_order_of_their_keys(
     driver: Any, monkeypatch: pytest.MonkeyPatch, options: dict[str, Any]
 ) -> None:
@@ -146,7 +147,7 @@ def test_rows_are_written_in_the_order_of_their_keys(
     assert sorted(key for _, key in refused) == list(range(201, 220, 2))
 
 
-@pytest.mark.parametrize("duplicates", [1, 7])
+@each_value(pytest.mark.parametrize("duplicates", [1, 7]), every_driver)
 def test_a_refused_record_does_not_affect_others(driver: Any, duplicates: int) -> None:
     def work(do: Any, writer: Any) -> None:
         for n in range(200):
@@ -173,7 +174,10 @@ def test_a_record_that_does_not_fit_is_refused_at_once(driver: Any) -> None:
     assert fill(driver, work).result.written == 1
 
 
-@pytest.mark.parametrize(("options", "flushes"), [({"max_items": 25}, 4), ({"max_bytes": 1000}, 7), ({}, 0)])
+@each_value(
+    pytest.mark.parametrize(("options", "flushes"), [({"max_items": 25}, 4), ({"max_bytes": 1000}, 7), ({}, 0)]),
+    every_driver,
+)
 def test_a_full_batch_is_written(driver: Any, options: dict[str, int], flushes: int) -> None:
     seen = []
 
@@ -189,7 +193,12 @@ def test_a_full_batch_is_written(driver: Any, options: dict[str, int], flushes: 
         assert sorted(set(seen)) == [0, 25, 50, 75, 100]
 
 
-@pytest.mark.parametrize("options", [{}, {"shards": 4}, {"groups": {"photo": ["photo"]}}, {"keys": "text"}], ids=str)
+@each_value(
+    pytest.mark.parametrize(
+        "options", [{}, {"shards": 4}, {"groups": {"photo": ["photo"]}}, {"keys": "text"}], ids=str
+    ),
+    every_driver,
+)
 def test_a_row_has_one_place_and_counts_with_all_its_bytes(driver: Any, options: dict[str, Any]) -> None:
     table = Table("batch-form", User, key="id", unique=["email"], index=["age"], **options)
 

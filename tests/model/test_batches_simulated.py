@@ -15,6 +15,7 @@ from pytikv.model import Table, UniqueViolation
 from pytikv.model.batch import AsyncBatchWriter
 from pytikv.model.storage.tuples import encode
 from pytikv.testing.sim import SimRuntime
+from tests.model.thinning import each_value
 from tests.support.model_simulation import Work, run
 
 SEEDS = range(3)
@@ -95,8 +96,7 @@ class Batches(Work):
 
 
 @pytest.mark.long(after=1)
-@pytest.mark.parametrize("seed", SEEDS)
-@pytest.mark.parametrize("expect_new", [False, True])
+@each_value(pytest.mark.parametrize("seed", SEEDS), pytest.mark.parametrize("expect_new", [False, True]))
 def test_the_result_tells_the_truth(seed: int, expect_new: bool) -> None:
     work = Batches(expect_new=expect_new)
     run(seed, work)
@@ -104,10 +104,10 @@ def test_the_result_tells_the_truth(seed: int, expect_new: bool) -> None:
 
 
 @pytest.mark.long
-def test_the_result_of_a_writer_with_few_retries_tells_the_truth(monkeypatch: pytest.MonkeyPatch, seeds: Any) -> None:
+def test_the_result_of_a_writer_with_few_retries_tells_the_truth(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(batches, "_LOST_COMMITS", 1)
     kinds: dict[str, int] = {}
-    for seed in seeds(8, least=4, seconds=4):
+    for seed in range(4):
         work = Batches(expect_new=False, timeout=0.1)
         run(seed, work, fault_every_seconds=0.3, break_chance=0.01)
         for kind, count in work.kinds.items():

@@ -120,18 +120,18 @@ def test_a_damaged_row_is_unsafe(db):
 
 
 @pytest.mark.parametrize("shards", [0, 3])
-@pytest.mark.parametrize(("odd", "is_sampled"), [(0, True), (299, True), (150, False)])
+@pytest.mark.parametrize(("odd", "is_sampled"), [(0, True), (59, True), (30, False)])
 def test_the_sample_has_the_first_and_the_last_rows(db, monkeypatch, odd, is_sampled, shards):
-    monkeypatch.setattr(samples, "_PAGE", 100)
+    monkeypatch.setattr(samples, "_PAGE", 20)
     old = release(("size", int | str), shards=shards)
-    fill(db, old, 300, size=1)
+    fill(db, old, 60, size=1)
     db.run(old.put, old.cls(odd, "Oslo", "large"))
     new = release(("size", int), shards=shards)
-    step, _ = plan(db, [new], sample=250 if is_sampled else 10)
+    step, _ = plan(db, [new], sample=50 if is_sampled else 10)
     assert ("do not fit the type" if is_sampled else "its type was int | str") in step.reason
     for sample in (None, 10_000):
         step, _ = plan(db, [new], sample=sample)
-        assert step.reason.startswith("1 of 300 rows read")
+        assert step.reason.startswith("1 of 60 rows read")
 
 
 def test_apply_with_several_jobs(db):

@@ -31,6 +31,7 @@ from pytikv.model import (
 )
 from pytikv.model.batch import multi_get
 from pytikv.model.queries.conditions import MAX_DEPTH
+from tests.model.thinning import each_pair
 
 
 @dataclasses.dataclass
@@ -330,9 +331,11 @@ def test_contains_finds_an_enum_in_an_untyped_property(db, index, wanted):
     assert table.count(db, table.c.colours.contains(wanted), scan=True) == 1
 
 
-@pytest.mark.parametrize("fields", [None, ["id", "deleted"]])
-@pytest.mark.parametrize("is_pessimistic", [False, True])
-@pytest.mark.parametrize("index", [None, "email", "tags", "live"])
+@each_pair(
+    pytest.mark.parametrize("fields", [None, ["id", "deleted"]]),
+    pytest.mark.parametrize("is_pessimistic", [False, True]),
+    pytest.mark.parametrize("index", [None, "email", "tags", "live"]),
+)
 def test_a_loop_gets_the_rows_of_its_beginning(db, index, is_pessimistic, fields):
     indexes = ["email", Index("tags", each="tags"), Index("id", where=lambda user: not user.deleted, name="live")]
     table = Table("user", User, key="id", index=indexes, groups={"more": ["token"]})

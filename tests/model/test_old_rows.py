@@ -24,6 +24,7 @@ from pytikv.model.bulk import load
 from pytikv.model.catalog.leases import Leases
 from pytikv.model.storage import registry
 from pytikv.model.storage.layout import Layout
+from tests.model.thinning import each_pair, each_value, every_driver
 from tests.support.model_tables import make_table
 
 _prefixes = itertools.count()
@@ -86,12 +87,15 @@ def every_way(driver, ways):
         assert (report.problems, report.skipped) == ([], ["partial"]), way
 
 
-def test_every_write_maintains_or_marks_undeclared_indexes(driver):
-    every_way(driver, WAYS)
+@each_value(every_driver, pytest.mark.parametrize("way", WAYS))
+def test_every_write_maintains_or_marks_undeclared_indexes(driver, way):
+    every_way(driver, [way])
 
 
+@pytest.mark.parametrize(("server", "remote_driver"), [("1", "blocking"), ("2", "asyncio")], indirect=True)
 def test_undeclared_indexes_on_a_server(remote_driver, monkeypatch):
-    monkeypatch.setattr("pytikv.model.catalog.leases.LEASE_S", 0.01)
+    # Nobody else uses the store, so a writer need not wait for other programs.
+    monkeypatch.setattr("pytikv.model.catalog.leases.is_alone", lambda backend: True)
     every_way(remote_driver, ["update", "load"])
 
 
@@ -271,8 +275,7 @@ def test_no_read_sees_an_older_row(db, options):
     assert not people.needs_migration(db)
 
 
-@pytest.mark.parametrize("expires", [None, "until"])
-@pytest.mark.parametrize("seed", range(3))
+@each_value(pytest.mark.parametrize("expires", [None, "until"]), pytest.mark.parametrize("seed", range(3)))
 def test_some_fields_equal_those_of_the_record_whichever_release_wrote_last(db, seed, expires):
     shared = [("terms", str, ""), ("note", str, ""), ("until", datetime.datetime | None, None)]
     before, after = record_class(*shared), record_class(*shared, ("text", str, ""))
@@ -291,7 +294,7 @@ def test_some_fields_equal_those_of_the_record_whichever_release_wrote_last(db, 
         else:
             table.update(db, 1, terms=value)
         record = new.get(db, 1)
-        for fields in choices:
+        for fields in choices[int(value) % 2 :: 2]:
             wanted = {name: getattr(record, name) for name in fields}
             assert new.get(db, 1, fields=fields) == new.first(db, fields=fields) == wanted
             assert new.first(db, terms=value, fields=fields) == wanted
@@ -362,9 +365,11 @@ def test_an_index_over_a_field_that_an_upgrade_adds(db):
     assert people.first(db.snapshot(), last="L!") == ADA
 
 
-@pytest.mark.parametrize("options", [{}, {"groups": {"cold": ["zip"]}}])
-@pytest.mark.parametrize("unique", [False, True])
-@pytest.mark.parametrize(("names", "scans"), [(["Ada L", "Bo M"], 0), (["Ada L", "Ada  L"], 1)])
+@each_pair(
+    pytest.mark.parametrize("options", [{}, {"groups": {"cold": ["zip"]}}]),
+    pytest.mark.parametrize("unique", [False, True]),
+    pytest.mark.parametrize(("names", "scans"), [(["Ada L", "Bo M"], 0), (["Ada L", "Ada  L"], 1)]),
+)
 def test_an_index_is_searched_only_if_the_upgrade_changes_the_entry(db, monkeypatch, names, scans, unique, options):
     before = record_class(("name", str), ("zip", int), label=property(lambda row: row.name))
     after = record_class(

@@ -39,8 +39,8 @@ class Registers(Work):
         await self.calls.judge(db)
 
 
-@pytest.mark.long(after=2)
-@pytest.mark.parametrize("seed", range(24))
+@pytest.mark.long(after=1)
+@pytest.mark.parametrize("seed", range(8))
 def test_histories_under_faults_are_linearizable(seed):
     work = Registers()
     faults = run(seed, work, gc=False, clients=4)

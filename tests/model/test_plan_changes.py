@@ -146,6 +146,8 @@ def test_every_kind_of_change_has_an_example():
 def test_plan_gives_the_verdict_of_the_list(db, example):
     old, new = releases(example)
     assert example.change in (*NOT_DESCRIBED, *(change for change, _ in changes(old, new)))
+    if example.change not in (Change.SHARDS_CHANGED, Change.CODEC_CHANGED):
+        assert [*misreads(old.description, new.description), *misreads(new.description, old.description)] == []
     deployed(db, old)
     assert plan(db, [old]) == []
     actions = {step.action for step in plan(db, [new])}
@@ -235,10 +237,6 @@ def test_only_silent_errors_count_as_misreads():
     text, binary = declared([BASE]), [BASE, field("text", bytes, b"")]
     assert reason(text, declared(binary)) == "type of text: str, now bytes"
     assert reason(text, declared([*binary, {"version": 2, "upgrade": {1: dict}}])) == ""
-    for example in EXAMPLES:
-        if example.change not in (Change.SHARDS_CHANGED, Change.CODEC_CHANGED):
-            old, new = releases(example)
-            assert reason(old, new) == reason(new, old) == ""
 
 
 def test_apply_refuses_a_declaration_that_would_misread(db):

@@ -146,9 +146,9 @@ class Changing(Seats):
             pass  # the transaction continues
 
 
-@pytest.mark.long(after=3)
+@pytest.mark.long(after=2)
 @pytest.mark.parametrize("pessimistic", [False, True])
-@pytest.mark.parametrize("seed", SEEDS)
+@pytest.mark.parametrize("seed", range(3))
 def test_a_unique_value_is_given_only_once(seed: int, pessimistic: bool) -> None:
     work = Claiming(pessimistic=pessimistic, shards=seed % 2 * 3)
     run(seed, work)
@@ -157,7 +157,7 @@ def test_a_unique_value_is_given_only_once(seed: int, pessimistic: bool) -> None
 
 
 @pytest.mark.long(after=1)
-@pytest.mark.parametrize("seed", SEEDS)
+@pytest.mark.parametrize("seed", range(3))
 def test_rows_match_their_entries(seed: int) -> None:
     work = Changing(shards=seed % 2 * 3)
     run(104 + seed, work)

@@ -17,6 +17,7 @@ import pytest
 
 import pytikv
 from pytikv.model import Index, RowError, SchemaError, Table, UniqueViolation
+from tests.model.thinning import each_value, every_driver
 from tests.support.model_tables import CLASSES, DataUser, MessageUser, make_table
 
 
@@ -49,16 +50,19 @@ def loose(codec: str) -> Table[Loose]:
 
 
 @pytest.mark.parametrize("codec", ["json", "msgpack"])
-@pytest.mark.parametrize(
-    "values",
-    [
-        {"any": str(uuid.UUID(int=1))},
-        {"any": 1.5, "price": decimal.Decimal("1.50")},
-        {"any": "2026-01-01", "when": datetime.datetime(2026, 1, 1, tzinfo=datetime.UTC)},
-        {"ratios": [1, 2.5, 1.0], "numbers": {3, 1, 2}},
-        {"kind": Kind.LARGE, "any": Kind.LARGE},
-        {"when": datetime.datetime(2026, 7, 1, 12, tzinfo=datetime.timezone(datetime.timedelta(hours=-7)))},
-    ],
+@each_value(
+    pytest.mark.parametrize(
+        "values",
+        [
+            {"any": str(uuid.UUID(int=1))},
+            {"any": 1.5, "price": decimal.Decimal("1.50")},
+            {"any": "2026-01-01", "when": datetime.datetime(2026, 1, 1, tzinfo=datetime.UTC)},
+            {"ratios": [1, 2.5, 1.0], "numbers": {3, 1, 2}},
+            {"kind": Kind.LARGE, "any": Kind.LARGE},
+            {"when": datetime.datetime(2026, 7, 1, 12, tzinfo=datetime.timezone(datetime.timedelta(hours=-7)))},
+        ],
+    ),
+    every_driver,
 )
 def test_entries_contain_the_values_as_read(driver: Any, codec: str, values: dict[str, Any]) -> None:
     table = loose(codec)
@@ -142,8 +146,11 @@ def decade(user: Any) -> float:
     return user.age // 10  # type: ignore[no-any-return]
 
 
-@pytest.mark.parametrize("groups", [False, True])
-@pytest.mark.parametrize("kind", ["dataclass", "struct", "pydantic"])
+@each_value(
+    pytest.mark.parametrize("groups", [False, True]),
+    pytest.mark.parametrize("kind", ["dataclass", "struct", "pydantic"]),
+    every_driver,
+)
 def test_indexes_over_properties(driver: Any, kind: str, groups: bool) -> None:
     """They can contain computed values, such as a name in lower case."""
     members = {"login": property(login), "decade": property(decade)}

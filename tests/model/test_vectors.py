@@ -9,6 +9,7 @@ from __future__ import annotations
 import dataclasses
 import datetime
 import decimal
+import functools
 import json
 import pathlib
 import uuid
@@ -101,6 +102,7 @@ def message(user: User) -> Any:
     return MessageUser(**{name: value for name, value in dataclasses.asdict(user).items() if value is not None})
 
 
+@functools.cache
 def tables() -> dict[str, tuple[Table[Any], list[Any]]]:
     plain = {"key": "id", "unique": ["email"], "index": ["age"]}
     return {
@@ -116,6 +118,7 @@ def tables() -> dict[str, tuple[Table[Any], list[Any]]]:
     }  # fmt: skip
 
 
+@functools.cache
 def vectors() -> dict[str, Any]:
     catalog = tables()["json"][0].rows.layout.catalog_key
     return {

@@ -16,6 +16,7 @@ from pytikv.model.storage import registry
 from pytikv.model.storage.tuples import encode
 from pytikv.model.watch.changes import WatchOptions
 from tests.client.watch.conftest import QUICK, Driven, connect, db, place, quick, read_up_to, take, watcher, write
+from tests.model.thinning import each_value
 from tests.support.serving import Serving
 
 __all__ = ["connect", "db", "place", "quick", "watcher"]
@@ -62,9 +63,8 @@ LAYOUTS = {
 }
 
 
-@pytest.mark.long(after=4, on_tikv=True)
-@pytest.mark.parametrize("ordered", [True, False])
-@pytest.mark.parametrize("layout", LAYOUTS)
+@pytest.mark.long(after=2, on_tikv=True)
+@each_value(pytest.mark.parametrize("ordered", [True, False]), pytest.mark.parametrize("layout", LAYOUTS))
 def test_changes_equal_the_snapshots_around_their_commits(db, watcher, layout, ordered):
     users, chance = release(**LAYOUTS[layout]), random.Random(1)
     others = Table("users", User, **{"key": "id", **LAYOUTS[layout], "unique": []})

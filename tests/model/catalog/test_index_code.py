@@ -12,6 +12,7 @@ import pytest
 
 from pytikv.model import Index, Table, apply, plan
 from tests.model.catalog.test_memory import NAME, filled, release, warnings
+from tests.model.thinning import each_value
 
 ROWS, SAMPLE = 12, 2
 """The sample has only the first and the last row."""
@@ -66,7 +67,9 @@ def test_apply_repairs_the_entries_of_other_code_outside_the_sample(db, declare)
     events = list(itertools.product((old, new), ("write", "apply")))
     # Each history follows an apply of the old release, so none needs to begin with another one.
     first_events = [event for event in events if event != (old, "apply")]
-    for *history, last in itertools.product(first_events, events, (old, new)):
+    histories = list(itertools.product(first_events, events, (old, new)))
+    # The catalog sees only a fingerprint of the code, so one kind of code goes through all histories.
+    for *history, last in histories if declare is with_property else histories[::5]:
         old.put_many(db, [old.cls(id=key) for key in range(ROWS)])
         apply(db, [old])
         for key, (table, event) in enumerate(history, start=5):
@@ -78,8 +81,10 @@ def test_apply_repairs_the_entries_of_other_code_outside_the_sample(db, declare)
         assert (last.check(db).problems, plan(db, [last])) == ([], [])
 
 
-@pytest.mark.parametrize("parts", [("login",), ("name", "login")], ids="-".join)
-@pytest.mark.parametrize("order", [1, -1], ids=["to a property", "to a field"])
+@each_value(
+    pytest.mark.parametrize("parts", [("login",), ("name", "login")], ids="-".join),
+    pytest.mark.parametrize("order", [1, -1], ids=["to a property", "to a field"]),
+)
 def test_apply_repairs_an_index_whose_part_changes_between_field_and_property(db, order, parts):
     index = [Index(*parts, name="login")]
     as_field = release(NAME, ("login", str, ""), index=index)

@@ -14,6 +14,7 @@ from pytikv.model.description.changes import Change
 from pytikv.model.description.differences import differences
 from pytikv.model.storage import registry
 from pytikv.model.trial import Trial
+from tests.model.thinning import each_value
 
 OF_THE_PAST = {Change.NAME_REUSED, Change.VALUES_FOUND, Change.RENAME_NEEDED, Change.UPGRADE_NEEDED}
 OF_THE_PAST |= {Change.APPLY_SKIPPED, Change.UPGRADE_SKIPPED}
@@ -142,8 +143,7 @@ def named(*names, **options):
 LATER_NAMES = [names for count in (1, 2, 3) for names in itertools.permutations("abc", count) if names != ("c",)]
 
 
-@pytest.mark.parametrize("sample", [2, None])
-@pytest.mark.parametrize("writers", ["a", "ba", "b"])
+@each_value(pytest.mark.parametrize("sample", [2, None]), pytest.mark.parametrize("writers", ["a", "ba", "b"]))
 def test_any_later_list_of_names_is_unsafe_or_reads_the_same_values(db, writers, sample):
     releases = {"a": filled(db, named("a"), 5), "b": named("a", "b")}
     apply(db, [releases["b"]])
@@ -252,8 +252,10 @@ def test_a_row_is_refused_if_its_upgrade_is_gone(db, is_applied):
     assert third.check(db).is_sound
 
 
-@pytest.mark.parametrize("upgrade", [TO_CENTS[1], TO_CENTS[1].function], ids=["declared", "bare"])
-@pytest.mark.parametrize("past", [(1,), (2,), (1, 2), (1, 2, 1), (1, 3, 2)], ids=str)
+@each_value(
+    pytest.mark.parametrize("upgrade", [TO_CENTS[1], TO_CENTS[1].function], ids=["declared", "bare"]),
+    pytest.mark.parametrize("past", [(1,), (2,), (1, 2), (1, 2, 1), (1, 3, 2)], ids=str),
+)
 def test_a_new_upgrade_is_unsafe_unless_it_converts_the_rows(db, past, upgrade):
     filled(db, release(CREDIT, version=past[0]), 2, credit=1.0)
     for version in past:
@@ -264,16 +266,18 @@ def test_a_new_upgrade_is_unsafe_unless_it_converts_the_rows(db, past, upgrade):
         assert is_unsafe == (new.get(db, 0).cents != 100), (old, version)
 
 
-@pytest.mark.parametrize("codec", ["json", "msgpack"])
-@pytest.mark.parametrize(
-    ("cents_of", "is_safe"),
-    [
-        (lambda row: round(row["credit"] * 100), True),
-        (lambda row: row.get("cents") or round(row["credit"] * 100), True),
-        (lambda row: row.get("cents", 0) + 1, False),
-        (lambda row: {0: -1}.get(row.get("cents", 0), row.get("cents")), False),
-    ],
-    ids=["filled", "filled if empty", "shifted", "default replaced"],
+@each_value(
+    pytest.mark.parametrize("codec", ["json", "msgpack"]),
+    pytest.mark.parametrize(
+        ("cents_of", "is_safe"),
+        [
+            (lambda row: round(row["credit"] * 100), True),
+            (lambda row: row.get("cents") or round(row["credit"] * 100), True),
+            (lambda row: row.get("cents", 0) + 1, False),
+            (lambda row: {0: -1}.get(row.get("cents", 0), row.get("cents")), False),
+        ],
+        ids=["filled", "filled if empty", "shifted", "default replaced"],
+    ),
 )
 def test_an_upgrade_may_fill_a_field_whose_default_an_update_has_stored(db, cents_of, is_safe, codec):
     filled(db, release(CREDIT, NAME, codec=codec), 2, credit=12.5)

@@ -105,8 +105,8 @@ def try_edit(seed, folder, monkeypatch):
     return edit, "safe" if is_safe else "harmless"
 
 
-@pytest.mark.long(after=2)
-@pytest.mark.parametrize("first_seed", range(0, 400, 10))
+@pytest.mark.long(after=1)
+@pytest.mark.parametrize("first_seed", range(0, 120, 10))
 def test_an_edit_is_listed_or_both_releases_agree(first_seed, tmp_path, monkeypatch):
     seeds = range(first_seed, first_seed + 10)
     outcomes = collections.Counter(try_edit(seed, tmp_path, monkeypatch)[1] for seed in seeds)

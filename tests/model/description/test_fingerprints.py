@@ -175,7 +175,10 @@ def test_a_constant_counts_by_its_value_however_it_is_built_and_read(tmp_path, m
         module = load(f"import enum, {rules.__name__} as rules\n{source}\n", tmp_path, monkeypatch)
         return {"f": fingerprint(module.where, Row)}
 
-    for build, read, name in itertools.product(WAYS_TO_BUILD, WAYS_TO_READ, ["ACTIVE", "active"]):
+    # Each way to build and each way to read occurs with both names.
+    ways = [(build, WAYS_TO_READ[0]) for build in WAYS_TO_BUILD]
+    ways += zip(itertools.cycle(WAYS_TO_BUILD), WAYS_TO_READ[1:])
+    for (build, read), name in itertools.product(ways, ["ACTIVE", "active"]):
         source = f"{build}\n{read}".format(name=name)
         first = printed(source, "held")
         assert first == printed(source, "held"), source

@@ -23,6 +23,7 @@ from pytikv.model.description.defaults import _MAX_DEPTH, is_constant
 from pytikv.model.description.differences import differences
 from pytikv.model.description.stored_form import decode, encode
 from pytikv.model.storage.place import Place
+from tests.model.thinning import each_value
 
 T = TypeVar("T")
 
@@ -262,8 +263,9 @@ def test_an_appended_member_stops_no_release(db):
     assert old.get(db, 1).value.name == new.get(db, 1).value.name == "PAID"
 
 
-@pytest.mark.parametrize("is_nested", [False, True])
-@pytest.mark.parametrize("base", [enum.Enum, enum.Flag])
+@each_value(
+    pytest.mark.parametrize("is_nested", [False, True]), pytest.mark.parametrize("base", [enum.Enum, enum.Flag])
+)
 def test_a_member_is_protected_alike_whether_or_not_apply_has_run(db, base, is_nested):
     def release(names, prefix):
         status = members(list(names), base)

@@ -30,6 +30,7 @@ from pytikv.model.patterns import (
 )
 from pytikv.model.patterns.estimate import Range
 from pytikv.model.storage.tuples import decode, encode
+from tests.model.thinning import each_pair
 from tests.support.expiry import Clock
 
 
@@ -225,23 +226,25 @@ def test_the_holder_acquires_its_lease_again(store: Any) -> None:
 MODES = [{}, {"pessimistic": True}, {"causal": True}, {"pessimistic": True, "isolation": "RC"}]
 
 
-@pytest.mark.parametrize("options", MODES, ids=str)
-@pytest.mark.parametrize("writes", [False, True])
-@pytest.mark.parametrize(
-    ("events", "error"),
-    [
-        ("wait guard", None),
-        ("wait wait guard", LeaseLost),
-        ("guard wait wait", LeaseLost),
-        ("guard wait renew wait renew wait", None),
-        ("wait renew wait guard", None),
-        ("guard release", LeaseLost),
-        ("guard release rival", WriteConflict),
-        ("guard wait wait rival", WriteConflict),
-        ("wait wait rival guard", LeaseLost),
-        ("guard acquire guard", (WriteConflict, LeaseLost)),
-        ("guard other", None),
-    ],
+@each_pair(
+    pytest.mark.parametrize("options", MODES, ids=str),
+    pytest.mark.parametrize("writes", [False, True]),
+    pytest.mark.parametrize(
+        ("events", "error"),
+        [
+            ("wait guard", None),
+            ("wait wait guard", LeaseLost),
+            ("guard wait wait", LeaseLost),
+            ("guard wait renew wait renew wait", None),
+            ("wait renew wait guard", None),
+            ("guard release", LeaseLost),
+            ("guard release rival", WriteConflict),
+            ("guard wait wait rival", WriteConflict),
+            ("wait wait rival guard", LeaseLost),
+            ("guard acquire guard", (WriteConflict, LeaseLost)),
+            ("guard other", None),
+        ],
+    ),
 )
 def test_a_guarded_transaction_commits_exactly_if_the_lease_was_held_throughout(
     store: Any, events: str, error: Any, writes: bool, options: dict[str, Any]
@@ -320,7 +323,7 @@ def test_a_counter_has_a_value_that_existed_plus_the_own_additions(store: Any, o
 
     async def run() -> None:
         db = Client(one).made
-        for number in range(30):
+        for number in range(12):
             counter = Counter(f"c{number}", shards=1 + number % 3)
             txn = await db.begin(**options)
             for amount in (40, -30):

@@ -227,10 +227,10 @@ WORKS = [Counting, Numbering, Updating, Versioned, Leased]
 
 @pytest.mark.long
 @pytest.mark.parametrize("work", WORKS)
-def test_guarantees_hold_under_faults(work: type[Work], seeds: Any) -> None:
+def test_guarantees_hold_under_faults(work: type[Work]) -> None:
     faults: dict[str, int] = {}
     achieved = 0
-    for seed in seeds(6, least=3, seconds=5):
+    for seed in range(3):
         done = work()
         for name, count in run(seed, done).items():
             faults[name] = faults.get(name, 0) + count

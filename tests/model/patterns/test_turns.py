@@ -9,6 +9,7 @@ import pytest
 import pytikv
 from pytikv.model.patterns import Adaptive
 from pytikv.rt.turns import Turns
+from tests.support import loop_clock
 
 
 def burst(buyers, work):
@@ -27,7 +28,7 @@ def burst(buyers, work):
             await asyncio.gather(*(adaptive.run(buy, keys=[b"sold"]) for _ in range(buyers)))
             return len(calls), int(await db.snapshot().get(b"sold"))
 
-    return asyncio.run(main())
+    return loop_clock.run(main())
 
 
 def test_transactions_wait_while_the_queue_moves(monkeypatch: pytest.MonkeyPatch):

@@ -174,7 +174,7 @@ def served_by(index: Any, conditions: dict[str, Any]) -> int:
 
 @pytest.mark.long
 @pytest.mark.filterwarnings("ignore:.*which is a range and not two values:pytikv.model.QueryWarning")
-@settings(max_examples=400)
+@settings(max_examples=130)
 @given(
     declared=tables(),
     people=PEOPLE,

@@ -8,6 +8,7 @@ from pytikv.client.txn.access import core_of
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import WrongType
 from pytikv.model import Desc, Index, RowError, Table, UniqueViolation
+from tests.model.thinning import each_pair
 
 
 @dataclasses.dataclass
@@ -35,9 +36,11 @@ def test_a_row_that_moves_ahead_in_the_index_is_updated_once(db, jobs, rank, ord
     assert jobs.check(db).is_sound
 
 
-@pytest.mark.parametrize("batch", [1, 4], ids=["locking", "optimistic"])
-@pytest.mark.parametrize("by", ["condition", "partial index"])
-@pytest.mark.parametrize("call", ["update_where", "delete_where"])
+@each_pair(
+    pytest.mark.parametrize("batch", [1, 4], ids=["locking", "optimistic"]),
+    pytest.mark.parametrize("by", ["condition", "partial index"]),
+    pytest.mark.parametrize("call", ["update_where", "delete_where"]),
+)
 def test_a_row_that_stops_matching_meanwhile_is_spared(new_place, call, by, batch):
     index = [Index("id", where=lambda job: job.state == "old", name="old")]
     table, place, pending = Table("spared", Job, key="id", index=index), new_place(), [2]

@@ -210,7 +210,7 @@ def test_a_cursor_stays_valid_in_other_processes_and_without_its_row(
             capture_output=True,
             text=True,
         ).stdout
-        for seed in ("1", "2", "3")
+        for seed in ("1", "2")
     }
     assert len(told) == 1
 

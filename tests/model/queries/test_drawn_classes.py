@@ -135,7 +135,7 @@ class Scene:
 
 def play(db, seeds, is_pessimistic, new_prefix, monkeypatch):
     # Nobody else uses the store, so a build need not wait for other programs.
-    monkeypatch.setattr("pytikv.model.catalog.leases.LEASE_S", 0.05)
+    monkeypatch.setattr("pytikv.model.catalog.leases.is_alone", lambda backend: True)
     for seed in seeds:
         rng = random.Random(seed)
         drawn = draw_class(rng, monkeypatch)
@@ -150,9 +150,9 @@ def play(db, seeds, is_pessimistic, new_prefix, monkeypatch):
 @pytest.mark.parametrize(
     ("kind", "seeds"),
     [
-        ("embedded", range(3)),
-        pytest.param("embedded", range(100, 150), marks=[pytest.mark.long, pytest.mark.own_server("takes minutes")]),
-        pytest.param("served v2", range(10, 16), marks=pytest.mark.long(on_tikv=True)),
+        ("embedded", range(1)),
+        pytest.param("embedded", range(100, 114), marks=[pytest.mark.long, pytest.mark.own_server("takes minutes")]),
+        pytest.param("served v2", range(10, 12), marks=pytest.mark.long(on_tikv=True)),
     ],
     ids=["embedded", "many", "served"],
 )

@@ -43,26 +43,24 @@ def by_key(item):
     return item.shop, item.id
 
 
-def drawn_query(c, rng):
-    """Return the conditions and options of a query, the test for its rows, and their sort key."""
+def drawn_queries(c, rng):
+    """Return a query of each form: its conditions and options, the test for its rows, and their sort key."""
     ids, codes = rng.sample(range(60), rng.randint(0, 30)), rng.sample(range(100, 240), 40)
     kinds = rng.sample(range(8), 4)
     keys = (c.shop.in_([1, 2, 3]), c.id.in_(ids))
-    return rng.choice(
-        [
-            (keys, {}, lambda item: item.id in ids, by_key),
-            (keys, {"order_by": "id"}, lambda item: item.id in ids, lambda item: (item.id, item.shop)),
-            ((c.code.in_(codes),), {}, lambda item: item.code in codes, lambda item: item.code),
-            (
-                (c.code.in_([None, *codes]),),
-                {},
-                lambda item: item.code in [None, *codes],
-                lambda item: (item.code or 0, by_key(item)),
-            ),
-            ((c.kind.in_(kinds),), {}, lambda item: item.kind in kinds, lambda item: (item.kind, by_key(item))),
-            ((c.kind.in_(kinds),), {"order_by": ("shop", "id")}, lambda item: item.kind in kinds, by_key),
-        ]
-    )
+    return [
+        (keys, {}, lambda item: item.id in ids, by_key),
+        (keys, {"order_by": "id"}, lambda item: item.id in ids, lambda item: (item.id, item.shop)),
+        ((c.code.in_(codes),), {}, lambda item: item.code in codes, lambda item: item.code),
+        (
+            (c.code.in_([None, *codes]),),
+            {},
+            lambda item: item.code in [None, *codes],
+            lambda item: (item.code or 0, by_key(item)),
+        ),
+        ((c.kind.in_(kinds),), {}, lambda item: item.kind in kinds, lambda item: (item.kind, by_key(item))),
+        ((c.kind.in_(kinds),), {"order_by": ("shop", "id")}, lambda item: item.kind in kinds, by_key),
+    ]
 
 
 def all_pages(table, reader, conditions, options, limit):
@@ -84,10 +82,9 @@ def test_every_way_to_read_gives_the_same_rows(db, items, monkeypatch, is_small)
     items.insert(txn, added)
     items.delete(txn, (1, 3))
     in_txn = [added, *(item for item in ITEMS if by_key(item) != (1, 3))]
-    for _ in range(18):
+    for conditions, options, is_wanted, order in drawn_queries(items.c, rng):
         reader, stored = rng.choice([(db, ITEMS), (txn, in_txn)])
-        conditions, options, is_wanted, order = drawn_query(items.c, rng)
-        options = options | {"reverse": rng.random() < 0.5}
+        options["reverse"] = rng.random() < 0.5
         wanted = sorted(filter(is_wanted, stored), key=order, reverse=options["reverse"])
         limit = rng.randint(3, 20)
         assert list(items.query(reader, *conditions, **options)) == wanted

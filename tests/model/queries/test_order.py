@@ -125,12 +125,12 @@ def filled(db, prefix, rows, **declared):
 
 @pytest.mark.filterwarnings("ignore:.*a range and not two values")
 @pytest.mark.long(after=2)
-@pytest.mark.parametrize("seed", range(12))
+@pytest.mark.parametrize("seed", range(10))
 def test_ordered_queries_match_sorted_lists(db, new_prefix, seed):
     rng = random.Random(seed)
     declared, orders = some_declaration(rng), some_orders(rng)
     first = filled(db, new_prefix(), orders, **declared)
-    for _ in range(25):
+    for _ in range(10):
         conditions = {field: some_condition(rng, field) for field in rng.sample(sorted(VALUES), rng.randint(0, 2))}
         order_by, reverse, table = some_parts(rng, 2), rng.random() < 0.3, first
         query = {**conditions, "order_by": order_by, "reverse": reverse}

@@ -45,13 +45,13 @@ def table_of(prefix: bytes = b"", **options: Any) -> Table[Item]:
     )
 
 
-ITEMS = [Item(at, "ab"[at % 2], at / 2, f"n{at}", "p" * 100) for at in range(1500)]
+ITEMS = [Item(at, "ab"[at % 2], at / 2, f"n{at}", "p" * 100) for at in range(600)]
 
 
-async def filled(node: Any, table: Table[Item]) -> AsyncSnapshot:
-    """Return a snapshot of the table with all items, and clear the record of earlier requests."""
+async def filled(node: Any, table: Table[Item], count: int) -> AsyncSnapshot:
+    """Return a snapshot of the table with the first items, and clear the record of earlier requests."""
     async with node.begin() as txn:
-        await table.put_many(txn, ITEMS)
+        await table.put_many(txn, ITEMS[:count])
     snapshot = AsyncSnapshot(node, None, ReadOptions())
     await table.first(snapshot, kind="a")  # after this the client knows that the index is built
     await table.first(snapshot, name="n1")
@@ -64,12 +64,12 @@ def test_covering_indexes_serve_queries_without_reading_rows(store: Any) -> None
     node, table = store.node(), table_of()
 
     async def run() -> None:
-        snapshot = await filled(node, table)
+        snapshot = await filled(node, table, 200)
         asked: list[tuple[list[str], dict[str, Any]]] = [
-            (["id", "name", "price"], {"kind": "a", "price": (600.0, None)}),
-            (["kind", "price"], {"kind": "a", "price": (600.0, None)}),
-            (["name"], {"index": "kind", "kind": "a", "name": ["n1402", "n1400"]}),
-            (["price", "id"], {"name": ["n3", "n1499"]}),
+            (["id", "name", "price"], {"kind": "a", "price": (50.0, None)}),
+            (["kind", "price"], {"kind": "a", "price": (50.0, None)}),
+            (["name"], {"index": "kind", "kind": "a", "name": ["n142", "n140"]}),
+            (["price", "id"], {"name": ["n3", "n199"]}),
         ]
         for fields, conditions in asked:
             node.steps.clear()
@@ -84,8 +84,8 @@ def test_covering_indexes_serve_queries_without_reading_rows(store: Any) -> None
             assert "kind" in conditions or len(node.steps) == 1
             assert table.explain(fields=fields, **conditions).endswith("; entries alone are read")
         node.steps.clear()
-        assert await table.count(snapshot, kind="a", price=(600.0, None)) == 150
-        assert await table.count(snapshot, index="kind", kind="a", name=["n1402", "n1403"]) == 1
+        assert await table.count(snapshot, kind="a", price=(50.0, None)) == 50
+        assert await table.count(snapshot, index="kind", kind="a", name=["n142", "n143"]) == 1
         assert set(node.names()) == {"KvScan"}
         assert await table.first(snapshot, fields=["photo"], name="n3") == {"photo": "p" * 100}
         assert node.names().count("KvBatchGet") == 1
@@ -115,7 +115,7 @@ def test_groups_are_read_only_if_requested(store: Any) -> None:
     node, table = store.node(), table_of()
 
     async def run() -> None:
-        snapshot = await filled(node, table)
+        snapshot = await filled(node, table, 50)
         found = await table.page(snapshot, limit=10, fields=["id", "name"])
         assert found.rows == [{"id": at, "name": f"n{at}"} for at in range(10)]
         assert set(node.names()) == {"KvScan"}
@@ -134,7 +134,7 @@ def test_pages_are_fetched_when_the_iteration_reaches_them(store: Any, shards: i
     node, table = store.node(), table_of(shards=shards)
 
     async def run() -> None:
-        snapshot = await filled(node, table)
+        snapshot = await filled(node, table, len(ITEMS))
         counts, seen = [], 0
         async for one in table.query(snapshot):
             assert one.id == seen

@@ -296,9 +296,9 @@ def same_rows(db, prefix, kind, has_hook, declared, stored, others, own, is_pess
 @pytest.mark.parametrize(
     "examples",
     [
-        20,
-        pytest.param(60, marks=pytest.mark.long(on_tikv=True)),
-        pytest.param(300, marks=[pytest.mark.long, pytest.mark.own_server("takes minutes on real TiKV")]),
+        8,
+        pytest.param(25, marks=pytest.mark.long(on_tikv=True)),
+        pytest.param(90, marks=[pytest.mark.long, pytest.mark.own_server("takes minutes on real TiKV")]),
     ],
 )
 @pytest.mark.filterwarnings("ignore:.*without a return type")

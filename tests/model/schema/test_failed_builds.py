@@ -11,6 +11,7 @@ from pytikv.errors import ConnectionFailed, InvalidArgument
 from pytikv.model import Index, RowError, Table, UniqueViolation
 from pytikv.model.catalog.transitions import Transitions
 from tests.model.catalog.test_memory import NAME, filled, release
+from tests.model.thinning import each_value
 
 NOON = datetime.datetime(2024, 5, 1, 12, tzinfo=datetime.UTC)
 
@@ -35,8 +36,7 @@ def order(number, **changes):
     return dataclasses.replace(Order(number, NOON, f"c{number}"), **changes)
 
 
-@pytest.mark.parametrize("jobs", [1, 3])
-@pytest.mark.parametrize("fault", FAULTS)
+@each_value(pytest.mark.parametrize("jobs", [1, 3]), pytest.mark.parametrize("fault", FAULTS))
 def test_both_releases_go_on_and_the_rows_can_be_corrected(db, fault, jobs):
     field, is_unique, value, error = FAULTS[fault]
     old = Table("order", Order, key="id")

@@ -14,6 +14,7 @@ from pytikv.model import Progress, SchemaError, Table, UniqueViolation, apply
 from pytikv.model.catalog.leases import LEASE_S
 from pytikv.model.catalog.row import CatalogRow
 from tests.model.schema.test_leases import simulated
+from tests.model.thinning import each_value
 
 _prefixes = itertools.count()
 
@@ -52,8 +53,10 @@ def stop_after(rows, error=InterruptedError):
     return stop
 
 
-@pytest.mark.parametrize("options", [{}, {"shards": 3}, {"keys": "text"}], ids=["plain", "shards", "text"])
-@pytest.mark.parametrize(("jobs", "batch"), [(4, 7), (3, 10), (64, 256)])
+@each_value(
+    pytest.mark.parametrize("options", [{}, {"shards": 3}, {"keys": "text"}], ids=["plain", "shards", "text"]),
+    pytest.mark.parametrize(("jobs", "batch"), [(4, 7), (3, 10), (2, 30), (64, 256)]),
+)
 def test_jobs_see_each_row_once(db, declare, options, jobs, batch):
     declare(**options).put_many(db, PEOPLE)
     table, seen = declare(unique=["email"], version=1, **options), []
@@ -85,8 +88,10 @@ def test_a_duplicate_is_found_in_any_range(db, declare, other):
         declare(unique=["email"]).build_index(db, "email", jobs=4, batch=5)
 
 
-@pytest.mark.parametrize(("first", "second"), [(4, 1), (1, 4), (4, 2)])
-@pytest.mark.parametrize("error", [InterruptedError, KeyboardInterrupt])
+@each_value(
+    pytest.mark.parametrize(("first", "second"), [(4, 1), (1, 4), (4, 2)]),
+    pytest.mark.parametrize("error", [InterruptedError, KeyboardInterrupt]),
+)
 def test_work_continues_with_any_number_of_jobs(db, declare, first, second, error):
     declare().put_many(db, PEOPLE)
     table = declare(index=["age"], version=1)
@@ -196,15 +201,15 @@ def test_jobs_wait_for_the_store_at_the_same_time(declare):
     """The simulated clock counts only the time that messages take."""
 
     async def test(rt, db, _):
-        await declare().put_many(db, [Person(at, f"e{at}", 0) for at in range(256)])
+        await declare().put_many(db, [Person(at, f"e{at}", 0) for at in range(96)])
         seconds = {}
         for jobs, name in ((1, "age"), (8, "email")):
             table, start = declare(index=["age", "email"][: 1 + (jobs > 1)], version=jobs), rt.now()
-            await table.build_index(db, name, jobs=jobs, batch=4)
+            await table.build_index(db, name, jobs=jobs, batch=2)
             built = rt.now()
-            await table.migrate(db, jobs=jobs, batch=4)
+            await table.migrate(db, jobs=jobs, batch=2)
             migrated = rt.now()
-            await table.check(db, jobs=jobs, batch=4)
+            await table.check(db, jobs=jobs, batch=2)
             seconds[jobs] = [
                 built - start - LEASE_S,
                 migrated - built - LEASE_S,

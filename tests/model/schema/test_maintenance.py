@@ -17,6 +17,7 @@ from pytikv.model import Desc, Index, RowError, SchemaError, Table, UniqueViolat
 from pytikv.model.storage.layout import Entry
 from pytikv.model.storage.tuples import encode
 from pytikv.model.storage.walk import Progress
+from tests.model.thinning import each_value
 
 _prefixes = itertools.count()
 
@@ -511,21 +512,23 @@ def test_truncate_and_drop(db: pytikv.TransactionClient, prefix: bytes, caplog: 
         assert again.by(txn, email="e1") == PEOPLE[1]
 
 
-@pytest.mark.parametrize("shards", [0, 3])
-@pytest.mark.parametrize(
-    ("query", "goes"),
-    [
-        ({"age": (None, 2)}, lambda row: row.age < 2),
-        ({"tags": ["x", "y"], "batch": 3}, lambda row: row.tags),
-        ({"email": "e7"}, lambda row: row.id == 7),
-        ({"age": 1, "where": lambda row: row.id > 9, "batch": 2}, lambda row: row.age == 1 and row.id > 9),
-        (
-            {"id": (5, 20), "where": {"age": 2}, "reverse": True, "batch": 1},
-            lambda row: 5 <= row.id < 20 and row.age == 2,
-        ),
-        ({"index": "age", "age": (0, None), "batch": 7}, lambda row: True),
-        ({"age": 9}, lambda row: False),
-    ],
+@each_value(
+    pytest.mark.parametrize("shards", [0, 3]),
+    pytest.mark.parametrize(
+        ("query", "goes"),
+        [
+            ({"age": (None, 2)}, lambda row: row.age < 2),
+            ({"tags": ["x", "y"], "batch": 3}, lambda row: row.tags),
+            ({"email": "e7"}, lambda row: row.id == 7),
+            ({"age": 1, "where": lambda row: row.id > 9, "batch": 2}, lambda row: row.age == 1 and row.id > 9),
+            (
+                {"id": (5, 20), "where": {"age": 2}, "reverse": True, "batch": 1},
+                lambda row: 5 <= row.id < 20 and row.age == 2,
+            ),
+            ({"index": "age", "age": (0, None), "batch": 7}, lambda row: True),
+            ({"age": 9}, lambda row: False),
+        ],
+    ),
 )
 def test_rows_of_a_query_are_deleted(
     db: pytikv.TransactionClient, prefix: bytes, shards: int, query: dict[str, Any], goes: Callable[[Person], bool]

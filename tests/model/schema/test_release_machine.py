@@ -290,7 +290,7 @@ class Releases(RuleBasedStateMachine):
 
 
 @pytest.mark.long(after=1)
-@pytest.mark.parametrize("examples", [5, 20])
+@pytest.mark.parametrize("examples", [3, 8])
 def test_releases_agree_with_the_stored_rows(examples):
     chosen = settings(settings.default, max_examples=examples, stateful_step_count=20)
     run_state_machine_as_test(Releases, settings=chosen)

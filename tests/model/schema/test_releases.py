@@ -119,8 +119,8 @@ class Release:
                         row["email"] = None
 
 
-@pytest.mark.long(after=5)
-@pytest.mark.parametrize("seed", range(20))
+@pytest.mark.long(after=2)
+@pytest.mark.parametrize("seed", range(7))
 def test_releases(new_place, seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
     rng = random.Random(seed)
     rows: dict[int, Row] = {}

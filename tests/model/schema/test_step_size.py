@@ -16,7 +16,7 @@ from pytikv.model.bulk import load
 from pytikv.model.storage import walk
 
 LIMIT = step_size.STEP_BYTES // 256
-ROWS = 40
+ROWS = 20
 PAST = datetime.datetime(2020, 1, 1, tzinfo=datetime.UTC)
 
 
@@ -93,7 +93,7 @@ def test_the_transactions_of_a_job_fit_into_a_watch(db, job):
     declare, run = JOBS[job]
     table = declare()
     # The sizes grow, so a number of rows that fitted once does not fit later.
-    db.run(table.put_many, [Picture(number, 1, bytes(500 * number), PAST) for number in range(ROWS)])
+    db.run(table.put_many, [Picture(number, 1, bytes(1000 * number), PAST) for number in range(ROWS)])
     began = db.current_timestamp()
     run(db, table)
     with db.begin() as last:

@@ -23,6 +23,7 @@ from pytikv.server.serve import Server
 from pytikv.testing.sim import World
 from pytikv.types import Timestamp
 from tests.model.schema.test_leases import simulated
+from tests.model.thinning import each_value
 from tests.support.direct_writes import entry_of, write_pairs
 from tests.support.expiry import Login, at, logins, stored_ids, sweep_keys
 from tests.support.waiting import until
@@ -104,16 +105,18 @@ def repair(db, table, row):
     assert table.check(db, repair=True).repaired
 
 
-@LAYOUTS
-@pytest.mark.parametrize(
-    "write",
-    [
-        lambda db, table, row: db.run(table.put, row),
-        lambda db, table, row: db.run(table.insert, row, pessimistic=True),
-        put_in_batch,
-        shorten,
-        repair,
-    ],
+@each_value(
+    LAYOUTS,
+    pytest.mark.parametrize(
+        "write",
+        [
+            lambda db, table, row: db.run(table.put, row),
+            lambda db, table, row: db.run(table.insert, row, pessimistic=True),
+            put_in_batch,
+            shorten,
+            repair,
+        ],
+    ),
 )
 def test_a_time_behind_the_position_is_swept(db, at, options, write):
     table = logins(**options)

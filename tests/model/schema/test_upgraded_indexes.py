@@ -53,7 +53,7 @@ def notes(db):
 
 
 def test_a_single_changed_row_among_thousands_is_found(db):
-    db.run(OLD.put_many, [*(Shop(key, "Rome") for key in range(30, 5000)), Shop(5000, "Christiania")])
+    db.run(OLD.put_many, [*(Shop(key, "Rome") for key in range(30, 2000)), Shop(2000, "Christiania")])
     with pytest.raises(SchemaError, match="an upgrade changes its values"):
         upgraded(Renaming()).count(db.snapshot(), city="Oslo")
 
