@@ -17,8 +17,13 @@ from pytikv.proto import metapb_pb2 as metapb
 from pytikv.proto import pdpb_pb2 as pdpb
 from pytikv.rt.aio import AioRuntime
 from pytikv.rt.caller import CallerRuntime
+from pytikv.testing.sim import World
 from pytikv.wire.errors import RpcError, Status
 from pytikv.wire.server import ServerConnection, StreamHandler, Streaming, Unary
+
+in_virtual_time = pytest.mark.parametrize("run", ["sim"], indirect=True)
+"""For tests that wait for timeouts or measure durations. The client and the fakes are in one simulated process."""
+_HOST = "127.0.0.1"
 
 
 class FakeRuntime:
@@ -63,8 +68,8 @@ class FakeRuntime:
 class FakeCluster:
     """The state that all members of a fake PD share."""
 
-    def __init__(self, loop: asyncio.AbstractEventLoop, count: int, cluster_id: int) -> None:
-        self.loop = loop
+    def __init__(self, host: Fakes, count: int, cluster_id: int) -> None:
+        self.host = host
         self.cluster_id = cluster_id
         self.members = [FakeMember(self, i) for i in range(count)]
         self.leader = 0
@@ -135,7 +140,7 @@ class FakeMember:
     # --- from the test's thread ---
 
     def _do(self, coroutine: Coroutine[Any, Any, Any]) -> Any:
-        return asyncio.run_coroutine_threadsafe(coroutine, self.cluster.loop).result(10)
+        return self.cluster.host.do(coroutine)
 
     def start(self) -> None:
         self._do(self._start())
@@ -149,7 +154,7 @@ class FakeMember:
     # --- on the server's loop ---
 
     async def _start(self) -> None:
-        rt = AioRuntime()
+        rt = self.cluster.host.runtime()
         routes: dict[bytes, Any] = {}
         for method in ("GetMembers", "GetRegion", "GetPrevRegion", "ScanRegions"):
             routes[f"/pdpb.PD/{method}".encode()] = Unary(self._handler(method))
@@ -184,7 +189,7 @@ class FakeMember:
             cluster = self.cluster
             cluster.calls.append((self.index, method))
             if self.hangs:
-                return _Silence()
+                return cluster.host.runtime().create_future()
             if cluster.before_answer is not None:
                 cluster.before_answer(self, method)
             if method in self.fails:
@@ -287,13 +292,6 @@ class FakeMember:
         return answer
 
 
-class _Silence:
-    """A response that never comes. Unlike a coroutine, it causes no warning if nobody awaits it."""
-
-    def __await__(self) -> Any:
-        return asyncio.sleep(3600).__await__()
-
-
 class _TsoHandler(StreamHandler):
     def __init__(self, member: FakeMember, stream: Any) -> None:
         self.member = member
@@ -354,8 +352,14 @@ class Fakes:
         self._thread = threading.Thread(target=self.loop.run_forever, name="fake PDs")
         self._thread.start()
 
+    def runtime(self) -> Any:
+        return AioRuntime()
+
+    def do(self, coroutine: Coroutine[Any, Any, Any]) -> Any:
+        return asyncio.run_coroutine_threadsafe(coroutine, self.loop).result(10)
+
     def cluster(self, count: int = 1, *, cluster_id: int = 7) -> FakeCluster:
-        cluster = FakeCluster(self.loop, count, cluster_id)
+        cluster = FakeCluster(self, count, cluster_id)
         for member in cluster.members:
             member.start()
         self.clusters.append(cluster)
@@ -383,9 +387,27 @@ class Fakes:
         await asyncio.gather(*tasks, return_exceptions=True)
 
 
+class SimulatedFakes(Fakes):
+    """Creates fake clusters in a simulated world."""
+
+    def __init__(self) -> None:
+        self.world = World(1)
+        self.clusters = []
+
+    def runtime(self) -> Any:
+        return self.world.process(_HOST)
+
+    def do(self, coroutine: Coroutine[Any, Any, Any]) -> Any:
+        return FakeRuntime().run(coroutine)
+
+    def close(self) -> None:
+        self.world.close()
+
+
 @pytest.fixture
-def fakes() -> Iterator[Fakes]:
-    made = Fakes()
+def fakes(request: pytest.FixtureRequest) -> Iterator[Fakes]:
+    is_simulated = "run" in request.fixturenames and request.node.callspec.params["run"] == "sim"
+    made = SimulatedFakes() if is_simulated else Fakes()
     yield made
     made.close()
 
@@ -412,6 +434,9 @@ def run(request: pytest.FixtureRequest) -> Callable[[Callable[[Any], Coroutine[A
         finally:
             rt.close()
 
+    if request.param == "sim":
+        made = request.getfixturevalue("fakes")
+        return lambda main: made.world.run(main(made.runtime()), process=_HOST)
     return on_aio if request.param == "aio" else on_caller
 
 

@@ -19,6 +19,7 @@ from pytikv.rt.caller import CallerRuntime
 from pytikv.settings.url import split_endpoint
 from pytikv.wire.channel import ChannelConfig, ClientChannel
 from pytikv.wire.http2.frames import ErrorCode
+from tests.support.fake_pd import in_virtual_time
 
 GET_MEMBERS = b"/pdpb.PD/GetMembers"
 
@@ -389,6 +390,7 @@ def test_nobody_listens(with_pool) -> None:
     with_pool(main)
 
 
+@in_virtual_time
 def test_a_dead_address_is_tried_less_and_less(with_pool, monkeypatch) -> None:
     address = free_address()
     tries = []

@@ -12,6 +12,7 @@ from pytikv.client.connections.pool import PoolSettings
 from pytikv.client.pd.keyspaces import load_keyspace
 from pytikv.errors import ConfigError, ConnectionFailed, DeadlineExceeded, RegionUnavailable
 from pytikv.proto import metapb_pb2 as metapb
+from tests.support.fake_pd import in_virtual_time
 from tests.support.ports import free_port
 
 
@@ -139,6 +140,7 @@ def test_follows_a_leader_switch(fakes, with_pd) -> None:
     with_pd(cluster.endpoints, main)
 
 
+@in_virtual_time
 def test_survives_the_death_of_the_leader(fakes, with_pd) -> None:
     cluster = fakes.cluster(3)
     cluster.regions = [fakes.region(1, b"", b"")]
@@ -153,6 +155,7 @@ def test_survives_the_death_of_the_leader(fakes, with_pd) -> None:
     with_pd(cluster.endpoints, main)
 
 
+@in_virtual_time
 def test_a_leader_restarts_at_another_address(fakes, with_pd) -> None:
     cluster = fakes.cluster(3)
     cluster.regions = [fakes.region(1, b"", b"")]
@@ -184,6 +187,7 @@ def test_one_of_three_dead_at_connect(fakes, with_pd) -> None:
     with_pd(cluster.endpoints, main)
 
 
+@in_virtual_time
 def test_a_leader_that_hangs_is_replaced(fakes, with_pd) -> None:
     cluster = fakes.cluster(3)
     cluster.regions = [fakes.region(1, b"", b"")]
@@ -196,6 +200,7 @@ def test_a_leader_that_hangs_is_replaced(fakes, with_pd) -> None:
     with_pd(cluster.endpoints, main, timeout_s=0.2)
 
 
+@in_virtual_time
 @pytest.mark.long
 def test_an_election_is_waited_out(fakes, with_pd) -> None:
     cluster = fakes.cluster(2)
@@ -215,6 +220,7 @@ def test_an_election_is_waited_out(fakes, with_pd) -> None:
     with_pd(cluster.endpoints, main)
 
 
+@in_virtual_time
 def test_a_redirect_loop_ends_with_the_deadline(fakes, with_pd) -> None:
     cluster = fakes.cluster(2)
 
@@ -230,6 +236,7 @@ def test_a_redirect_loop_ends_with_the_deadline(fakes, with_pd) -> None:
     with_pd(cluster.endpoints, main)
 
 
+@in_virtual_time
 def test_nobody_there(with_pd) -> None:
     ports = [free_port(), free_port()]
 
@@ -243,6 +250,7 @@ def test_nobody_there(with_pd) -> None:
     with_pd([f"127.0.0.1:{port}" for port in ports], main, connect=False)
 
 
+@in_virtual_time
 def test_all_die_later(fakes, with_pd) -> None:
     cluster = fakes.cluster(2)
 
@@ -250,7 +258,6 @@ def test_all_die_later(fakes, with_pd) -> None:
         for member in cluster.members:
             member.stop()
         start = rt.now()
-        # A busy machine may run out of time first.
         with pytest.raises((ConnectionFailed, DeadlineExceeded)) as failed:
             await pd.get_region(b"k", start + 0.5)
         assert rt.now() - start < 2.9
@@ -259,6 +266,7 @@ def test_all_die_later(fakes, with_pd) -> None:
     with_pd(cluster.endpoints, main)
 
 
+@in_virtual_time
 def test_no_member_responds(fakes, with_pd) -> None:
     cluster = fakes.cluster(2)
     for member in cluster.members:
@@ -279,12 +287,15 @@ def test_a_port_that_speaks_http1_fails_at_once(with_pd) -> None:
 
     listener = socket.create_server(("127.0.0.1", 0))
 
+    peers = []
+
     def serve() -> None:
         while True:
             try:
                 peer, _ = listener.accept()
             except OSError:
                 return
+            peers.append(peer)
             peer.recv(4096)
             peer.sendall(b"HTTP/1.1 400 Bad Request\r\nContent-Length: 0\r\n\r\n")
             peer.close()
@@ -294,10 +305,10 @@ def test_a_port_that_speaks_http1_fails_at_once(with_pd) -> None:
     try:
 
         async def main(pd, rt):
-            start = rt.now()
+            # The test would not outlast this deadline.
             with pytest.raises(ConnectionFailed, match="HTTP/1"):
-                await pd.connect(start + 5)
-            assert rt.now() - start < 2
+                await pd.connect(rt.now() + 3600)
+            assert len(peers) == 1
 
         with_pd([f"127.0.0.1:{listener.getsockname()[1]}"], main, connect=False)
     finally:
@@ -353,6 +364,7 @@ def test_a_response_of_another_cluster_is_not_used(fakes, with_pd) -> None:
     with_pd(cluster.endpoints, main)
 
 
+@in_virtual_time
 def test_not_bootstrapped_is_waited_for(fakes, with_pd) -> None:
     cluster = fakes.cluster()
     cluster.bootstrapped = False

@@ -18,6 +18,7 @@ from pytikv.errors import ConnectionFailed, DeadlineExceeded, ServerError
 from pytikv.proto import keyspacepb_pb2 as keyspacepb
 from pytikv.proto import pdpb_pb2 as pdpb
 from pytikv.wire.errors import RpcError, Status
+from tests.support.fake_pd import in_virtual_time
 from tests.support.older_tikv import KEYSPACES
 from tests.support.waiting import until
 
@@ -89,6 +90,7 @@ def test_requests_take_the_detour_and_return(fakes, with_pd, monkeypatch, silent
 OUTDATED = 'forwarded host "http://old:2379" is not a client URL of the PD leader: pd is not leader of cluster'
 
 
+@in_virtual_time
 @pytest.mark.long(after=6)
 @pytest.mark.parametrize(
     ("method", "refusal"),
@@ -116,6 +118,7 @@ def test_any_failure_of_a_detour_leads_to_the_new_leader(fakes, with_pd, monkeyp
     with_pd(cluster.endpoints, main, forwarding=True)
 
 
+@in_virtual_time
 @pytest.mark.parametrize("method", _PD_WRITES)
 def test_a_change_of_a_barrier_that_a_frozen_follower_holds_is_not_repeated(fakes, with_pd, monkeypatch, method):
     cluster, ways = fakes.cluster(3), []
@@ -174,6 +177,7 @@ def test_a_keyspace_comes_from_a_follower_if_the_detour_begins_during_the_call(f
     with_pd(cluster.endpoints, main, forwarding=True)
 
 
+@in_virtual_time
 def test_without_forwarding_no_follower_gets_a_request(fakes, with_pd):
     cluster = fakes.cluster(3)
 

@@ -10,6 +10,7 @@ import pytest
 from pytikv.errors import ConfigError, Overloaded, RegionUnavailable, ServerError
 from pytikv.proto import pdpb_pb2 as pdpb
 from pytikv.wire.errors import RpcError, Status
+from tests.support.fake_pd import in_virtual_time
 
 RATE_LIMIT = "[PD:server:ErrRateLimitExceeded]rate limit exceeded"
 
@@ -35,6 +36,7 @@ def refuse(cluster: Any, method: str, times: float, refusal: RpcError | pdpb.Err
         setattr(member, "_" + method, wrap(getattr(member, "_" + method)))
 
 
+@in_virtual_time
 @pytest.mark.parametrize(
     "refusal",
     [
@@ -61,6 +63,7 @@ def test_a_leader_that_cannot_serve_now_is_asked_again(fakes, with_pd, refusal) 
     with_pd(cluster.endpoints, main)
 
 
+@in_virtual_time
 def test_a_lasting_rate_limit_is_reported(fakes, with_pd) -> None:
     cluster = fakes.cluster()
 
@@ -73,6 +76,7 @@ def test_a_lasting_rate_limit_is_reported(fakes, with_pd) -> None:
     with_pd(cluster.endpoints, main)
 
 
+@in_virtual_time
 @pytest.mark.long(after=1)
 @pytest.mark.parametrize(
     ("status", "text", "error"),
@@ -153,6 +157,7 @@ def test_a_missing_region_is_confirmed_by_a_call(fakes, with_pd) -> None:
     with_pd(cluster.endpoints, main, use_query_region=True)
 
 
+@in_virtual_time
 @pytest.mark.parametrize(
     ("refusal", "match"),
     [

@@ -6,15 +6,16 @@ import threading
 
 import pytest
 
-from pytikv.client.connections.pool import ConnectionPool, PoolSettings
+from pytikv.client.connections.pool import ConnectionPool
 from pytikv.client.pd.client import PdClient
 from pytikv.client.pd.timestamps import MAX_BATCH
 from pytikv.errors import ConnectionFailed, DeadlineExceeded, InvalidArgument, ServerError, TikvError
 from pytikv.proto import pdpb_pb2 as pdpb
 from pytikv.rt.caller import CallerRuntime
 from pytikv.types import MAX_TIMESTAMP, Timestamp
-from pytikv.wire.channel import ChannelConfig, ClientChannel
+from pytikv.wire.channel import ClientChannel
 from pytikv.wire.errors import ConnectFailed, RpcError, Status
+from tests.support.fake_pd import in_virtual_time
 
 
 def test_ascending(fakes, with_pd) -> None:
@@ -56,17 +57,18 @@ def test_concurrent_callers_share_requests(fakes, with_pd) -> None:
 
 
 @pytest.mark.long
-def test_at_most_ten_thousand_callers_a_request(fakes, with_pd) -> None:
+def test_at_most_ten_thousand_callers_a_request(fakes, with_pd, monkeypatch) -> None:
+    assert MAX_BATCH == 10_000
+    monkeypatch.setattr("pytikv.client.pd.timestamps.MAX_BATCH", most := 300)
     cluster = fakes.cluster()
 
     async def main(pd, rt):
-        stamps = await rt.gather(*(pd.tso.get(rt.now() + 3600) for _ in range(MAX_BATCH + 3)))
-        assert len(set(stamps)) == MAX_BATCH + 3
-        assert cluster.tso.requests == [2, 2 * MAX_BATCH, 4]
+        stamps = await rt.gather(*(pd.tso.get(rt.now() + 3600) for _ in range(most + 3)))
+        assert len(set(stamps)) == most + 3
+        assert cluster.tso.requests == [2, 2 * most, 4]
 
-    # Starting all callers can take longer than the usual time of a request or a ping, and a retry would join batches.
-    settings = PoolSettings(idle_timeout_s=3600, connect_timeout_s=3600, channel=ChannelConfig(keepalive=3600))
-    with_pd(cluster.endpoints, main, timeout_s=3600, settings=settings)
+    # A retry would join batches.
+    with_pd(cluster.endpoints, main, timeout_s=3600)
 
 
 def test_64_threads_share_one_stream(fakes) -> None:
@@ -203,6 +205,7 @@ def test_the_leader_is_lost(fakes, with_pd) -> None:
     with_pd(cluster.endpoints, main)
 
 
+@in_virtual_time
 @pytest.mark.long
 def test_a_stream_that_stalls_is_replaced(fakes, with_pd) -> None:
     cluster = fakes.cluster(2)
@@ -216,6 +219,7 @@ def test_a_stream_that_stalls_is_replaced(fakes, with_pd) -> None:
     with_pd(cluster.endpoints, main, timeout_s=0.2)
 
 
+@in_virtual_time
 @pytest.mark.parametrize("wakes_late", [False, True])
 def test_nobody_responds_by_the_deadline(fakes, with_pd, monkeypatch, wakes_late) -> None:
     cluster = fakes.cluster(2)
