@@ -14,9 +14,8 @@ from pytikv.model import Table
 from pytikv.model.batch import batch
 from pytikv.model.patterns import Adaptive, Counter, Lease, Sequence, optimistic, pessimistic
 from tests.support.serving import Serving
-from tests.support.waiting import takes_less
 
-TIMEOUT_S = 0.15
+TIMEOUT_S = 0.02
 
 
 @dataclasses.dataclass
@@ -32,9 +31,9 @@ PAGES = Table("page_in_time", Page, key="number")
 def gone() -> Iterator[str]:
     """A client whose server has stopped since the client connected."""
     with Serving("1") as server:
-        db = pytikv.TransactionClient.connect(server.url, timeout=TIMEOUT_S)
+        db = pytikv.TransactionClient.connect(server.url)
         db.run(lambda txn: txn.put(b"k", b"v"))
-    yield db
+    yield db.with_options(timeout=TIMEOUT_S)
     db.close()
 
 
@@ -69,13 +68,25 @@ def write_batch(db: pytikv.TransactionClient) -> None:
     ],
     ids=["run", "attempts", "batch", "optimistic", "pessimistic", "adaptive", "counter", "lease", "sequence"],
 )
-def test_without_a_server_all_attempts_take_the_time_of_one_call(gone: Any, work: Callable[[Any], object]) -> None:
-    def give_up() -> None:
-        with pytest.raises(pytikv.TikvError, match=r"gave up after \d+ attempts? in") as caught:
-            work(gone)
-        assert caught.value.outcome is pytikv.Outcome.NOT_APPLIED
+def test_without_a_server_all_attempts_take_the_time_of_one_call(
+    gone: Any, work: Callable[[Any], object], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    backend = gone._core._backend
+    timestamp, allowed_s = backend.timestamp, []
 
-    assert takes_less(4 * TIMEOUT_S, give_up)
+    async def use_all_time(deadline: float) -> Any:
+        allowed_s.append(deadline - backend.rt.now())
+        try:
+            return await timestamp(deadline)
+        finally:
+            await backend.rt.sleep(TIMEOUT_S)
+
+    monkeypatch.setattr(backend, "timestamp", use_all_time)
+    with pytest.raises(pytikv.TikvError, match=r"gave up after \d+ attempts? in") as caught:
+        work(gone)
+    assert caught.value.outcome is pytikv.Outcome.NOT_APPLIED
+    assert len(allowed_s) == 1
+    assert allowed_s[0] <= TIMEOUT_S
 
 
 def test_a_loop_retries_the_begin_of_a_transaction(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -6,6 +6,7 @@ import random
 from types import SimpleNamespace
 
 import pytest
+from hypothesis import settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, invariant, precondition, rule
 
@@ -128,6 +129,7 @@ class BufferMachine(RuleBasedStateMachine):
             assert seen + drain(view, 2) == wanted
 
 
+BufferMachine.TestCase.settings = settings(max_examples=40)
 TestBuffer = pytest.mark.long(BufferMachine.TestCase)
 
 

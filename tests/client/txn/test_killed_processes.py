@@ -22,6 +22,7 @@ import pytest
 
 import pytikv
 from pytikv.errors import Outcome, TikvError
+from tests.support.serving import Serving
 
 pytestmark = pytest.mark.process
 
@@ -117,49 +118,54 @@ for line in sys.stdin:
 """
 
 
-def check_all_or_nothing(url: str, old: bytes, new: bytes, *, must_be_new: bool) -> None:
-    with pytikv.TransactionClient.connect(url) as db, pytikv.deadline(8):
-        found = db.snapshot().batch_get(KEYS)
-        assert set(found) == set(KEYS)
+def keys_of(victim: int) -> list[bytes]:
+    return [key + b"%02d" % victim for key in KEYS]
+
+
+def check_all_or_nothing(db: pytikv.TransactionClient, keys: list[bytes], *, must_be_new: bool) -> None:
+    with pytikv.deadline(8):
+        found = db.snapshot().batch_get(keys)
+        assert set(found) == set(keys)
         values = set(found.values())
-        assert values == {new} or (values == {old} and not must_be_new), values
-        assert dict(db.snapshot().scan()) == found
+        assert values == {b"new"} or (values == {b"old"} and not must_be_new), values
+        assert dict(pair for key in keys for pair in db.snapshot().scan_prefix(key)) == found
         # No lock blocks a writer.
         with db.begin() as txn:
-            for key in KEYS:
-                txn.put(key, new)
+            txn.batch_put(dict.fromkeys(keys, b"later"))
 
 
 @pytest.mark.long
 @pytest.mark.parametrize(
-    ("kind", "server_dies"), [*((kind, False) for kind in KINDS), ("2PC", True), ("async commit", True)]
+    ("kinds", "server_dies"), [(list(KINDS), False), (["2PC", "async commit"], True)], ids=["alone", "with the server"]
 )
 def test_a_client_killed_at_each_request(
-    start_server: Callable[..., Any], start_child: Callable[..., Child], tmp_path: Path, kind: str, server_dies: bool
+    start_server: Callable[..., Any],
+    start_child: Callable[..., Child],
+    tmp_path: Path,
+    kinds: list[str],
+    server_dies: bool,
 ) -> None:
+    """Each victim has keys of its own, so that one restart of the server meets the locks of all."""
     path = str(tmp_path / "data")
-    server = start_server(path=path)
+    server, forker = start_server(path=path), start_child(DYING)
+    codes: list[str] = []
     with pytikv.TransactionClient.connect(server.url) as db:
         db.split(BORDERS)
-        with db.begin() as txn:
-            for key in KEYS:
-                txn.put(key, b"first")
-    forker = start_child(DYING)
-    options = {"lock_ttl_ms": TTL_MS, **KINDS[kind]}
-    old, killed = b"first", 0
-    for at, served in [(0, False), *((at, True) for at in range(20))]:
-        new = b"%d %d" % (at, served)
-        code = forker.ask([server.url, at, served, options, new.decode(), [key.decode() for key in KEYS]])
-        assert code in ("0", "-9")
-        if server_dies:
-            server.kill()
-            server = start_server(path=path)
-        check_all_or_nothing(server.url, old, new, must_be_new=code == "0")
-        old = new
-        if code == "0":
-            break
-        killed += 1
-    assert (code, killed >= 5) == ("0", True)
+        db.run(lambda txn: txn.batch_put({key: b"old" for victim in range(21 * len(kinds)) for key in keys_of(victim)}))
+    for kind in kinds:
+        options = {"lock_ttl_ms": TTL_MS, **KINDS[kind]}
+        for at, served in [(0, False), *((at, True) for at in range(20))]:
+            keys = [key.decode() for key in keys_of(len(codes))]
+            codes.append(forker.ask([server.url, at, served, options, "new", keys]))
+            if codes[-1] != "-9":
+                break
+        assert codes[-6:] == [*["-9"] * 5, "0"], kind
+    if server_dies:
+        server.kill()
+        server = start_server(path=path)
+    with pytikv.TransactionClient.connect(server.url) as db:
+        for victim, code in enumerate(codes):
+            check_all_or_nothing(db, keys_of(victim), must_be_new=code == "0")
     server.send(signal.SIGTERM)
     assert server.wait() == 0
     with pytikv.TransactionClient.connect(f"embedded://{path}") as db:
@@ -211,8 +217,7 @@ def test_outcomes_hold_when_the_server_is_killed(start_server: Callable[..., Any
     path = str(tmp_path / "data")
     known: dict[bytes, Outcome] = {}
 
-    async def one_round(number: int) -> None:
-        server = start_server(path=path)
+    async def one_round(server: Any, number: int) -> None:
         buyers = [Buyer(10 * number + i, rng) for i in range(BUYERS)]
         async with await pytikv.AsyncTransactionClient.connect(server.url, timeout=1.0) as db:
             if not number:
@@ -232,8 +237,7 @@ def test_outcomes_hold_when_the_server_is_killed(start_server: Callable[..., Any
         for buyer in buyers:
             known.update(buyer.receipts)
 
-    async def check() -> None:
-        server = start_server(path=path)
+    async def check(server: Any) -> None:
         async with await pytikv.AsyncTransactionClient.connect(server.url) as db:
             snapshot = db.snapshot()
             accounts = await snapshot.batch_get(ACCOUNTS)
@@ -243,11 +247,14 @@ def test_outcomes_hold_when_the_server_is_killed(start_server: Callable[..., Any
                 if outcome is not Outcome.UNDETERMINED:
                     assert (receipt in receipts) is (outcome is Outcome.APPLIED), (receipt, outcome)
             assert receipts <= set(known)
-        server.kill()
 
-    for number in range(3):
-        asyncio.run(one_round(number))
-        asyncio.run(check())
+    server = start_server(path=path)
+    for number in range(2):
+        asyncio.run(one_round(server, number))
+        server.kill()
+        server = start_server(path=path)
+        asyncio.run(check(server))
+    server.kill()
     assert Outcome.APPLIED in known.values()
     with pytikv.TransactionClient.connect(f"embedded://{path}") as db:
         report = db.check_consistency()
@@ -259,8 +266,24 @@ def test_outcomes_hold_when_the_server_is_killed(start_server: Callable[..., Any
 TIMEOUT_S = 1.0
 
 
+@pytest.fixture
+def awake_s() -> Iterator[Callable[[], float]]:
+    """A clock that counts short sleeps, so it leaves out the time in which the machine keeps threads from running."""
+    ticks, is_over = [], threading.Event()
+
+    def tick() -> None:
+        while not is_over.wait(0.01):
+            ticks.append(0.01)
+
+    thread = threading.Thread(target=tick)
+    thread.start()
+    yield lambda: sum(ticks)
+    is_over.set()
+    thread.join()
+
+
 @pytest.mark.long
-def test_nothing_outlasts_its_time(start_server: Callable[..., Any]) -> None:
+def test_nothing_outlasts_its_time(start_server: Callable[..., Any], awake_s: Callable[[], float]) -> None:
     server = start_server(api_version="2")
     url = server.url
     with pytikv.TransactionClient.connect(url, api_version=2) as made, made.begin() as txn:
@@ -309,13 +332,13 @@ def test_nothing_outlasts_its_time(start_server: Callable[..., Any]) -> None:
     errors: dict[str, BaseException | None] = {}
 
     def measure(name: str, what: Callable[[], object]) -> None:
-        began = time.monotonic()
+        began = awake_s()
         try:
             what()
             errors[name] = None
         except BaseException as error:
             errors[name] = error
-        took[name] = time.monotonic() - began
+        took[name] = awake_s() - began
 
     server.send(signal.SIGSTOP)
     threads = [threading.Thread(target=measure, args=(name, what)) for name, (_, what) in waits.items()]
@@ -358,9 +381,8 @@ db.close()
 """
 
 
-def test_ctrl_c_while_waiting_for_a_lock(start_server: Callable[..., Any], start_child: Callable[..., Child]) -> None:
-    server = start_server()
-    with pytikv.TransactionClient.connect(server.url) as db:
+def test_ctrl_c_while_waiting_for_a_lock(start_child: Callable[..., Child]) -> None:
+    with Serving() as server, pytikv.TransactionClient.connect(server.url) as db:
         holder = db.begin(pessimistic=True)
         holder.lock_keys([b"held"])
         child = start_child(INTERRUPTED, server.url, {"pessimistic": True}, "held")
@@ -438,11 +460,8 @@ with pytikv.TransactionClient.connect(url) as db:
 
 @pytest.mark.long
 @pytest.mark.parametrize("ahead_s", [3600, -3600])
-def test_a_clock_that_is_wrong_by_an_hour(
-    start_server: Callable[..., Any], start_child: Callable[..., Child], ahead_s: int
-) -> None:
-    server = start_server()
-    with pytikv.TransactionClient.connect(server.url) as db:
+def test_a_clock_that_is_wrong_by_an_hour(start_child: Callable[..., Child], ahead_s: int) -> None:
+    with Serving() as server, pytikv.TransactionClient.connect(server.url) as db:
         holder = db.begin(pessimistic=True)
         holder.put(b"held", b"1")
         child = start_child(WRONG_CLOCK, server.url, ahead_s)

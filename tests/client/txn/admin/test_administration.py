@@ -10,10 +10,14 @@ import pytest
 
 import pytikv
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
+from tests.client.cases import only
 from tests.support.older_tikv import KEYSPACES
+from tests.support.places import EMBEDDED
 
 Place = Any  # defined in conftest
 LeaveLocks = Callable[..., int]
+without_requests = only("place", pytest.param("embedded", marks=EMBEDDED))
+in_any_version = only("place", pytest.param("embedded", marks=EMBEDDED), "served v2")
 
 
 def put(db: pytikv.TransactionClient, pairs: dict[bytes, bytes | None]) -> pytikv.Timestamp:
@@ -54,6 +58,7 @@ def test_gc_removes_replaced_versions(db: pytikv.TransactionClient, place: Place
         assert db.check_consistency().problems == ()
 
 
+@in_any_version
 def test_gc_keeps_newer_versions(db: pytikv.TransactionClient) -> None:
     for number in range(3):
         put(db, {b"k": b"%d" % number})
@@ -117,12 +122,14 @@ def test_the_safe_point_never_decreases(db: pytikv.TransactionClient) -> None:
     assert second.safe_point == first.safe_point > second.target
 
 
+@without_requests
 @pytest.mark.parametrize("life_time", [-1, float("nan"), "600", None, True, 1e12])
 def test_bad_life_times(db: pytikv.TransactionClient, life_time: Any) -> None:
     with pytest.raises(pytikv.InvalidArgument, match="life_time"):
         db.gc(life_time)
 
 
+@without_requests
 @pytest.mark.parametrize(
     ("name", "ts", "ttl"), [("", 1, 1), ("gc_worker", 1, 1), (b"x", 1, 1), ("x", 0, 1), ("x", 1, 0), ("x", 1, 1.5)]
 )
@@ -131,6 +138,7 @@ def test_bad_barriers(db: pytikv.TransactionClient, name: Any, ts: Any, ttl: Any
         db.set_gc_barrier(name, ts, ttl)
 
 
+@in_any_version
 def test_gc_in_the_background(place: Place, monkeypatch: pytest.MonkeyPatch) -> None:
     from pytikv.client.txn.admin import gc
 
@@ -261,6 +269,7 @@ def test_regions_are_split_where_they_are_not_yet(
     assert len(seen) >= regions
 
 
+@in_any_version
 def test_regions_split_during_work_on_a_range(db: pytikv.TransactionClient, place: Place) -> None:
     if not place.has_regions:
         assert db.split([b"k"]) == []
@@ -322,6 +331,7 @@ def test_what_a_transaction_wrote(db: pytikv.TransactionClient) -> None:
     assert db.mvcc_by_start_ts(db.current_timestamp()) == []
 
 
+@in_any_version
 def test_consistency_is_checked_in_embedded_stores_only(db: pytikv.TransactionClient, place: Place) -> None:
     put(db, {b"a": b"1", b"b": b"2" * 1000})
     if place.has_regions:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import itertools
 import logging
 from types import SimpleNamespace
 from typing import Any
@@ -61,7 +60,7 @@ async def collect(cluster: Cluster, collector: str) -> Any:
 
 @pytest.mark.long(after=2)
 @pytest.mark.tikv("8.5", None)
-@pytest.mark.parametrize(("keyspace", "collector"), list(itertools.product(["a", "own"], ["b", "own", "raw"])))
+@pytest.mark.parametrize(("keyspace", "collector"), [("a", "b"), ("a", "own"), ("own", "own"), ("own", "raw")])
 def test_a_barrier_keeps_its_data_and_reads_fail_without_the_barrier(
     play: Any, tikv_profile: Any, keyspace: str, collector: str
 ) -> None:

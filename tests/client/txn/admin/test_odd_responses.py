@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import time
 from typing import Any
 
 import pytest
@@ -13,6 +12,7 @@ from pytikv.client.txn.admin.locks import list_locks
 from pytikv.client.txn.admin.range_task import Progress
 from pytikv.client.txn.scattering import scatter_one
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
+from tests.client.cases import only
 from tests.support.txn_world import Fault, error_of, simulated
 
 
@@ -60,14 +60,14 @@ def test_raw_data_beside_a_key(answering: Any) -> None:
         db.mvcc(b"k")
 
 
-def test_a_region_that_was_merged_away_is_not_scattered(place: Any, db: pytikv.TransactionClient) -> None:
-    if not place.has_regions:
-        return
+@only("place", "served v2")
+def test_a_region_that_was_merged_away_is_not_scattered(place: Any, db: pytikv.TransactionClient, monkeypatch) -> None:
+    if not place.is_real:
+        monkeypatch.setattr("pytikv.client.txn.admin.split.UNREPORTED_S", 0.05)
     made = db.split([b"m"])
-    began = time.monotonic()
+    # The call must not keep asking until its timeout, which the test would not outlast.
     with pytest.raises(pytikv.ServerError, match=r"refused to scatter 1 of 2 regions.*region 987654321: .*not found"):
-        db.scatter([987654321, *made], wait=True)
-    assert time.monotonic() - began < 5
+        db.with_options(timeout=3600).scatter([987654321, *made], wait=True)
 
 
 def test_pd_may_not_know_a_new_region_yet(place: Any, db: pytikv.TransactionClient) -> None:

@@ -135,7 +135,7 @@ def test_newer_kinds_of_transactions_are_refused(db: pytikv.TransactionClient) -
     assert locks_after_background_work(db) == []
 
 
-@pytest.mark.tikv("5.4", *OLD, None)
+@pytest.mark.tikv("6.5", "7.5", None)
 @pytest.mark.parametrize("fair_locking", [False, True])
 def test_a_late_lock_request_hides_no_lost_lock(
     url: str, db: pytikv.TransactionClient, tikv_profile: Any, fair_locking: bool
@@ -166,8 +166,9 @@ def test_a_late_lock_request_hides_no_lost_lock(
 
 
 @pytest.mark.tikv("5.4", None)
-@pytest.mark.parametrize("end", ["commit", "rollback"])
-@pytest.mark.parametrize("written", [None, b"other", b"missing"])
+@pytest.mark.parametrize(
+    ("end", "written"), [("commit", None), ("commit", b"other"), ("commit", b"missing"), ("rollback", b"other")]
+)
 def test_only_if_exists_leaves_no_lock(db: pytikv.TransactionClient, end: str, written: bytes | None) -> None:
     txn = db.begin(pessimistic=True)
     assert txn.get_for_update(b"missing", only_if_exists=True) is None

@@ -16,6 +16,7 @@ from pytikv.server.config import ServeConfig
 from pytikv.server.serve import Server
 from pytikv.testing.sim import World
 from pytikv.types import MAX_TIMESTAMP
+from tests.client.cases import in_turn
 
 TWO_PC = {"async_commit": False, "one_pc": False}
 
@@ -83,6 +84,7 @@ async def read_z(reader: Any, way: str) -> bytes:
     return {key: value async for key, value in reader.scan(reverse=way == "reverse scan")}[b"z"]
 
 
+PROTOCOLS = [TWO_PC, {}, {"causal": True}]
 READS = [
     ("latest", "get"),
     *(
@@ -93,9 +95,13 @@ READS = [
 ]
 
 
-@pytest.mark.parametrize("protocol", [TWO_PC, {}, {"causal": True}], ids=["2PC", "async commit", "causal"])
-@pytest.mark.parametrize(("kind", "way"), READS)
-def test_a_read_sees_a_commit_that_still_has_locks(kind: str, way: str, protocol: dict[str, Any]) -> None:
+# Each protocol meets each kind of reader, and each way to read.
+@pytest.mark.parametrize(
+    ("read", "protocol"), [*in_turn(READS[:1], PROTOCOLS), *in_turn(READS[1:], PROTOCOLS)], ids=str
+)
+def test_a_read_sees_a_commit_that_still_has_locks(read: tuple[str, str], protocol: dict[str, Any]) -> None:
+    kind, way = read
+
     async def test(cluster: Cluster) -> None:
         db, writer = await two_regions(cluster), await cluster.connect(keeps_the_lock_of_z)
         async with reader_of(db, kind) as reader:
@@ -185,9 +191,8 @@ def test_every_response_with_errors_for_items_is_tested() -> None:
     assert {rpc for rpc in rpcs._ALL if items_with_errors(rpc)} == READS_OF_PAIRS.keys()
 
 
-@pytest.mark.parametrize("place", range(len(KEYS)))
-@pytest.mark.parametrize("api_version", ["1", "2"])
 @pytest.mark.parametrize("kind", READS_OF_PAIRS, ids=lambda rpc: rpc.name)
+@pytest.mark.parametrize(("api_version", "place"), in_turn(["2", "1"], range(len(KEYS))))
 def test_a_key_that_cannot_be_read_is_not_missing(kind: rpcs.Rpc, api_version: str, place: int) -> None:
     async def damage(rpc: pytikv.RpcInfo, proceed: pytikv.Proceed) -> bytes:
         data = await proceed(rpc)

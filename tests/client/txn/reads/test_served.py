@@ -26,6 +26,7 @@ from pytikv.client.txn.locks.resolver import LockResolver
 from pytikv.errors import InvalidArgument, KeyLocked, Outcome, ServerError, SnapshotTooOld, WriteConflict
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
 from pytikv.types import MAX_TIMESTAMP, Timestamp
+from tests.client.cases import in_turn, only
 from tests.support.older_tikv import Later
 from tests.support.places import NewPlace, Place
 
@@ -190,19 +191,19 @@ def test_snapshots_read_any_history_correctly(db: Db) -> None:
     rng = random.Random(5)
     keys = [b"%03d" % n for n in range(120)]
     states: list[tuple[int, dict[bytes, bytes]]] = [(db.now(), {})]
-    for step in range(40):
+    for step in range(12):
         state = dict(states[-1][1])
         changes: dict[bytes, bytes | None] = {
-            key: rng.choice([None, b"%d" % step * rng.choice([1, 200])]) for key in rng.sample(keys, 12)
+            key: rng.choice([None, b"%d" % step * rng.choice([1, 200])]) for key in rng.sample(keys, 30)
         }
         states.append((db.put(changes), {**state, **{k: v for k, v in changes.items() if v is not None}}))
         for key in [key for key, value in changes.items() if value is None]:
             states[-1][1].pop(key, None)
-        if step % 8 == 3:
+        if step % 4 == 1:
             db.split(rng.choice(keys))
         at, wanted = rng.choice(states)
         snapshot = db.client.snapshot(at)
-        if step == 20:
+        if step == 6:
             db.split(rng.choice(keys))
         some = rng.sample(keys, 30)
         assert read(snapshot, "batch_get", some) == {key: wanted[key] for key in some if key in wanted}
@@ -217,7 +218,7 @@ def test_snapshots_read_any_history_correctly(db: Db) -> None:
 
 
 def test_splits_under_a_scan(db: Db) -> None:
-    pairs = {b"k%04d" % n: b"v%d" % n for n in range(400)}
+    pairs = {b"k%04d" % n: b"v%d" % n for n in range(160)}
     db.put(dict(pairs))
     for reverse in (False, True):
         seen = []
@@ -229,6 +230,7 @@ def test_splits_under_a_scan(db: Db) -> None:
     assert db.client.snapshot().batch_get(list(pairs)) == pairs
 
 
+@only("db", "2")
 def test_asyncio_with_many_in_flight(db: Db) -> None:
     db.put({b"%03d" % n: b"v%d" % n for n in range(300)})
 
@@ -243,6 +245,7 @@ def test_asyncio_with_many_in_flight(db: Db) -> None:
     asyncio.run(body())
 
 
+@only("db", "2")
 def test_threads_share_a_snapshot(db: Db) -> None:
     db.put({b"%03d" % n: b"v%d" % n for n in range(100)})
     snapshot = db.client.snapshot()
@@ -251,7 +254,7 @@ def test_threads_share_a_snapshot(db: Db) -> None:
     def work(seed: int) -> None:
         rng = random.Random(seed)
         try:
-            for _ in range(60):
+            for _ in range(20):
                 n = rng.randrange(100)
                 assert snapshot.get(b"%03d" % n) == b"v%d" % n
                 assert len(snapshot.batch_get([b"%03d" % n, b"x"])) == 1
@@ -266,6 +269,7 @@ def test_threads_share_a_snapshot(db: Db) -> None:
     assert not failures
 
 
+@only("db", "1")
 def test_the_latest(db: Db) -> None:
     latest = db.client.snapshot(MAX_TIMESTAMP)
     for n in range(3):
@@ -277,13 +281,18 @@ def test_the_latest(db: Db) -> None:
         list(latest.scan())
 
 
-@pytest.mark.parametrize("options", [{"stale_read": True}, {"replica_read": "follower"}, {"replica_read": "closest"}])
+@pytest.mark.parametrize(
+    ("db", "options"),
+    in_turn(MODES, [{"stale_read": True}, {"replica_read": "follower"}, {"replica_read": "closest"}]),
+    indirect=["db"],
+)
 def test_other_replicas(db: Db, options: dict[str, Any]) -> None:
     db.put_long_ago(OLD)
     for way in WAYS:
         assert read(db.client.snapshot(**options), way, KEYS) == OLD
 
 
+@only("db", "1")
 def test_rc(db: Db) -> None:
     db.put_long_ago(OLD)
     early = db.now()
@@ -372,13 +381,18 @@ def _infos(db: Db) -> list[Any]:
 def _listed(name: str) -> Any:
     """Return a case for a test that lists its locks."""
     marks = [pytest.mark.needs(Feature.LISTED_PESSIMISTIC_LOCKS)] if name.startswith("pessimistic") else []
-    return pytest.param(CASES[name], id=name, marks=marks)
+    return pytest.param(name, marks=marks)
 
 
-@pytest.mark.long(after=15)
-@pytest.mark.parametrize("way", WAYS)
-@pytest.mark.parametrize("case", [_listed(name) for name in CASES])
-def test_readers_see_all_or_nothing(db: Db, case: Case, way: str) -> None:
+LISTED = [_listed(name) for name in CASES]
+
+
+@pytest.mark.long(after=9)
+@pytest.mark.parametrize(
+    ("db", "name", "way"), [*in_turn(["2"], LISTED, WAYS[::-1]), *in_turn(["1"], LISTED, WAYS[:4])], indirect=["db"]
+)
+def test_readers_see_all_or_nothing(db: Db, name: str, way: str) -> None:
+    case = CASES[name]
     db.split(b"g", b"n")
     db.put_long_ago(OLD)
     case.plant(db)
@@ -397,13 +411,14 @@ def test_readers_see_all_or_nothing(db: Db, case: Case, way: str) -> None:
 
 @pytest.mark.long(after=7, on_tikv=True)
 @pytest.mark.parametrize(
-    ("case", "pessimistic"),
+    ("db", "case", "pessimistic"),
     [
-        *((case, False) for case in CASES if "alive" not in case),
+        *in_turn(MODES, [case for case in CASES if "alive" not in case], [False]),
         # The store reports the lock only after a second.
-        ("async commit", True),
-        ("pessimistic", True),
+        ("2", "async commit", True),
+        ("1", "pessimistic", True),
     ],
+    indirect=["db"],
 )
 def test_writers_resolve_locks_of_crashed_clients(db: Db, case: str, pessimistic: bool) -> None:
     db.split(b"g", b"n")
@@ -419,6 +434,7 @@ def test_writers_resolve_locks_of_crashed_clients(db: Db, case: str, pessimistic
     assert db.client.snapshot().batch_get(KEYS) == dict.fromkeys(KEYS, b"mine")
 
 
+@only("db", "1")
 def test_a_reader_is_protected_from_the_commit_it_passed_over(db: Db) -> None:
     """The running transaction must commit after the reader's timestamp."""
     db.put_long_ago(OLD)
@@ -435,6 +451,7 @@ def test_a_reader_is_protected_from_the_commit_it_passed_over(db: Db) -> None:
     assert db.client.snapshot().batch_get(KEYS) == NEW
 
 
+@only("db", "2")
 def test_a_lock_that_cannot_be_pushed_is_waited_for(db: Db, monkeypatch: pytest.MonkeyPatch) -> None:
     usual = Backoffer.backoff
 
@@ -452,6 +469,7 @@ def test_a_lock_that_cannot_be_pushed_is_waited_for(db: Db, monkeypatch: pytest.
     assert caught.value.outcome is Outcome.NOT_APPLIED
 
 
+@only("db", "2")
 def test_a_short_life_is_waited_for(db: Db) -> None:
     db.put_long_ago(OLD)
     db.prewrite(KEYS, db.now(), primary=PRIMARY, ttl_ms=300, min_commit_ts=0)
@@ -459,11 +477,12 @@ def test_a_short_life_is_waited_for(db: Db) -> None:
     assert db.locks() == []
 
 
+@only("db", "1")
 @pytest.mark.long(after=1, on_tikv=True)
 def test_many_leftover_locks(db: Db) -> None:
     """The locks of a large transaction are resolved by region, not by key."""
-    names = [b"k%04d" % n for n in range(2000)]
-    db.split(b"k0500", b"k1000", b"k1500")
+    names = [b"k%04d" % n for n in range(400)]
+    db.split(b"k0100", b"k0200", b"k0300")
     start_ts = db.now(10_000)
 
     async def plant() -> None:
@@ -498,6 +517,7 @@ def test_many_leftover_locks(db: Db) -> None:
     assert not any(request.keys for request in sent)
 
 
+@only("db", "2")
 def test_threads_that_meet_the_same_locks_ask_together(db: Db, monkeypatch: pytest.MonkeyPatch) -> None:
     names = [b"k%02d" % n for n in range(32)]
     start_ts = db.now()

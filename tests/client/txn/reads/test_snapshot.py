@@ -66,9 +66,11 @@ def test_reads_see_the_state_at_their_timestamp(world: Any, scripted: Any, versi
     world.run(body())
 
 
-@pytest.mark.parametrize("version", VERSIONS)
 @pytest.mark.parametrize("reverse", [False, True])
-@pytest.mark.parametrize(("start", "end"), [(None, None), (b"k0100", b"k0901"), (b"k0300", None), (None, b"k0300")])
+@pytest.mark.parametrize(
+    ("version", "start", "end"),
+    [(1, None, None), (2, None, None), (1, b"k0100", b"k0901"), (2, b"k0300", None), (2, None, b"k0300")],
+)
 def test_scans_over_regions(world: Any, scripted: Any, version: int, reverse: bool, start: Any, end: Any) -> None:
     store = scripted(version=version)
 

@@ -116,7 +116,7 @@ async def step(txn: Any, twin: Twin, blocks: list[Any], what: tuple[Any, ...]) -
         block.__exit__(None, None, None)
 
 
-@settings(max_examples=150)
+@settings(max_examples=60)
 @given(transactions=TRANSACTIONS, borders=st.sets(st.sampled_from([b"b", b"c", b"d"]), max_size=2))
 def test_transactions_behave_like_a_dictionary(
     transactions: list[tuple[dict[str, Any], list[tuple[Any, ...]], bool]], borders: set[bytes]

@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import time
 from collections.abc import Iterator
 from typing import Any
 
@@ -15,7 +14,9 @@ import pytest
 
 import pytikv
 from pytikv import InvalidArgument, Outcome, TransactionTooLarge
+from tests.client.cases import in_turn, only
 from tests.support.places import EMBEDDED
+from tests.support.txn_world import Node, simulated
 
 MIB = 1 << 20
 TWO_PC = {"async_commit": False, "one_pc": False}
@@ -26,9 +27,13 @@ KINDS: dict[str, dict[str, Any]] = {
     "pessimistic": {"pessimistic": True},
     "pipelined": {"pipelined": True},
 }
+MEMORY = pytest.param("memory", marks=EMBEDDED)
+TARGETS = [MEMORY, "server v1", "server v2"]
+without_requests = only("target", MEMORY)
+each_kind = pytest.mark.parametrize(("target", "kind"), in_turn(TARGETS, KINDS), indirect=["target"])
 
 
-@pytest.fixture(params=[pytest.param("memory", marks=EMBEDDED), "server v1", "server v2"])
+@pytest.fixture(params=TARGETS)
 def target(request: pytest.FixtureRequest, new_place: Any) -> tuple[str, dict[str, Any]]:
     place = new_place("embedded" if request.param == "memory" else f"served v{request.param[-1]}")
     return place.url, place.options
@@ -51,7 +56,9 @@ def write(txn: pytikv.Transaction, key: bytes, value: bytes) -> None:
 
 
 @pytest.mark.long(after=2, on_tikv=True)
-@pytest.mark.parametrize("kind", KINDS)
+@pytest.mark.parametrize(
+    ("target", "kind"), [*in_turn([MEMORY], ["1PC", "2PC"]), *in_turn(TARGETS[1:], KINDS)], indirect=["target"]
+)
 def test_an_entry_over_the_store_s_limit(db: pytikv.TransactionClient, kind: str) -> None:
     txn = db.begin(max_entry_bytes=32 * MIB, **KINDS[kind])
     txn.put(b"small", b"1")
@@ -66,6 +73,7 @@ def test_an_entry_over_the_store_s_limit(db: pytikv.TransactionClient, kind: str
     assert dict(db.snapshot().scan()) == {b"big": b"1", b"small": b"2"}
 
 
+@without_requests
 @pytest.mark.parametrize("kind", KINDS)
 def test_an_entry_over_the_limit_of_the_client(db: pytikv.TransactionClient, kind: str) -> None:
     txn = db.begin(**KINDS[kind])
@@ -78,12 +86,13 @@ def test_an_entry_over_the_limit_of_the_client(db: pytikv.TransactionClient, kin
     assert db.snapshot().get(b"big") == b"fits"
 
 
+@without_requests
 def test_no_option_allows_entries_larger_than_a_message(db: pytikv.TransactionClient) -> None:
     with pytest.raises(InvalidArgument, match="max_entry_bytes"):
         db.begin(max_entry_bytes=64 * MIB)
 
 
-@pytest.mark.parametrize("kind", KINDS)
+@each_kind
 def test_a_key_that_is_too_long(db: pytikv.TransactionClient, kind: str) -> None:
     txn = db.begin(**KINDS[kind])
     with pytest.raises(InvalidArgument, match=r"key b'KKK.*\(8000 bytes\) is too long.*max-key-size") as caught:
@@ -93,6 +102,7 @@ def test_a_key_that_is_too_long(db: pytikv.TransactionClient, kind: str) -> None
     assert list(db.snapshot().scan()) == []
 
 
+@only("target", MEMORY, "server v2")
 def test_redacted_keys_stay_hidden_in_refusals(db: pytikv.TransactionClient) -> None:
     pytikv.redact_keys(True)
     try:
@@ -111,7 +121,7 @@ def test_redacted_keys_stay_hidden_in_refusals(db: pytikv.TransactionClient) -> 
 # --- timestamps of the future -----------------------------------------------------------------------------------------
 
 
-@pytest.mark.parametrize("kind", KINDS)
+@each_kind
 def test_a_start_ts_of_the_future(db: pytikv.TransactionClient, kind: str) -> None:
     later = db.current_timestamp() + (3_600_000 << 18)
     with pytest.raises(InvalidArgument, match="future"):
@@ -121,7 +131,7 @@ def test_a_start_ts_of_the_future(db: pytikv.TransactionClient, kind: str) -> No
     assert db.snapshot().get(b"k") == b"1"
 
 
-@pytest.mark.parametrize("per_second", [1, 10**3, 10**6, 10**9])
+@pytest.mark.parametrize(("target", "per_second"), in_turn(TARGETS, [1, 10**3, 10**6, 10**9]), indirect=["target"])
 def test_a_unix_time_is_no_timestamp(db: pytikv.TransactionClient, per_second: int) -> None:
     unix_time = db.current_timestamp().physical_ms * per_second // 1000
     with pytest.raises(InvalidArgument, match="looks like a Unix time"):
@@ -134,7 +144,9 @@ def test_a_unix_time_is_no_timestamp(db: pytikv.TransactionClient, per_second: i
 
 
 @pytest.mark.parametrize("kind", ["1PC", "async commit", "2PC"])
-@pytest.mark.parametrize("first_value", [b"first", None], ids=["put", "delete"])
+@pytest.mark.parametrize(
+    ("target", "first_value"), in_turn([MEMORY, "server v2"], [b"first", None]), indirect=["target"]
+)
 def test_transactions_with_one_start_ts_conflict_like_any_others(db, kind, first_value) -> None:
     db.run(lambda txn: txn.put(b"page", b"draft"))
     shown_at = db.current_timestamp()
@@ -153,6 +165,7 @@ def test_transactions_with_one_start_ts_conflict_like_any_others(db, kind, first
     assert db.snapshot().batch_get([b"history", b"other"]) == {b"other": b"1"}
 
 
+@only("target", MEMORY, "server v2")
 def test_pessimistic_transactions_with_one_start_ts_exclude_each_other(db) -> None:
     start_ts = db.current_timestamp()
     with (
@@ -167,6 +180,7 @@ def test_pessimistic_transactions_with_one_start_ts_exclude_each_other(db) -> No
 # --- a snapshot is read only ------------------------------------------------------------------------------------------
 
 
+@without_requests
 @pytest.mark.parametrize("name", ["put", "insert", "delete", "lock_keys", "get_for_update", "commit", "savepoint"])
 def test_writing_in_a_snapshot(db: pytikv.TransactionClient, name: str) -> None:
     snapshot: Any = db.snapshot()
@@ -184,23 +198,20 @@ def test_writing_in_a_snapshot(db: pytikv.TransactionClient, name: str) -> None:
 # --- waiting ----------------------------------------------------------------------------------------------------------
 
 
-def test_none_waits_as_long_as_a_call_may_take(db: pytikv.TransactionClient) -> None:
-    holder = db.begin(pessimistic=True)
-    holder.lock_keys([b"k"])
-    waiting = db.with_options(timeout=0.3).begin(pessimistic=True)
-    began = time.monotonic()
-    with pytest.raises(pytikv.LockTimeout):
-        waiting.lock_keys([b"k"])
-    assert time.monotonic() - began < 5
-    began = time.monotonic()
-    with pytest.raises(pytikv.LockTimeout):
+@simulated
+async def test_none_waits_as_long_as_a_call_may_take(node: Node) -> None:
+    timeout = node.config.timeout
+    async with node.begin(pessimistic=True) as holder, node.begin(pessimistic=True) as waiting:
+        await holder.lock_keys([b"k"])
         # An explicit wait may exceed the timeout.
-        waiting.lock_keys([b"k"], wait=0.6)
-    assert 0.55 < time.monotonic() - began < 5
-    waiting.rollback()
-    holder.rollback()
+        for wait in (None, timeout + 2):
+            began = node.rt.now()
+            with pytest.raises(pytikv.LockTimeout):
+                await waiting.lock_keys([b"k"], wait=wait)
+            assert node.rt.now() - began == pytest.approx(wait or timeout, abs=0.05 if wait else 0.5)
 
 
+@only("target", MEMORY, "server v2")
 @pytest.mark.parametrize("kind", ["pessimistic", "pipelined"])
 def test_locks_are_released_after_the_deadline(db: pytikv.TransactionClient, kind: str) -> None:
     options = {"flush_keys": 1, "flush_bytes": 1} if kind == "pipelined" else {}
@@ -222,6 +233,7 @@ def test_locks_are_released_after_the_deadline(db: pytikv.TransactionClient, kin
 # --- what functions and keys are --------------------------------------------------------------------------------------
 
 
+@without_requests
 def test_run_needs_a_plain_function(db: pytikv.TransactionClient) -> None:
     async def work(txn: pytikv.AsyncTransaction) -> None:
         await txn.put(b"k", b"v")
@@ -233,6 +245,7 @@ def test_run_needs_a_plain_function(db: pytikv.TransactionClient) -> None:
     assert list(db.snapshot().scan()) == []
 
 
+@without_requests
 def test_one_key_instead_of_several(db: pytikv.TransactionClient) -> None:
     with db.begin() as txn:
         for wrong in (b"k", "k", bytearray(b"k"), memoryview(b"k")):
@@ -309,7 +322,7 @@ def test_a_keyspace_that_does_not_exist(serving: Any) -> None:
 # --- after the end of the client --------------------------------------------------------------------------------------
 
 
-@pytest.mark.parametrize("kind", KINDS)
+@each_kind
 def test_a_block_that_outlives_its_client(target: tuple[str, dict[str, Any]], kind: str) -> None:
     url, options = target
     keeper = pytikv.TransactionClient.connect(url, **options)
@@ -330,7 +343,9 @@ def test_a_block_that_outlives_its_client(target: tuple[str, dict[str, Any]], ki
     keeper.close()
 
 
-@pytest.mark.parametrize("kind", KINDS)
+@pytest.mark.parametrize(
+    ("target", "kind"), [*in_turn(TARGETS[::-1], KINDS), *in_turn([MEMORY], ["pessimistic"])], indirect=["target"]
+)
 def test_a_block_that_outlives_its_client_on_a_loop(target: tuple[str, dict[str, Any]], kind: str) -> None:
     url, options = target
 
@@ -348,6 +363,7 @@ def test_a_block_that_outlives_its_client_on_a_loop(target: tuple[str, dict[str,
     asyncio.run(program())
 
 
+@only("target", MEMORY, "server v2")
 def test_a_commit_after_close_is_refused(target: tuple[str, dict[str, Any]]) -> None:
     url, options = target
     db = pytikv.TransactionClient.connect(url, **options)

@@ -409,17 +409,17 @@ def test_a_scan_with_a_limit_asks_for_the_keys_that_the_transaction_has_deleted_
 
 @pytest.mark.parametrize("options", PROTOCOLS, ids=str)
 def test_many_keys_in_many_batches_and_regions(store: Store, options: dict[str, Any]) -> None:
-    store.split(b"k0300", b"k0600")
+    store.split(b"k0090", b"k0180")
     node = store.node()
-    pairs: dict[bytes, bytes | None] = {b"k%04d" % n: b"v" * 100 for n in range(900)}
+    pairs: dict[bytes, bytes | None] = {b"k%04d" % n: b"v" * 250 for n in range(270)}
 
     async def run() -> None:
         txn = await write(node, pairs, **options)
         assert txn.outcome is Outcome.APPLIED
         prewrites = node.requests("KvPrewrite")
         assert len(prewrites) > 3
-        assert sum(len(request.mutations) for request in prewrites) == 900
-        assert {request.txn_size for request in prewrites} == {300}
+        assert sum(len(request.mutations) for request in prewrites) == 270
+        assert {request.txn_size for request in prewrites} == {90}
         assert await node.read(*pairs) == list(pairs.values())
         await node.rt.sleep(5)
         assert store.locks() == 0

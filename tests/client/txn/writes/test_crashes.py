@@ -50,12 +50,25 @@ def steps_of(options: dict[str, Any], borders: tuple[bytes, ...]) -> list[tuple[
     return [(name, names[:at].count(name)) for at, name in enumerate(names)]
 
 
+def deaths_in(steps: list[tuple[str, int]]) -> list[tuple[tuple[str, int], str]]:
+    """Return the moments of a crash that differ in what the store has, or in what the caller was told.
+
+    A timestamp changes neither. Before a request, the store has the same as after the previous one.
+    """
+    timestamps = [step for step in steps if step[0] == "timestamp"]
+    return [
+        (timestamps[-1], "die before"),
+        *((step, "die after") for step in steps if step not in timestamps),
+        *((step, "die before") for step in steps if step[0] in ("KvCommit", "KvResolveLock")),
+    ]
+
+
 CASES = [
     pytest.param(options, borders, step, when, id=f"{kind}, {len(borders) + 1} regions, {when} {step[0]} {step[1]}")
     for kind, options in KINDS.items()
-    for borders in ((), (b"b", b"d"))
-    for step in steps_of(options, borders)
-    for when in ("die before", "die after")
+    # Over several regions, 1PC is async commit.
+    for borders in ([()] if "1PC" in kind else [(), (b"b", b"d")])
+    for step, when in deaths_in(steps_of(options, borders))
 ]
 
 

@@ -100,7 +100,10 @@ def play(kind: str, name: str, deed: Any, key: bytes, late_s: float) -> str:
 @pytest.mark.parametrize("kind", list(KINDS))
 def test_outcomes_stay_true(kind: str) -> None:
     names = ["KvFlush", "KvCommit"] if kind == "pipelined" else ["KvPrewrite", "KvCommit"]
-    if "pessimistic" in KINDS[kind][0]:
+    if kind.endswith("1PC"):
+        names.remove("KvCommit")
+    # How a transaction locks does not depend on how it will commit.
+    if kind in ("pessimistic 2PC", "fair 1PC"):
         names.append("KvPessimisticLock")
     wrong, ends = [], set()
     for name, deed, (key, late_s) in itertools.product(names, DEEDS, [(b"a", 1.0), (b"z", 0.05)]):

@@ -103,8 +103,15 @@ def test_the_response_to_the_commit_of_the_primary_is_lost(store: Store, kind: s
     assert case.seen == truth
 
 
-@pytest.mark.parametrize("kind", list(KINDS))
-@pytest.mark.parametrize("name", ["KvPrewrite", "KvCommit", "KvPessimisticLock", "KvFlush", "timestamp"])
+@pytest.mark.parametrize(
+    ("kind", "name"),
+    [
+        *((kind, "KvFlush" if kind == "pipelined" else "KvPrewrite") for kind in KINDS),
+        *((kind, "KvCommit") for kind in KINDS if "1PC" not in kind),
+        *((kind, "KvPessimisticLock") for kind in KINDS if "pessimistic" in kind),
+        ("2PC", "timestamp"),
+    ],
+)
 @pytest.mark.parametrize("what", ["drop answer", "drop request"])
 def test_a_response_that_was_lost_once_is_asked_for_again(store: Store, kind: str, name: str, what: str) -> None:
     Case(store, kind, Fault(name, what, 0)).run().is_applied()
@@ -265,7 +272,8 @@ CANCELLATIONS = [
     pytest.param(kind, step, served, id=f"{kind}, {'after' if served else 'before'} {step[0]} {step[1]}")
     for kind in KINDS
     for step in steps_of(kind)
-    for served in (False, True)
+    # A timestamp changes nothing in the store.
+    for served in ((False,) if step[0] == "timestamp" else (False, True))
 ]
 
 

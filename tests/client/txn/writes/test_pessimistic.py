@@ -331,7 +331,7 @@ def test_writers_of_a_hot_key_take_turns(store: Store, others: tuple[bytes, ...]
         store.split(border)
 
     async def add(node: Node, number: int) -> None:
-        while store.world.now < end_s:
+        while store.world.now < end_s and min(commits) <= 20:
             began = node.rt.now()
             async with node.begin(pessimistic=True) as txn:
                 found = (await txn.batch_get_for_update([*others, b"n"])).get(b"n")
@@ -358,7 +358,7 @@ def test_conditional_locks_on_a_hot_key_take_turns(store: Store, kind: str) -> N
     end_s = store.world.now + 2.0
 
     async def use(node: Node, number: int) -> None:
-        while store.world.now < end_s:
+        while store.world.now < end_s and min(commits) <= 20:
             began = node.rt.now()
             async with node.begin(pessimistic=True) as txn:
                 if kind == "insert":

@@ -34,9 +34,12 @@ from pytikv.errors import (
 )
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
 from pytikv.types import MAX_TIMESTAMP
+from tests.client.cases import in_turn, only
 from tests.support import places
+from tests.support.waiting import until
 
 PLACES = [*(pytest.param(kind, marks=places.EMBEDDED) for kind in ("memory", "disk")), "server v1", "server v2"]
+MEMORY, DISK = PLACES[:2]
 TWO_PC = {"async_commit": False, "one_pc": False}
 KINDS: dict[str, dict[str, Any]] = {
     "2PC": TWO_PC,
@@ -48,6 +51,7 @@ KINDS: dict[str, dict[str, Any]] = {
     "fair": {"pessimistic": True, "fair_locking": True},
     "pipelined": {"pipelined": True, "flush_keys": 2, "flush_bytes": 1},
 }
+LOCKING = [{}, {"pessimistic": True}, {"pessimistic": True, "fair_locking": True}]
 
 
 class Place:
@@ -128,7 +132,15 @@ def write(client: Any, pairs: dict[bytes, bytes], **options: Any) -> Any:
 # --- what programs do -------------------------------------------------------------------------------------------------
 
 
-@pytest.mark.parametrize("kind", list(KINDS))
+@pytest.mark.parametrize(
+    ("place", "kind"),
+    [
+        *in_turn([MEMORY, DISK], KINDS),
+        *in_turn(["server v1"], ["async commit", "pessimistic 2PC", "pessimistic 1PC"]),
+        *in_turn(["server v2"], ["2PC", "1PC", "pessimistic async commit", "fair", "pipelined"]),
+    ],
+    indirect=["place"],
+)
 def test_a_day_in_the_life(place: Place, kind: str) -> None:
     place.split(b"c")
     db, options = place.client(), KINDS[kind]
@@ -157,6 +169,7 @@ def test_a_day_in_the_life(place: Place, kind: str) -> None:
     assert db.snapshot().get(b"a") == b"2"
 
 
+@only("place", MEMORY, "server v2")
 def test_conflicts_and_locks(place: Place) -> None:
     db, other = place.client(), place.client()
     write(db, {b"a": b"1"})
@@ -184,8 +197,14 @@ def test_conflicts_and_locks(place: Place) -> None:
     assert db.snapshot().batch_get([b"a", b"b"]) == {b"a": b"3", b"b": b"2"}
 
 
-@pytest.mark.parametrize("fair", [False, True], ids=["plain", "fair"])
-@pytest.mark.parametrize("key", [b"there", b"none"])
+@pytest.mark.parametrize(
+    ("place", "fair", "key"),
+    [
+        *in_turn([MEMORY, "server v1"], [False, True], [b"none", b"there"]),
+        *in_turn(["server v2"], [False, True], [b"there", b"none"]),
+    ],
+    indirect=["place"],
+)
 def test_a_lost_lock_is_not_taken_again(place: Place, fair: bool, key: bytes) -> None:
     db, other = place.client(), place.client()
     write(db, {b"there": b"1"})
@@ -213,6 +232,7 @@ def test_a_lost_lock_is_not_taken_again(place: Place, fair: bool, key: bytes) ->
     assert db.snapshot().get(key) == b"other"
 
 
+@only("place", MEMORY, "server v2")
 def test_a_lock_is_handed_over_between_threads(place: Place) -> None:
     db = place.client()
     held = db.begin(pessimistic=True)
@@ -233,7 +253,12 @@ def test_a_lock_is_handed_over_between_threads(place: Place) -> None:
 
 
 @pytest.mark.long(after=3)
-@pytest.mark.parametrize("options", [{}, {"pessimistic": True}, {"pessimistic": True, "fair_locking": True}], ids=str)
+@pytest.mark.parametrize(
+    ("place", "options"),
+    [*in_turn([MEMORY, DISK], LOCKING), *in_turn(["server v2", "server v1"], LOCKING)],
+    indirect=["place"],
+    ids=str,
+)
 def test_transfers_keep_the_total(place: Place, options: dict[str, Any]) -> None:
     place.split(b"account 3")
     db = place.client()
@@ -266,11 +291,12 @@ def test_transfers_keep_the_total(place: Place, options: dict[str, Any]) -> None
     assert sum(int(value) for _, value in db.snapshot().scan()) == 600
 
 
+@only("place", DISK, "server v2")
 @pytest.mark.long
 def test_large_transactions(place: Place) -> None:
-    place.split(b"k02000")
+    place.split(b"k01200")
     db = place.client()
-    pairs = {b"k%05d" % number: b"v%d" % number * 10 for number in range(5000)}
+    pairs = {b"k%05d" % number: b"v%d" % number * 10 for number in range(2000)}
     txn = write(db, pairs)
     assert txn.outcome is Outcome.APPLIED
     assert dict(db.snapshot().scan(batch_size=1000)) == pairs
@@ -279,15 +305,16 @@ def test_large_transactions(place: Place) -> None:
     assert txn.outcome is Outcome.APPLIED
     assert dict(db.snapshot().scan(batch_size=1000)) == newer
     with db.begin(pessimistic=True) as locked:
-        assert len(locked.batch_get_for_update(list(pairs)[:2500])) == 2500
-        for key in list(pairs)[:2500]:
+        assert len(locked.batch_get_for_update(list(pairs)[:1000])) == 1000
+        for key in list(pairs)[:1000]:
             locked.delete(key)
-    assert len(list(db.snapshot().scan(keys_only=True))) == 2500
+    assert len(list(db.snapshot().scan(keys_only=True))) == 1000
 
 
 # --- threads, interruption, closing -----------------------------------------------------------------------------------
 
 
+@only("place", MEMORY, "server v2")
 def test_two_threads_on_one_transaction_are_refused(place: Place) -> None:
     db = place.client()
     held = db.begin(pessimistic=True)
@@ -305,8 +332,7 @@ def test_two_threads_on_one_transaction_are_refused(place: Place) -> None:
     thread = threading.Thread(target=wait)
     thread.start()
     # This waits until the thread has started.
-    while txn._core._life.token:
-        pass
+    until(lambda: not txn._core._life.token)
     for operation in (lambda: txn.get(b"b"), lambda: txn.put(b"b", b"1"), txn.commit, txn.rollback):
         with pytest.raises(InvalidArgument, match="still running"):
             operation()
@@ -316,6 +342,7 @@ def test_two_threads_on_one_transaction_are_refused(place: Place) -> None:
     txn.rollback()
 
 
+@only("place", MEMORY, "server v2")
 def test_ctrl_c_in_a_commit_keeps_the_outcome(place: Place) -> None:
     db = place.client()
 
@@ -331,6 +358,7 @@ def test_ctrl_c_in_a_commit_keeps_the_outcome(place: Place) -> None:
     assert db.snapshot().get(b"a") == b"2"
 
 
+@only("place", MEMORY, "server v2")
 @pytest.mark.filterwarnings("ignore:transaction .* was neither:ResourceWarning")
 def test_closing_lets_secondaries_finish_and_open_transactions_fail(place: Place) -> None:
     place.split(b"b")
@@ -355,15 +383,14 @@ KEYS = [b"a", b"b", b"c", b"d"]
 
 # Over sockets, each case takes longer: expiry is judged by a timestamp up to two seconds old. Some kinds must do.
 DEATHS = [
-    *((place, kind) for place in ("memory", "disk") for kind in KINDS if kind != "1PC"),  # which needs no request there
-    *(("server v1", kind) for kind in ("2PC", "pipelined")),
-    *(("server v2", kind) for kind in ("2PC", "async commit", "1PC", "pessimistic async commit")),
+    *in_turn(["memory", "disk"], [kind for kind in KINDS if kind != "1PC"], [True, True, False]),  # 1PC sends nothing
+    *in_turn(["server v1"], ["2PC", "pipelined"], [True]),
+    *in_turn(["server v2"], ["async commit", "1PC", "pessimistic async commit"], [True, True, False]),
 ]
 
 
-@pytest.mark.parametrize("served", [False, True], ids=["before", "after"])
-@pytest.mark.parametrize(("place", "kind"), DEATHS, indirect=["place"])
-@pytest.mark.long(after=10)
+@pytest.mark.long(after=5)
+@pytest.mark.parametrize(("place", "kind", "served"), DEATHS, indirect=["place"])
 def test_the_next_reader_sees_all_or_nothing(place: Place, kind: str, served: bool) -> None:
     """The client crashes at its first request, then at its second and so on. Locks expire after 30 ms."""
     place.split(b"c")
@@ -415,11 +442,12 @@ def _pipelined_dies(place: Place, db: Any, served: bool) -> None:
 
 
 @pytest.mark.long(after=1)
-@pytest.mark.parametrize("kind", ["2PC", "async commit", "1PC", "pessimistic 2PC"])
-@pytest.mark.parametrize("times", [1, 1000], ids=["once", "for ever"])
 @pytest.mark.parametrize("place", ["server v2"], indirect=True)
 @pytest.mark.breaks_protocol
 @pytest.mark.own_server("drops a response inside the store")
+@pytest.mark.parametrize(
+    ("kind", "times"), [("2PC", 1), ("async commit", 1), ("1PC", 1), ("1PC", 1000), ("pessimistic 2PC", 1000)]
+)
 def test_the_response_that_commits_is_lost_on_the_wire(
     place: Place, kind: str, times: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:

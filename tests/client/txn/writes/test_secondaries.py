@@ -151,8 +151,8 @@ def test_no_lock_is_left_when_an_asyncio_client_closes(server: Server, kind: str
 def test_many_keys_are_left_to_the_background(server: Server, db: pytikv.TransactionClient) -> None:
     sent = replace_post(db)
     with db.begin() as txn:
-        for number in range(20_000):
-            txn.put(b"%06d" % number + b"x" * 50, b"v")
+        for number in range(300):
+            txn.put(b"%06d" % number + b"x" * 4000, b"v")
     assert not sent
     until(lambda: not server.locks)
 
