@@ -74,7 +74,8 @@ def served(tmp_path_factory):
     (folder / "ca.crt").write_bytes(authority.pem)
     pd, store = free_port(), free_port()
     ports = ["--pd-addr", f"127.0.0.1:{pd}", "--addr", f"127.0.0.1:{store}", "--advertise-host", "inside"]
-    with ServerProcess(None, *ports, "--cert", str(cert), "--key", str(key), api_version="2"):
+    feed = ["--cdc-min-ts-interval", "0.05"]
+    with ServerProcess(None, *ports, *feed, "--cert", str(cert), "--key", str(key), api_version="2"):
         yield pd, store, f"ca={folder / 'ca.crt'}"
 
 

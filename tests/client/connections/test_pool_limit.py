@@ -18,9 +18,10 @@ from pytikv.client.txn.writes.pessimistic import PessimisticLocks
 from pytikv.rt.aio import AioRuntime
 from pytikv.rt.caller import CallerRuntime
 from pytikv.rt.shared import SharedFuture
-from pytikv.testing import ServerProcess
 from pytikv.testing.sim import Link, World
 from pytikv.tools.simulation.fleet import URL, Fleet, store_name
+from tests.client.watch.conftest import QUICK
+from tests.support.serving import Serving
 
 GET_MEMBERS = b"/pdpb.PD/GetMembers"
 
@@ -241,7 +242,7 @@ def test_threads_that_wait_for_a_lock_leave_connections_for_its_owner(monkeypatc
     own = threading.local()
     monkeypatch.setattr(PessimisticLocks, "_send", counted)
     with (
-        ServerProcess() as server,
+        Serving() as server,
         pytikv.TransactionClient.connect(server.url, max_connections=8, timeout=100) as db,
         ThreadPoolExecutor(16) as threads,
     ):
@@ -256,7 +257,7 @@ def test_threads_that_wait_for_a_lock_leave_connections_for_its_owner(monkeypatc
 
 def test_watches_leave_all_connections_to_calls() -> None:
     with (
-        ServerProcess(api_version="2") as server,
+        Serving("2", feed=QUICK) as server,
         pytikv.TransactionClient.connect(server.url, max_connections=4) as db,
         contextlib.ExitStack() as stack,
     ):
@@ -266,7 +267,7 @@ def test_watches_leave_all_connections_to_calls() -> None:
         cluster, both_have_one = db._core._backend._cluster, threading.Barrier(2)
 
         async def hold() -> None:
-            await cluster.connections.channel(server.pd_address, cluster.rt.now() + 10)
+            await cluster.connections.channel(server.url.removeprefix("tikv://"), cluster.rt.now() + 10)
             both_have_one.wait(10)
 
         with ThreadPoolExecutor(2) as threads:

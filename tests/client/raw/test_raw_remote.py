@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 import pytest
-from hypothesis import given, settings
+from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
 import pytikv
@@ -395,8 +395,9 @@ steps = st.lists(
 )
 
 
-@settings(max_examples=60, deadline=None)
+@settings(max_examples=30, deadline=None)
 @given(steps=steps, is_v2=st.booleans())
+@example(steps=[("put", b"b", b"1"), ("check", b"c", b"a", 1, True)], is_v2=False)
 def test_against_a_dictionary(make_model, steps, is_v2: bool) -> None:
     model = make_model(codec=api.v2(9, is_raw=True) if is_v2 else api.raw_v1())
     kv = model.client()

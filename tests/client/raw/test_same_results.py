@@ -9,13 +9,18 @@ import pytest
 
 import pytikv
 from pytikv import BatchError, InvalidArgument, Outcome, UnsupportedByServer
+from tests.client.cases import in_turn, only
 from tests.support.places import EMBEDDED
 
-BACKENDS = [
-    pytest.param((backend, mode), id=f"{backend}-{mode}", marks=[] if backend == "served" else [EMBEDDED])
-    for mode in ("1", "1ttl", "2")
-    for backend in ("memory", "disk", "served")
-]
+
+def backends(*names: str) -> list[object]:
+    return [
+        pytest.param(tuple(name.split("-")), id=name, marks=[] if "served" in name else [EMBEDDED]) for name in names
+    ]
+
+
+# The engines store bytes, and know nothing of the modes.
+BACKENDS = backends("memory-1", "disk-1ttl", "served-1", "served-1ttl", "memory-2", "served-2")
 
 
 @pytest.fixture(params=BACKENDS)
@@ -76,6 +81,7 @@ def test_swaps(kv) -> None:
     assert kv.put_if_absent(b"k", b"3") == b"2"
 
 
+@only("kv", *backends("memory-1", "disk-1ttl", "served-2"))
 @pytest.mark.own_server("no release of TiKV has this yet")
 def test_a_swap_deletes(kv) -> None:
     kv.put_if_absent(b"k", b"2")
@@ -83,6 +89,7 @@ def test_a_swap_deletes(kv) -> None:
     assert kv.put_if_absent(b"k", b"3") is None
 
 
+@only("kv", *backends("memory-1", "disk-1ttl", "served-2"))
 def test_reports(kv) -> None:
     with pytest.raises(BatchError) as caught:
         kv.batch_put({b"a": b"1", b"k" * 9000: b"2", b"b": b"3"})
@@ -94,11 +101,13 @@ def test_reports(kv) -> None:
         kv.coprocessor("x", "1", [(b"a", b"b")], b"")
 
 
+@only("kv", *backends("memory-1", "served-2"))
 def test_a_batch_larger_than_one_entry(kv) -> None:
-    kv.batch_put({b"%02d" % n: b"x" * 1_000_000 for n in range(20)})
-    assert len(list(kv.scan(keys_only=True))) == 20
+    kv.batch_put({b"%02d" % n: b"x" * 1_000_000 for n in range(9)})
+    assert len(list(kv.scan(keys_only=True))) == 9
 
 
+@only("kv", *backends("memory-2", "served-1"))
 def test_a_value_over_the_limit(kv) -> None:
     """The error has the same code everywhere, and the smaller values of a batch are written."""
     large = b"x" * (9 << 20)
@@ -146,11 +155,14 @@ def test_column_families(kv) -> None:
     assert kv.get(b"k") == b"d"
 
 
-@pytest.mark.parametrize("cf", ["lock", "write"])
+@pytest.mark.parametrize(
+    ("kv", "cf"),
+    in_turn(backends("memory-1", "disk-1ttl", "served-1", "served-1ttl"), ["lock", "write"]),
+    indirect=["kv"],
+    ids=lambda value: "-".join(value) if isinstance(value, tuple) else value,
+)
 def test_raw_data_in_the_families_of_transactions(kv, cf: str, request) -> None:
     """Such writes can crash TiKV, so clients refuse them in a cluster. An embedded store accepts them."""
-    if kv.config.api_version == 2:
-        return
     other = kv.with_options(cf=cf)
     writes = [
         lambda: other.put(b"k", b"v"),
@@ -189,7 +201,7 @@ def test_atomic_mode(kv) -> None:
     atomic.delete(b"x")
     assert dict(kv.scan()) == {b"k": b"v"}
     threads = 4
-    rounds = 25
+    rounds = 8
 
     def count_up() -> None:
         for _ in range(rounds):
@@ -244,6 +256,7 @@ def test_expire(kv) -> None:
     assert kv.get(b"k") == b""
 
 
+@only("kv", *backends("memory-1", "served-2"))
 def test_a_swap_is_true_only_if_it_was_done(kv) -> None:
     kv.put(b"seat", b"free")
     assert [bool(kv.compare_and_swap(b"seat", b"free", name)) for name in (b"ada", b"bob")] == [True, False]

@@ -229,9 +229,8 @@ def test_an_idle_client_tests_nothing(play):
     play(script)
 
 
-@pytest.mark.parametrize("is_silent", [False, True])
 @pytest.mark.parametrize("after_hops", [0.5, 1.5, 2.5], ids=["before the forwarder", "behind it", "applied"])
-@pytest.mark.parametrize("write", ["put", "put once", "swap"])
+@pytest.mark.parametrize(("write", "is_silent"), [("put", False), ("put", True), ("put once", False), ("swap", True)])
 def test_a_write_whose_forwarder_dies_has_a_true_outcome(play, write, after_hops, is_silent):
     async def script(scene):
         kv = await forwarded(scene, retry_lost_writes=write == "put")

@@ -80,8 +80,7 @@ async def use_every_call(cluster, twin, silently, recorder):
             assert time.monotonic() < end
 
 
-@pytest.mark.parametrize("silently", [False, True], ids=["refused", "dropped"])
-@pytest.mark.parametrize("twin", TWINS)
+@pytest.mark.parametrize(("twin", "silently"), [("blocking", True), ("asyncio", False)])
 def test_every_call_is_forwarded_until_the_link_returns(cluster, twin, silently, recorder):
     TWINS[twin][2](use_every_call(cluster, twin, silently, recorder))
 

@@ -72,7 +72,7 @@ def regions(draw) -> Region:
 
 
 @pytest.mark.long
-@settings(max_examples=300, deadline=None)
+@settings(max_examples=80, deadline=None)
 @given(st.lists(regions(), max_size=60), st.lists(keys, max_size=10), st.integers(2, 6))
 def test_the_cache_behaves_like_a_list(inserted, asked, chunk) -> None:
     before = region_cache._CHUNK

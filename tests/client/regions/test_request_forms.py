@@ -21,10 +21,8 @@ from pytikv.proto import metapb_pb2 as metapb
 from pytikv.server.pd.state.region_map import RegionMap
 from pytikv.tools.cli.app import app
 from tests.support import every_call
-from tests.support.older_tikv import RELEASES, Later
+from tests.support.older_tikv import Later
 from tests.support.paths import ROOT
-
-EVERY_RELEASE = pytest.mark.tikv(None, *RELEASES)
 
 
 @pytest.fixture
@@ -72,7 +70,7 @@ def warnings_in(caplog, text):
 # --- requests ---------------------------------------------------------------------------------------------------------
 
 
-@EVERY_RELEASE
+@pytest.mark.tikv(None, "8.5", "7.5", "5.4")
 @pytest.mark.parametrize("pessimistic", [False, True])
 def test_the_store_survives_a_write_over_the_locks_of_a_dead_client(db, pessimistic):
     leave_pessimistic_locks(db, b"flight", b"meal", b"seat")

@@ -12,6 +12,7 @@ from pytikv.client.regions.slowness import Pace, blames_follower, judge, needs_c
 from pytikv.testing.sim import Link
 from pytikv.tools.simulation.capacity import Capacity
 from pytikv.tools.simulation.fleet import store_name
+from tests.client.cases import in_turn
 from tests.support.recording_sink import recorder
 from tests.support.scenes import RTT_S, play
 
@@ -93,15 +94,14 @@ READS = {"get": lambda kv: kv.get(b"a"), "batch": lambda kv: kv.batch_get([b"a",
 
 
 @pytest.mark.long(after=2)
-@pytest.mark.parametrize("is_slow_at_first", [False, True])
 @pytest.mark.parametrize(
-    ("read", "options"),
+    ("read", "options", "is_slow_at_first"),
     [
-        *((name, {"replica_read": "prefer_leader"}) for name in READS),
-        ("get", {"replica_read": "mixed"}),
-        ("get", {"replica_read": "closest", "match_labels": {"zone": "none"}}),
-        ("get", {"hedge_after_ms": 20}),
-        ("get", {"replica_read": "prefer_leader", "hedge_after_ms": "p95", "breaker": True, "forwarding": True}),
+        *in_turn(["get", *READS], [{"replica_read": "prefer_leader"}], [False, True]),
+        ("get", {"replica_read": "mixed"}, False),
+        ("get", {"replica_read": "closest", "match_labels": {"zone": "none"}}, True),
+        ("get", {"hedge_after_ms": 20}, False),
+        ("get", {"replica_read": "prefer_leader", "hedge_after_ms": "p95", "breaker": True, "forwarding": True}, True),
     ],
 )
 def test_reads_leave_a_slow_leader_and_come_back(play, read, options, is_slow_at_first):

@@ -46,6 +46,7 @@ FAULTS = {
         if field.message_type
     },
 }
+COMMON = ["none", "silence", "connection lost"]
 SETTINGS = {
     "plain": ({}, contextlib.nullcontext),
     "once": ({"retry_lost_writes": False, "timeout": 0.5}, contextlib.nullcontext),
@@ -136,9 +137,12 @@ def test_every_fault(play, monkeypatch):
 
 
 def test_every_setting(play, monkeypatch):
-    compare(play, monkeypatch, list(itertools.product(SETTINGS, ["none", "silence", "connection lost"])))
+    compare(play, monkeypatch, list(itertools.product(SETTINGS, COMMON)))
 
 
 @pytest.mark.long
-def test_every_fault_in_every_setting(play, monkeypatch):
-    compare(play, monkeypatch, list(itertools.product(SETTINGS, FAULTS)))
+def test_faults_in_every_setting(play, monkeypatch):
+    """The fast path handles two faults itself. It hands all others to the sender, so the settings take turns there."""
+    own = ["cancelled", "no free connection"]
+    handed_over = [fault for fault in FAULTS if fault not in own + COMMON]
+    compare(play, monkeypatch, [*itertools.product(SETTINGS, own), *zip(itertools.cycle(SETTINGS), handed_over)])

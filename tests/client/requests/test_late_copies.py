@@ -10,7 +10,9 @@ from pytikv.client.connections import rpcs
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
 from pytikv.tools.simulation.fleet import store_name
 from pytikv.wire.errors import ConnectionLost
+from tests.client.cases import in_turn
 from tests.client.regions.test_forwarding import TO_A_REGION, drop, forwarded, forwarder_of, refuse
+from tests.client.requests.test_moved_leader import ONE_OF_EACH_KIND, name_of
 from tests.support.scenes import RTT_S, play
 
 __all__ = ["play"]
@@ -37,8 +39,9 @@ def test_only_reads_and_writes_with_a_version_are_always_repeated(rpc):
     assert rpc.may_repeat(retry_lost_writes=True, is_forwarded=True) is not can_harm(rpc)
 
 
-@pytest.mark.parametrize("is_reset", [False, True], ids=["timed out", "reset"])
-@pytest.mark.parametrize("rpc", TO_A_REGION.values(), ids=TO_A_REGION)
+@pytest.mark.parametrize(
+    ("rpc", "is_reset"), [*in_turn(TO_A_REGION.values(), [False]), *in_turn(ONE_OF_EACH_KIND, [True])], ids=name_of
+)
 def test_a_request_that_a_frozen_forwarder_holds_is_repeated_only_if_it_is_harmless(play, rpc, is_reset):
     sent = []
 

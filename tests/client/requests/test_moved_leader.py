@@ -11,11 +11,18 @@ from pytikv.client.connections import rpcs
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
 from pytikv.tools.simulation.fleet import store_name
 from pytikv.wire.errors import RpcError, Status
+from tests.client.cases import in_turn
 from tests.support.scenes import play
 
 __all__ = ["play"]
 
 TO_A_REGION = {rpc.name: rpc for rpc in rpcs._ALL if rpc is not rpcs.UNSAFE_DESTROY_RANGE}
+# The sender decides by the kind of a request. RawGet has a path of its own.
+ONE_OF_EACH_KIND = [rpcs.RAW_GET, *{rpc.kind: rpc for rpc in TO_A_REGION.values() if rpc is not rpcs.RAW_GET}.values()]
+
+
+def name_of(value):
+    return getattr(value, "name", None)
 
 
 class Stores:
@@ -59,8 +66,9 @@ async def sender_of(scene, rpc, **options):
     return stores, call
 
 
-@pytest.mark.parametrize("repeats", [True, False], ids=["", "writes once"])
-@pytest.mark.parametrize("rpc", TO_A_REGION.values(), ids=TO_A_REGION)
+@pytest.mark.parametrize(
+    ("rpc", "repeats"), [*in_turn(TO_A_REGION.values(), [False]), *in_turn(ONE_OF_EACH_KIND, [True])], ids=name_of
+)
 def test_a_request_that_may_be_repeated_follows_at_once_and_any_other_in_the_next_call(play, rpc, repeats):
     async def script(scene):
         stores, call = await sender_of(scene, rpc, timeout=10, retry_lost_writes=repeats)
@@ -77,7 +85,7 @@ def test_a_request_that_may_be_repeated_follows_at_once_and_any_other_in_the_nex
 
 
 @pytest.mark.parametrize("cancel_after_s", [0.2, 9], ids=["cancelled", "timed out"])
-@pytest.mark.parametrize("rpc", TO_A_REGION.values(), ids=TO_A_REGION)
+@pytest.mark.parametrize("rpc", dict.fromkeys([*ONE_OF_EACH_KIND, rpcs.RAW_SCAN]), ids=name_of)
 def test_calls_that_end_before_rpc_timeout_follow_too(play, rpc, cancel_after_s):
     async def script(scene):
         stores, call = await sender_of(scene, rpc, timeout=0.5)

@@ -24,6 +24,7 @@ from pytikv.client.resilience.guard import Refused
 from pytikv.proto import errorpb_pb2 as errorpb
 from pytikv.types import Store
 from pytikv.wire.errors import ConnectFailed, ConnectionLost, MessageTooLarge, RpcError, Status
+from tests.client.cases import only
 
 LOST = "lost"
 
@@ -69,7 +70,7 @@ ENDS_AT_ONCE = {"FlashbackInProgress", "FlashbackNotPrepared", "raft_entry_too_l
 
 
 @pytest.mark.parametrize("kind", [*sorted(set(TABLE) - ENDS_AT_ONCE), ""])
-@pytest.mark.parametrize("operation", ["get", "put", "scan"])
+@pytest.mark.parametrize(("kv", "operation"), [("warm", "get"), ("warm", "put"), ("cold", "scan")], indirect=["kv"])
 def test_one_region_error_is_survived(model, kv, kind: str, operation: str) -> None:
     model.data[b"k"] = b"old"
     left = faults(model, error_of(kind))
@@ -94,6 +95,7 @@ def test_some_region_errors_end_the_call(model, kv, kind: str) -> None:
     assert caught.value.outcome is Outcome.NOT_APPLIED
 
 
+@only("kv", "cold")
 @pytest.mark.parametrize("kind", [*sorted(set(TABLE) - ENDS_AT_ONCE), "", "deadline"])
 def test_lasting_region_errors_end_within_the_budget(model, kv, kind: str) -> None:
     always(model, error_of("" if kind == "deadline" else kind, "Deadline is exceeded" if kind == "deadline" else "x"))
@@ -454,6 +456,7 @@ def test_large_responses_are_asked_for_in_parts(model, kv, reverse: bool, too_la
     assert kv.batch_get(keys) == dict.fromkeys(keys, b"v")
 
 
+@only("kv", "cold")
 def test_fewer_pairs_are_asked_for_after_a_large_response(model, kv) -> None:
     keys = [b"k%04d" % n for n in range(2000)]
     model.data.update(dict.fromkeys(keys, bytes(100_000)))

@@ -10,6 +10,7 @@ from pytikv.client.connections.rpcs import KV_COMMIT
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
 from pytikv.testing.sim import Link
 from pytikv.tools.simulation.fleet import URL, store_name
+from tests.client.cases import in_turn
 from tests.support.every_call import CALLS, Clients, prepare, run_now
 
 GUIDE = {"breaker": True, "bulkhead": 64, "adaptive_limit": True, "retry_budget": 0.1}
@@ -22,8 +23,13 @@ def far_away(scene, seconds=0.05):
 
 
 @pytest.mark.long(after=2)
-@pytest.mark.parametrize("options", [GUIDE, {"bulkhead": 4}, {"bulkhead": NO_QUEUE}], ids=["guide", "four", "one"])
-@pytest.mark.parametrize("name", ["batch_put", "batch_get", "batch_delete", "batch"])
+@pytest.mark.parametrize(
+    ("name", "options"),
+    [
+        *in_turn(["batch_put", "batch_get", "batch_delete", "batch"], [GUIDE, {"bulkhead": 4}, {"bulkhead": NO_QUEUE}]),
+        ("batch", {"bulkhead": NO_QUEUE}),
+    ],
+)
 def test_the_only_call_is_not_refused(play, name, options):
     async def script(scene):
         kv = await scene.connect(batch_keys=1, batch_concurrency=200, rpc_timeout=1, timeout=30, **options)

@@ -3,22 +3,25 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import threading
-import time
 
 import pytest
 
 import pytikv
 from pytikv import BreakerPolicy, BulkheadPolicy, CircuitOpen, Overloaded
+from pytikv.client.connections.backoff import Backoffer
 from pytikv.testing.proxy import FaultProxy
-from pytikv.testing.server import ServerProcess
+from pytikv.wire.channel import ClientChannel
+from tests.support.serving import Serving
+from tests.support.waiting import until
 
 QUICK = BreakerPolicy(min_calls=4, slow_s=0.5, open_s=0.3, probes=1)
 
 
-@pytest.fixture(scope="module")
+@pytest.fixture
 def server():
-    with ServerProcess() as server:
+    with Serving() as server:
         yield server
 
 
@@ -39,7 +42,7 @@ def proxy(server):
 
 
 def store_address(server):
-    with server.client() as kv:
+    with server.connect() as kv:
         [store] = kv._core._backend._cluster.stores.entries()
         host, _, port = store.address.rpartition(":")
         return host, int(port)
@@ -48,7 +51,7 @@ def store_address(server):
 @pytest.mark.long
 def test_threads_share_the_slots_of_a_store(server, proxy):
     policy = BulkheadPolicy(max_in_flight=2, max_queue=2, max_queue_s=0.05)
-    with server.client(bulkhead=policy, breaker=True, retry_budget=True, adaptive_limit=True) as kv:
+    with server.connect(bulkhead=policy, breaker=True, retry_budget=True, adaptive_limit=True) as kv:
         through(kv._core, proxy)
         kv.put(b"k", b"v")
         proxy.delay(0.2)
@@ -73,36 +76,34 @@ def test_threads_share_the_slots_of_a_store(server, proxy):
 
 
 @pytest.mark.long
-def test_a_breaker_opens_and_closes_for_a_blocking_client(server, proxy):
-    with server.client(breaker=QUICK, timeout=0.6, rpc_timeout=0.2) as kv:
+def test_a_breaker_opens_and_closes_for_a_blocking_client(server, proxy, monkeypatch):
+    backoff, batch, waits = Backoffer.backoff, ClientChannel.batch, []
+    monkeypatch.setattr(Backoffer, "backoff", lambda *args, **more: waits.append("pause") or backoff(*args, **more))
+    monkeypatch.setattr(ClientChannel, "batch", lambda *args: waits.append("request") or batch(*args))
+
+    def is_refused_at_once():
+        waits.clear()
+        with pytest.raises(pytikv.TikvError) as failed:
+            kv.with_options(timeout=0.6, rpc_timeout=0.2).get(b"k")
+        return failed.type is CircuitOpen and not waits
+
+    def is_served():
+        with contextlib.suppress(pytikv.TikvError):
+            assert kv.get(b"k") == b"v"
+            return True
+
+    with server.connect(breaker=QUICK) as kv:
         through(kv._core, proxy)
         kv.put(b"k", b"v")
         proxy.stall()
-        error = None
-        for _ in range(20):
-            with pytest.raises(pytikv.TikvError) as failed:
-                kv.get(b"k")
-            error = failed.value
-            if isinstance(error, CircuitOpen):
-                break
-        assert isinstance(error, CircuitOpen)
-        began = time.monotonic()
-        with pytest.raises(CircuitOpen):
-            kv.get(b"k")
-        assert time.monotonic() - began < 0.2
+        assert any(is_refused_at_once() for _ in range(20))
         proxy.heal()
-        until = time.monotonic() + 20
-        while time.monotonic() < until:
-            try:
-                assert kv.get(b"k") == b"v"
-                break
-            except pytikv.TikvError:
-                assert time.monotonic() < until
+        until(is_served)
         assert kv.get(b"k") == b"v"
 
 
 def test_a_single_store_is_hedged_over_another_connection(server, proxy):
-    with server.client(hedge_after_ms=30, hedge_ratio=1.0, timeout=5.0) as kv:
+    with server.connect(hedge_after_ms=30, hedge_ratio=1.0, timeout=5.0) as kv:
         through(kv._core, proxy)
         kv.put(b"k", b"v")
         assert kv.get(b"k") == b"v"

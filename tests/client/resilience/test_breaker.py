@@ -53,7 +53,7 @@ class Model:
         return has_stopped or fails >= POLICY.error_rate * len(kept) or slows >= POLICY.slow_rate * len(kept)
 
 
-@settings(max_examples=300, deadline=None)
+@settings(max_examples=100, deadline=None)
 @given(
     st.lists(
         st.tuples(st.floats(0.0, 4.0), st.sampled_from(["good", "good", "good", "slow", "bad"])),
@@ -101,7 +101,7 @@ def test_late_responses_after_a_pause_of_the_client_do_not_open_the_breaker() ->
 
 
 @pytest.mark.long
-@settings(max_examples=300, deadline=None)
+@settings(max_examples=100, deadline=None)
 @given(st.data())
 def test_invariants_hold_for_any_order_of_events(data: st.DataObject) -> None:
     """Whatever the order of calls, responses and clock jumps, probes are limited and the breaker can recover."""

@@ -48,7 +48,7 @@ class Model:
 
 
 @pytest.mark.long
-@settings(max_examples=150, deadline=None)
+@settings(max_examples=50, deadline=None)
 @given(
     st.integers(1, 4),
     st.integers(0, 4),

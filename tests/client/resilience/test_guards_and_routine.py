@@ -24,6 +24,10 @@ GUARDS = {"breaker": True, "bulkhead": 64, "adaptive_limit": True, "retry_budget
 each_guard = pytest.mark.parametrize(
     "options", [*({name: value} for name, value in GUARDS.items()), GUARDS], ids=[*GUARDS, "all"]
 )
+# The breaker refuses first, which could hide what the others do.
+breaker_and_others = pytest.mark.parametrize(
+    "options", [GUARDS, {**GUARDS, "breaker": None}], ids=["all", "no breaker"]
+)
 KEYS = [b"%03d" % number for number in range(40)]
 PROTOCOLS = {"1pc": {}, "async": {"one_pc": False}, "2pc": {"one_pc": False, "async_commit": False}}
 
@@ -71,7 +75,7 @@ async def commit_during_an_outage(fleet, rt, db, protocol, down_s):
 
 
 @pytest.mark.long(after=2)
-@each_guard
+@breaker_and_others
 @pytest.mark.parametrize("protocol", PROTOCOLS)
 def test_a_commit_that_is_under_way_outlasts_a_restart(fleet, rt, options, protocol):
     run(fleet, rt, AsyncTransactionClient, options, lambda db: commit_during_an_outage(fleet, rt, db, protocol, 3))
@@ -95,7 +99,7 @@ def test_such_a_commit_ends_at_its_deadline_and_new_calls_still_fail_at_once(fle
 
 
 @pytest.mark.long(after=1)
-@each_guard
+@breaker_and_others
 def test_locks_of_a_rollback_during_an_outage_go_soon_after_it(fleet, rt, options):
     async def give_up(txn):
         with contextlib.suppress(TikvError), deadline(0.5):
@@ -166,7 +170,7 @@ def read_moved_regions(fleet, rt, options, times):
 
 
 @pytest.mark.long(after=1)
-@each_guard
+@breaker_and_others
 def test_a_batch_finds_many_regions_that_have_moved(fleet, rt, options):
     assert read_moved_regions(fleet, rt, options, times=1) == {}
 

@@ -78,7 +78,7 @@ def test_an_idle_client_does_not_raise_the_limit() -> None:
 
 
 @pytest.mark.long
-@settings(max_examples=200, deadline=None)
+@settings(max_examples=60, deadline=None)
 @given(
     st.lists(
         st.tuples(

@@ -9,6 +9,7 @@ import pytest
 from pytikv.errors import TikvError
 from pytikv.tools.simulation.capacity import Capacity
 from pytikv.tools.simulation.load import LoadRun
+from tests.client.cases import in_turn
 from tests.support.load_runs import within
 from tests.support.outages import Outage, OutageOptions, Phases, StoreFault, run_outage, run_storm
 
@@ -38,8 +39,10 @@ def test_without_protection_only_the_regions_of_the_failed_store_suffer(fault: S
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("fault", [StoreFault.SLOW, StoreFault.SILENT, StoreFault.DEAD, StoreFault.FLAPPING])
-@pytest.mark.parametrize("after", [20.0, "p95"])
+@pytest.mark.parametrize(
+    ("fault", "after"),
+    in_turn([StoreFault.SLOW, StoreFault.SILENT, StoreFault.DEAD, StoreFault.FLAPPING], ["p95", 20.0]),
+)
 def test_hedging_limits_the_latency_of_a_failed_store(fault: StoreFault, after: float | str) -> None:
     """The limit is the delay plus a normal read from a replica.
 
@@ -160,7 +163,9 @@ def test_many_calls_at_half_open_breakers() -> None:
 
 @pytest.mark.long
 def test_outages_replay_exactly() -> None:
-    assert run_outage(4, StoreFault.SLOW, {"breaker": True}) == run_outage(4, StoreFault.SLOW, {"breaker": True})
+    short = OutageOptions(clients=2, per_second=60, trouble_at=1.5, healed_at=6, seconds=8, settle_seconds=1)
+    first, second = (run_outage(4, StoreFault.SLOW, {"breaker": BREAKER}, short) for _ in range(2))
+    assert first == second
 
 
 # --- the storm ---

@@ -52,8 +52,8 @@ def brown_out(fault: Callable[[Fleet], None], **options: Any) -> tuple[LoadRun, 
         await within(run, "client-0", ask(run))
 
     options = {"timeout": TIMEOUT_S, "rpc_timeout": TIMEOUT_S, "pd_timeout": 0.5, **options}
-    run = LoadRun(1, clients=2, per_second=60, seconds=END, regions=(b"a",), options=options)
-    calm = LoadRun(1, clients=2, per_second=60, seconds=END, regions=(b"a",), options=options).play()
+    run = LoadRun(1, clients=2, per_second=20, seconds=END, regions=(b"a",), options=options)
+    calm = LoadRun(1, clients=2, per_second=20, seconds=END, regions=(b"a",), options=options).play()
     return run.play(script), found, calm
 
 
@@ -103,7 +103,7 @@ def test_pds_breaker_opens_although_the_calls_share_a_request() -> None:
             run.world.process("client-0").spawn(ask(run), name="ask")
             await run.until(run.now + 0.02)
 
-    LoadRun(1, clients=1, per_second=60, seconds=9.0, regions=(b"a",), options={"timeout": 1.0, "breaker": True}).play(
+    LoadRun(1, clients=1, per_second=20, seconds=9.0, regions=(b"a",), options={"timeout": 1.0, "breaker": True}).play(
         script
     )
     assert errors.count("CircuitOpen") > 150

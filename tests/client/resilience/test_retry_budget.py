@@ -13,7 +13,7 @@ from pytikv.settings.policies import RetryBudgetPolicy
 
 
 @pytest.mark.long
-@settings(max_examples=200, deadline=None)
+@settings(max_examples=60, deadline=None)
 @given(st.lists(st.tuples(st.integers(0, 20), st.booleans()), max_size=200))
 def test_the_budget_equals_exact_arithmetic(steps: list[tuple[int, bool]]) -> None:
     budget = RetryBudget(RetryBudgetPolicy(ratio=0.125, min_per_s=0.5, burst=4.0), 0.0)

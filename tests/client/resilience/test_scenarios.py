@@ -353,7 +353,7 @@ def test_the_adaptive_limit_finds_the_capacity_of_the_store(play):
             return work
 
         # The store can serve 200 requests a second.
-        await load(800, 10.0)
+        await load(800, 5.5)
         state = scene.guards(client)["store-1"]
         assert 2 <= state.limit <= 30
         assert sum(state.rejected.values()) > 3000

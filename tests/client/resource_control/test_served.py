@@ -13,7 +13,7 @@ from pytikv.codec.api import NULL_KEYSPACE_ID
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
 from pytikv.proto import resource_manager_pb2 as rmpb
 from pytikv.rt.caller import CallerRuntime
-from pytikv.testing.server import ServerProcess
+from tests.support.serving import Serving
 
 SERVICE = b"/resource_manager.ResourceManager/"
 
@@ -56,7 +56,7 @@ class Groups:
 
 @pytest.fixture
 def server_and_groups() -> Iterator[tuple[str, Groups]]:
-    with ServerProcess() as server:
+    with Serving() as server:
         groups = Groups(server.url.removeprefix("tikv://"))
         try:
             yield server.url, groups
@@ -69,7 +69,6 @@ def put_all(kv: pytikv.RawClient, count: int) -> None:
         kv.put(b"p%d" % n, b"v")
 
 
-@pytest.mark.process
 def test_requests_are_held_to_their_group(server_and_groups: tuple[str, Groups]) -> None:
     url, groups = server_and_groups
     groups.add("plenty", 1_000_000)
@@ -92,10 +91,9 @@ def test_requests_are_held_to_their_group(server_and_groups: tuple[str, Groups])
 
 
 @pytest.mark.long
-@pytest.mark.process
 def test_groups_of_a_keyspace_come_before_those_of_none() -> None:
     """PD 9 has separate groups for each keyspace."""
-    with ServerProcess(api_version="2") as server:
+    with Serving("2") as server:
         groups = Groups(server.url.removeprefix("tikv://"))
         groups.add("own", 1_000_000, keyspace_id=0)
         groups.add("own", 1)
@@ -115,7 +113,6 @@ def test_groups_of_a_keyspace_come_before_those_of_none() -> None:
 
 
 @pytest.mark.long
-@pytest.mark.process
 def test_without_the_option_the_name_only_travels(server_and_groups: tuple[str, Groups]) -> None:
     url, groups = server_and_groups
     groups.add("poor", 1)
@@ -132,7 +129,6 @@ def test_without_the_option_the_name_only_travels(server_and_groups: tuple[str, 
 
 
 @pytest.mark.long
-@pytest.mark.process
 def test_groups_beyond_the_limit_are_not_cached(
     server_and_groups: tuple[str, Groups], monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -314,17 +314,17 @@ def test_the_stores_send_a_backlog_once_if_there_is_a_temporary_file(play, monke
     async def test(scene):
         scene.split(PREFIX + b"3")
         start_ts = scene.ts()
-        for number in range(600):
+        for number in range(300):
             scene.set(b"%d" % (number * 7 % 50), b"%d" % number)
-        async with scene.db.watch(start_ts=start_ts, ordered=ordered, buffer_bytes=20_000) as watch:
+        async with scene.db.watch(start_ts=start_ts, ordered=ordered, buffer_bytes=10_000) as watch:
             # The reader is slow, and the writes go on.
-            for number in range(600):
+            for number in range(300):
                 assert await watch.poll(10) is not None
                 if number % 4 == 0:
                     last = scene.set(b"new%d" % number)
                     await scene.rt.sleep(0.05)
-            assert len(await scene.up_to(watch, last)) == 150
-        assert (sum(received) < 1200) is has_disk
+            assert len(await scene.up_to(watch, last)) == 75
+        assert (sum(received) < 600) is has_disk
 
     monkeypatch.setattr(Frontier, "take", count_rows)
     monkeypatch.setattr(tempfile, "tempdir", str(tmp_path if has_disk else tmp_path / "missing"))

@@ -8,6 +8,7 @@ import pytikv
 from pytikv.client.regions.features import Feature
 from pytikv.client.txn.access import use_start_ts_as_id
 from pytikv.client.watch import stalls
+from tests.client.cases import in_turn
 from tests.client.watch.conftest import QUICK, read_up_to, write
 from tests.support.older_tikv import OWN_REGIONS
 from tests.support.places import _leave_locks
@@ -60,8 +61,7 @@ def keys_up_to(watch, ts):
     return [change.key for change in read_up_to(watch, ts)]
 
 
-@pytest.mark.parametrize("commit", [after_put, after_delete, after_lock])
-@pytest.mark.parametrize("ordered", [True, False])
+@pytest.mark.parametrize(("commit", "ordered"), in_turn([after_put, after_delete, after_lock], [True, False]))
 def test_a_watch_that_begins_later_goes_on(db, commit, ordered):
     fail_at(db, commit(db, b"order_1"), b"order_1")
     with db.watch(b"order_", ordered=ordered) as watch:

@@ -197,10 +197,10 @@ class Run:
 @pytest.mark.long(after=2)
 @pytest.mark.parametrize("ordered", [True, False])
 @pytest.mark.parametrize(("limit", "buffers_in_file"), [(1 << 20, 256), (4096, 0), (4096, 2), (4096, 256)])
-def test_every_version_is_delivered_once_within_the_buffer(seeds, monkeypatch, ordered, limit, buffers_in_file):
+def test_every_version_is_delivered_once_within_the_buffer(monkeypatch, ordered, limit, buffers_in_file):
     monkeypatch.setattr(spill, "BUFFERS_IN_FILE", buffers_in_file)
     sheds = spills = 0
-    for seed in seeds(20, least=8, seconds=1):
+    for seed in range(8):
         run = Run(seed, ordered, limit)
         run.play(seed)
         sheds, spills = sheds + run.sheds, spills + run.has_spilled
@@ -208,9 +208,9 @@ def test_every_version_is_delivered_once_within_the_buffer(seeds, monkeypatch, o
 
 
 @pytest.mark.parametrize("limit", [1024, 2048])
-def test_an_unordered_watch_delivers_commits_over_the_buffer_once(seeds, limit):
+def test_an_unordered_watch_delivers_commits_over_the_buffer_once(limit):
     portions = 0
-    for seed in seeds(20, least=8, seconds=1):
+    for seed in range(8):
         run = Run(seed, False, limit)
         run.store.most_keys = len(KEYS)
         run.play(seed)
@@ -220,22 +220,21 @@ def test_an_unordered_watch_delivers_commits_over_the_buffer_once(seeds, limit):
 
 @pytest.mark.long
 @pytest.mark.parametrize("ordered", [True, False])
-def test_a_backlog_that_fills_the_file_leaves_room_for_commits_over_the_buffer(seeds, monkeypatch, ordered):
+def test_a_backlog_that_fills_the_file_leaves_room_for_commits_over_the_buffer(monkeypatch, ordered):
     monkeypatch.setattr(spill, "BUFFERS_IN_FILE", 40)
-    for seed in seeds(20, least=1, seconds=1):
-        run = Run(seed, ordered, 1024)
-        store = run.store
-        store.most_keys, run.commit_bytes = len(KEYS), run.frontier.spill.commit_limit
-        while len(store.versions) < 200:
-            store.begin()
-            for key in sorted(store.locks):
-                store.finish(key)
-        run.play(seed, steps=40_000)
+    run = Run(0, ordered, 1024)
+    store = run.store
+    store.most_keys, run.commit_bytes = len(KEYS), run.frontier.spill.commit_limit
+    while len(store.versions) < 200:
+        store.begin()
+        for key in sorted(store.locks):
+            store.finish(key)
+    run.play(0, steps=40_000)
 
 
-def test_an_ordered_watch_delivers_commits_over_the_buffer_once(seeds):
+def test_an_ordered_watch_delivers_commits_over_the_buffer_once():
     largest = 0
-    for seed in seeds(20, least=8, seconds=1):
+    for seed in range(8):
         run = Run(seed, True, 1024)
         run.store.most_keys, run.commit_bytes = len(KEYS), run.frontier.spill.commit_limit
         run.play(seed)

@@ -4,12 +4,17 @@ import pytest
 
 import pytikv
 from pytikv.client.watch.matcher import Matcher
+from tests.client.cases import in_turn
 from tests.client.watch.conftest import read_up_to, take, told, write
-from tests.support.places import _leave_locks
+from tests.support.places import EMBEDDED, _leave_locks
 from tests.support.waiting import until
 
 TWO_PHASE = {"one_pc": False, "async_commit": False}
 LONG = b"L" * 300
+PLACES, TWINS = [pytest.param("embedded", marks=EMBEDDED), "served"], ["blocking", "asyncio"]
+# The store is behind the feed, and the twin in front of it. The first test has all four pairs.
+each_once = pytest.mark.parametrize(("place", "connect"), in_turn(PLACES, TWINS), indirect=True)
+each_once_crosswise = pytest.mark.parametrize(("place", "connect"), in_turn(PLACES, TWINS[::-1]), indirect=True)
 
 
 def test_changes_come_in_commit_order_with_their_old_values(db, watcher):
@@ -33,6 +38,7 @@ def test_changes_come_in_commit_order_with_their_old_values(db, watcher):
         assert changes.poll() is None
 
 
+@each_once
 def test_a_snapshot_and_a_watch_from_its_timestamp_have_no_gap_and_no_duplicate(db, watcher):
     write(db, {b"a": b"1", b"b": b"1"})
     snapshot = db.snapshot()
@@ -43,6 +49,7 @@ def test_a_snapshot_and_a_watch_from_its_timestamp_have_no_gap_and_no_duplicate(
         assert told(read_up_to(changes, last)) == [(b"a", b"2", b"1"), (b"b", None, b"1")]
 
 
+@each_once_crosswise
 def test_a_watch_from_a_resume_ts_repeats_only_the_unfinished_transaction(db, watcher):
     with watcher.watch() as changes:
         write(db, {b"a": b"1"})
@@ -53,6 +60,7 @@ def test_a_watch_from_a_resume_ts_repeats_only_the_unfinished_transaction(db, wa
         assert told(take(changes, 2)) == [(b"a", b"2", b"1"), (b"b", b"2", None)]
 
 
+@each_once
 def test_transactions_are_whole_and_marks_come_while_nothing_changes(db, watcher):
     db.split([b"k0300"])
     with watcher.watch(progress=0.02, skip_source=9) as changes:
@@ -70,6 +78,7 @@ def test_transactions_are_whole_and_marks_come_while_nothing_changes(db, watcher
     assert [txn.resume_ts for txn in found] == sorted(txn.resume_ts for txn in found)
 
 
+@each_once_crosswise
 def test_an_unordered_watch_does_not_wait_for_a_lock_and_lag_names_the_lock(db, watcher):
     with watcher.watch(ordered=False) as at_once, watcher.watch() as ordered:
         locked = _leave_locks(db, [b"held"])
@@ -89,6 +98,7 @@ def test_an_unordered_watch_does_not_wait_for_a_lock_and_lag_names_the_lock(db, 
         until(lambda: ordered.lag.reason == "none")
 
 
+@each_once
 def test_each_keyspace_has_its_own_changes(place, db, connect):
     url = place.other_keyspace("shop")
     with pytikv.TransactionClient.connect(url) as shop, connect(url) as client, client.watch() as watch:
@@ -97,6 +107,7 @@ def test_each_keyspace_has_its_own_changes(place, db, connect):
         assert told(read_up_to(watch, last)) == [(b"", b"first", None), (b"\xff\xff", b"last", None)]
 
 
+@each_once_crosswise
 @pytest.mark.parametrize("ordered", [True, False])
 def test_a_backlog_over_the_buffer_comes_whole(db, watcher, ordered):
     start_ts = db.current_timestamp()
@@ -106,7 +117,9 @@ def test_a_backlog_over_the_buffer_comes_whole(db, watcher, ordered):
         assert len(read_up_to(changes, last)) == 30
 
 
-@pytest.mark.parametrize("one_pc", [True, False])
+@pytest.mark.parametrize(
+    ("place", "connect", "one_pc"), in_turn(PLACES, TWINS, [True, False]), indirect=["place", "connect"]
+)
 def test_an_ordered_watch_delivers_transactions_of_several_buffers_whole(db, watcher, one_pc):
     keys = [b"%02d" % number for number in range(30)]
     db.split([b"15"] * (not one_pc))
@@ -119,6 +132,7 @@ def test_an_ordered_watch_delivers_transactions_of_several_buffers_whole(db, wat
                 assert [[change.key for change in txn.changes] for txn in found] == [keys] * 3
 
 
+@each_once
 def test_a_transaction_over_eight_buffers_ends_the_watch_after_all_earlier_changes(db, watcher):
     with watcher.watch(buffer_bytes=4096) as changes:
         write(db, {b"z": b"small"})
@@ -136,7 +150,9 @@ def test_a_transaction_over_eight_buffers_ends_the_watch_after_all_earlier_chang
         assert len(read_up_to(changes, large)) == 20
 
 
-@pytest.mark.parametrize("one_pc", [True, False])
+@pytest.mark.parametrize(
+    ("place", "connect", "one_pc"), in_turn(PLACES, TWINS[::-1], [False, True]), indirect=["place", "connect"]
+)
 def test_an_unordered_watch_needs_no_whole_transactions(db, watcher, one_pc):
     keys = [b"%02d" % number for number in range(40)]
     with watcher.watch(buffer_bytes=4096, ordered=False) as changes:
@@ -148,7 +164,7 @@ def test_an_unordered_watch_needs_no_whole_transactions(db, watcher, one_pc):
                 assert found == [change for key in keys for change in ((key, LONG, None), (key, None, LONG))]
 
 
-@pytest.mark.parametrize("per_second", [1, 10**3, 10**6, 10**9])
+@pytest.mark.parametrize(("place", "per_second"), in_turn(PLACES, [1, 10**3, 10**6, 10**9]), indirect=["place"])
 def test_a_unix_time_is_refused_as_the_start(db, per_second):
     now_s = db.current_timestamp().physical_ms // 1000
     with pytest.raises(pytikv.InvalidArgument, match=f"Unix time in .* {int(pytikv.Timestamp.compose(now_s * 1000))}"):
@@ -163,6 +179,7 @@ def collect(db):
     return db.gc_state().txn_safe_point
 
 
+@each_once_crosswise
 def test_only_done_moves_the_barrier_and_a_start_below_the_safe_point_is_an_error(db, watcher):
     with watcher.watch(keep="mailer") as changes:
         commits = [write(db, {b"a": value}) for value in (b"1", b"2", b"3")]
@@ -183,6 +200,7 @@ def test_only_done_moves_the_barrier_and_a_start_below_the_safe_point_is_an_erro
         assert told(take(changes, 1)) == [(b"a", b"3", b"2")]
 
 
+@each_once
 def test_the_lock_of_a_dead_client_is_resolved(db, watcher):
     with watcher.watch() as changes:
         # The lock has expired, because its transaction seems to have begun over a minute ago.
