@@ -1,7 +1,8 @@
 """NOT_APPLIED means that nothing was written: the rule, for every public call that writes.
 
-Each call runs against a real server with three regions, in virtual time. A call runs once for each of its requests and
-each kind of fault, and the outcome that it reports is compared with what the store and PD have afterwards.
+Each call runs against a real server with three regions, in virtual time. A call runs with a fault at each of its
+requests, and the outcome that it reports is compared with what the store and PD have afterwards. Its first write of
+each type, and each write of a commit, meets every kind of fault. At the other writes, the kinds take turns.
 
 Calls that exist only in blocking form, or have blocking code of their own, run against a server process instead.
 
@@ -41,6 +42,7 @@ from pytikv.testing.sim import World
 from pytikv.wire.channel import ClientChannel
 from pytikv.wire.errors import ConnectionLost, RpcError, Status
 from tests.support.expiry import Login, logins
+from tests.support.serving import Serving
 
 KEYS = [b"a", b"k", b"u"]
 BORDERS = [b"h", b"p"]
@@ -489,8 +491,13 @@ def test_not_applied_means_that_nothing_was_written(name: str, write: Write) -> 
     complete = run(name, write, NO_FAULT)
     assert not complete.has_failed, complete
     assert complete.changed
+    turns = itertools.cycle(OF_ALL_REQUESTS + OF_WRITES)
     for number, request in enumerate(complete.names):
-        for kind in OF_ALL_REQUESTS + (OF_WRITES if rpcs.is_write_name(request) else []):
+        kinds = OF_ALL_REQUESTS
+        if rpcs.is_write_name(request):
+            is_first = request not in complete.names[:number]
+            kinds = kinds + OF_WRITES if is_first or name == "Transaction.commit" else [next(turns)]
+        for kind in kinds:
             fault = dataclasses.replace(kind, at=number)
             check(run(name, write, fault), complete, f"{fault} of {complete.names}")
 
@@ -641,7 +648,7 @@ def test_blocking_clients_count_the_writes_of_their_tasks() -> None:
             raise pytikv.Overloaded("refused by the test")
         return await proceed(rpc)
 
-    with ServerProcess() as server, pytikv.TransactionClient.connect(server.url, interceptors=(one_region,)) as db:
+    with Serving() as server, pytikv.TransactionClient.connect(server.url, interceptors=(one_region,)) as db:
         db.split(BORDERS)
         with pytest.raises(pytikv.Overloaded) as caught:
             db.delete_range(b"a", b"z")

@@ -14,6 +14,8 @@ import pytikv
 from pytikv.client.lifetime import open_connections
 from pytikv.model.patterns import Sequence
 from pytikv.observe import telemetry
+from tests.client.cases import only
+from tests.client.watch.conftest import QUICK
 from tests.support.every_call import CALLS, Clients, prepare, run_now
 from tests.support.forking import either_fork, forked
 from tests.support.recording_sink import RecordingSink
@@ -23,10 +25,13 @@ from tests.support.waiting import until
 
 __all__ = ["either_fork"]
 
+# One kind of fork is enough if the child begins with a plain call, which notices the fork in any case.
+told, untold = only("either_fork", "told"), only("either_fork", "untold")
+
 
 @pytest.fixture
 def served(new_place):
-    return new_place("served v2")
+    return new_place("served v2", feed=QUICK)
 
 
 @pytest.fixture
@@ -51,6 +56,7 @@ def sockets_of(client):
     return [transport.socket for transport in list(client._rt._idle)]
 
 
+@untold
 @pytest.mark.long
 def test_every_call_can_be_the_first_in_a_child(clients):
     for use in CALLS.values():
@@ -58,6 +64,7 @@ def test_every_call_can_be_the_first_in_a_child(clients):
         forked(lambda use=use: run_now(use(clients)) and None)
 
 
+@told
 def test_every_call_works_with_views_in_a_child(clients):
     views = Clients(clients.kv.with_options(timeout=30), clients.db.with_options(timeout=30))
 
@@ -69,7 +76,7 @@ def test_every_call_works_with_views_in_a_child(clients):
     assert views.kv.get(b"a") == views.db.snapshot().get(b"a") == b"1"
 
 
-@pytest.mark.parametrize("either_fork", ["told"], indirect=True)
+@told
 def test_the_child_closes_its_copies_of_the_sockets_before_any_use(kv):
     kv.put(b"k", b"v")
     sockets = sockets_of(kv)
@@ -79,6 +86,7 @@ def test_the_child_closes_its_copies_of_the_sockets_before_any_use(kv):
     assert all(one.fileno() >= 0 for one in sockets)
 
 
+@told
 def test_views_keep_their_options_and_share_one_new_connection(kv):
     views = [kv.with_options(timeout=seconds) for seconds in (11, 12)]
 
@@ -92,6 +100,7 @@ def test_views_keep_their_options_and_share_one_new_connection(kv):
     forked(child)
 
 
+@untold
 def test_a_view_connects_again_after_its_owner_was_dropped(served):
     view = served.connect_raw().with_options(timeout=11)
     try:
@@ -132,7 +141,11 @@ def test_looking_at_a_client_and_closing_it_do_not_connect(db):
     assert db.current_timestamp()
 
 
-@pytest.mark.parametrize("used", ["none", "owner", "view"])
+@pytest.mark.parametrize(
+    ("either_fork", "used"),
+    [("told", "none"), ("untold", "none"), ("told", "owner"), ("untold", "view")],
+    indirect=["either_fork"],
+)
 def test_closing_the_owner_closes_its_views(kv, used):
     view, other = kv.with_options(timeout=11), kv.with_options(timeout=12)
 
@@ -168,7 +181,9 @@ def test_closed_views_and_clients_stay_closed(served, kv):
     forked(child)
 
 
-@pytest.mark.parametrize("is_used", [False, True], ids=["unused in the child", "used in the child"])
+@pytest.mark.parametrize(
+    ("either_fork", "is_used"), [("told", False), ("untold", False), ("untold", True)], indirect=["either_fork"]
+)
 def test_grandchildren(kv, is_used):
     view = kv.with_options(timeout=11)
 
@@ -198,6 +213,7 @@ def test_threads_of_a_child_open_one_connection(kv):
     assert forked(child) == 1
 
 
+@told
 def test_a_failed_connection_is_tried_again_with_a_new_token(served):
     asked, failures = [], []
 
@@ -218,6 +234,7 @@ def test_a_failed_connection_is_tried_again_with_a_new_token(served):
         forked(child)
 
 
+@untold
 def test_connecting_outlasts_a_short_deadline_and_a_further_fork(served):
     is_asked, may_answer, slow_in = threading.Event(), threading.Event(), []
 
@@ -242,6 +259,7 @@ def test_connecting_outlasts_a_short_deadline_and_a_further_fork(served):
         forked(child)
 
 
+@told
 @pytest.mark.own_server("stops the server")
 def test_a_child_reports_a_server_that_is_down():
     def child():
@@ -267,6 +285,7 @@ def test_a_second_client_from_an_inherited_one(db):
     assert forked(child) == (db.url, 1)
 
 
+@untold
 @pytest.mark.own_server("a server with TLS")
 def test_tls(tmp_path):
     files = Authority(tmp_path).sign("both", "127.0.0.1")
@@ -276,6 +295,7 @@ def test_tls(tmp_path):
         assert kv.get(b"k") == b"child"
 
 
+@told
 @pytest.mark.own_server("a server with TLS")
 def test_relative_tls_files_are_found_after_a_change_of_directory(tmp_path, monkeypatch, caplog):
     files = Authority(tmp_path).sign("both", "127.0.0.1")
@@ -289,6 +309,7 @@ def test_relative_tls_files_are_found_after_a_change_of_directory(tmp_path, monk
     assert "TLS files" not in caplog.text
 
 
+@untold
 def test_calls_of_the_child_are_recorded_there(kv, db):
     def child():
         sink.clear()
@@ -305,6 +326,7 @@ def test_calls_of_the_child_are_recorded_there(kv, db):
         telemetry.remove(sink)
 
 
+@told
 def test_multiprocessing(kv):
     context = multiprocessing.get_context("fork")
     workers = [context.Process(target=kv.increment, args=[b"workers"]) for _ in range(3)]
@@ -318,6 +340,7 @@ def test_multiprocessing(kv):
     assert kv.get(b"workers") == b"3"
 
 
+@told
 def test_asyncio_clients_stay_with_the_parent(served):
     async def child(kv, db, txn, snapshot, watch):
         uses = [
@@ -389,6 +412,7 @@ ASYNC_USES = {
 IDS = Sequence("async forks")
 
 
+@untold
 @pytest.mark.parametrize("where", ["embedded", "served v2"])
 def test_any_first_call_of_an_asyncio_client_is_refused_even_on_the_loop_of_the_parent(new_place, where):
     async def prepare():

@@ -14,11 +14,16 @@ from pytikv.client.txn.writes.heartbeat import Heartbeats
 from pytikv.model import Sweeper, Table
 from pytikv.model.catalog.leases import _Connection
 from pytikv.model.patterns import Adaptive, Lease, Sequence
+from tests.client.cases import only
+from tests.client.watch.conftest import QUICK
 from tests.support.every_call import ITEMS, KEYS, LONG, MANY, Clients, Item, prepare, run_now
 from tests.support.forking import either_fork, forked, start_child
 from tests.support.waiting import until
 
 __all__ = ["either_fork"]
+
+after_a_plain_call = only("either_fork", "untold")
+"""The child begins with a call of the client. After that, both kinds of fork are the same."""
 
 EXIT = (SystemExit, SystemExit(), None)
 """The arguments of `__exit__` when a worker ends with `sys.exit`."""
@@ -26,7 +31,7 @@ EXIT = (SystemExit, SystemExit(), None)
 
 @pytest.fixture
 def db(new_place):
-    with new_place("served v2").connect() as client:
+    with new_place("served v2", feed=QUICK).connect() as client:
         yield client
 
 
@@ -54,6 +59,7 @@ def reads_of(reader):
     ]
 
 
+@after_a_plain_call
 @pytest.mark.parametrize(
     "options",
     [{}, {"pessimistic": True}, {"pipelined": True, "flush_keys": 1, "flush_bytes": 1}],
@@ -124,6 +130,7 @@ def test_a_child_leaves_a_transaction_whose_heartbeat_was_being_started(db):
         hold_in_another_thread(Heartbeats.of(db._core._backend)._lock, lambda: txn.__exit__(*EXIT))
 
 
+@after_a_plain_call
 def test_snapshots_scans_and_attempts(clients):
     db, snapshot = clients.db, clients.db.snapshot()
     with db.begin() as txn:
@@ -141,6 +148,7 @@ def test_snapshots_scans_and_attempts(clients):
         assert [row.id for row in rows] == [2, 5]
 
 
+@after_a_plain_call
 def test_batches(clients):
     def child():
         # Until a fork is noticed, a batch buffers writes, and only refuses to send them.
@@ -180,6 +188,7 @@ def test_a_watch(db):
         assert [watch.poll(20).key for _ in range(2)] == [b"watched 2", b"watched 3"]
 
 
+@after_a_plain_call
 def test_a_barrier(db, monkeypatch):
     def child():
         deleted = []

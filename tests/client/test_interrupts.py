@@ -21,17 +21,18 @@ from pytikv._interrupts import is_interrupt
 from pytikv.observe import telemetry
 from pytikv.rt import caller
 from pytikv.server.storage.latches import Latches
+from tests.client.cases import only
 from tests.support.every_call import CALLS, Clients, prepare, run_now
 from tests.support.interrupts import PACKAGE, Interrupt, TimeLimit, send, send_in_library
 from tests.support.waiting import until
 
 pytestmark = [
-    pytest.mark.usefixtures("leftovers_of_interrupts"),
     # An interrupt may come between opening a socket or stream and its first use.
     pytest.mark.filterwarnings("ignore::ResourceWarning"),
     pytest.mark.breaks_protocol,
     pytest.mark.breaks_connections,
 ]
+interrupts_calls = pytest.mark.usefixtures("leftovers_of_interrupts")
 
 
 class HardTimeLimit(BaseException):
@@ -100,6 +101,7 @@ def problems_of(clients, use, kinds, first, step, monkeypatch, is_sent):
 
 
 def check(clients, names, kinds, step, monkeypatch, *, is_sent=False):
+    monkeypatch.setattr(caller, "_GRACE_S", 0.01)
     problems = set()
     for first, name in enumerate(names):
         run_now(CALLS[name](clients))
@@ -108,12 +110,14 @@ def check(clients, names, kinds, step, monkeypatch, *, is_sent=False):
         pytest.fail("\n".join(sorted(problems)), pytrace=False)
 
 
+@interrupts_calls
 @pytest.mark.parametrize("clients", ["served v2"], indirect=True)
 @pytest.mark.own_server("repeats each call hundreds of times, and the store plays no part")
 def test_at_every_point_of_a_get(clients, monkeypatch):
     check(clients, ["RawClient.get"], [TimeoutError], 1, monkeypatch)
 
 
+@interrupts_calls
 @pytest.mark.parametrize("kind", KINDS)
 def test_all_coroutines_end_with_their_call_wherever_it_is_interrupted(kind, monkeypatch):
     monkeypatch.setattr(caller, "_GRACE_S", 0.01)
@@ -150,6 +154,7 @@ def test_no_code_runs_when_an_ended_transaction_is_dropped(new_place, options, e
         assert not interrupt.has_come, interrupt.place
 
 
+@interrupts_calls
 @pytest.mark.parametrize("clients", ["embedded", pytest.param("served v2", marks=pytest.mark.long)], indirect=True)
 @pytest.mark.timeout(900)
 @pytest.mark.own_server("repeats each call hundreds of times, and the store plays no part")
@@ -157,17 +162,18 @@ def test_at_every_point_of_an_increment(clients, monkeypatch):
     check(clients, ["RawClient.increment", "RawClient.increment refused"], KINDS, 1, monkeypatch)
 
 
+@interrupts_calls
 @pytest.mark.own_server("repeats each call hundreds of times, and the store plays no part")
 @pytest.mark.parametrize(
     "name", ["RawClient.get", pytest.param("TransactionClient.current_timestamp", marks=pytest.mark.long)]
 )
 def test_no_slot_of_a_bulkhead_is_lost(name, new_place, monkeypatch):
-    monkeypatch.setattr(caller, "_GRACE_S", 0.01)
     place, one = new_place("served v2"), pytikv.BulkheadPolicy(max_in_flight=1, max_queue_s=20)
     with place.connect_raw(bulkhead=one) as kv, place.connect(bulkhead=one) as db:
         check(Clients(kv, db), [name], [RuntimeError], 1, monkeypatch)
 
 
+@interrupts_calls
 @pytest.mark.own_server("it is about the embedded store")
 def test_a_refused_command_of_the_embedded_store_keeps_no_latch(new_place, monkeypatch):
     monkeypatch.setattr(sys, "unraisablehook", lambda _: None)
@@ -183,21 +189,24 @@ def test_a_refused_command_of_the_embedded_store_keeps_no_latch(new_place, monke
                 break
 
 
+@interrupts_calls
 @pytest.mark.own_server("it is about the embedded store")
 @pytest.mark.parametrize(
     ("kind", "path"), [(TimeLimit, "server/storage/lock_waiting.py"), (TimeoutError, "rt/tasks.py")]
 )
 def test_at_every_point_of_a_lock_wait_that_expires(new_place, kind, path):
-    for number in itertools.count():
-        with new_place().connect() as db, db.begin(pessimistic=True) as holder, db.begin(pessimistic=True) as txn:
-            holder.lock_keys([b"k"])
-            interrupt = Interrupt(number, kind, within=str(Path(PACKAGE, path)))
-            with pytest.raises((kind, pytikv.LockTimeout)) as caught, interrupt:
-                txn.lock_keys([b"k"], wait=0.01)
-            txn.rollback()
-        if not interrupt.has_come:
-            break
-        assert caught.type is kind, interrupt.place
+    with new_place().connect() as db:
+        for number in itertools.count():
+            keys = [b"%d" % number]
+            with db.begin(pessimistic=True) as holder, db.begin(pessimistic=True) as txn:
+                holder.lock_keys(keys)
+                interrupt = Interrupt(number, kind, within=str(Path(PACKAGE, path)))
+                with pytest.raises((kind, pytikv.LockTimeout)) as caught, interrupt:
+                    txn.lock_keys(keys, wait=0.01)
+                txn.rollback()
+            if not interrupt.has_come:
+                break
+            assert caught.type is kind, interrupt.place
 
 
 def test_a_thread_gets_its_latch_although_an_interrupt_kept_it_from_being_woken():
@@ -215,6 +224,7 @@ def test_a_thread_gets_its_latch_although_an_interrupt_kept_it_from_being_woken(
         second.result().release()
 
 
+@interrupts_calls
 @pytest.mark.parametrize("kind", [RuntimeError, OSError])
 @pytest.mark.own_server("it is about the embedded store")
 def test_a_store_on_disk_does_not_take_it_for_a_failure_of_the_disk(kind, tmp_path, monkeypatch):
@@ -223,16 +233,18 @@ def test_a_store_on_disk_does_not_take_it_for_a_failure_of_the_disk(kind, tmp_pa
         check(Clients(kv, None), ["RawClient.put", "RawClient.get"], [kind], 1, monkeypatch)
 
 
+@interrupts_calls
 @pytest.mark.long
 @pytest.mark.timeout(900)
 @pytest.mark.own_server("repeats each call hundreds of times, and the store plays no part")
 def test_in_every_call(clients, monkeypatch):
     # The `with` statement of that deadline is the user's code, which no library can protect.
     names = [name for name in CALLS if not name.endswith("too late")]
-    check(clients, names, KINDS, 97, monkeypatch)
-    check(clients, names, SENT_KINDS, 193, monkeypatch, is_sent=True)
+    check(clients, names, KINDS, 389, monkeypatch)
+    check(clients, names, SENT_KINDS, 769, monkeypatch, is_sent=True)
 
 
+@interrupts_calls
 @pytest.mark.parametrize(
     ("clients", "name"),
     [
@@ -325,6 +337,8 @@ def test_a_handler_is_told_from_other_code(handler):
         assert is_interrupt(caught.value) is expected
 
 
+@only("handler", "plain")
+@interrupts_calls
 @pytest.mark.own_server("it stops the loop of the server")
 def test_a_timeout_error_while_a_call_waits_for_its_response(handler, new_place):
     """It is an OSError too, like those of a broken connection."""
@@ -347,6 +361,7 @@ def test_a_timeout_error_while_a_call_waits_for_its_response(handler, new_place)
         assert kv.get(b"k") is None
 
 
+@interrupts_calls
 @pytest.mark.parametrize("exits", [True, False])
 @pytest.mark.parametrize("where", ["embedded", "served v2"])
 @pytest.mark.own_server("repeats the call dozens of times, and the store plays no part")

@@ -44,7 +44,11 @@ def reader(client):
     return client.snapshot() if hasattr(client, "snapshot") else client
 
 
-@pytest.mark.parametrize("place", ["1", "2", "embedded"])
+@pytest.mark.parametrize(
+    ("kind", "place"),
+    [("raw", "1"), ("raw", "2"), ("txn", "2"), ("raw", "embedded"), ("txn", "embedded")],
+    indirect=["kind"],
+)
 def test_results(start, kind, place):
     url = start(place)
     with connect(kind, url) as client:

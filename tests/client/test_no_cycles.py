@@ -41,7 +41,7 @@ def test_every_public_method_is_used(public):
 @pytest.fixture(scope="module")
 def server_url():
     """A server in another process, because the collector would see its objects too."""
-    with ServerProcess(api_version="2") as server:
+    with ServerProcess(None, "--cdc-min-ts-interval", "0.05", api_version="2") as server:
         yield server.url
 
 

@@ -8,12 +8,12 @@ import pytest
 
 import pytikv
 from pytikv.client.keyspaces import create_keyspace
-from pytikv.testing import ServerProcess
+from tests.support.serving import Serving
 
 
-@pytest.fixture(scope="module", params=["1ttl", "2"])
+@pytest.fixture(params=["1ttl", "2"])
 def served(request):
-    with ServerProcess(api_version=request.param) as server:
+    with Serving(request.param) as server:
         yield server.url
 
 
@@ -35,7 +35,7 @@ def test_a_client_is_a_target_for_every_class():
 
 
 def test_the_url_of_a_client_leads_to_its_keyspace():
-    with ServerProcess(api_version="2") as server:
+    with Serving("2") as server:
         for name in ("shop", "blog"):
             create_keyspace(server.url, name)
         with pytikv.RawClient.connect(f"{server.url}/blog") as blog:
@@ -61,7 +61,6 @@ def test_a_private_store_has_no_second_client(tikv, tikv_db):
 
 
 @pytest.mark.long
-@pytest.mark.process
 def test_raw_regions_are_split_and_listed(served):
     with pytikv.RawClient.connect(served) as kv:
         assert len(kv.split([b"m", b"d", b""])) == 2
@@ -72,7 +71,6 @@ def test_raw_regions_are_split_and_listed(served):
         assert kv.region_ranges(b"c", b"c") == []
 
 
-@pytest.mark.process
 def test_ttls_of_many_keys(served, tikv):
     with pytikv.RawClient.connect(served) as remote:
         for kv in (remote, tikv):

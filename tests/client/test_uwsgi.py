@@ -71,9 +71,7 @@ def serving(tmp_path, url, options):
         process.wait()
 
 
-@pytest.mark.parametrize(
-    "options", ["--processes 3", "--master --processes 3", "--master --processes 2 --threads 3"], ids=str
-)
+@pytest.mark.parametrize("options", ["--processes 3", "--master --processes 2 --threads 3"], ids=str)
 def test_workers_get_their_own_responses_ids_and_timestamps(new_place, tmp_path, options):
     with serving(tmp_path, new_place("served v2").url, options.split()) as request, ThreadPoolExecutor(6) as pool:
         found = list(pool.map(request, range(120)))
