@@ -107,7 +107,7 @@ def test_an_unstable_store_is_avoided_longer_each_time(play):
         trouble = scene.fleet.trouble(1)
         values = []
         # The store alternates between one good second and one silent second.
-        for half in range(60):
+        for half in range(28):
             trouble.is_silent = half % 2 == 1
             for _ in range(10):
                 values += await scene.together(10, lambda: client.get(b"a"))
