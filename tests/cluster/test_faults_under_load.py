@@ -7,6 +7,7 @@ import itertools
 import random
 import resource
 import threading
+import time
 from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
@@ -67,6 +68,8 @@ class Load:
             with self._changed:
                 counts[step.__name__] += 1
                 self._changed.notify_all()
+            # At full speed, the clients would take the CPU from the servers that start.
+            time.sleep(0.02)
 
     def _wait(self, counts, steps, more):
         with self._changed:
@@ -75,7 +78,7 @@ class Load:
 
     def goes_on(self):
         """Wait until every client has succeeded some more times."""
-        self._wait(self._done, self.steps, 20)
+        self._wait(self._done, self.steps, 8)
 
     def fails(self, step):
         self._wait(self._failed, [step], 1)

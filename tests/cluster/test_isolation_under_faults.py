@@ -37,14 +37,14 @@ def holders(region):
 class Faults:
     """The faults of one run. Each method blocks until its fault has happened."""
 
-    def __init__(self, cluster, keys):
-        self._cluster = cluster
+    def __init__(self, cluster, keys, rounds=1):
+        self._cluster, self._rounds = cluster, rounds
         self._rng = random.Random(0)
         self._borders = self._rng.sample(keys, len(keys))
         self._regions = []
 
     def in_order(self):
-        for _ in range(2):
+        for _ in range(self._rounds):
             yield from (self.split, self.move_leader, self.kill_leader, self._cluster.heal)
             yield from (self.split, self.move_replica, self.kill_pd_leader)
         yield from (self.pause_leader, self._cluster.heal, self.kill_everything)
@@ -183,7 +183,8 @@ def test_transactions_stay_isolated_and_a_watch_delivers_exactly_the_commits(rea
         rt = AioRuntime()
         try:
             run = Run(cluster.url, rt, pipelined_share=0.15 if is_pipelined else 0.0)
-            return run, await run.play(Faults(cluster, run.workload.names))
+            # Our own servers also get these faults in the simulations.
+            return run, await run.play(Faults(cluster, run.workload.names, rounds=2 if real_binaries else 1))
         finally:
             await rt.close()
 

@@ -17,7 +17,7 @@ import pytikv
 from pytikv.cluster import AsyncLocalCluster, ClusterError, LocalCluster, local
 from pytikv.cluster.ports import place
 from pytikv.cluster.report import report
-from pytikv.tools.cli.app import app
+from tests.support.command_line import app_for
 from tests.support.waiting import until_async
 
 pytestmark = pytest.mark.process
@@ -53,11 +53,10 @@ def test_a_cluster_survives_the_loss_of_servers(binaries, home_of_clusters):
 @pytest.mark.long
 def test_leaders_are_found_while_a_restarted_pd_does_not_know_them(binaries, home_of_clusters):
     def doctor():
-        command = [sys.executable, "-m", "pytikv", "doctor", "--url", cluster.url, "--json"]
-        done = subprocess.run(command, capture_output=True, text=True, timeout=100, check=False)
+        done = in_process("doctor", "--url", cluster.url, "--json")
         return done.returncode, done.stdout
 
-    with LocalCluster(3, binaries=str(binaries), store_config={"log": {"level": "debug"}}, timeout=20) as cluster:
+    with LocalCluster(3, binaries=str(binaries), store_config={"log": {"level": "debug"}}) as cluster:
         (cluster.launcher.home.path / "regions are idle").touch()
         cluster.pd.restart()
         (region,) = cluster.launcher.pd("regions")["regions"]
@@ -93,7 +92,7 @@ def test_a_copy_runs_beside_its_original_and_commands_do_not_mix_them_up(home_of
 
 def test_the_demo_runs_the_binaries_that_it_is_given(tmp_path):
     def said(*words):
-        return CliRunner().invoke(app, ["demo", *words]).output
+        return CliRunner().invoke(app_for("demo"), ["demo", *words]).output
 
     assert "does not contain both" in " ".join(said("--cluster", "--binaries", str(tmp_path)).split())
     assert "needs --cluster" in said("--binaries")
@@ -140,7 +139,7 @@ def test_heal_starts_stores_once_the_leader_of_several_pds_serves(binaries, home
 @pytest.mark.long
 def test_a_store_deletes_a_replica_whose_group_has_moved_away_completely(home_of_clusters):
     """All members that the replica knows are gone, so nobody tells the replica of its removal."""
-    with LocalCluster(6, timeout=30) as cluster:
+    with LocalCluster(6) as cluster:
         launcher, late = cluster.launcher, cluster.leader()
 
         def holders():
@@ -222,7 +221,15 @@ def test_the_asyncio_cluster_has_the_members_of_the_blocking_cluster():
     asyncio.run(body())
 
 
+def in_process(*words: str) -> subprocess.CompletedProcess[str]:
+    result = CliRunner().invoke(app_for(words[0]), words, catch_exceptions=False)
+    return subprocess.CompletedProcess(words, result.exit_code, result.stdout, result.stderr)
+
+
 def cli(*words: str) -> subprocess.CompletedProcess[str]:
+    """Run `pytikv cluster`. Only `up` needs a process, because it handles signals and repeats its command line."""
+    if words[0] != "up":
+        return in_process("cluster", *words)
     command = [sys.executable, "-m", "pytikv", "cluster", *words]
     return subprocess.run(command, capture_output=True, text=True, timeout=100, check=False)
 
