@@ -2,15 +2,19 @@
 
 from __future__ import annotations
 
+import dataclasses
 import itertools
+import os
 
 import pytest
 
 import pytikv
-from pytikv.backup.follow import following, other_writers, steps
+from pytikv.backup.follow import following, log_writer, other_writers, steps
 from pytikv.backup.format import parts
 from pytikv.backup.store import writer
 from pytikv.client.bulk_access import watch_log
+from pytikv.embedded import feeds
+from pytikv.server.feed.hub import FeedSettings
 from pytikv.server.feed.local import LocalSource
 from tests.backup.following import unwitnessed
 
@@ -19,6 +23,13 @@ from tests.backup.following import unwitnessed
 def no_way_to_aws(monkeypatch):
     """Libraries for S3 must never ask the metadata service."""
     monkeypatch.setenv("AWS_EC2_METADATA_DISABLED", "true")
+
+
+@pytest.fixture(autouse=True)
+def no_waits_for_disks_and_feeds(monkeypatch):
+    """No test cuts the power, and those about syncing bring their own `fsync`."""
+    monkeypatch.setattr(os, "fsync", os.fstat)
+    monkeypatch.setattr(feeds, "SETTINGS", dataclasses.replace(feeds.SETTINGS, min_ts_interval_s=0.01))
 
 
 @pytest.fixture(autouse=True)
@@ -46,16 +57,22 @@ def only_sources_are_witnessed(monkeypatch, witness):
     monkeypatch.setattr(witness, "_follow", lambda engine: engine in ignored or follow(engine))
 
 
-@pytest.fixture
-def small_parts(monkeypatch):
+def make_parts_small(monkeypatch):
     monkeypatch.setattr(parts, "PART_BYTES", 600)
     monkeypatch.setattr(parts, "BLOCK_PAIRS", 16)
     monkeypatch.setattr(writer, "SAVE_EVERY_S", 0)
 
 
 @pytest.fixture
+def small_parts(monkeypatch):
+    make_parts_small(monkeypatch)
+
+
+@pytest.fixture
 def no_waits(monkeypatch):
-    monkeypatch.setattr(steps, "WAIT_S", 0.02)
+    monkeypatch.setattr(steps, "WAIT_S", 0.01)
+    monkeypatch.setattr(other_writers, "_WAIT_S", 0.005)
+    monkeypatch.setattr(log_writer, "_LOOK_EVERY_S", 0.02)
     monkeypatch.setattr(steps, "IDLE_EVERY_S", 0.02)
     monkeypatch.setattr(following, "RETRY_AFTER_S", 0)
     monkeypatch.setattr(following, "CHORES_EVERY_S", 0)
@@ -120,7 +137,8 @@ def folder(tmp_path):
 @pytest.fixture
 def keyspaces(new_place):
     """Return a function that gives the URL of an unused keyspace of a server with API v2."""
-    place, numbers = new_place("served v2", any_safe_point=True), itertools.count()
+    place = new_place("served v2", any_safe_point=True, feed=FeedSettings(min_ts_interval_s=0.05))
+    numbers = itertools.count()
     return lambda: place.other_keyspace(f"space{next(numbers)}")
 
 

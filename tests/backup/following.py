@@ -1,4 +1,4 @@
-"""Runs followers in threads with short waits, and as processes."""
+"""Runs followers with short waits, in threads and as processes."""
 
 from __future__ import annotations
 
@@ -7,6 +7,7 @@ import contextlib
 import signal
 import subprocess
 import sys
+import threading
 
 import pytikv
 from pytikv.backup import Follow, restore
@@ -51,16 +52,26 @@ class Running:
         self.follow = follow
         self.on_report = lambda: None
         self._source = source
+        self._has_news = threading.Condition()
         self._future = pool.submit(function, source, target, follow=follow, on_progress=self._note, **options)
+        self._future.add_done_callback(lambda _: self._tell())
+
+    def _tell(self):
+        with self._has_news:
+            self._has_news.notify_all()
 
     def _note(self, report):
         self.position = report.position or 0
-        self.on_report()
+        try:
+            self.on_report()
+        finally:
+            self._tell()
 
     def catch_up(self):
         """Wait until the follower has stored all commits, and return a timestamp after them."""
         ts = now(self._source)
-        until(lambda: self.position >= ts or (self._future.done() and self.result()), 100)
+        with self._has_news:
+            assert self._has_news.wait_for(lambda: self.position >= ts or (self._future.done() and self.result()), 100)
         return ts
 
     def result(self):
@@ -90,11 +101,21 @@ def running(function, source, target, follow=None, **options):
             follower.kill()
 
 
+# The lines of progress stay further apart than the time in which two signals count as one.
+_IMPATIENT_COMMAND = """
+from pytikv.backup.follow import following, steps
+from pytikv.tools.cli import main
+from pytikv.tools.cli.backup import runs
+runs._LOG_EVERY_S = following.CHORES_EVERY_S = following.RETRY_AFTER_S = steps.IDLE_EVERY_S = 0.3
+main()
+"""
+
+
 class Process:
     """`pytikv WORDS --follow` as a process. Its output goes to files, so that it never waits for a reader."""
 
     def __init__(self, output, *words, environment=None):
-        self._command = [sys.executable, "-m", "pytikv", *map(str, words), "--follow"]
+        self._command = [sys.executable, "-c", _IMPATIENT_COMMAND, *map(str, words), "--follow"]
         self._environment = environment
         self._out, self._err = output.with_suffix(".out"), output.with_suffix(".err")
         self._process = None

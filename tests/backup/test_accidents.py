@@ -23,6 +23,7 @@ GUIDE = (ROOT / "docs" / "howto" / "restore.md").read_text()
 @pytest.fixture(params=["served v1", "served v2"])
 def place(request, new_place, tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
+    monkeypatch.setattr("pytikv.model.catalog.leases.LEASE_S", 0.2)
     place = new_place(request.param)
     monkeypatch.setenv("PYTIKV_URL", place.url)
     return place
@@ -59,13 +60,13 @@ def test_a_wrong_delete(db):
 
 @pytest.mark.long(on_tikv=True)
 def test_a_lost_cluster(data, place, db, tmp_path):
-    old = data.filled(raw=0)
+    old = data.filled(txn=40, raw=0)
     with pytikv.TransactionClient.connect(old) as lost:
         users = fill(lost, declare("user"))
         succeeds("backup", "shop/nightly/2026-12-25", "--url", old, "--kind", "txn")
         known = Sequence("orders").next_many(lost, 500)
     with pytest.raises(KeyboardInterrupt):
-        restore("shop/nightly/2026-12-25", place.url, on_progress=data.stop_after(100))
+        restore("shop/nightly/2026-12-25", place.url, on_progress=data.stop_after(60))
     assert len(unfinished(place.url)) == 1
     succeeds("restore", "shop/nightly/2026-12-25", "--start-over", "--prefix", "key_")
     succeeds("txn", "delete-prefix", "key_", "--yes")
@@ -80,7 +81,7 @@ def test_a_lost_cluster(data, place, db, tmp_path):
 def test_a_damaged_backup(data, db, tmp_path):
     old = data.new()
     with pytikv.TransactionClient.connect(old) as lost:
-        users = fill(lost, declare("user"), [Member(n, f"{n}@example.org") for n in range(100)])
+        users = fill(lost, declare("user"), [Member(n, f"{n}@example.org") for n in range(50)])
     for folder in ("older", "nightly"):
         succeeds("backup", folder, "--url", old, "--kind", "txn")
     damage(sorted((tmp_path / "nightly").glob("*.zst"))[2])
@@ -93,4 +94,4 @@ def test_a_damaged_backup(data, db, tmp_path):
     assert not users.check(db).is_sound
     succeeds("restore", "older", *re.search(r"--table user --replace", done.stdout)[0].split(), "--yes")
     assert users.check(db).is_sound
-    assert len(rows_of(db, users)) == 100
+    assert len(rows_of(db, users)) == 50

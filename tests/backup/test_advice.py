@@ -1,4 +1,7 @@
-"""Each test does what a message of `restore` or `copy` advises, with API v1 and v2."""
+"""Each test does what a message of `restore` or `copy` advises, with API v1 and v2.
+
+Both commands write through the same code, so each meets one of the versions, and they take turns.
+"""
 
 from __future__ import annotations
 
@@ -36,6 +39,14 @@ def words(request, source, folder, target):
     return ["restore", folder, "--url", target] if request.param == "restore" else ["copy", source, target]
 
 
+restore_v1_and_copy_v2 = pytest.mark.parametrize(
+    ("words", "target"), [("restore", "v1"), ("copy", "v2")], indirect=True
+)
+restore_v2_and_copy_v1 = pytest.mark.parametrize(
+    ("words", "target"), [("restore", "v2"), ("copy", "v1")], indirect=True
+)
+
+
 def interrupt(data, words, target):
     with pytest.raises(KeyboardInterrupt) as caught:
         {"restore": restore, "copy": copy}[words[0]](words[1], target, on_progress=data.stop_after(20))
@@ -63,6 +74,7 @@ def ahead(monkeypatch):
     return seconds
 
 
+@restore_v1_and_copy_v2
 def test_run_it_again(data, words, source, target, tmp_path):
     assert interrupt(data, words, target).endswith("run it again to continue")
     later = ["backup", tmp_path / "later", "--url", target, "--kind", "txn"]
@@ -72,6 +84,7 @@ def test_run_it_again(data, words, source, target, tmp_path):
     succeeds(*later)
 
 
+@restore_v2_and_copy_v1
 def test_start_over_after_a_change(data, words, source, target, tmp_path):
     interrupt(data, words, target)
     data.put(target, {b"\xff" * 9: b"x" * 400})
@@ -81,13 +94,15 @@ def test_start_over_after_a_change(data, words, source, target, tmp_path):
     succeeds("backup", tmp_path / "later", "--url", target, "--kind", "txn")
 
 
+@restore_v1_and_copy_v2
 def test_start_over_for_another_run(data, words, source, target):
-    interrupt(data, ["copy", data.filled(raw=0)], target)
+    interrupt(data, ["copy", data.filled(txn=40, raw=0)], target)
     fails(words, "run that copy again to finish it, or add --start-over")
     succeeds(*words, "--start-over")
     assert data.txn(target) == data.txn(source)
 
 
+@pytest.mark.parametrize("target", ["v2"], indirect=True)
 def test_a_refused_start_over_leaves_the_way_to_continue(data, source, folder, target):
     with pytest.raises(KeyboardInterrupt):
         restore(folder, target, prefix=b"key_", on_progress=data.stop_after(20))
@@ -96,6 +111,7 @@ def test_a_refused_start_over_leaves_the_way_to_continue(data, source, folder, t
     assert restore(folder, target, prefix=b"key_").continued
 
 
+@restore_v2_and_copy_v1
 def test_give_up_by_deleting_the_marker(data, words, target, tmp_path):
     interrupt(data, words, target)
     [marker] = unfinished(target)
@@ -103,6 +119,7 @@ def test_give_up_by_deleting_the_marker(data, words, target, tmp_path):
     succeeds("backup", tmp_path / "later", "--url", target, "--kind", "txn")
 
 
+@restore_v1_and_copy_v2
 def test_replace_what_is_in_the_way(data, words, source, target):
     data.put(target, {b"key_0001": b"x" * 400, b"other": b""})
     fails(words, "add --replace")
@@ -117,7 +134,9 @@ def test_a_copy_does_not_replace_its_own_source(data, source):
     assert len(data.txn(source)) == 82
 
 
-@pytest.mark.parametrize("prefix", ["key_", "key_00000000"])
+@pytest.mark.parametrize(
+    ("target", "prefix"), [("v1", "key_"), ("v1", "key_00000000"), ("v2", "key_")], indirect=["target"]
+)
 def test_delete_the_range_with_a_transactional_command(request, data, source, folder, target, prefix):
     data.put(target, {b"key_00000000" + bytes([n]): b"x" * 400 for n in range(3)})
     done = run("delete", "--prefix", prefix, "--yes", "--url", target)
@@ -130,6 +149,7 @@ def test_delete_the_range_with_a_transactional_command(request, data, source, fo
     succeeds("restore", folder, "--url", target)
 
 
+@restore_v2_and_copy_v1
 def test_delete_a_reserved_key_that_is_no_marker(data, words, target):
     data.put(target, {MARKER_PREFIX + b"mine": b"?"})
     fails(words, "delete that key")
@@ -143,7 +163,9 @@ def damage(path, how="flip"):
     return good
 
 
-@pytest.mark.parametrize(("number", "how"), [(1, "flip"), (-1, "flip"), (1, "delete")])
+@pytest.mark.parametrize(
+    ("target", "number", "how"), [("v1", 1, "flip"), ("v2", -1, "flip"), ("v2", 1, "delete")], indirect=["target"]
+)
 def test_put_a_sound_copy_in_place_of_a_damaged_part(source, folder, target, number, how):
     part = sorted(folder.glob("*.zst"))[number]
     good = damage(part, how)
@@ -153,7 +175,9 @@ def test_put_a_sound_copy_in_place_of_a_damaged_part(source, folder, target, num
     verify(folder, target)
 
 
-@pytest.mark.parametrize(("number", "how"), [(1, "flip"), (-1, "flip"), (0, "delete")])
+@pytest.mark.parametrize(
+    ("target", "number", "how"), [("v2", 1, "flip"), ("v1", -1, "flip"), ("v2", 0, "delete")], indirect=["target"]
+)
 def test_skip_a_damaged_part_and_fill_its_range_from_another_backup(data, source, folder, target, number, how):
     backup(source, folder.with_name("older"))
     part = sorted(folder.glob("*.zst"))[number]
@@ -170,6 +194,7 @@ def test_skip_a_damaged_part_and_fill_its_range_from_another_backup(data, source
     assert data.txn(target) == data.txn(source)
 
 
+@pytest.mark.parametrize("target", ["v2"], indirect=True)
 def test_the_steps_that_write_nothing_show_their_progress(data, source, folder, target, monkeypatch):
     monkeypatch.setattr("pytikv.backup.job.STEP_EVERY_S", 0)
     data.put(target, {b"live": b"1"})
@@ -179,6 +204,7 @@ def test_the_steps_that_write_nothing_show_their_progress(data, source, folder, 
     assert (report.pairs, report.step) == (82, None)
 
 
+@pytest.mark.parametrize("target", ["v2"], indirect=True)
 def test_replace_deletes_nothing_for_a_damaged_backup(data, source, folder, target):
     damage(sorted(folder.glob("*.zst"))[1])
     data.put(target, {b"live": b"1"})
@@ -186,7 +212,7 @@ def test_replace_deletes_nothing_for_a_damaged_backup(data, source, folder, targ
     assert data.txn(target) == {b"live": b"1"}
 
 
-@pytest.mark.parametrize("flag", ["--allow-old", "--start-over"])
+@pytest.mark.parametrize(("target", "flag"), [("v1", "--allow-old"), ("v2", "--start-over")], indirect=["target"])
 def test_an_old_copy_needs_a_flag(data, source, target, ahead, flag):
     words, before = ["copy", source, target], data.txn(source)
     interrupt(data, words, target)
@@ -210,9 +236,8 @@ def test_a_copy_of_raw_data_has_an_age_too(data, target, ahead):
     succeeds(*words)
 
 
-@pytest.mark.parametrize("query", ["", "?api_version=1&ttl=on"])
-@pytest.mark.parametrize("later_s", [110, 1000])
 @pytest.mark.own_server("moves the store's clock")
+@pytest.mark.parametrize(("query", "later_s"), [("", 110), ("?api_version=1&ttl=on", 1000)])
 def test_continue_after_all_written_keys_have_expired(data, folder, ahead, query, later_s):
     source, target = data.new(), data.new(query)
     with pytikv.RawClient.connect(source) as kv:
@@ -252,6 +277,7 @@ def test_a_service_asks_for_unfinished_runs_at_its_first_start(data, tmp_path, q
     assert not list(tmp_path.iterdir())
 
 
+@pytest.mark.parametrize("target", ["v2"], indirect=True)
 def test_give_the_identity_of_an_encrypted_backup(data, source, target, tmp_path):
     key = pyrage.x25519.Identity.generate()
     (tmp_path / "key.txt").write_text(f"{key}\n")

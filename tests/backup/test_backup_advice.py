@@ -50,10 +50,16 @@ class Shop:
         verify(folder or self.folder, self.url)
 
 
-@pytest.fixture(params=["?api_version=1", ""], ids=["v1", "v2"])
+def only(version):
+    """For advice about folders, which does not depend on the store."""
+    return pytest.mark.parametrize("shop", [version], indirect=True)
+
+
+@pytest.fixture(params=["v1", "v2"])
 def shop(request, data, folder, monkeypatch):
     monkeypatch.setattr(Visibility, "notice_s", 0.0)
-    return Shop(data, request.param, data.filled(data.new(request.param), txn=80, raw=0), folder)
+    query = "?api_version=1" if request.param == "v1" else ""
+    return Shop(data, query, data.filled(data.new(query), txn=80, raw=0), folder)
 
 
 def test_run_the_same_command_again(shop):
@@ -63,7 +69,7 @@ def test_run_the_same_command_again(shop):
     shop.check()
 
 
-@pytest.mark.parametrize("obstacle", ["backup", "file"])
+@pytest.mark.parametrize(("shop", "obstacle"), [("v1", "backup"), ("v2", "file")], indirect=["shop"])
 def test_use_a_new_folder(shop, tmp_path, obstacle):
     shop.backup()
     if obstacle == "file":
@@ -75,10 +81,14 @@ def test_use_a_new_folder(shop, tmp_path, obstacle):
         shop.check(tmp_path / name)
 
 
-@pytest.mark.parametrize("obstacle", ["other store", "other range", "encrypted", "damaged plan", "collected"])
+@pytest.mark.parametrize(
+    ("shop", "obstacle"),
+    [("v1", "other store"), ("v2", "other range"), ("v1", "encrypted"), ("v2", "damaged plan"), ("v2", "collected")],
+    indirect=["shop"],
+)
 def test_start_over(shop, obstacle):
     if obstacle == "other store":
-        interrupted_backup(shop.data.filled(), shop.folder)
+        interrupted_backup(shop.data.filled(txn=60, raw=1), shop.folder)
     else:
         options = {"other range": {"prefix": b"key"}, "encrypted": {"encrypt_to": str(KEY.to_public())}}
         ts = shop.interrupt(**options.get(obstacle, {}))
@@ -91,6 +101,7 @@ def test_start_over(shop, obstacle):
     shop.check()
 
 
+@only("v2")
 def test_start_over_with_encryption_leaves_no_readable_part(shop):
     shop.interrupt()
     words = ["--encrypt-to", KEY.to_public()]
@@ -100,6 +111,7 @@ def test_start_over_with_encryption_leaves_no_readable_part(shop):
     command("verify", shop.folder, "--against", shop.url, "--identity", KEY)
 
 
+@only("v1")
 def test_continue_it_with_its_moment(shop):
     shop.interrupt()
     [ts] = re.findall(r"continue it with --at (\d+)", shop.refusal("--at", "0.5s"))
@@ -107,7 +119,7 @@ def test_continue_it_with_its_moment(shop):
     shop.check()
 
 
-@pytest.mark.parametrize("has_begun", [False, True])
+@pytest.mark.parametrize(("shop", "has_begun"), [("v2", False), ("v1", True)], indirect=["shop"])
 def test_choose_the_oldest_moment_that_is_left(shop, has_begun):
     with pytikv.TransactionClient.connect(shop.url) as db:
         ts = shop.interrupt() if has_begun else db.current_timestamp()
@@ -132,6 +144,7 @@ def test_finish_the_restore_first_and_choose_another_moment(shop, tmp_path):
     assert verify(shop.folder, shop.url).pairs == 82
 
 
+@only("v2")
 def test_back_up_smaller_ranges(shop, tmp_path, monkeypatch):
     shop.backup(folder=tmp_path / "measure")
     monkeypatch.setattr(manifests, "MAX_MANIFEST_BYTES", (tmp_path / "measure" / "manifest.json").stat().st_size - 50)
@@ -164,8 +177,8 @@ def test_name_the_kind_with_api_v1(data, tmp_path, query, held):
 
 
 def test_name_one_kind_to_compare_with_api_v1(data, folder):
-    backup(data.filled(), folder)
-    store = data.filled(data.new("?api_version=1"), raw=0)
+    backup(data.filled(txn=5, raw=5), folder)
+    store = data.filled(data.new("?api_version=1"), txn=5, raw=0)
     assert "name one kind" in command("verify", folder, "--against", store, code=1).stderr
     command("verify", folder, "--against", store, "--kind", "txn")
 

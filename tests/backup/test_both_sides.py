@@ -49,8 +49,10 @@ def put_back(data, url, pairs):
 @pytest.mark.long
 @pytest.mark.breaks_watches
 @pytest.mark.parametrize("function", [backup, copy])
-def test_a_directory_that_was_put_back_ends_the_follower(data, tmp_path, function):
+def test_a_directory_that_was_put_back_ends_the_follower(data, tmp_path, monkeypatch, function):
     """The restored store may reuse the timestamps of lost commits, so watches cannot be checked against it."""
+    # A store that opens again begins ahead of the clock by this much, and a copy waits for it.
+    monkeypatch.setattr("pytikv.server.pd.state.tso.WINDOW_MS", 200)
     source = data.filled(f"embedded://{tmp_path}/shop", txn=3, raw=0)
     target = tmp_path / "log" if function is backup else data.new()
     with running(function, source, target):
@@ -126,7 +128,7 @@ def test_the_benchmark_does_not_end_a_log(data, folder):
     source = data.filled(txn=3, raw=0)
     before = data.txn(source)
     with running(backup, source, folder) as follower:
-        words = ["--records", 300, "--operations", 5, "--threads", 1, "--url", source]
+        words = ["--records", 20, "--operations", 5, "--threads", 1, "--url", source]
         command("bench", "ycsb", "a", "--api", "txn", *words)
         follower.stop()
     assert restored(folder, "latest") == data.txn(source) == before

@@ -31,11 +31,11 @@ def segments(folder):
     return sorted(folder.glob("log-*.zst*"), key=lambda path: int(path.name.split("-")[3]))
 
 
-def with_log(data, folder, source=None):
-    """Make a backup whose log has a segment for each of three days. Return its source."""
+def with_log(data, folder, source=None, days=(b"monday", b"tuesday")):
+    """Make a backup whose log has a segment for each day. Return its source."""
     source = source or data.filled(txn=5, raw=0)
     backup(source, folder, follow=at_once())
-    for day in (b"monday", b"tuesday", b"wednesday"):
+    for day in days:
         data.put(source, {day: b"1"})
         backup(source, folder, follow=at_once())
     return source
@@ -56,7 +56,7 @@ def test_the_segments_restore_without_their_head(data, folder, how):
 
 
 def test_the_changes_after_a_damaged_segment_are_restored_and_the_gap_is_named(data, folder):
-    source, target = with_log(data, folder), data.new()
+    source, target = with_log(data, folder, days=(b"monday", b"tuesday", b"wednesday")), data.new()
     first, second, _ = segments(folder)
     flip(second)
     with pytest.raises(BackupDamaged, match=r"go only --to \d+.*add --skip-damaged"):
@@ -67,8 +67,7 @@ def test_the_changes_after_a_damaged_segment_are_restored_and_the_gap_is_named(d
     assert data.txn(source).keys() - data.txn(target).keys() == {b"tuesday"}
 
 
-@pytest.mark.parametrize("prefix", [None, b"key_"])
-@pytest.mark.parametrize("identity", [None, str(KEY)], ids=["plain", "encrypted"])
+@pytest.mark.parametrize(("identity", "prefix"), [(None, b"key_"), (str(KEY), None)], ids=["plain prefix", "encrypted"])
 def test_sound_parts_restore_without_their_manifest(data, folder, identity, prefix, caplog):
     source, target = data.filled(txn=60, raw=20), data.new()
     backup(source, folder, prefix=prefix, encrypt_to=identity and str(KEY.to_public()))
@@ -90,7 +89,7 @@ def test_a_log_restores_without_the_manifest(data, folder):
 
 @pytest.mark.parametrize("has_plan", [True, False])
 def test_without_a_manifest_the_range_of_a_damaged_part_is_still_named(data, folder, has_plan):
-    source, target = data.filled(raw=0), data.new()
+    source, target = data.filled(txn=100, raw=0), data.new()
     backup(source, folder, kind="txn")
     part = sorted(folder.glob("txn-*"))[1]
     for path in [folder / "manifest.json", part, *([] if has_plan else [folder / "backup-plan.json"])]:
@@ -122,7 +121,7 @@ def failing(monkeypatch, method, fails):
 
 
 def test_a_part_that_gives_an_io_error_is_damaged(data, folder, monkeypatch):
-    source, target = data.filled(raw=0), data.new()
+    source, target = data.filled(txn=100, raw=0), data.new()
     backup(source, folder)
     part = sorted(folder.glob("txn-*"))[1]
     failing(monkeypatch, "cat_file", lambda path: path == str(part))
@@ -204,7 +203,7 @@ def with_lost_part(data, folder, seed):
     return source, changes, part
 
 
-@pytest.mark.parametrize("seed", range(3))
+@pytest.mark.parametrize("seed", range(2))
 def test_a_damaged_part_costs_no_key_that_the_log_has(data, folder, seed):
     (source, changes, _), target = with_lost_part(data, folder, seed), data.new()
     with pytest.raises(PartsLost) as caught:

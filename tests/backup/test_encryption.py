@@ -76,7 +76,7 @@ def test_no_file_shows_a_key_or_a_value(data, keyspaces, folder, is_finished):
 
 
 def test_age_and_zstd_read_the_files_without_pytikv(data, folder):
-    backup(data.filled(), folder, encrypt_to=PUBLIC)
+    backup(data.filled(txn=5, raw=5), folder, encrypt_to=PUBLIC)
     outer = json.loads((folder / "manifest.json").read_bytes())
     inner = json.loads(pyrage.decrypt(base64.b64decode(outer["content"]["sealed"]), [KEY]))
     first = (folder / inner["content"]["parts"][0]["file"]).read_bytes()
@@ -98,7 +98,7 @@ def test_every_damaged_part_is_named(data, folder, identity):
 
 
 def test_the_readable_half_of_the_manifest_must_match_the_other(data, folder):
-    backup(data.filled(), folder, encrypt_to=PUBLIC)
+    backup(data.filled(txn=5, raw=5), folder, encrypt_to=PUBLIC)
     content = json.loads((folder / "manifest.json").read_bytes())["content"]
     content["files"].pop()
     text = json.dumps(content)
@@ -145,7 +145,7 @@ def test_a_bad_identity_is_refused_and_not_shown(folder, key_file, text):
 
 
 def test_without_pyrage_the_extra_is_named_and_hashes_still_verify(data, folder, tmp_path, monkeypatch):
-    backup(data.filled(), folder, encrypt_to=PUBLIC)
+    backup(data.filled(txn=5, raw=5), folder, encrypt_to=PUBLIC)
     monkeypatch.setitem(sys.modules, "pyrage", None)
     assert verify(folder).hashes_only
     for use in (lambda: backup(data.new(), tmp_path / "x", encrypt_to=PUBLIC), lambda: verify(folder, identity=SECRET)):

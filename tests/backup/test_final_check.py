@@ -98,7 +98,8 @@ def test_only_the_tables_in_the_followed_range_stay_as_they_are(data):
         assert list(own.query(new.snapshot(), city="Oslo")) == [Refund(1, "Oslo")]
 
 
-def test_a_catalog_row_that_an_earlier_release_has_changed_is_repaired(data, caplog):
+def test_a_catalog_row_that_an_earlier_release_has_changed_is_repaired(data, monkeypatch, caplog):
+    monkeypatch.setattr("pytikv.model.catalog.leases.LEASE_S", 0.05)
     source, target, table = data.new(), data.new(), Table("refund", Refund, key="id", index=["city"])
     with pytikv.TransactionClient.connect(source) as old:
         table.put(old, Refund(1, "Oslo"))
@@ -110,9 +111,9 @@ def test_a_catalog_row_that_an_earlier_release_has_changed_is_repaired(data, cap
     assert "They are the source's again" in caplog.text
 
 
-@pytest.mark.parametrize("write", [{b"stray": b"1"}, {b"key_0199": b"other"}, {b"key_0199": None}])
+@pytest.mark.parametrize("write", [{b"stray": b"1"}, {b"key_0019": b"other"}, {b"key_0019": None}])
 def test_a_copy_does_not_finish_with_the_writes_of_others(data, compared, write):
-    source, target = data.filled(raw=0), data.new()
+    source, target = data.filled(txn=20, raw=0), data.new()
     [key] = write
     with running(copy, source, target) as follower:
         data.put(target, write)
@@ -127,7 +128,7 @@ def test_a_copy_does_not_finish_with_the_writes_of_others(data, compared, write)
 
 
 def test_a_copy_that_nobody_else_has_written_to_finishes_without_reading_its_pairs(data, compared, caplog):
-    source, target = data.filled(raw=0), data.new()
+    source, target = data.filled(txn=20, raw=0), data.new()
     with running(copy, source, target) as follower:
         [first] = unfinished(target)
         data.put(source, {b"key_0001": None, b"new": b"1"})
@@ -150,10 +151,10 @@ COLLECTED = pytest.param("collected", marks=pytest.mark.own_server("the follower
 
 @pytest.mark.parametrize("why", [COLLECTED, "many keys", "earlier release", "API v1"])
 def test_all_pairs_are_compared_if_a_watch_cannot_tell(data, monkeypatch, caplog, why):
-    source, target = data.filled(raw=0), data.new("?api_version=1" if why == "API v1" else "")
+    source, target = data.filled(txn=20, raw=0), data.new("?api_version=1" if why == "API v1" else "")
     with running(copy, source, target):
         pass
-    data.put(target, {b"key_0199": b"other"})
+    data.put(target, {b"key_0019": b"other"})
     with pytikv.TransactionClient.connect(target) as db:
         if why == "collected":
             db.gc(life_time=0)
@@ -161,10 +162,10 @@ def test_all_pairs_are_compared_if_a_watch_cannot_tell(data, monkeypatch, caplog
             monkeypatch.setattr(other_writers, "MAX_KEYS", 0)
         if why == "earlier release":
             forget_the_moment(db)
-    with pytest.raises(RangeChanged, match="key_0199"):
+    with pytest.raises(RangeChanged, match="key_0019"):
         copy(source, target, follow=at_once())
     assert "will compare all pairs" in caplog.text
-    data.put(target, {b"key_0199": b"value 199"})
+    data.put(target, {b"key_0019": b"value 19"})
     copy(source, target, follow=at_once())
     assert data.txn(target) == data.txn(source)
 

@@ -59,6 +59,7 @@ def test_a_second_signal_pauses_a_copy(data, keyspaces, tmp_path):
     assert data.txn(target) == data.txn(source)
 
 
+@pytest.mark.usefixtures("no_waits")
 def test_the_target_can_be_used_after_its_source_is_lost(data):
     source, target = data.filled(txn=5, raw=0), data.new()
     with running(copy, source, target):

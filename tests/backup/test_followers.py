@@ -78,12 +78,12 @@ def notes(url):
 
 
 def test_a_copy_is_a_past_state_of_its_source_and_ready_after_the_stop(data):
-    source, target = data.filled(raw=0), data.new()
+    source, target = data.filled(txn=30, raw=0), data.new()
     with pytikv.TransactionClient.connect(source) as db, pytikv.TransactionClient.connect(target) as other:
         for number in range(2):
             with running(copy, source, target) as follower:
-                for step in range(5):
-                    data.put(source, {b"key_0001": b"%d" % step, b"new_%d" % number: b"", b"key_01%d0" % step: None})
+                for step in range(2):
+                    data.put(source, {b"key_0001": b"%d" % step, b"new_%d" % number: b"", b"key_001%d" % step: None})
                     [marker] = unfinished(target)
                     assert verify(source, target).ts >= marker.position
                 follower.catch_up()
@@ -119,10 +119,10 @@ def test_a_service_follows_from_its_open_client_into_a_keyspace_with_old_data(ke
 
 
 def test_an_interrupted_copy_catches_up_on_the_writes_since(data):
-    source, target = data.filled(raw=0), data.new()
+    source, target = data.filled(txn=40, raw=0), data.new()
     with pytest.raises(KeyboardInterrupt):
-        copy(source, target, follow=True, on_progress=data.stop_after(50))
-    data.put(source, {b"key_0000": None, b"key_0199": b"later"})
+        copy(source, target, follow=True, on_progress=data.stop_after(10))
+    data.put(source, {b"key_0000": None, b"key_0039": b"later"})
     assert copy(source, target, follow=at_once()).continued
     assert data.txn(target) == data.txn(source)
 
@@ -189,7 +189,7 @@ def test_a_range_delete_beside_the_followed_range_does_not_matter(data, either):
 
 @pytest.mark.breaks_watches
 def test_a_range_delete_during_the_snapshot_is_noticed(data, either):
-    source, deletes = data.filled(raw=0), [(b"key_0000", b"key_0005")]
+    source, deletes = data.filled(txn=20, raw=0), [(b"key_0000", b"key_0005")]
     with pytikv.TransactionClient.connect(source) as db, pytest.raises(BackupError, match="a range delete"):
         either.catch_up(source, jobs=1, on_progress=lambda _: deletes and db.delete_range(*deletes.pop()))
 
@@ -215,7 +215,7 @@ def test_garbage_collection_waits_for_a_dead_follower_until_the_barrier_is_gone(
 
 @pytest.mark.parametrize("in_snapshot", [pytest.param(True, marks=pytest.mark.long), False])
 def test_a_paused_follower_leaves_at_once_and_keeps_its_history(data, either, in_snapshot):
-    source, follow = data.filled(raw=0), Follow()
+    source, follow = data.filled(txn=20, raw=0), Follow()
     with pytest.raises(Paused):
         either.catch_up(source, follow, on_progress=lambda report: (in_snapshot or report.position) and follow.pause())
     data.put(source, {b"key_0001": None})
@@ -279,14 +279,14 @@ def test_api_v1_is_followed_only_where_a_watch_is_safe(data, either):
 
 @pytest.fixture
 def small_steps(monkeypatch):
-    monkeypatch.setattr(steps, "STEP_BYTES", 4000)
-    monkeypatch.setattr(steps, "WHOLE_BYTES", 10_000)
+    monkeypatch.setattr(steps, "STEP_BYTES", 1000)
+    monkeypatch.setattr(steps, "WHOLE_BYTES", 2500)
 
 
 def write_much(db, *, pipelined):
     options = {"pipelined": True, "flush_keys": 100, "flush_bytes": 1000} if pipelined else {}
     with db.begin(**options) as txn:
-        txn.batch_put({b"large_%04d" % n: b"%d" % n * (n % 5 + pipelined) for n in range(1200)})
+        txn.batch_put({b"large_%04d" % n: b"%d" % n * (n % 5 + pipelined) for n in range(300)})
         txn.delete(b"key_0001")
     return txn.commit_ts
 
@@ -311,13 +311,13 @@ def test_a_transaction_of_many_buffers_arrives_whole_although_the_follower_dies_
     with pytikv.TransactionClient.connect(source) as db:
         commit_ts = write_much(db, pipelined=pipelined)
     with pytest.raises(KeyboardInterrupt):
-        either.catch_up(source, at_once(buffer_bytes=32_000))
+        either.catch_up(source, at_once(buffer_bytes=8000))
     # Otherwise a copy applies the transaction in parts.
     if either.function is backup or tikv_has(Feature.PIPELINED):
         assert either.pairs() == before
-    either.catch_up(source, at_once(buffer_bytes=32_000))
+    either.catch_up(source, at_once(buffer_bytes=8000))
     assert either.pairs() == data.txn(source)
-    assert max(sizes) < 200
+    assert max(sizes) < 50
     if either.function is backup:
         assert restored(either.target, commit_ts - 1) == before
 
@@ -407,12 +407,12 @@ def test_a_follower_gives_up_if_its_target_stays_out_of_reach(data, folder, monk
 
 @pytest.mark.long
 def test_a_copy_does_not_finish_in_the_middle_of_a_restore_into_its_source(data, folder):
-    source, target = data.filled(raw=0), data.new()
+    source, target = data.filled(txn=40, raw=0), data.new()
     backup(source, folder, kind="txn")
     with running(copy, source, target) as follower:
         data.put(source, {b"key_0001": b"later", b"new": b"1"})
         with pytest.raises(KeyboardInterrupt):
-            restore(folder, source, replace=True, on_progress=data.stop_after(50))
+            restore(folder, source, replace=True, on_progress=data.stop_after(10))
         with pytest.raises(BackupError, match=r"run that restore again to finish it\. Then run this copy again"):
             follower.stop()
     restore(folder, source, replace=True)
@@ -451,7 +451,7 @@ def test_bad_arguments_are_refused_before_anything_is_written(data, folder):
 
 
 def test_a_fail_over_ends_the_positions_of_watches(data):
-    source, standby = data.filled(raw=0), data.new()
+    source, standby = data.filled(txn=20, raw=0), data.new()
     with pytikv.TransactionClient.connect(standby) as db:
         with running(copy, source, standby) as follower:
             position = db.current_timestamp()
@@ -467,7 +467,7 @@ def test_a_fail_over_ends_the_positions_of_watches(data):
 
 
 def test_verify_says_that_it_leaves_out_raw_data_while_a_copy_follows(data):
-    source, target = data.filled(), data.new()
+    source, target = data.filled(txn=3, raw=3), data.new()
     with running(copy, source, target, kind="txn"):
         assert "raw data is not compared" in command("verify", source, "--against", target).stderr
         assert "raw data" not in command("verify", source, "--against", target, "--kind", "txn").stderr

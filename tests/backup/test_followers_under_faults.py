@@ -119,13 +119,15 @@ def test_all_moments_and_sums_are_exact_despite_kills_and_gc(
             cluster.heal()
 
         bank = Bank(db, copy)
-        work = [(bank.transfer, 0.01), (bank.transfer, 0.01), (bank.note_snapshot, 0.1), (bank.add_up_copy, 0.1)]
+        pause_s = 0.01 if real_binaries else 0.05
+        work = [(bank.transfer, pause_s), (bank.transfer, pause_s), (bank.note_snapshot, 0.1), (bank.add_up_copy, 0.1)]
         with concurrent.futures.ThreadPoolExecutor(5) as pool:
             threads = [pool.submit(bank.repeat, *each) for each in [*work, (bank.collect, 1)]]
             try:
                 for number, fault in enumerate([kill_followers, kill_store, kill_pd, kill_followers]):
                     fault()
                     record_property(f"seconds to catch up after {number}, {fault.__name__}", catch_up())
+                until(lambda: len(bank.safe_points) > 2, PATIENCE_S)
             finally:
                 bank.is_over.set()
         assert [thread.result() for thread in threads] == [None] * 5

@@ -11,6 +11,7 @@ import shlex
 import pytest
 
 from pytikv.backup import backup, list_backups
+from pytikv.backup.follow import steps
 from tests.backup.following import restored, running
 from tests.backup.running import command, cron_job_commands
 from tests.backup.test_follow_commands import follower_container, probe
@@ -78,7 +79,9 @@ class Shop:
 @pytest.mark.long
 @pytest.mark.timeout(900)
 @pytest.mark.parametrize("nightly", [script_of, lambda day: cron_job_commands(str(day))], ids=["script", "CronJob"])
-def test_five_weeks(data, tmp_path, nightly):
+def test_five_weeks(data, tmp_path, monkeypatch, nightly):
+    # The follower is idle most of the time, and would take turns with the commands.
+    monkeypatch.setattr(steps, "WAIT_S", 0.1)
     shop, moments, follower = Shop(data, tmp_path / "bucket"), {}, None
     days = [datetime.date(2026, 11, 23) + datetime.timedelta(number) for number in range(35)]
     with contextlib.ExitStack() as stack:
@@ -91,8 +94,11 @@ def test_five_weeks(data, tmp_path, nightly):
                     old.stop()
                 shop.run(commands_in(shell_blocks("point-in-time.md", "A new full backup each week")))
             data.put(shop.url, {b"day": str(day).encode()})
-            moments[day] = folder, follower.catch_up()
-            shop.run(nightly(day))
+            if day in days[7::3]:
+                moments[day] = folder, follower.catch_up()
+            # The guides keep 14 nightly backups, so a few more are enough to see them pruned.
+            if day in (days[0], *days[-15:]):
+                shop.run(nightly(day))
             shop.pass_a_day()
         shop.run(commands_in(shell_blocks("point-in-time.md", "Check the log")), {"week-52": f"{day:%G-W%V}"})
         follower.stop()

@@ -128,15 +128,14 @@ def test_a_barrier_is_renewed_until_its_block_ends(data, monkeypatch):
 def test_the_barrier_of_a_dead_backup_expires(data, folder, monkeypatch):
     now, ahead = time.time, [0]
     monkeypatch.setattr(time, "time", lambda: now() + ahead[0])
-    source = data.filled()
+    source = data.filled(txn=20, raw=5)
     interrupt(backup, source, folder, on_progress=data.stop_after(1))
     assert collect(source).blocker
     ahead[0] = 610
     assert not collect(source).blocker
 
 
-@pytest.mark.parametrize("pairs", [1, 100, 262])
-@pytest.mark.parametrize("operation", [restore, copy])
+@pytest.mark.parametrize(("operation", "pairs"), [(restore, 1), (restore, 262), (copy, 100), (copy, 262)])
 def test_a_half_done_target_is_recognized_and_continued(data, tmp_path, operation, pairs):
     store, target, folder = data.filled(), data.new(), tmp_path / "backup"
     before = data.both(store)
@@ -152,7 +151,7 @@ def test_a_half_done_target_is_recognized_and_continued(data, tmp_path, operatio
     with pytest.raises(BackupError, match="holds an unfinished"):
         backup(target, tmp_path / "of a half")
     with pytest.raises(BackupError, match="holds an unfinished"):
-        copy(data.filled(), target)
+        copy(data.filled(txn=1, raw=1), target)
 
     first = []
     report = operation(source, target, jobs=2, on_progress=lambda now: first.append(now.pairs))
@@ -171,7 +170,7 @@ def test_a_store_without_transactions_has_a_marker_too(data, folder):
 
 
 def test_a_marker_of_another_range_is_neither_in_the_way_nor_copied(data):
-    source, middle, target = data.filled(), data.new(), data.new()
+    source, middle, target = data.filled(txn=20, raw=5), data.new(), data.new()
     interrupt(copy, source, middle, prefix=b"key_", on_progress=data.stop_after(5))
     copy(source, middle, start=b"l")
     copy(middle, target, start=b"l")
@@ -179,7 +178,7 @@ def test_a_marker_of_another_range_is_neither_in_the_way_nor_copied(data):
 
 
 def test_an_earlier_run_that_is_still_alive_stops(data, folder):
-    source, target = data.filled(), data.new()
+    source, target = data.filled(txn=20, raw=5), data.new()
     backup(source, folder)
     with pytest.raises(BackupError, match="has taken over") as caught:
         restore(folder, target, jobs=1, on_progress=lambda _: restore(folder, target))
@@ -250,5 +249,5 @@ def test_an_error_after_the_first_change_never_says_that_nothing_was_written(dat
 
     monkeypatch.setattr(f"pytikv.backup.store.{step}", fail)
     with pytest.raises(pytikv.InvalidArgument, match="is unfinished") as caught:
-        copy(data.filled(), data.new())
+        copy(data.filled(txn=20, raw=5), data.new())
     assert caught.value.outcome is pytikv.Outcome.UNDETERMINED

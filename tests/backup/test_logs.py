@@ -74,13 +74,13 @@ def logged(data, folder, rounds=3, **options):
 @pytest.mark.long(after=1)
 @pytest.mark.parametrize("keys", [{}, {"prefix": b"key_00"}], ids=["all", "prefix"])
 def test_each_moment_is_the_snapshot_of_the_source(data, folder, keys):
-    rng, source, moments = random.Random(1), data.filled(raw=0), []
-    names = [b"key_%04d" % n for n in range(0, 300, 3)] + [b"\0", b"\xff" * 4, b"key_0015\0"]
+    rng, source, moments = random.Random(1), data.filled(txn=110, raw=0), []
+    names = [b"key_%04d" % n for n in range(0, 150, 3)] + [b"\0", b"\xff" * 4, b"key_0015\0"]
     with pytikv.TransactionClient.connect(source) as db:
         for _ in range(2):
             with running(backup, source, folder, **keys) as follower:
-                for _ in range(3):
-                    data.put(source, {key: rng.choice([None, b"", rng.randbytes(40)]) for key in rng.sample(names, 40)})
+                for _ in range(2):
+                    data.put(source, {key: rng.choice([None, b"", rng.randbytes(40)]) for key in rng.sample(names, 20)})
                     moments.append(db.current_timestamp())
                 follower.catch_up()
             with db.begin() as txn:
@@ -165,12 +165,12 @@ def test_a_dropped_table_is_gone_after_that_moment_only(data, folder):
 
 
 def test_an_interrupted_restore_continues_at_its_moment_although_the_log_has_grown(data, folder):
-    source, target = data.filled(raw=0), data.new()
+    source, target = data.filled(txn=80, raw=0), data.new()
     first = backup(source, folder, follow=at_once()).position
     expected = data.txn(source)
     with pytest.raises(KeyboardInterrupt):
         restore(folder, target, to="latest", on_progress=data.stop_after(50))
-    data.put(source, {b"key_0000": b"later", b"key_0199": None})
+    data.put(source, {b"key_0000": b"later", b"key_0079": None})
     later = backup(source, folder, follow=at_once()).position
     with pytest.raises(BackupError, match=f"with --to {first}: run that restore again"):
         restore(folder, target, to=later)
@@ -254,10 +254,10 @@ def test_an_encrypted_log_needs_only_the_public_key(data, folder):
 
 @pytest.mark.parametrize("began_following", [True, False])
 def test_an_interrupted_full_backup_continues_only_if_it_began_as_a_follower(data, folder, began_following):
-    source = data.filled(raw=0)
+    source = data.filled(txn=80, raw=0)
     with pytest.raises(KeyboardInterrupt):
         backup(source, folder, kind="txn", follow=began_following, on_progress=data.stop_after(50))
-    data.put(source, {b"key_0000": None, b"key_0199": b"later"})
+    data.put(source, {b"key_0000": None, b"key_0079": b"later"})
     if not began_following:
         with pytest.raises(BackupError, match="discard it with --start-over"):
             backup(source, folder, follow=at_once())

@@ -23,12 +23,13 @@ def move(request, data, folder):
     return lambda target, **options: function(origin, target, **options)
 
 
-@pytest.fixture(params=["", "?api_version=1"], ids=["v2", "v1"])
+@pytest.fixture(params=["v2", "v1"])
 def db(request, data):
-    with pytikv.TransactionClient.connect(data.new(request.param)) as client:
+    with pytikv.TransactionClient.connect(data.new("?api_version=1" if request.param == "v1" else "")) as client:
         yield client
 
 
+@pytest.mark.parametrize(("db", "move"), [("v2", "restore"), ("v1", "copy")], indirect=True)
 def test_a_watch_from_before_raises_and_one_from_a_new_snapshot_works(data, db, move):
     positions = [db.current_timestamp()]
     move(db, prefix=b"key_", on_progress=lambda _: positions.append(db.current_timestamp()))
@@ -54,8 +55,16 @@ def test_an_unfinished_run_stops_watches_too(data, move):
 
 
 @pytest.mark.long(after=2, on_tikv=True)
-@pytest.mark.parametrize("ordered", [True, False])
-@pytest.mark.parametrize("is_live", [True, False])
+@pytest.mark.parametrize(
+    ("db", "move", "is_live", "ordered"),
+    [
+        ("v2", "restore", True, True),
+        ("v1", "copy", True, False),
+        ("v2", "copy", False, False),
+        ("v1", "restore", False, True),
+    ],
+    indirect=["db", "move"],
+)
 def test_an_open_watch_raises_before_it_delivers_a_change_of_the_run(data, db, move, is_live, ordered):
     data.put(db, {b"key_0001": b"live"} if is_live else {})
     with (
@@ -69,6 +78,7 @@ def test_an_open_watch_raises_before_it_delivers_a_change_of_the_run(data, db, m
         assert others.poll(30).key == b"other"
 
 
+@pytest.mark.parametrize(("db", "move"), [("v2", "copy"), ("v1", "restore")], indirect=True)
 def test_a_program_may_use_the_source_number_of_restores(db, move):
     move(db)
     with db.watch(prefix=b"key_", api_v1=True) as changes:
@@ -77,24 +87,23 @@ def test_a_program_may_use_the_source_number_of_restores(db, move):
         assert [changes.poll(30).value for _ in range(4)] == [b"0", b"1", b"2", b"3"]
 
 
-@pytest.mark.parametrize("reverse", [False, True])
-@pytest.mark.parametrize("limit", [None, 1, 2, 3])
-def test_scans_leave_out_the_records(data, db, limit, reverse):
+def test_scans_leave_out_the_records(data, db):
     pairs = {b"a": b"1", b"b": b"", b"\xff\xff\xff": b"3"}
     source = data.new()
     data.put(source, pairs)
     for start, end in ((b"", b"b"), (b"b", b"c"), (b"c", b"")):
         copy(source, db, start=start, end=end, kind="txn")
     assert len(list(db.snapshot().scan_prefix(RECORD_PREFIX))) == 3
-    expected = sorted(pairs.items(), reverse=reverse)[:limit]
     with db.begin() as txn:
-        for view, batch_size in itertools.product((db.snapshot(), txn), (1, 256)):
+        views = db.snapshot(), txn
+        for view, batch_size, limit, reverse in itertools.product(views, (1, 256), (None, 1, 2, 3), (False, True)):
+            expected = sorted(pairs.items(), reverse=reverse)[:limit]
             options = {"limit": limit, "reverse": reverse, "batch_size": batch_size}
             assert list(view.scan(**options)) == expected
             assert list(view.scan(**options, keys_only=True)) == [(key, b"") for key, _ in expected]
 
 
-@pytest.mark.parametrize("is_saved", [False, True])
+@pytest.mark.parametrize(("db", "is_saved"), [("v1", False), ("v2", True)], indirect=["db"])
 def test_no_token_of_a_lease_is_given_twice(db, tmp_path, is_saved):
     db.run(lambda txn: txn.put(b"data", b""))
     holders, tokens = [Lease("billing", ttl_s=600)], []
@@ -115,6 +124,7 @@ def test_no_token_of_a_lease_is_given_twice(db, tmp_path, is_saved):
     assert tokens[0] < tokens[1] < tokens[2] < 2**53
 
 
+@pytest.mark.parametrize(("db", "move"), [("v2", "copy"), ("v1", "restore")], indirect=True)
 def test_the_record_is_in_nobodys_way(data, db, move, tmp_path):
     move(db)
     [(_, record)] = db.snapshot().scan_prefix(RECORD_PREFIX)

@@ -28,7 +28,8 @@ def write(data, url, kind, key, value):
 def run(request, data, folder):
     """Return a function that writes 40 pairs of one kind into a store."""
     source = data.filled(txn=38, raw=40)
-    backup(source, folder)
+    if request.param == "restore":
+        backup(source, folder)
     function, origin = (restore, folder) if request.param == "restore" else (copy, source)
     return lambda target, kind, **options: function(origin, target, kind=kind, jobs=1, **options)
 
@@ -40,10 +41,19 @@ CHANGES = {
     "a value behind": {b"key_0001": b"theirs"},
     "one key for another": {b"key_0001": None, b"key_0001+": b"theirs"},
 }
+# Both commands check their target with the same code, so they take turns. Each change meets both kinds of data.
+each_change = pytest.mark.parametrize(
+    ("run", "kind", "change"),
+    [
+        pytest.param(run, kind, change, id=f"{run}-{kind}-{name}")
+        for number, (name, change) in enumerate(CHANGES.items())
+        for run, kind in zip(["copy", "restore"] if number % 2 else ["restore", "copy"], ["txn", "raw"], strict=True)
+    ],
+    indirect=["run"],
+)
 
 
-@pytest.mark.parametrize("kind", ["txn", "raw"])
-@pytest.mark.parametrize("change", CHANGES.values(), ids=CHANGES)
+@each_change
 def test_a_change_between_two_runs_is_refused_before_any_write(data, run, kind, change):
     target = data.new("?api_version=1")
     with pytest.raises(KeyboardInterrupt):
@@ -57,7 +67,7 @@ def test_a_change_between_two_runs_is_refused_before_any_write(data, run, kind, 
     assert getattr(data, kind)(target) == before
 
 
-@pytest.mark.parametrize("kind", ["txn", "raw"])
+@pytest.mark.parametrize(("run", "kind"), [("restore", "txn"), ("copy", "raw")], indirect=["run"])
 def test_a_change_during_a_run_stays_and_fails_the_run(data, run, kind):
     for change in CHANGES.values():
         target, pending = data.new(), dict(change)
@@ -72,8 +82,16 @@ def test_a_change_during_a_run_stays_and_fails_the_run(data, run, kind):
         assert unfinished(target)
 
 
-@pytest.mark.parametrize("query", ["", "?api_version=1"])
-@pytest.mark.parametrize("flag", ["start_over", "replace"])
+@pytest.mark.parametrize(
+    ("run", "query", "flag"),
+    [
+        ("restore", "", "start_over"),
+        ("restore", "?api_version=1", "replace"),
+        ("copy", "", "replace"),
+        ("copy", "?api_version=1", "start_over"),
+    ],
+    indirect=["run"],
+)
 def test_a_transaction_that_was_suspended_before_its_commit_writes_nothing(data, run, monkeypatch, query, flag):
     """The successor writes another range, so only the marker can stop the first run."""
     target, lock_keys, calls = data.new(query), pytikv.Transaction.lock_keys, iter(range(1000))
@@ -92,7 +110,7 @@ def test_a_transaction_that_was_suspended_before_its_commit_writes_nothing(data,
     assert data.txn(target) == {b"key_0037": b"value 37", b"later": b"1"}
 
 
-@pytest.mark.parametrize("kind", ["txn", "raw"])
+@pytest.mark.parametrize(("run", "kind"), [("restore", "raw"), ("copy", "txn")], indirect=["run"])
 def test_a_run_that_wakes_up_after_its_successor_writes_nothing(data, run, kind):
     target, emptied = data.new("?api_version=1"), []
 
@@ -169,3 +187,17 @@ def test_a_run_that_was_killed_while_it_deleted_is_not_continued(data, run, monk
     with pytest.raises(pytikv.TikvError, match="stopped while it deleted keys"):
         run(target, "txn")
     assert run(target, "txn", replace=True).pairs == len(data.txn(target)) == 40
+
+
+def test_a_run_that_is_overtaken_just_before_it_removes_its_marker_does_not_succeed(data, monkeypatch):
+    source, target, remove = data.filled(txn=1, raw=0), data.new(), Markers.remove
+
+    def suspend(*arguments):
+        monkeypatch.setattr(Markers, "remove", remove)
+        copy(source, target, start_over=True)
+        remove(*arguments)
+
+    monkeypatch.setattr(Markers, "remove", suspend)
+    with pytest.raises(TakenOver, match="was deleted"):
+        copy(source, target)
+    assert (data.txn(target), unfinished(target)) == (data.txn(source), [])

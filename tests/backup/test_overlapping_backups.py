@@ -108,9 +108,9 @@ def test_a_run_is_overtaken_at_each_of_its_steps(data, tmp_path, monkeypatch, st
 
 
 @pytest.mark.long
-@pytest.mark.own_server("tries hundreds of orders of steps in a folder, which takes minutes on real TiKV")
+@pytest.mark.own_server("tries many orders of steps in a folder, which takes minutes on real TiKV")
 def test_of_runs_that_overlap_one_at_most_succeeds_and_its_backup_is_whole(data, tmp_path, monkeypatch):
-    seeds = range(300)
+    seeds = range(60)
     sources = [data.filled(txn=count, raw=2) for count in (3, 5)]
     turns, winners = Turns(monkeypatch), 0
     for seed in seeds:

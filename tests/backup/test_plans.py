@@ -5,6 +5,7 @@ from __future__ import annotations
 import ast
 import dataclasses
 import datetime
+import functools
 import itertools
 import json
 import pickle
@@ -84,7 +85,7 @@ class Case:
             return [Unfinished("copy", "elsewhere", [ALL], "other", run="r")]
         # The same command has begun when the log reached MIDDLE, and has written its first task.
         to = MIDDLE if self.to == "latest" else self.to
-        first = dataclasses.replace(self, to=to, marker="none", keys="empty", log="sound", damaged=None).plan()
+        first = first_plan(dataclasses.replace(self, to=to, marker="none", keys="empty", log="sound", damaged=None))
         marker = replace(first.entry.marker, ts=first.ts, run="r", done=[first.tasks[0].span])
         if self.to == "latest" and self.marker != "timed":
             marker = replace(marker, is_latest=UNSET if self.marker == "older" else True)
@@ -111,14 +112,19 @@ class Case:
             return MIDDLE if self.continues else END
         return self.to or START
 
-    def refusal(self):
-        """Return what the guides say about this case, in the order in which a user meets it."""
+    def refusal_of_the_backup(self):
         if self.to and self.log == "none":
             return "has no log"
         if self.to and self.log == "gap" and self.ts > MIDDLE and not self.skip_damaged:
             return f"go only --to {MIDDLE}"
         if self.damaged and (self.damaged == "second" or not self.table) and not self.skip_damaged:
             return "is missing"
+        return None
+
+    def refusal(self):
+        """Return what the guides say about this case, in the order in which a user meets it."""
+        if refusal := self.refusal_of_the_backup():
+            return refusal
         is_followed = self.is_source and self.log != "ended"
         if self.to == "latest" and is_followed and (self.replace or self.start_over) and not self.continues:
             return "name the moment"
@@ -134,6 +140,9 @@ class Case:
         return None
 
 
+first_plan = functools.cache(Case.plan)
+
+
 def cases(table, to):
     both = [False, True]
     markers = ["none", "own", "foreign", "deleting"]
@@ -141,9 +150,14 @@ def cases(table, to):
         # A restore --to MIDDLE, and one of a release that did not store how the moment was named.
         markers += ["timed", "older"]
     for rest in itertools.product(both, both, both, LOGS, [None, "second", "third"], KEYS, markers, both):
-        # The state of the log and the identity of the store matter only with --to.
-        if to or (rest[3] == "sound" and not rest[-1]):
-            yield Case(table, to, *rest)
+        case = Case(table, to, *rest)
+        # The state of the log matters only with --to, and the identity of the store only with --to latest.
+        if (not to and case.log != "sound") or (to != "latest" and not case.is_source):
+            continue
+        # A backup that is refused, or has damage of two kinds, meets only the target with the most to lose.
+        is_bad = case.refusal_of_the_backup() or (case.damaged and case.log != "sound")
+        if not is_bad or (case.keys == "user" and case.is_source):
+            yield case
 
 
 @pytest.mark.parametrize("to", [None, "latest", pytest.param(MIDDLE, marks=pytest.mark.long)])

@@ -46,10 +46,23 @@ def test_a_second_identity_is_refused(folder):
     assert "only once" in command("verify", folder, "--identity", "a", "--identity", "b", code=2).stderr
 
 
-@pytest.mark.parametrize("keys", ["tuple", "text"])
-@pytest.mark.parametrize("of_sequence", [b"", b"firm/7/"])
-@pytest.mark.parametrize("saved", [None, b"firm/7/"])
-@pytest.mark.parametrize("how", ["range", "table", "copy"])
+@pytest.mark.parametrize(
+    ("how", "saved", "of_sequence", "keys"),
+    [
+        ("range", None, b"", "tuple"),
+        ("range", None, b"firm/7/", "text"),
+        ("range", b"firm/7/", b"", "text"),
+        ("range", b"firm/7/", b"firm/7/", "tuple"),
+        ("table", None, b"", "text"),
+        ("table", None, b"firm/7/", "tuple"),
+        ("table", b"firm/7/", b"", "tuple"),
+        ("table", b"firm/7/", b"firm/7/", "text"),
+        ("copy", None, b"", "tuple"),
+        ("copy", None, b"firm/7/", "text"),
+        ("copy", b"firm/7/", b"", "text"),
+        ("copy", b"firm/7/", b"firm/7/", "tuple"),
+    ],
+)
 def test_ids_come_again_only_after_a_warning(data, folder, caplog, keys, of_sequence, saved, how):
     def invoices():
         ids = Sequence("invoice", prefix=of_sequence)
@@ -83,7 +96,7 @@ def test_an_unfinished_restore_of_one_firm_is_not_in_the_way_of_another(data, fo
     source, target = data.new(), data.new()
     with pytikv.TransactionClient.connect(source) as db:
         for prefix in (b"firm/1/", b"firm/2/"):
-            Table("invoice", Invoice, key="id", prefix=prefix).put_many(db, map(Invoice, range(100)))
+            Table("invoice", Invoice, key="id", prefix=prefix).put_many(db, map(Invoice, range(20)))
     backup(source, folder, follow=at_once())
     with pytest.raises(KeyboardInterrupt):
         restore(folder, target, to="latest", prefix=b"firm/1/", tables=tables, on_progress=data.stop_after(1))

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import hashlib
 import json
+import shutil
 import time
 import traceback
 import tracemalloc
@@ -14,14 +15,23 @@ import zstandard
 
 import pytikv
 from pytikv.backup import BackupDamaged, BackupError, VerifyFailed, backup, copy, restore, unfinished, verify
+from tests.backup.conftest import Data, make_parts_small
 
 pytestmark = pytest.mark.usefixtures("small_parts")
 
 
-@pytest.fixture
-def saved(data, folder):
-    backup(data.filled(), folder)
+@pytest.fixture(scope="module")
+def sound_backup(tmp_path_factory):
+    folder, url = tmp_path_factory.mktemp("sound"), "embedded://:memory:refusals"
+    with pytest.MonkeyPatch.context() as patch, pytikv.RawClient.connect(url):
+        make_parts_small(patch)
+        backup(Data(new_place=None).filled(url), folder)
     return folder
+
+
+@pytest.fixture
+def saved(sound_backup, folder):
+    return shutil.copytree(sound_backup, folder)
 
 
 def forge(folder, change):
@@ -122,10 +132,10 @@ def test_a_part_cannot_be_a_link(saved):
 
 @pytest.mark.parametrize("stated", ["true", "none", "too small"])
 def test_a_part_cannot_unpack_without_limit(data, saved, stated):
-    packer = zstandard.ZstdCompressor(level=1).compressobj(size=-1 if stated == "none" else 128 << 20)
-    bomb = b"".join([*(packer.compress(bytes(1 << 20)) for _ in range(128)), packer.flush()])
+    packer = zstandard.ZstdCompressor(level=1).compressobj(size=-1 if stated == "none" else 65 << 20)
+    bomb = b"".join([*(packer.compress(bytes(1 << 20)) for _ in range(65)), packer.flush()])
     if stated == "too small":
-        bomb = bomb.replace((128 << 20).to_bytes(4, "little"), (1 << 20).to_bytes(4, "little"), 1)
+        bomb = bomb.replace((65 << 20).to_bytes(4, "little"), (1 << 20).to_bytes(4, "little"), 1)
     forge_part(saved, bomb)
     tracemalloc.start()
     try:
@@ -158,7 +168,7 @@ def test_a_folder_that_holds_something_else(data, folder, name):
     folder.mkdir()
     (folder / name).write_text("mine")
     with pytest.raises(BackupError, match=f"holds other files, such as '{name}'"):
-        backup(data.filled(), folder, start_over=True)
+        backup(data.filled(txn=1, raw=1), folder, start_over=True)
     assert [path.name for path in folder.iterdir()] == [name]
     with pytest.raises(BackupError, match="is a file, not a folder"):
         backup(data.new(), folder / name)
@@ -174,7 +184,11 @@ def test_an_unfinished_backup_continues_only_with_the_same_data(data, folder):
     source = data.filled()
     with pytest.raises(KeyboardInterrupt):
         backup(source, folder, on_progress=data.stop_after(100))
-    for other, options in [(data.filled(), {}), (f"{source}?keyspace=other", {}), (source, {"prefix": b"key"})]:
+    for other, options in [
+        (data.filled(txn=1, raw=1), {}),
+        (f"{source}?keyspace=other", {}),
+        (source, {"prefix": b"key"}),
+    ]:
         with pytest.raises(BackupError, match="unfinished backup of other data"):
             backup(other, folder, **options)
 
@@ -243,7 +257,7 @@ def test_no_error_shows_a_secret_of_the_folder(url):
 
 
 def test_no_file_or_marker_holds_a_secret(data, folder):
-    source, target, url = data.filled(), data.new(), "memory://me:hunter2@secrets/backup"
+    source, target, url = data.filled(txn=5, raw=5), data.new(), "memory://me:hunter2@secrets/backup"
     backup(f"{source}?resource_group_tag=hunter2", folder)
     assert not any(b"hunter2" in path.read_bytes() for path in folder.iterdir())
     backup(source, url)

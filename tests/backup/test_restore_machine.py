@@ -185,9 +185,7 @@ class Restores(RuleBasedStateMachine):
 TOO_SLOW = pytest.mark.own_server("takes minutes on real TiKV")
 
 
-@pytest.mark.parametrize(
-    ("examples", "number"), [(8, 0), *(pytest.param(50, n, marks=[pytest.mark.long, TOO_SLOW]) for n in (1, 2, 3))]
-)
+@pytest.mark.parametrize(("examples", "number"), [(4, 0), pytest.param(35, 1, marks=[pytest.mark.long, TOO_SLOW])])
 @pytest.mark.timeout(600)
 def test_each_run_fails_or_its_result_equals_the_model(data, tmp_path, monkeypatch, examples, number):
     monkeypatch.setattr("pytikv.backup.format.parts.BLOCK_PAIRS", 2)

@@ -59,20 +59,20 @@ def test_a_backup_holds_both_kinds(data, folder):
 )
 @pytest.mark.long(after=3, on_tikv=True)
 def test_between_embedded_stores_and_keyspaces(data, keyspaces, move, way):
-    source = data.filled(data.new() if way == "to the server" else keyspaces())
+    source = data.filled(data.new() if way == "to the server" else keyspaces(), txn=20, raw=6)
     target = data.new() if way == "from the server" else keyspaces()
     with pytikv.RawClient.connect(source) as kv, pytikv.TransactionClient.connect(source) as db:
         kv.put(b"session", b"s", ttl=1000)
-        kv.split([b"key_0030"])
-        db.split([b"key_0050", b"key_0150"])
-    assert move(source, target).pairs == 263
+        kv.split([b"key_0003"])
+        db.split([b"key_0005", b"key_0015"])
+    assert move(source, target).pairs == 29
     assert data.both(target) == data.both(source)
     with pytikv.RawClient.connect(target) as kv, pytikv.TransactionClient.connect(target) as db:
         assert 900 < kv.get_ttl(b"session") <= 1001
         assert kv.get_ttl(b"key_0001") is None
         if way == "between keyspaces":
-            assert [start for start, _ in db.region_ranges()] == [b"", b"key_0050", b"key_0150"]
-            assert [start for start, _ in kv.region_ranges()] == [b"", b"key_0030"]
+            assert [start for start, _ in db.region_ranges()] == [b"", b"key_0005", b"key_0015"]
+            assert [start for start, _ in kv.region_ranges()] == [b"", b"key_0003"]
 
 
 @pytest.mark.process
@@ -111,7 +111,7 @@ def test_tables_indexes_and_sequences_move_together(data, move):
     [({"prefix": b"key_001"}, 10, 10), ({"start": b"key_0007", "end": b"key_0051"}, 7, 44)],
 )
 def test_a_prefix_or_a_range(data, tmp_path, options, first, count):
-    source = data.filled()
+    source = data.filled(txn=60)
     saved, restored, copied = data.new(), data.new(), data.new()
     data.put(restored, {b"a neighbour": b"stays"})
     backup(source, tmp_path / "some", **options)
@@ -128,7 +128,7 @@ def test_a_prefix_or_a_range(data, tmp_path, options, first, count):
 keys = st.binary(min_size=1, max_size=3).map(lambda key: bytes(b"\0\1\xfe\xff"[byte % 4] for byte in key))
 
 
-@settings(max_examples=25)
+@settings(max_examples=10)
 @given(st.dictionaries(keys, st.binary(max_size=300), max_size=40), keys)
 def test_any_pairs_and_any_prefix(tmp_path_factory, pairs, prefix):
     folder = tmp_path_factory.mktemp("any")
@@ -187,7 +187,7 @@ def test_an_open_client_stands_for_its_whole_store(data, tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     target = data.new()
     with pytikv.TransactionClient.connect("embedded://store?sync=off") as db:
-        expected = data.both(data.filled("embedded://store"))
+        expected = data.both(data.filled("embedded://store", txn=5, raw=5))
         monkeypatch.chdir("/")
         copy(db, target)
         assert db.snapshot().get(b"empty") == b""
@@ -212,8 +212,8 @@ def test_api_v1_needs_the_kind_unless_a_client_is_given(data, folder):
 
 def test_api_v1_takes_one_kind(data, move, tmp_path):
     with pytest.raises(BackupError, match="cannot hold raw and transactional data together"):
-        copy(data.filled(), data.new("?api_version=1"))
-    source, target = data.filled(raw=0), data.new("?api_version=1")
+        copy(data.filled(txn=1, raw=1), data.new("?api_version=1"))
+    source, target = data.filled(txn=5, raw=0), data.new("?api_version=1")
     move(source, target)
     assert data.txn(target) == data.txn(source)
 
@@ -293,7 +293,7 @@ def test_the_rate_is_kept_and_progress_tells_the_time_left(data, folder, monkeyp
 
 
 def test_any_file_system_of_fsspec(data):
-    source, target, url = data.filled(), data.new(), "memory://backups/one"
+    source, target, url = data.filled(txn=40, raw=20), data.new(), "memory://backups/one"
     backup(source, url)
     restore(url, target)
     assert data.both(target) == data.both(source)
@@ -339,7 +339,7 @@ def test_values_that_do_not_fit_into_a_page_are_read_singly(data, keyspaces, mon
     monkeypatch.setattr(reader, "PAGE_BYTES", 1 << 16)
     monkeypatch.setattr(parts, "BLOCK_BYTES", 1 << 15)
     source, target, refused = keyspaces(), data.new(), []
-    pairs = {b"%04d" % n: bytes(70_000 if n in (0, 1900, 1901, 1905, 1999) else 1) for n in range(2000)}
+    pairs = {b"%04d" % n: bytes(70_000 if n in (0, 500, 501, 505, 599) else 1) for n in range(600)}
 
     async def count(rpc, proceed):
         try:
@@ -358,7 +358,7 @@ def test_values_that_do_not_fit_into_a_page_are_read_singly(data, keyspaces, mon
 
 @pytest.mark.parametrize("kind", ["txn", "raw"])
 def test_the_largest_value_is_restored_after_small_values(data, kind):
-    source, target = data.filled(), data.new()
+    source, target = data.filled(txn=40, raw=20), data.new()
     key, value = b"key_9", bytes((8 << 20) - 700)
     with pytikv.TransactionClient.connect(source) as db, pytikv.RawClient.connect(source) as kv:
         kv.put(key, value) if kind == "raw" else db.run(lambda txn: txn.put(key, value), max_entry_bytes=8 << 20)

@@ -1,7 +1,8 @@
-"""The commands against an S3 server on loopback. They run as processes, because s3fs keeps a thread for ever."""
+"""The commands against an S3 server on loopback. They run in other processes, because s3fs keeps a thread for ever."""
 
 from __future__ import annotations
 
+import contextlib
 import json
 import os
 import subprocess
@@ -25,6 +26,18 @@ server.start()
 print(server.get_host_and_port()[1], flush=True)
 sys.stdin.read()
 """
+# Importing the libraries takes longer than a command, so one process runs many. Each gets a new file system.
+COMMANDS = """
+import json, sys
+import s3fs
+from typer.testing import CliRunner
+from pytikv.tools.cli.commands import make_app
+for words, variables in map(json.loads, sys.stdin):
+    s3fs.S3FileSystem.clear_instance_cache()
+    done = CliRunner().invoke(make_app(words[0]), words, env=variables, catch_exceptions=False)
+    print(json.dumps([done.exit_code, done.stdout, done.stderr]), flush=True)
+"""
+PIPES = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "text": True}
 SECRET = "dummy-secret-of-the-test"
 
 
@@ -32,14 +45,24 @@ class S3:
     def __init__(self, endpoint, environment):
         self._endpoint = endpoint
         self.environment = environment | {"AWS_ENDPOINT_URL": endpoint, "FSSPEC_S3_ENDPOINT_URL": endpoint}
+        self._commands = subprocess.Popen([sys.executable, "-c", COMMANDS], env=self.environment, **PIPES)
+
+    def close(self):
+        with self._commands:
+            self._commands.kill()
 
     def request(self, method, path, body=b""):
         request = urllib.request.Request(self._endpoint + path, body, {"Content-Type": "text/plain"}, method=method)
         urllib.request.build_opener(urllib.request.ProxyHandler({})).open(request, timeout=60).close()
 
     def run(self, *words, **variables):
+        print(json.dumps([words, variables]), file=self._commands.stdin, flush=True)
+        return subprocess.CompletedProcess(words, *json.loads(self._commands.stdout.readline()))
+
+    def run_alone(self, *words):
+        """Run a command in its own process, which also shows what the libraries print at the exit."""
         command = [sys.executable, "-m", "pytikv", *words]
-        return subprocess.run(command, env=self.environment | variables, capture_output=True, text=True, timeout=100)
+        return subprocess.run(command, env=self.environment, capture_output=True, text=True, timeout=100)
 
 
 @pytest.fixture(scope="module")
@@ -54,12 +77,11 @@ def s3():
         "AWS_SHARED_CREDENTIALS_FILE": os.devnull,
         "no_proxy": "127.0.0.1",
     }
-    pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE}
-    with subprocess.Popen([sys.executable, "-c", SERVER], env=environment, **pipes) as server:
+    with subprocess.Popen([sys.executable, "-c", SERVER], env=environment, **PIPES) as server:
         try:
-            s3 = S3(f"http://127.0.0.1:{int(server.stdout.readline())}", environment)
-            s3.request("PUT", "/backups")
-            yield s3
+            with contextlib.closing(S3(f"http://127.0.0.1:{int(server.stdout.readline())}", environment)) as s3:
+                s3.request("PUT", "/backups")
+                yield s3
         finally:
             server.kill()
 
@@ -110,7 +132,7 @@ def test_an_empty_shell_variable_is_refused(s3, keyspaces):
 
 @pytest.mark.long(on_tikv=True)
 def test_a_missing_bucket_is_not_created(s3, keyspaces):
-    done = s3.run("backup", "s3://typo/night", "--url", keyspaces())
+    done = s3.run_alone("backup", "s3://typo/night", "--url", keyspaces())
     assert done.returncode == 1
     assert done.stderr == "error: cannot write s3://typo/night/backup-plan.json: The specified bucket does not exist\n"
 
@@ -138,7 +160,7 @@ def test_wrong_credentials(s3, keyspaces):
 
 @pytest.mark.long
 def test_an_encrypted_log_continues_after_a_kill(s3, data, keyspaces, tmp_path):
-    source, target, folder = data.filled(keyspaces(), raw=0), keyspaces(), "s3://backups/logs/week"
+    source, target, folder = data.filled(keyspaces(), txn=5, raw=0), keyspaces(), "s3://backups/logs/week"
     key = pyrage.x25519.Identity.generate()
     (tmp_path / "key.txt").write_text(str(key))
     words = ("backup", folder, "--url", source, "--encrypt-to", key.to_public())

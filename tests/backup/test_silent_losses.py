@@ -14,17 +14,25 @@ from tests.support.older_tikv import KEYSPACES
 V1 = "?api_version=1"
 
 
-@pytest.mark.parametrize("operation", ["restore", "copy"])
-@pytest.mark.parametrize("change", ["wipe txn", "add txn", "wipe raw", "wipe expiring raw", "delete one raw"])
+@pytest.mark.parametrize(
+    ("operation", "change"),
+    [
+        ("restore", "wipe txn"),
+        ("copy", "add txn"),
+        ("copy", "wipe raw"),
+        ("restore", "wipe expiring raw"),
+        ("restore", "delete one raw"),
+    ],
+)
 def test_a_run_does_not_continue_after_its_data_was_changed(data, folder, small_parts, operation, change):
-    source, target = data.filled(), data.new()
+    source, target = data.filled(txn=10), data.new()
     if "expiring" in change:
         with pytikv.RawClient.connect(source) as kv:
             kv.batch_put(data.raw(source), ttl=1000)
     backup(source, folder)
     run, origin = (restore, folder) if operation == "restore" else (copy, source)
     with pytest.raises(KeyboardInterrupt):
-        run(origin, target, jobs=1, on_progress=data.stop_after(230))
+        run(origin, target, jobs=1, on_progress=data.stop_after(40))
     with pytikv.TransactionClient.connect(target) as db, pytikv.RawClient.connect(target) as kv:
         if change == "add txn":
             data.put(target, {b"key_0001+": b""})
@@ -77,7 +85,7 @@ def test_other_column_families_are_not_left_out_in_silence(data, tmp_path):
 def test_a_url_that_has_lost_a_slash_does_not_become_a_local_folder(data, tmp_path, monkeypatch, place):
     monkeypatch.chdir(tmp_path)
     with pytest.raises(pytikv.InvalidArgument, match="two slashes"):
-        backup(data.filled(), place)
+        backup(data.new(), place)
     assert not list(tmp_path.iterdir())
 
 

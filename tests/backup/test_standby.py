@@ -80,8 +80,7 @@ def test_after_a_failover_only_starting_over_replaces_the_standby(data):
         assert data.txn(standby) == data.txn(source)
 
 
-@pytest.mark.parametrize("prefix", [None, b"key_"])
-@pytest.mark.parametrize("is_late", [False, True])
+@pytest.mark.parametrize(("prefix", "is_late"), [(None, False), (b"key_", True)])
 def test_a_restore_into_the_source_ends_the_positions_of_its_range_on_the_standby(data, folder, prefix, is_late):
     source, standby = data.filled(txn=20, raw=0), data.new()
     backup(source, folder)

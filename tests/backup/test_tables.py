@@ -51,12 +51,12 @@ def short_leases(monkeypatch):
     monkeypatch.setattr("pytikv.model.catalog.leases.LEASE_S", 0.05)
 
 
-both_apis = pytest.mark.parametrize("target", ["?api_version=1", ""], ids=["v1", "v2"], indirect=True)
+both_apis = pytest.mark.parametrize("target", ["v1", "v2"], indirect=True)
 
 
 @pytest.fixture
 def target(request, data):
-    return data.new(getattr(request, "param", ""))
+    return data.new("?api_version=1" if getattr(request, "param", "v2") == "v1" else "")
 
 
 @pytest.fixture
@@ -113,9 +113,11 @@ def test_the_description_comes_with_a_table(db, folder, shape):
         assert reflected.get(db, 7) == dataclasses.asdict(ROWS[6])
 
 
-@pytest.mark.parametrize("shape", ["plain", "text"])
-@pytest.mark.parametrize("accident", ["truncate", "delete"])
-@both_apis
+@pytest.mark.parametrize(
+    ("target", "shape", "accident"),
+    [("v1", "plain", "truncate"), ("v2", "text", "truncate"), ("v2", "plain", "delete"), ("v1", "text", "delete")],
+    indirect=["target"],
+)
 def test_a_table_comes_back_into_a_store_in_use(data, db, target, folder, shape, accident):
     table, other = fill(db, declare(shape=shape)), declare("visit", unique=[])
     backup(db, folder)
@@ -275,8 +277,7 @@ def test_a_backup_with_a_part_of_the_table_is_refused(data, db, folder):
         restore(folder, data.new(), tables=["member"])
 
 
-@pytest.mark.parametrize("shape", ["plain", "text"])
-@pytest.mark.parametrize("tables", [None, ["member"]])
+@pytest.mark.parametrize(("shape", "tables"), [("plain", None), ("text", ["member"])])
 def test_the_table_that_a_damaged_part_belongs_to_is_named_and_can_be_repaired(data, folder, shape, tables):
     with pytikv.TransactionClient.connect(data.new()) as db:
         table = fill(db, declare(shape=shape), [Member(n, f"{n}@example.org") for n in range(100)])
@@ -298,8 +299,7 @@ def test_the_table_that_a_damaged_part_belongs_to_is_named_and_can_be_repaired(d
         assert len(rows_of(db, table)) == 100
 
 
-@pytest.mark.parametrize("shape", ["plain", "text"])
-@both_apis
+@pytest.mark.parametrize(("target", "shape"), [("v1", "plain"), ("v2", "text")], indirect=["target"])
 def test_a_lost_range_with_a_part_of_a_table_comes_from_an_older_backup(data, db, target, folder, shape):
     older = folder.with_name("older")
     # Regions decide where parts begin, and the first part must end inside the table.

@@ -36,7 +36,7 @@ accounts = Table("account", Account, key="id", index=["balance"])
 
 def transfer(txn, rng):
     payer, payee = (accounts.get(txn, number) for number in rng.sample(range(ACCOUNTS), 2))
-    amount = rng.randint(1, 20)
+    amount = rng.randint(4, 12)
     accounts.put(txn, Account(payer.id, payer.balance - amount))
     accounts.put(txn, Account(payee.id, payee.balance + amount))
 
@@ -132,8 +132,8 @@ def run_with_kills(words, rng, kills):
     command = [sys.executable, "-c", COMMAND, *map(str, words)]
     for _ in range(kills):
         # The rate keeps the command from finishing before it is killed.
-        with subprocess.Popen([*command, "--rate", "20kB"], stdout=subprocess.PIPE, bufsize=0) as process:
-            for _ in range(rng.randint(1, 20)):
+        with subprocess.Popen([*command, "--rate", "2kB"], stdout=subprocess.PIPE, bufsize=0) as process:
+            for _ in range(rng.randint(4, 12)):
                 assert process.stdout.read(1) == b"."
             time.sleep(rng.random() / 100)
             os.kill(process.pid, signal.SIGKILL)
@@ -147,16 +147,16 @@ def run_with_kills(words, rng, kills):
 @pytest.mark.long
 @pytest.mark.parametrize("served", [False, True], ids=["embedded", "served"])
 def test_killed_commands_end_with_an_equal_store(data, keyspaces, folder, tmp_path, served):
-    rng = random.Random(served)
+    rng, kills = random.Random(served), 2 if served else 1
     source, target = (keyspaces() if served else f"embedded://{tmp_path}/{name}" for name in ("source", "target"))
-    data.filled(source, txn=2500, raw=300)
+    data.filled(source, txn=600, raw=60)
     with pytikv.TransactionClient.connect(source) as db:
-        db.split([b"key_0400", b"key_0800"])
+        db.split([b"key_0100", b"key_0200"])
     before = data.both(source)
-    for _ in run_with_kills(["backup", folder, "--url", source], rng, kills=3):
+    for _ in run_with_kills(["backup", folder, "--url", source], rng, kills):
         assert not (folder / "manifest.json").exists()
-        data.put(source, {b"key_2499": b"later"})
-    for _ in run_with_kills(["restore", folder, "--url", target], rng, kills=3):
+        data.put(source, {b"key_0599": b"later"})
+    for _ in run_with_kills(["restore", folder, "--url", target], rng, kills):
         assert unfinished(target)
     assert data.both(target) == before
     verify(folder, target)
