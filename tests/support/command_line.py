@@ -5,13 +5,14 @@ from __future__ import annotations
 import dataclasses
 import functools
 import json
-from collections.abc import Callable
-from pathlib import Path
+import uuid
+from collections.abc import Callable, Iterator
 from typing import Any
 
 import pytest
 from typer.testing import CliRunner
 
+import pytikv
 from pytikv.tools.cli.commands import make_app
 
 app_for = functools.cache(make_app)
@@ -38,9 +39,20 @@ class Done:
 Run = Callable[..., Done]
 
 
+on_disk = pytest.mark.parametrize("url", ["on disk"], indirect=True)
+"""Gives a test the URL of `tmp_path / "store"`, which does not exist yet."""
+
+
 @pytest.fixture
-def url(tmp_path: Path) -> str:
-    return f"embedded://{tmp_path}/store"
+def url(request: pytest.FixtureRequest) -> Iterator[str]:
+    """An empty store. It is in memory, because opening a directory takes longer than most commands."""
+    if hasattr(request, "param"):
+        yield f"embedded://{request.getfixturevalue('tmp_path')}/store"
+        return
+    url = f"embedded://:memory:{uuid.uuid4().hex}"
+    # A store in memory ends with its last client.
+    with pytikv.RawClient.connect(url):
+        yield url
 
 
 @pytest.fixture

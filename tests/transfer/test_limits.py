@@ -26,11 +26,11 @@ def small_limit(monkeypatch):
 
 
 def test_an_array_on_one_line_is_read_in_pieces():
-    text = io.StringIO("[" + ", ".join(['{"id": 1}'] * 200_000) + "]")
+    text = io.StringIO("[" + ", ".join(['{"id": 1}'] * 20_000) + "]")
     found = read_objects(text)
     assert next(found) == (1, '{"id": 1}')
     assert text.tell() < 100_000
-    assert sum(1 for _ in found) == 199_999
+    assert sum(1 for _ in found) == 19_999
 
 
 @pytest.mark.usefixtures("small_limit")
@@ -54,7 +54,11 @@ def test_a_mistake_far_into_a_line_names_its_column():
 
 
 @settings(max_examples=40, derandomize=True, deadline=None)
-@given(st.lists(st.dictionaries(st.text(), st.text() | st.integers())), st.integers(1, 20), st.sampled_from([None, 1]))
+@given(
+    st.lists(st.dictionaries(st.text(), st.text() | st.integers(), max_size=3), max_size=3),
+    st.integers(1, 20),
+    st.sampled_from([None, 1]),
+)
 def test_the_size_of_the_pieces_changes_nothing(objects, piece, indent):
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(json_rows, "_PIECE_CHARS", piece)

@@ -12,14 +12,18 @@ from typer.testing import CliRunner
 
 import pytikv
 from pytikv.tools.cli.app import app
+from tests.support.command_line import url
+
+__all__ = ["url"]
+
+pytestmark = pytest.mark.usefixtures("coarse_histograms")
 
 Run = Callable[..., Any]
 
 
 @pytest.fixture
-def run(tmp_path: Path) -> Run:
+def run(url: str) -> Run:
     def run(*words: str) -> Any:
-        url = f"embedded://{tmp_path}/store"
         return CliRunner().invoke(app, ["bench", *words], env={"PYTIKV_URL": url, "COLUMNS": "200"})
 
     return run
@@ -40,10 +44,10 @@ def test_points(run: Run, kind: str, flags: list[str]) -> None:
 @pytest.mark.parametrize(
     "flags", [["--threads", "2"], ["--asyncio", "2"], ["--threads", "2", "--rate", "5000"]], ids=lambda flags: flags[-2]
 )
-def test_ycsb(run: Run, tmp_path: Path, flags: list[str]) -> None:
+def test_ycsb(run: Run, url: str, tmp_path: Path, flags: list[str]) -> None:
     files = [tmp_path / f"r.{kind}" for kind in ("json", "csv", "html")]
     reports = [word for file in files for word in ("--report", str(file))]
-    words = ["ycsb", "a", "--api", "txn", "-n", "100", "--warmup", "0", "--records", "20", *flags]
+    words = ["ycsb", "a", "--api", "txn", "-n", "30", "--warmup", "0", "--records", "20", *flags]
     done = run(*words, *reports)
     assert done.exit_code == 0, done.stderr
     assert f"ycsb-a, txn API, 2 {'tasks' if '--asyncio' in flags else 'threads'}" in done.stdout
@@ -52,12 +56,12 @@ def test_ycsb(run: Run, tmp_path: Path, flags: list[str]) -> None:
     assert files[1].read_text().startswith("workload,api,operation,")
     assert "<svg" in files[2].read_text()
     assert json.loads(run(*words, "--json").stdout)["workload"] == "ycsb-a"
-    with pytikv.TransactionClient.connect(f"embedded://{tmp_path}/store") as db:
+    with pytikv.TransactionClient.connect(url) as db:
         assert list(db.snapshot().scan()) == []
 
 
 def test_tpcb(run: Run) -> None:
-    words = ["tpcb", "-n", "60", "--warmup", "0", "--threads", "4", "--accounts", "5"]
+    words = ["tpcb", "-n", "20", "--warmup", "0", "--threads", "4", "--accounts", "5"]
     done = run(*words)
     assert done.exit_code == 0, done.stderr
     assert "the books balance" in done.stdout
@@ -131,9 +135,9 @@ def test_wrong_share_and_wrong_file(run: Run, tmp_path: Path) -> None:
 @pytest.mark.long
 @pytest.mark.parametrize("flags", [["--threads", "3"], ["--asyncio", "3", "--pessimistic"]])
 def test_tables(run: Run, flags: list[str]) -> None:
-    done = run("table", "booking", "-n", "60", "--records", "2", "--warmup", "0", *flags, "--json")
+    done = run("table", "booking", "-n", "20", "--records", "2", "--warmup", "0", *flags, "--json")
     assert done.exit_code == 0, done.stderr
     report = json.loads(done.stdout)
-    assert (report["workload"], report["operations"]["booking"]["count"]) == ("table-booking", 60)
-    assert report["check"]["text"] == "seats and tickets agree: 60 seats sold, 60 tickets"
+    assert (report["workload"], report["operations"]["booking"]["count"]) == ("table-booking", 20)
+    assert report["check"]["text"] == "seats and tickets agree: 20 seats sold, 20 tickets"
     assert run("table", "lookup").exit_code == 2

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import csv
 import dataclasses
+import functools
 import importlib.metadata
 import io
 import json
@@ -27,7 +28,8 @@ def sample(seconds: float, *, began: float = 0.0, late: float = 0.0, name: str =
     return Sample(name, began, began - late, began + seconds, **values)
 
 
-def report(latency_s: float = 0.001, *, spread: float = 0.1, seed: int = 1, intervals: int = 8, **more: Any) -> Report:
+@functools.cache
+def measured(latency_s: float, spread: float, seed: int, intervals: int) -> Report:
     dice = random.Random(seed)
     recorder = Recorder(["read", "<update>"], measured_from_s=0.0, has_rate=True)
     for second in range(intervals):
@@ -51,7 +53,11 @@ def report(latency_s: float = 0.001, *, spread: float = 0.1, seed: int = 1, inte
         "interrupted": False,
         "check": None,
     }
-    return Report(**(values | more))
+    return Report(**values)
+
+
+def report(latency_s: float = 0.001, *, spread: float = 0.1, seed: int = 1, intervals: int = 8, **more: Any) -> Report:
+    return dataclasses.replace(measured(latency_s, spread, seed, intervals), **more)
 
 
 @pytest.mark.long

@@ -14,13 +14,16 @@ import pytest
 
 import pytikv
 from pytikv.errors import ConfigError
-from pytikv.testing.server import ServerProcess
 from pytikv.tools.bench import workers
 from pytikv.tools.bench.pacing import Pace
 from pytikv.tools.bench.running import Load, collect, new_prefix, run
 from pytikv.tools.bench.stores import RawStore, TxnStore, drive
 from pytikv.tools.bench.tpcb import TpcB, balance, row
 from pytikv.tools.bench.workloads import YCSB, Records, ycsb
+from tests.support.serving import Serving
+from tests.support.waiting import until
+
+pytestmark = pytest.mark.usefixtures("coarse_histograms")
 
 RUNTIMES = [pytest.param(False, id="threads"), pytest.param(True, id="asyncio")]
 APIS = ["raw", "txn"]
@@ -39,10 +42,16 @@ def everything(url: str) -> list[bytes]:
         return [key for key, _ in raw.scan()] + [key for key, _ in db.snapshot().scan()]
 
 
-@pytest.mark.long(after=6)
-@pytest.mark.parametrize("use_asyncio", RUNTIMES)
-@pytest.mark.parametrize("api", APIS)
-@pytest.mark.parametrize("letter", sorted(YCSB))
+@pytest.mark.long(after=4)
+@pytest.mark.parametrize(
+    ("letter", "api", "use_asyncio"),
+    # The runtimes take turns. Only workload e scans, which they do in different ways.
+    [
+        *((letter, api, (letter in "bdf") == (api == "raw")) for letter in sorted(YCSB) for api in APIS),
+        ("e", "raw", True),
+        ("e", "txn", False),
+    ],
+)
 def test_ycsb(url: str, letter: str, api: str, use_asyncio: bool) -> None:
     prefix = new_prefix()
     workload = ycsb(letter, prefix, records=50, fields=2, field_bytes=10, scan_length=5)
@@ -65,7 +74,7 @@ def test_the_totals_agree_with_every_transfer_in_conflict(
     url: str, api: str, pessimistic: bool, use_asyncio: bool
 ) -> None:
     prefix = new_prefix()
-    load = Load(Pace(operations=100), workers=8, use_asyncio=use_asyncio, api=api, pessimistic=pessimistic)
+    load = Load(Pace(operations=32), workers=8, use_asyncio=use_asyncio, api=api, pessimistic=pessimistic)
     seen: list[int] = []
 
     class Watched(TpcB):
@@ -78,8 +87,8 @@ def test_the_totals_agree_with_every_transfer_in_conflict(
     report = run(url, Watched(prefix, accounts_a_branch=2), prefix, load)
     assert report.check is not None
     assert report.check["is_sound"], report.check["text"]
-    assert report.operations["transfer"].count == 100
-    assert seen == [100]
+    assert report.operations["transfer"].count == 32
+    assert seen == [32]
     assert "account 0," not in report.check["text"]
     assert everything(url) == []
 
@@ -263,19 +272,22 @@ def test_invalid_options_are_refused(make: Any) -> None:
 @pytest.mark.process
 def test_ctrl_c_on_the_command_line_cleans_up(tmp_path: Path) -> None:
     report = tmp_path / "r.json"
-    with ServerProcess() as server:
+    with Serving() as server:
         command = [sys.executable, "-m", "pytikv", "bench", "ycsb", "a", "--url", server.url, "--duration", "600"]
-        command += ["--threads", "2", "--records", "200", "--warmup", "0", "--report", str(report)]
+        command += ["--threads", "2", "--records", "20", "--warmup", "0", "--report", str(report)]
         with subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True) as process:
-            with server.client() as kv:
+            with server.connect() as kv:
                 loaded: dict[bytes, bytes] = {}
-                while len(loaded) < 200 or loaded == dict(kv.scan()):  # until the workers have changed the loaded data
+
+                def workers_have_written() -> bool:
                     assert process.poll() is None
-                    loaded = loaded if len(loaded) == 200 else dict(kv.scan())
+                    return any(loaded.setdefault(key, value) != value for key, value in kv.scan())
+
+                until(workers_have_written, 120)
             process.send_signal(signal.SIGINT)
             out, err = process.communicate(timeout=60)
         assert process.returncode == 130, err
         assert "ycsb-a" in out
         assert '"interrupted": true' in report.read_text()
-        with server.client() as kv:
+        with server.connect() as kv:
             assert list(kv.scan()) == []

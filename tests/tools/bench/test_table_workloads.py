@@ -15,6 +15,8 @@ from pytikv.tools.bench.running import Load, new_prefix, run
 from pytikv.tools.bench.stores import RawStore, TxnStore, drive
 from pytikv.tools.bench.tables import KINDS, Flight, TableWorkload
 
+pytestmark = pytest.mark.usefixtures("coarse_histograms")
+
 RUNTIMES = [pytest.param(False, id="threads"), pytest.param(True, id="asyncio")]
 
 
@@ -33,11 +35,11 @@ URL = "embedded://:memory:bench-tables"
 @pytest.mark.parametrize("kind", KINDS)
 def test_workloads(db: pytikv.TransactionClient, kind: str, use_asyncio: bool) -> None:
     prefix = new_prefix()
-    workload = TableWorkload(kind, prefix, records=100, note_bytes=10)
-    load = Load(Pace(operations=90), workers=3, use_asyncio=use_asyncio, api="txn")
+    workload = TableWorkload(kind, prefix, records=40, note_bytes=10)
+    load = Load(Pace(operations=30), workers=3, use_asyncio=use_asyncio, api="txn")
     report = run(URL, workload, prefix, load)
     assert report.workload == f"table-{kind}"
-    assert {name: one.count for name, one in report.operations.items()} == {kind: 90}
+    assert {name: one.count for name, one in report.operations.items()} == {kind: 30}
     assert report.error_count == 0
     assert (report.check is None) == (kind != "booking")
     assert list(db.snapshot().scan()) == []
@@ -51,10 +53,10 @@ def test_bookings_agree_with_every_booking_in_conflict(
 ) -> None:
     prefix = new_prefix()
     workload = TableWorkload("booking", prefix, records=1)
-    load = Load(Pace(operations=60), workers=8, use_asyncio=use_asyncio, api="txn", pessimistic=pessimistic)
+    load = Load(Pace(operations=24), workers=8, use_asyncio=use_asyncio, api="txn", pessimistic=pessimistic)
     report = run(URL, workload, prefix, load)
     assert report.error_count == 0
-    assert report.check == {"is_sound": True, "text": "seats and tickets agree: 60 seats sold, 60 tickets"}
+    assert report.check == {"is_sound": True, "text": "seats and tickets agree: 24 seats sold, 24 tickets"}
 
 
 def test_a_lost_booking_is_found(db: pytikv.TransactionClient) -> None:

@@ -16,6 +16,7 @@ from pytikv import errors
 from pytikv.server.config import ServeConfig
 from pytikv.tools.cli import failures
 from pytikv.tools.cli.chart import bars
+from tests.support.command_line import on_disk
 
 Run = Callable[..., Any]
 COMMANDS = [
@@ -46,7 +47,7 @@ def test_version(run: Run) -> None:
 def test_no_server_at_the_address(run: Run) -> None:
     with socket.create_server(("127.0.0.1", 0)) as unused:
         port = unused.getsockname()[1]
-    target = f"tikv://127.0.0.1:{port}?timeout=1"
+    target = f"tikv://127.0.0.1:{port}?timeout=0.3"
     done = run("get", "k", "--url", target)
     assert (done.code, done.out) == (3, "")
     assert done.err.startswith("error: ")
@@ -122,10 +123,10 @@ def test_a_real_process_can_load_every_command() -> None:
 
 
 @pytest.mark.long
-def test_closed_output_pipe(tmp_path: Path) -> None:
-    url = f"embedded://{tmp_path}/store"
-    rows = "key,value\n" + "".join(f"k{n:06},{'v' * 100}\n" for n in range(5000))
-    assert pytikv("import", "-", "--format", "csv", "--url", url, input=rows).returncode == 0
+@on_disk
+def test_closed_output_pipe(run: Run, url: str) -> None:
+    rows = "key,value\n" + "".join(f"k{n:06},{'v' * 1000}\n" for n in range(500))
+    assert run("import", "-", "--format", "csv", stdin=rows).code == 0
     with subprocess.Popen(
         [sys.executable, "-m", "pytikv", "scan", "--limit", "0", "--url", url],
         stdout=subprocess.PIPE,
@@ -163,6 +164,7 @@ def test_bars() -> None:
     assert bars([("a", 1000, ""), ("b", 1, "")], width=4)[1].startswith("b ▏")
 
 
+@on_disk
 def test_embedded_store_is_one_store_and_one_region(run: Run, url: str) -> None:
     run("put", "k", "v")
     (store,) = run("stores", "--json").json_lines()

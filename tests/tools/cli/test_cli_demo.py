@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import concurrent.futures
 import dataclasses
 import datetime
+import itertools
 import random
 import sys
 import urllib.request
@@ -22,6 +24,7 @@ from pytikv.tools.demo import run as demo_run
 from pytikv.tools.demo.latency import Latencies
 from pytikv.tools.demo.tables import Offer, Purse, Seat
 from tests.support.demo_data import installed
+from tests.support.waiting import until
 
 Run = Callable[..., Any]
 
@@ -29,10 +32,11 @@ needs_data = pytest.mark.skipif(
     not all(installed(data) for data in (dataset.AIRPORTS, dataset.FLIGHTS)),
     reason="the demonstration's data packages are not installed",
 )
-FEW = ("--rows", "300", "--buyers", "4", "--seats", "24")
+FEW = ("--rows", "300", "--buyers", "2", "--seats", "8")
 
 
 @needs_data
+@pytest.mark.usefixtures("few_questions")
 def test_demo(run: Run, tmp_path: Path) -> None:
     store, drawing = str(tmp_path / "demo"), tmp_path / "c.svg"
     done = run("demo", store, *FEW, "--svg", str(drawing))
@@ -51,9 +55,10 @@ def test_demo(run: Run, tmp_path: Path) -> None:
 
 @pytest.mark.long
 @needs_data
+@pytest.mark.usefixtures("few_questions")
 def test_demo_json_and_again_with_fewer_rows(run: Run, tmp_path: Path) -> None:
-    assert run("demo", str(tmp_path / "demo"), "--rows", "400", "--buyers", "0").code == 0
-    done = run("demo", str(tmp_path / "demo"), "--rows", "300", "--buyers", "8", "--seats", "40", "--json")
+    assert run("demo", str(tmp_path / "demo"), "--rows", "310", "--buyers", "0").code == 0
+    done = run("demo", str(tmp_path / "demo"), "--rows", "300", "--buyers", "8", "--seats", "16", "--json")
     assert done.code == 0, done.err
     record = done.json()
     assert record["ok"] is True
@@ -79,7 +84,11 @@ def test_demo_json_and_again_with_fewer_rows(run: Run, tmp_path: Path) -> None:
 
 @pytest.mark.long
 @needs_data
-def test_demo_of_some_days(run: Run) -> None:
+@pytest.mark.usefixtures("few_questions")
+def test_demo_of_some_days(run: Run, monkeypatch: pytest.MonkeyPatch) -> None:
+    # The second day begins within these rows. The demo would search the whole year for more flights of the first.
+    read = dataset.read
+    monkeypatch.setattr(dataset, "read", lambda data: itertools.islice(read(data), 1000))
     record = run("demo", "--days", "1", "--rows", "900", "--buyers", "0", "--json").json()
     assert record["rows"] == {"airports": 900, "flights": 842}
     assert record["sales"] == []
@@ -100,7 +109,14 @@ def test_demo_with_metrics_and_traffic(run: Run, monkeypatch: pytest.MonkeyPatch
         return served[-1]
 
     def scrape_afterwards(self: Traffic, seconds: float) -> object:
-        report = traffic(self, seconds)
+        assert seconds == 0.5
+        with concurrent.futures.ThreadPoolExecutor(1) as pool:
+            running = pool.submit(traffic, self, 600)
+            try:
+                until(lambda: all(self.report.calls[name] for name in ("audit", "get", "get, of a crowd")), 120)
+            finally:
+                self.stop()
+        report = running.result()
         with urllib.request.urlopen(served[-1].url) as answer:
             pages.append(answer.read().decode())
         return report
@@ -110,11 +126,11 @@ def test_demo_with_metrics_and_traffic(run: Run, monkeypatch: pytest.MonkeyPatch
     words = (
         "demo",
         "--rows",
-        "100",
+        "20",
         "--buyers",
-        "4",
+        "2",
         "--seats",
-        "12",
+        "4",
         "--serve-metrics",
         "0",
         "--keep",

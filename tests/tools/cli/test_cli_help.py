@@ -10,6 +10,7 @@ import typer
 
 from pytikv.tools.cli.app import app
 from pytikv.tools.cli.word_order import in_usual_order
+from tests.support.command_line import on_disk
 
 ROOT = typer.main.get_command(app)
 SERVERS = {"serve", "pd-server", "tikv-server"}
@@ -106,6 +107,7 @@ def test_order_of_words(given, meant):
     assert in_usual_order(ROOT, given.split()) == meant.split()
 
 
+@on_disk
 def test_the_url_can_stand_before_the_command(run, tmp_path):
     other = f"embedded://{tmp_path}/other"
     assert run("--json", "--url", other, "put", "k", "v").json() == {"key": "k", "written": True}

@@ -10,6 +10,7 @@ from pytikv.client import keyspaces
 from pytikv.cluster.certificates import certificate_files, write_certificates
 from pytikv.errors import Outcome
 from pytikv.server.pd.errors import PdError
+from tests.support.command_line import on_disk
 from tests.support.older_tikv import KEYSPACES
 from tests.support.places import EMBEDDED
 from tests.support.serving import Serving
@@ -81,6 +82,7 @@ def test_api_v1_has_no_keyspaces(run, new_place, kind):
     assert done.err.startswith("error: keyspaces need API v2")
 
 
+@on_disk
 def test_listing_creates_no_embedded_store(run, tmp_path):
     assert run("keyspace", "ls").code == 2
     assert list(tmp_path.iterdir()) == []

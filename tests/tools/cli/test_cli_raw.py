@@ -9,6 +9,7 @@ from typing import Any
 import pytest
 
 import pytikv
+from tests.support.command_line import on_disk
 
 Run = Callable[..., Any]
 
@@ -38,6 +39,7 @@ def test_any_other_backslash_is_text(run: Run) -> None:
     assert run("get", "home", "--encoding", "text").out == "C:\\x41\n"
 
 
+@on_disk
 def test_reading_creates_no_store(run: Run) -> None:
     run("put", "é", "ü")
     assert run("get", "é", "--encoding", "text", "--json").json() == {"key": "é", "value": "ü"}
@@ -50,6 +52,7 @@ def test_reading_creates_no_store(run: Run) -> None:
         assert run(*command, "--raw", "--json").code == 2
 
 
+@on_disk
 def test_reading_makes_no_store(run: Run, tmp_path: Path) -> None:
     for command in (["get", "k"], ["scan"], ["export", "-"], ["delete", "k"], ["mvcc", "k"]):
         done = run(*command)

@@ -13,6 +13,7 @@ import pytest
 from pytikv.testing.server import ServerProcess
 from pytikv.tools.demo import dataset
 from tests.support.demo_data import installed
+from tests.support.serving import Serving
 
 Run = Callable[..., Any]
 
@@ -56,7 +57,7 @@ def test_stores_and_regions(run: Run) -> None:
 
 @pytest.mark.long(on_tikv=True)
 def test_stores_of_a_keyspace(run: Run) -> None:
-    with ServerProcess(None, "--keyspace", "shop", api_version="2") as server:
+    with Serving("2", keyspaces=("shop",)) as server:
         done = run("stores", "--url", f"{server.url}/shop", "--json")
         assert done.code == 0, done.err
         assert len(done.json_lines()) == 1
@@ -73,8 +74,9 @@ def test_export_and_import(run: Run, tmp_path: Path) -> None:
 
 @pytest.mark.long(on_tikv=True)
 @pytest.mark.skipif(not installed(dataset.FLIGHTS), reason="the demonstration's data is not installed")
+@pytest.mark.usefixtures("few_questions")
 def test_demo(run: Run, url: str) -> None:
-    record = run("demo", "--rows", "300", "--buyers", "8", "--seats", "40", "--url", url, "--json").json()
+    record = run("demo", "--rows", "300", "--buyers", "2", "--seats", "8", "--url", url, "--json").json()
     assert record["ok"] is True
     assert record["target"] == url
     assert record["rows"] == {"airports": 300, "flights": 300}

@@ -9,6 +9,8 @@ import sys
 
 import pytest
 
+from tests.support.command_line import on_disk
+
 MODULE = """
 import dataclasses, datetime
 from pytikv.model import Table
@@ -47,6 +49,7 @@ def test_sweep_deletes_the_expired_rows(table):
 
 @pytest.mark.long
 @pytest.mark.process
+@on_disk
 def test_sweep_repeats_until_ctrl_c(table, url):
     command = [sys.executable, "-m", "pytikv", "table", "sweep", "ticket", "--every", "0.01", "--json", "--url", url]
     with subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True) as process:

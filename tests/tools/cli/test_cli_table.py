@@ -13,6 +13,7 @@ from typing import Any
 import pytest
 
 import pytikv
+from tests.support.command_line import on_disk
 
 Run = Callable[..., Any]
 
@@ -81,6 +82,7 @@ def loaded(tables: str, run: Run, tmp_path: Path) -> Run:
     return run
 
 
+@on_disk
 def test_ls(tables: str, run: Run) -> None:
     done = run("table", "ls")
     assert (done.code, done.err) == (0, "")
@@ -316,6 +318,7 @@ def test_standard_input_and_output(loaded: Run) -> None:
     assert len(loaded("table", "export", "user", "-").out.splitlines()) == 10
 
 
+@on_disk
 def test_export_round_trip(loaded: Run, tmp_path: Path) -> None:
     target = tmp_path / "out.csv.gz"
     done = loaded("table", "export", "user", str(target))

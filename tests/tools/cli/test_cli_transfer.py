@@ -15,6 +15,7 @@ from typing import Any
 import pytest
 
 from pytikv.testing import ServerProcess
+from tests.support.waiting import until
 
 Run = Callable[..., Any]
 
@@ -121,7 +122,7 @@ def test_import_from_standard_input_and_tabs(run: Run) -> None:
 
 @pytest.mark.long
 @pytest.mark.process
-def test_ctrl_c_prints_where_to_resume(clean_tikv_server: ServerProcess) -> None:
+def test_ctrl_c_prints_where_to_resume(run: Run, clean_tikv_server: ServerProcess) -> None:
     url = clean_tikv_server.url
     words = [sys.executable, "-m", "pytikv", "import", "-", "--format", "csv", "--url", url, "--batch-rows", "50"]
     with subprocess.Popen(
@@ -131,8 +132,8 @@ def test_ctrl_c_prints_where_to_resume(clean_tikv_server: ServerProcess) -> None
         process.stdin.write("key,value\n" + "".join(f"k{n:05},{n}\n" for n in range(1000)))
         process.stdin.flush()
         with clean_tikv_server.client() as client:
-            while client.get(b"k00999") is None:  # until the import waits for more input
-                pass
+            # After this row, the import waits for more input.
+            until(lambda: client.get(b"k00999"), 120)
         os.kill(process.pid, signal.SIGINT)
         out, err = process.communicate(timeout=30)
     assert process.returncode == 130
@@ -140,9 +141,7 @@ def test_ctrl_c_prints_where_to_resume(clean_tikv_server: ServerProcess) -> None
     (advice,) = [line for line in err.splitlines() if line.startswith("interrupted")]
     acknowledged = int(advice.rsplit("--skip ", 1)[1])
     assert out.startswith(f"{acknowledged:,} rows in ")
-    listed = subprocess.run(
-        [sys.executable, "-m", "pytikv", "export", "-", "--url", url], capture_output=True, text=True, check=True
-    ).stdout.splitlines()[1:]
+    listed = run("export", "-", "--url", url).out.splitlines()[1:]
     assert len(listed) == acknowledged
     assert listed == [f"k{n:05},{n}" for n in range(acknowledged)]
 

@@ -13,8 +13,9 @@ from hypothesis import example, given
 from hypothesis import strategies as st
 
 import pytikv
-from pytikv.testing.server import ServerProcess
 from pytikv.tools.cli.txn import _words_of_line
+from tests.support.command_line import on_disk
+from tests.support.serving import Serving
 
 Run = Callable[..., Any]
 
@@ -109,6 +110,7 @@ def test_mvcc_shows_a_lock(run: Run, url: str) -> None:
     assert (lock["kind"], lock["start_ts"], lock["primary"]) == ("PessimisticLock", txn.start_ts, "k")
 
 
+@on_disk
 def test_mvcc_checks_a_store(run: Run, url: str) -> None:
     run("txn", "put", "k", "x" * 1000)
     assert run("mvcc", "--check").out == "1 keys with 0 locks, 1 records, 1 long values: 0 damaged, 0 leftovers\n"
@@ -122,6 +124,7 @@ def test_mvcc_checks_a_store(run: Run, url: str) -> None:
     assert len(done.json()["problems"]) == 1
 
 
+@on_disk
 def test_gc(run: Run) -> None:
     for value in ("1", "2"):
         run("txn", "put", "k", value)
@@ -138,7 +141,7 @@ def test_gc(run: Run) -> None:
 
 def test_gc_says_in_a_pipe_what_it_waits_for(run: Run, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("pytikv.client.txn.reads.visibility.Visibility.notice_s", 0.0)
-    with ServerProcess() as server:
+    with Serving() as server:
         done = run("gc", "--json", "--url", server.url)
     assert done.err == "waiting up to 100 s, until all readers know the new safe point\n"
     assert done.json()["blocker"] == ""

@@ -78,6 +78,13 @@ def empty(request: pytest.FixtureRequest) -> None:
         request.getfixturevalue("server").clear()
 
 
+@pytest.fixture(autouse=True)
+def calm_process(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> None:
+    """How late this process wakes up depends on the machine, so only the test about that measures it."""
+    if request.function is not test_busy_threads_are_found:
+        monkeypatch.setattr(gather, "_wake_delays", lambda: ([0.0001] * 100, 0.01))
+
+
 def test_stores_that_a_watch_can_crash_are_named() -> None:
     with Serving("2") as served:
         assert "watch" not in Seen(served.url).words("versions")
@@ -163,7 +170,7 @@ def test_a_safe_point_that_has_never_moved(
     monkeypatch: pytest.MonkeyPatch, api_version: str, has_transactions: bool, severity: str
 ) -> None:
     monkeypatch.setattr(judges, "_FIRST_GC_S", 0.0)
-    with ServerProcess(api_version=api_version) as server:
+    with Serving(api_version) as server:
         if has_transactions:
             with pytikv.TransactionClient.connect(server.url) as db:
                 db.run(lambda txn: txn.put(b"k", b"v"))
@@ -171,7 +178,8 @@ def test_a_safe_point_that_has_never_moved(
 
 
 @pytest.mark.long
-def test_a_distant_store() -> None:
+def test_a_distant_store(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(gather, "_PROBES", 5)
     with ServerProcess(None, *behind_a_proxy()) as server:
         pd_port = int(server.url.rpartition(":")[2])
         with FaultProxy("127.0.0.2", pd_port, listen_port=pd_port):
@@ -185,10 +193,12 @@ def test_a_distant_store() -> None:
     assert seen.code == 1
 
 
-def test_a_frozen_server() -> None:
-    with ServerProcess() as server:
-        server.pause()
+def test_a_frozen_server(server: ServerProcess, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(gather, "_HTTP_S", 0.1)
+    server.pause()
+    try:
         seen = Seen(f"{server.url}?timeout=0.1")
+    finally:
         server.resume()
     assert seen.code == 2
     assert "no PD answers" in seen.words("endpoints")
@@ -225,7 +235,7 @@ def test_wrong_usage() -> None:
 
 @pytest.mark.long
 def test_stores_of_api_version_2() -> None:
-    with ServerProcess(api_version="2") as server:
+    with Serving("2") as server:
         seen = Seen(server.url)
         assert seen.severity("versions") == "ok"
         assert "API v2" in seen.words("versions")
@@ -291,7 +301,7 @@ def certificate(directory: Path, days: float) -> tuple[Path, Path]:
 )
 def test_certificates(tmp_path: Path, days: float, severity: str, words: str) -> None:
     cert, key = certificate(tmp_path, days)
-    with ServerProcess(None, "--cert", str(cert), "--key", str(key)) as server:
+    with Serving(tls=pytikv.TLS(cert=str(cert), key=str(key))) as server:
         seen = Seen(f"{server.url}?ca={cert}")
     assert seen.severity("tls") == severity, seen.words("tls")
     assert words in seen.words("tls")
@@ -375,8 +385,8 @@ def test_busy_threads_are_found() -> None:
 
 
 @pytest.mark.long
-def test_calls_that_wait_for_connections_are_found() -> None:
-    with ServerProcess() as server, server.client(max_connections=2, timeout=20) as client:
+def test_calls_that_wait_for_connections_are_found(server: ServerProcess) -> None:
+    with server.client(max_connections=2, timeout=20) as client:
         client.get(b"k")
         server.pause()
         threads = [threading.Thread(target=client.get, args=(b"k",)) for _ in range(3)]
@@ -402,7 +412,7 @@ def test_endpoints_of_hot_regions_are_read() -> None:
 
 
 def test_stores_without_transactions() -> None:
-    with ServerProcess(api_version="1ttl") as server:
+    with Serving("1ttl") as server:
         seen = Seen(server.url)
     assert seen.severity("locks") == "unknown"
     assert "transactions" in seen.words("locks")

@@ -12,10 +12,10 @@ import pytest
 from typer.testing import CliRunner, Result
 
 import pytikv
-from pytikv.testing.server import ServerProcess
 from pytikv.tools.cli.app import app
 from pytikv.tools.monitoring.starter_files import BOARDS, Kit, files, write
 from pytikv.types import Store
+from tests.support.serving import Serving
 
 
 def run(*words: str) -> Result:
@@ -43,7 +43,7 @@ def test_init_writes_everything(tmp_path: Path) -> None:
 
 
 def test_init_asks_pd_for_the_servers(tmp_path: Path) -> None:
-    with ServerProcess() as server:
+    with Serving() as server:
         done = run("init", str(tmp_path / "watch"), "--url", server.url, "--json")
         assert done.exit_code == 0, done.stderr
         stores = json.loads((tmp_path / "watch/targets/tikv.json").read_text())[0]["targets"]

@@ -18,11 +18,18 @@ def test_traffic_runs_all_operations_and_its_totals_agree() -> None:
         pytikv.RawClient.connect("embedded://:memory:traffic") as raw,
         pytikv.TransactionClient.connect("embedded://:memory:traffic") as db,
     ):
-        report = Traffic(raw, db, per_second=2_000).run(1.5)
+        traffic = Traffic(raw, db, per_second=2_000)
+        report, runner = traffic.report, threading.Thread(target=traffic.run, args=(600,))
+        runner.start()
+        try:
+            until(lambda: len(report.calls) == 9 and report.calls["audit"] >= 30, 120)
+        finally:
+            traffic.stop()
+            runner.join()
+        assert Traffic(raw, db).run(0.05).summary()["seconds"] >= 0.05
     assert len(report.calls) == 9
     assert report.wrong_audits == 0
     assert set(report.errors) <= {"WriteConflict", "Deadlock", "KeyLocked"}
-    assert report.summary()["seconds"] >= 1.5
 
 
 @pytest.mark.long
