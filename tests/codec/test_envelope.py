@@ -58,7 +58,7 @@ def read(decode: Callable[[bytes, int], list[envelope.Command]], data: bytes) ->
 
 
 @pytest.mark.long
-@settings(max_examples=120)
+@settings(max_examples=500)
 @given(
     st.sampled_from([0, 1, 13, 15, 16, 255]), bodies, ids, st.lists(st.tuples(st.integers(0, 60), st.integers(0, 255)))
 )

@@ -55,11 +55,11 @@ def look_and_write(db: pytikv.TransactionClient) -> list[object]:
     [
         ("memory", {}, KeyboardInterrupt, 2),
         ("disk", {}, KeyboardInterrupt, 2),
-        ("memory", {}, TimeLimit, 5),
+        ("disk", {}, TimeLimit, 5),
         ("memory", {"one_pc": False}, KeyboardInterrupt, 11),
         ("disk", {"one_pc": False, "async_commit": False}, KeyboardInterrupt, 29),
     ],
-    ids=["1PC", "1PC on disk", "time limit", "async commit", "2PC on disk"],
+    ids=["1PC", "1PC on disk", "time limit on disk", "async commit", "2PC on disk"],
     indirect=["db"],
 )
 def test_at_any_point_of_a_commit(

@@ -230,7 +230,7 @@ class OnRocks(MvccMachine):
         self.engine.write(batch)
 
 
-OnMemory.TestCase.settings = settings(max_examples=35, stateful_step_count=40)
+OnMemory.TestCase.settings = settings(max_examples=120, stateful_step_count=40)
 OnRocks.TestCase.settings = settings(max_examples=10, stateful_step_count=40)
 TestMemory = pytest.mark.long(OnMemory.TestCase)
 TestRocks = pytest.mark.long(OnRocks.TestCase)

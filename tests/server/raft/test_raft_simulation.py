@@ -11,7 +11,7 @@ from pytikv.server.raft.log import RaftLog
 from pytikv.server.raft.messages import NO_ID, Message
 from pytikv.tools.simulation.raft_simulation import BrokenPromise, RaftOptions, run_raft
 
-SEEDS = 25
+SEEDS = 60
 MUTANT_SEEDS = 200
 
 

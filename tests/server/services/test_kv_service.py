@@ -104,7 +104,7 @@ def test_hot_snapshot_reads_are_decoded_like_protobuf(context: bytes, key: bytes
 
 @pytest.mark.long
 @given(data=st.binary(max_size=60), tail=st.binary(max_size=8), cut=st.integers(0, 60))
-@settings(max_examples=100)
+@settings(max_examples=300)
 def test_hot_requests_are_never_misread(data: bytes, tail: bytes, cut: int) -> None:
     request = kvrpcpb.RawPutRequest(context=kvrpcpb.Context(region_id=1), key=b"key", value=data).SerializeToString()
     for broken in (data, (request + tail)[: cut + len(tail)], request + tail):

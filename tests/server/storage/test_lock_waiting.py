@@ -286,5 +286,5 @@ class Life(RuleBasedStateMachine):
             assert len(self.queues._detector) == 0
 
 
-Life.TestCase.settings = settings(max_examples=40, stateful_step_count=40, deadline=None)
+Life.TestCase.settings = settings(max_examples=150, stateful_step_count=40, deadline=None)
 TestLife = pytest.mark.long(Life.TestCase)

@@ -422,6 +422,6 @@ TestV1 = pytest.mark.long(V1Machine.TestCase)
 TestV1Ttl = pytest.mark.long(V1TtlMachine.TestCase)
 TestV2 = pytest.mark.long(V2Machine.TestCase)
 for case in (TestV1, TestV1Ttl, TestV2):
-    case.settings = settings(max_examples=15, stateful_step_count=30, deadline=None)
+    case.settings = settings(max_examples=60 if case is TestV1 else 15, stateful_step_count=30, deadline=None)
 # Otherwise pytest would run the case again.
 del case

@@ -39,9 +39,7 @@ def test_raw_histories_are_linearizable(seed: int) -> None:
 )
 def test_each_fault_that_only_some_runs_have(fault: str, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(ClusterNemesis, "actions", lambda self: [(getattr(self, fault), 3), (self._move_leader, 1)])
-    outcome = run_cluster_raw(
-        1, RawOptions.draw(1, fault_every_seconds=0.1, storm_seconds=3.0, operations=12, pause_seconds=0.2)
-    )
+    outcome = run_cluster_raw(1, RawOptions.draw(1, fault_every_seconds=0.1, storm_seconds=10.0, pause_seconds=0.2))
     assert outcome.ok, outcome.describe()
     assert outcome.faults.keys() - {"leader moved"}
 
@@ -61,7 +59,7 @@ def test_a_learner_whose_connection_broke_is_promoted() -> None:
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("seed", range(2))
+@pytest.mark.parametrize("seed", [0, 5])
 def test_transactions_keep_snapshot_isolation(seed: int) -> None:
     outcome = run_cluster_txn(seed)
     assert outcome.ok, outcome.describe()

@@ -123,7 +123,7 @@ def refuse_constant(text: str) -> None:
 
 
 @pytest.mark.long
-@settings(max_examples=50, deadline=None, suppress_health_check=[HealthCheck.function_scoped_fixture])
+@settings(max_examples=200, deadline=None, suppress_health_check=[HealthCheck.function_scoped_fixture])
 @given(
     requests=st.lists(
         st.tuples(st.sampled_from(ALL), st.lists(st.sampled_from(TEXTS[1:]), min_size=2, max_size=2), QUERIES, BODIES),
