@@ -14,8 +14,8 @@ import pytikv
 from pytikv.client.lifetime import open_connections
 from pytikv.model.patterns import Sequence
 from pytikv.observe import telemetry
-from tests.client.cases import only
 from tests.client.watch.conftest import QUICK
+from tests.support.cases import only
 from tests.support.every_call import CALLS, Clients, prepare, run_now
 from tests.support.forking import either_fork, forked
 from tests.support.recording_sink import RecordingSink

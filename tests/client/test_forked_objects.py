@@ -14,8 +14,8 @@ from pytikv.client.txn.writes.heartbeat import Heartbeats
 from pytikv.model import Sweeper, Table
 from pytikv.model.catalog.leases import _Connection
 from pytikv.model.patterns import Adaptive, Lease, Sequence
-from tests.client.cases import only
 from tests.client.watch.conftest import QUICK
+from tests.support.cases import only
 from tests.support.every_call import ITEMS, KEYS, LONG, MANY, Clients, Item, prepare, run_now
 from tests.support.forking import either_fork, forked, start_child
 from tests.support.waiting import until

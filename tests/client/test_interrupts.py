@@ -21,7 +21,7 @@ from pytikv._interrupts import is_interrupt
 from pytikv.observe import telemetry
 from pytikv.rt import caller
 from pytikv.server.storage.latches import Latches
-from tests.client.cases import only
+from tests.support.cases import only
 from tests.support.every_call import CALLS, Clients, prepare, run_now
 from tests.support.interrupts import PACKAGE, Interrupt, TimeLimit, send, send_in_library
 from tests.support.waiting import until

@@ -9,7 +9,7 @@ import pytest
 
 import pytikv
 from pytikv import BatchError, InvalidArgument, Outcome, UnsupportedByServer
-from tests.client.cases import in_turn, only
+from tests.support.cases import in_turn, only
 from tests.support.places import EMBEDDED
 
 

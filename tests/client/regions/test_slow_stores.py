@@ -12,7 +12,7 @@ from pytikv.client.regions.slowness import Pace, blames_follower, judge, needs_c
 from pytikv.testing.sim import Link
 from pytikv.tools.simulation.capacity import Capacity
 from pytikv.tools.simulation.fleet import store_name
-from tests.client.cases import in_turn
+from tests.support.cases import in_turn
 from tests.support.recording_sink import recorder
 from tests.support.scenes import RTT_S, play
 

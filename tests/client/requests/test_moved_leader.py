@@ -11,7 +11,7 @@ from pytikv.client.connections import rpcs
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
 from pytikv.tools.simulation.fleet import store_name
 from pytikv.wire.errors import RpcError, Status
-from tests.client.cases import in_turn
+from tests.support.cases import in_turn
 from tests.support.scenes import play
 
 __all__ = ["play"]

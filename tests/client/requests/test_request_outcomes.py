@@ -24,7 +24,7 @@ from pytikv.client.resilience.guard import Refused
 from pytikv.proto import errorpb_pb2 as errorpb
 from pytikv.types import Store
 from pytikv.wire.errors import ConnectFailed, ConnectionLost, MessageTooLarge, RpcError, Status
-from tests.client.cases import only
+from tests.support.cases import only
 
 LOST = "lost"
 

@@ -9,7 +9,7 @@ import pytest
 from pytikv.errors import TikvError
 from pytikv.tools.simulation.capacity import Capacity
 from pytikv.tools.simulation.load import LoadRun
-from tests.client.cases import in_turn
+from tests.support.cases import in_turn
 from tests.support.load_runs import within
 from tests.support.outages import Outage, OutageOptions, Phases, StoreFault, run_outage, run_storm
 

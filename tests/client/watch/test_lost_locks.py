@@ -8,8 +8,8 @@ import pytikv
 from pytikv.client.regions.features import Feature
 from pytikv.client.txn.access import use_start_ts_as_id
 from pytikv.client.watch import stalls
-from tests.client.cases import in_turn
 from tests.client.watch.conftest import QUICK, read_up_to, write
+from tests.support.cases import in_turn
 from tests.support.older_tikv import OWN_REGIONS
 from tests.support.places import _leave_locks
 from tests.support.waiting import until

@@ -4,8 +4,8 @@ import pytest
 
 import pytikv
 from pytikv.client.watch.matcher import Matcher
-from tests.client.cases import in_turn
 from tests.client.watch.conftest import read_up_to, take, told, write
+from tests.support.cases import in_turn
 from tests.support.places import EMBEDDED, _leave_locks
 from tests.support.waiting import until
 

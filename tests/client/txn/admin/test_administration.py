@@ -10,7 +10,7 @@ import pytest
 
 import pytikv
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
-from tests.client.cases import only
+from tests.support.cases import only
 from tests.support.older_tikv import KEYSPACES
 from tests.support.places import EMBEDDED
 

@@ -16,7 +16,7 @@ from pytikv.server.config import ServeConfig
 from pytikv.server.serve import Server
 from pytikv.testing.sim import World
 from pytikv.types import MAX_TIMESTAMP
-from tests.client.cases import in_turn
+from tests.support.cases import in_turn
 
 TWO_PC = {"async_commit": False, "one_pc": False}
 

@@ -26,7 +26,7 @@ from pytikv.client.txn.locks.resolver import LockResolver
 from pytikv.errors import InvalidArgument, KeyLocked, Outcome, ServerError, SnapshotTooOld, WriteConflict
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
 from pytikv.types import MAX_TIMESTAMP, Timestamp
-from tests.client.cases import in_turn, only
+from tests.support.cases import in_turn, only
 from tests.support.older_tikv import Later
 from tests.support.places import NewPlace, Place
 

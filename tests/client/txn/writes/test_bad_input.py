@@ -14,7 +14,7 @@ import pytest
 
 import pytikv
 from pytikv import InvalidArgument, Outcome, TransactionTooLarge
-from tests.client.cases import in_turn, only
+from tests.support.cases import in_turn, only
 from tests.support.places import EMBEDDED
 from tests.support.txn_world import Node, simulated
 

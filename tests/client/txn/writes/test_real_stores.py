@@ -34,8 +34,8 @@ from pytikv.errors import (
 )
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
 from pytikv.types import MAX_TIMESTAMP
-from tests.client.cases import in_turn, only
 from tests.support import places
+from tests.support.cases import in_turn, only
 from tests.support.waiting import until
 
 PLACES = [*(pytest.param(kind, marks=places.EMBEDDED) for kind in ("memory", "disk")), "server v1", "server v2"]
