@@ -207,6 +207,8 @@ TEXTS = (
 @pytest.mark.long
 @settings(max_examples=20)
 @example(texts=[None, r"\N", 'q"q', r"C:\temp"], null=r"\N", delimiter="\t")
+@example(texts=[None, "", "NULL"], null=r"\N", delimiter="\t")
+@example(texts=[r"\N", r"C:\temp", ""], null="", delimiter="\t")
 @given(
     st.lists(TEXTS, min_size=1, max_size=8), st.sampled_from(["", "NA", "NULL", r"\N"]), st.sampled_from([",", "\t"])
 )
