@@ -8,7 +8,8 @@ from __future__ import annotations
 
 import inspect
 from collections.abc import Awaitable, Callable
-from typing import Any, get_type_hints
+from types import CodeType
+from typing import Any, Final, get_type_hints
 
 from google.protobuf.message import Message
 
@@ -21,6 +22,14 @@ from pytikv.wire.errors import RpcError, Status
 from pytikv.wire.server import CallInfo, Route, ServerStream, StreamHandler, Streaming, Unary
 
 _Serve = Callable[[Any], Any]
+_types_by_code: Final[dict[CodeType, dict[str, Any]]] = {}
+
+
+def _message_types(serve: _Serve) -> dict[str, Any]:
+    """Return the annotations of a function. Each server has its own closures, and evaluating them is slow."""
+    if serve.__code__ not in _types_by_code:
+        _types_by_code[serve.__code__] = get_type_hints(serve)
+    return _types_by_code[serve.__code__]
 
 
 def check_cluster(pd: PdServer, header: pdpb.RequestHeader) -> None:
@@ -49,7 +58,7 @@ class RouteMaker:
         """Add a call whose response has a header. Its function may be a coroutine function."""
 
         def add(serve: _Serve) -> None:
-            types = get_type_hints(serve)
+            types = _message_types(serve)
 
             def answer(request: Message) -> bytes:
                 try:
@@ -80,7 +89,7 @@ class RouteMaker:
                 except PdError as error:
                     raise RpcError(Status.UNKNOWN, error.message) from None
 
-            self._add(method, get_type_hints(serve)["request"], answer, is_checked=False, writes=writes)
+            self._add(method, _message_types(serve)["request"], answer, is_checked=False, writes=writes)
 
         return add
 
@@ -92,7 +101,7 @@ class RouteMaker:
         """Add a streaming call that responds to each message at once, until the client half-closes it."""
 
         def add(serve: _Serve) -> None:
-            request_type = get_type_hints(serve)["request"]
+            request_type = _message_types(serve)["request"]
             self.routes[f"/{method}".encode()] = replying(request_type, serve)
 
         return add
