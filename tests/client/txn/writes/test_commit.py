@@ -62,12 +62,13 @@ def test_a_commit_is_visible_completely_at_its_timestamp(
     ("options", "borders", "names"),
     [
         (TWO_PC, (b"b",), ["timestamp", "KvPrewrite", "KvPrewrite", "timestamp", "KvCommit"]),
+        ({"causal": True, **TWO_PC}, (b"b",), ["timestamp", "KvPrewrite", "KvPrewrite", "timestamp", "KvCommit"]),
         (ASYNC, (b"b",), ["timestamp", "timestamp", "KvPrewrite", "KvPrewrite"]),
         ({"causal": True}, (b"b",), ["timestamp", "KvPrewrite", "KvPrewrite"]),
         ({}, (), ["timestamp", "timestamp", "KvPrewrite"]),
         ({"causal": True}, (), ["timestamp", "KvPrewrite"]),
     ],
-    ids=["2PC", "async commit", "async commit, causal", "1PC", "1PC, causal"],
+    ids=["2PC", "2PC, causal", "async commit", "async commit, causal", "1PC", "1PC, causal"],
 )
 def test_round_trips(store: Store, options: dict[str, Any], borders: tuple[bytes, ...], names: list[str]) -> None:
     """The requests before `commit` returns. Two regions are prewritten at the same time."""
@@ -87,6 +88,22 @@ def test_round_trips(store: Store, options: dict[str, Any], borders: tuple[bytes
     took = store.run(run(), node)
     trips = len(names) - names.count("KvPrewrite") + 1
     assert took == pytest.approx(trips * 0.001, rel=0.01)
+
+
+@pytest.mark.parametrize(("options", "reads", "trips"), [({}, 1, 4), ({}, 2, 5), (TWO_PC, 1, 5)])
+def test_each_read_adds_one_round_trip(store: Store, options: dict[str, Any], reads: int, trips: int) -> None:
+    node = store.node()
+
+    async def run() -> float:
+        began = node.rt.now()
+        async with node.begin(**options) as txn:
+            for number in range(reads):
+                await txn.get(b"%d" % number)
+            await txn.put(b"a", b"1")
+        return node.rt.now() - began
+
+    assert store.run(run(), node) == pytest.approx(trips * 0.001, rel=0.01)
+    assert [node.names().count(name) for name in ("KvGet", "KvPrewrite", "timestamp")] == [reads, 1, 2]
 
 
 def test_a_transaction_that_wrote_nothing_sends_nothing(store: Store) -> None:
