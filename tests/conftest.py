@@ -8,9 +8,8 @@ import gc
 import importlib
 import os
 import signal
-import time
 import weakref
-from collections.abc import Callable, Generator, Iterator
+from collections.abc import Generator, Iterator
 from typing import Any
 
 import pytest
@@ -196,36 +195,3 @@ def stores_end_sound(monkeypatch: pytest.MonkeyPatch) -> Iterator[StoreChecks]:
     for storage in list(unchecked.values()):
         check(storage)
     assert bool(problems) is checks.damage_is_expected, problems
-
-
-@pytest.fixture
-def seeds(record_property: Callable[[str, object], None]) -> Callable[..., Iterator[int]]:
-    """Seeds for the simulations of a test, within a budget of CPU time.
-
-    `seeds(8, least=3, seconds=2)` yields 0 to 7. After 2 s it ends early, but never before the third. The summary of
-    the run names the tests that it ended early.
-    """
-
-    def within_budget(most: int, *, least: int, seconds: float) -> Iterator[int]:
-        end = time.process_time() + seconds
-        for seed in range(most):
-            if seed >= least and time.process_time() > end:
-                record_property(_CUT_SHORT, f"{seed} of {most} seeds")
-                return
-            yield seed
-
-    return within_budget
-
-
-_CUT_SHORT = "cut short"
-
-
-def pytest_terminal_summary(terminalreporter: Any) -> None:
-    """Name the simulations that ran fewer seeds than planned."""
-    reports = [report for kind in ("passed", "failed") for report in terminalreporter.stats.get(kind, [])]
-    short = [
-        f"{report.nodeid}: {said}" for report in reports for name, said in report.user_properties if name == _CUT_SHORT
-    ]
-    if short:
-        terminalreporter.section("simulations that had no time for all their seeds")
-        terminalreporter.write_line("\n".join(short))

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import time
-import timeit
 from collections.abc import Callable
 
 from pytikv.rt.interface import Runtime
@@ -14,15 +13,12 @@ _NEVER = "the condition was not met in time"
 
 def until(condition: Callable[[], object], seconds: float = 20.0) -> None:
     """Block until the condition is true. Fail the test after `seconds`."""
-    end = time.monotonic() + seconds
+    began = time.monotonic()
     while not condition():
-        assert time.monotonic() < end, _NEVER
-        time.sleep(0.002)
-
-
-def takes_less(seconds: float, action: Callable[[], object]) -> bool:
-    """Return whether `action` finishes within `seconds`. It gets five tries, because the machine may be busy."""
-    return any(timeit.timeit(action, number=1) < seconds for _ in range(5))
+        waited = time.monotonic() - began
+        assert waited < seconds, _NEVER
+        # A long wait looks less often, and so leaves the processor to what it waits for.
+        time.sleep(min(0.002 + waited / 50, 0.05))
 
 
 async def until_async(condition: Callable[[], object], what: object = _NEVER, *, rt: Runtime | None = None) -> None:

@@ -192,7 +192,8 @@ def test_the_data_outlasts_a_reload(folder, url, words, address, start):
         if output().count(start) > 1:
             return post("/polls/1/votes").get("votes", 0) >= 1000
         # The reloader may not have seen the file before its change.
-        source.touch()
+        if "reloading" not in output():
+            source.touch()
         return False
 
     with running(folder, url, [*command_with(words), *address.format(port).split()]) as output, web_client(port) as web:
