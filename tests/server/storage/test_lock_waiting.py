@@ -181,7 +181,7 @@ def test_edges_follow_the_owner(is_resumable: bool) -> None:
     assert len(queues) == 1
 
 
-def test_a_container_of_shared_locks_is_an_edge_to_each_member() -> None:
+def test_a_wait_for_shared_locks_is_listed_but_closes_no_cycle() -> None:
     queues = LockWaitQueues()
     container = kvrpcpb.LockInfo(key=b"a", lock_type=kvrpcpb.Op.SharedLock)
     container.shared_lock_infos.add(lock_version=7)
@@ -189,7 +189,7 @@ def test_a_container_of_shared_locks_is_an_edge_to_each_member() -> None:
     assert queues.push(waiter(20, b"a"), container, 0.0) is None
     assert [(wait.txn, wait.wait_for_txn) for wait in queues.waits()] == [(20, 7), (20, 8)]
     for holder in (7, 8):
-        assert isinstance(queues.push(waiter(holder, b"b"), held_by(20, b"b"), 0.0), Deadlocked)
+        assert queues.push(waiter(holder, b"b"), held_by(20, b"b"), 0.0) is None
 
 
 class Life(RuleBasedStateMachine):

@@ -446,6 +446,7 @@ class AsyncTransaction(AsyncScans):
         A pessimistic transaction locks them now. `wait` limits how many seconds the call waits for others: 0 raises
         KeyLocked at once, None waits as long as the call may take. With `shared`, others may take shared locks too (not
         for the first lock). Raises KeyLocked, LockTimeout (the transaction stays usable), Deadlock, TransactionAborted.
+        Stores find no deadlock through a key with shared locks: those who wait get LockTimeout instead.
 
         An optimistic transaction sends nothing now. Its commit raises WriteConflict if somebody wrote one of the keys.
         """

@@ -10,6 +10,7 @@ return *effects*, which the owner of the queues must carry out.
   stops at the first resumed waiter. Adjacent waiters for shared locks are woken together.
 * *Another transaction takes the lock*: the remaining waiters now wait for that transaction, which may close a cycle.
 * *A wait that would close a cycle* ends at once as a deadlock. A transaction's first lock cannot close a cycle.
+  As in TiKV 8.5.7, a wait for a key with shared locks is not followed, so a cycle through it ends by a deadline.
 * *The deadline passes*: the waiter gets the lock that it waited for, and how long ago its owner changed.
 
 States of a waiter: NEW -> WAITING -> ENDED; in force-lock mode also WAITING -> RESUMED -> WAITING or ENDED. A waiter
@@ -315,15 +316,13 @@ class LockWaitQueues:
     # --- deadlock detection -------------------------------------------------------------------------------------------
 
     def _detect(self, waiter: Waiter, now_s: float) -> DeadlockError | None:
-        if waiter.is_first_lock:
+        if waiter.is_first_lock or waiter.lock.shared_lock_infos:
             return None
-        for holder in _holders(waiter.lock):
-            deadlock = self._detector.detect(waiter.edge_to(holder), now_s)
-            if deadlock is not None:
-                self._forget_edges(waiter)
-                return deadlock
-            waiter.holders = (*waiter.holders, holder)
-        return None
+        holder = waiter.lock.lock_version
+        deadlock = self._detector.detect(waiter.edge_to(holder), now_s)
+        if deadlock is None:
+            waiter.holders = (holder,)
+        return deadlock
 
     def _forget_edges(self, waiter: Waiter) -> None:
         for holder in waiter.holders:
