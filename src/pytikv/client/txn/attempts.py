@@ -52,7 +52,10 @@ NOT_GIVEN: Final = cast("None", ...)
 BASE_S: Final = 0.004
 CAP_S: Final = 0.5
 
-_ADVICE: Final = "; with pessimistic=True a transaction waits for the others instead of starting over"
+_ADVICE: Final = (
+    "; to wait for the others instead, read all that the writes depend on with get_for_update, and only then pass "
+    "pessimistic=True: with that option, a write after a plain get can lose an update"
+)
 _LEFT: Final = (
     "the transaction was not retried, because the loop over `attempts` does not continue directly after the `with` "
     "block: put everything inside the block, or use `run`"
@@ -117,6 +120,8 @@ class Attempts:
     """The number of attempts. None: retry for as long as a call with these `options` may take."""
     options: Timed
     is_pessimistic: bool
+    would_locks_help: bool = True
+    """False if a pessimistic transaction with the same options would conflict too, or be refused."""
     began: float = 0.0
     made: int = 0
     conflicts: tuple[int, float, str] | None = None
@@ -179,7 +184,8 @@ class Attempts:
     def _explain(self, error: BaseException, now: float) -> None:
         """Add the number of attempts to the text of the last error."""
         attempts = "1 attempt" if self.made == 1 else f"{self.made} attempts"
-        advice = _ADVICE if isinstance(error, WriteConflict) and not self.is_pessimistic else ""
+        should_lock = isinstance(error, WriteConflict) and self.would_locks_help and not self.is_pessimistic
+        advice = _ADVICE if should_lock else ""
         text = f"{error} (gave up after {attempts} in {now - self.began:.3g} s{advice})"
         error.args = (text, *error.args[1:])
 

@@ -148,7 +148,8 @@ class AsyncTransactionClient(AsyncAdministration):
         if limit is not None:
             check_count("attempts", limit, high=_MAX_ATTEMPTS)
         backend = self._backend
-        return Attempts(backend.rt, limit, backend.config, is_pessimistic=options.pessimistic)
+        would_locks_help = options.start_ts is None and not options.pipelined
+        return Attempts(backend.rt, limit, backend.config, options.pessimistic, would_locks_help)
 
     def _run(
         self, fn: Callable[..., Awaitable[T]], args: tuple[Any, ...], tries: Attempts, options: Callable[[], TxnOptions]

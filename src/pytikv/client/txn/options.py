@@ -202,8 +202,8 @@ class TxnOptions:
     """Priority of the requests in the queues of the stores. None: the client's `priority`."""
 
     start_ts: int | None = field(default=None, metadata=_kind(_count(1, _MAX_U64 - 1)))
-    """Timestamp at which to begin. Reads see this moment, and writes conflict with everything since. With None, a new
-    timestamp is used. Two pipelined transactions must not get the same one."""
+    """Timestamp at which to begin. Reads see this moment, and writes conflict with everything since, also with
+    `pessimistic`. With None, a new timestamp is used. Two pipelined transactions must not get the same one."""
 
     # --- commit -------------------------------------------------------------------------------------------------------
 

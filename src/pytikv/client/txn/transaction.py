@@ -567,11 +567,20 @@ class AsyncTransaction(AsyncScans):
                     with contextlib.suppress(ClientClosed):
                         await self._locks.release_in_doubt()
 
+    async def _check_before_commit(self, own_id: Timestamp) -> None:
+        """Raise the errors that the stores cannot find, and release the locks in that case."""
+        try:
+            await engine.refuse_changes(self._backend, self._options, self._buffer, self.start_ts, own_id)
+        except BaseException:
+            if self._locks is not None:
+                await self._locks.roll_back(waits=False)
+            raise
+
     async def _commit(self) -> None:
         own_id = self._id
         assert own_id is not None
-        if own_id is not self._start_ts and self._locks is None:
-            await engine.refuse_changes(self._backend, self._options, self._buffer, self.start_ts, own_id)
+        if own_id is not self._start_ts:
+            await self._check_before_commit(own_id)
         directly: engine.DirectCommit | None = self._backend.shared.get(engine.DirectCommit)
         if self._conditions:
             for condition in self._conditions.values():

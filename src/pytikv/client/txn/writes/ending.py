@@ -5,7 +5,7 @@ from __future__ import annotations
 import dataclasses
 
 from pytikv.client.txn.backend import TxnBackend
-from pytikv.client.txn.buffer import ASSERT_EXIST, WriteBuffer
+from pytikv.client.txn.buffer import ASSERT_EXIST, UNCHANGED, UNWRITTEN, WriteBuffer
 from pytikv.client.txn.options import ASSERTION_LEVELS, TxnOptions
 from pytikv.client.txn.plan import Plan, Terms, broken_assertion, choose_primary, lock_ttl_ms, plan_mutations
 from pytikv.client.txn.reads.snapshot_reader import SnapshotReader
@@ -47,6 +47,9 @@ async def refuse_changes(
 ) -> None:
     """Raise WriteConflict if a key of the buffer was written after `since`. The prewrite finds those after `own_id`."""
     keys = buffer.sorted_keys()
+    if options.pessimistic:
+        # A lock returns the newest value, so only writes conflict. Their locks keep out all later changes.
+        keys = [key for key in keys if not buffer.flags(key) & (UNWRITTEN | UNCHANGED)]
     at_leaders = dataclasses.replace(options.read_options(), isolation="SI", replica_read="leader", cache=False)
     # After this read, no async commit of these keys can get a timestamp below the id.
     await SnapshotReader(backend, own_id, at_leaders).batch_get(keys)
