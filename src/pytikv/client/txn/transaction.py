@@ -601,6 +601,9 @@ class AsyncTransaction(AsyncScans):
         pipeline = self._pipeline
         try:
             call = self._backend.call()
+            # All other commits ask PD anyway.
+            if self._locks is not None and self._options.causal:
+                await self._locks.catch_up(call)
             if pipeline is None or not pipeline.has_flushed:
                 committer = engine.committer_of(
                     self._backend, self._options, own_id, self._begun_s, self._buffer, self._locks

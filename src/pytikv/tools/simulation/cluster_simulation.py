@@ -135,6 +135,10 @@ def _newest_versions(engine: MemoryEngine, region: metapb.Region) -> dict[bytes,
 class ClusterTxnRun(ClusterRun, TxnRun):
     engine_type = _ReplicaEngine
 
+    def last_issued_ts(self) -> int | None:
+        coordinator = self.cluster.coordinator
+        return None if coordinator is None else coordinator.pd.oracle.last
+
     def feed_hubs(self) -> list[FeedHub]:
         return [server.feeds for _, server, _ in self.cluster.running()]
 

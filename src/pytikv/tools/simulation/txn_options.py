@@ -5,6 +5,7 @@ from __future__ import annotations
 import dataclasses
 import itertools
 import random
+from collections.abc import Callable
 from typing import Any, Final
 
 from pytikv.tools.simulation.simulated import SimulationOptions
@@ -60,6 +61,8 @@ class TxnWorkload:
     def __init__(self, options: TxnRunOptions, pipelined_share: float = 0.05) -> None:
         self.options = options
         self.pipelined_share = pipelined_share
+        self.last_issued_ts: Callable[[], int | None] = lambda: None
+        """Returns PD's newest timestamp without taking one, or None if that is not known."""
         self.elements = itertools.count(1)
         self.lists = [b"a-%d" % number for number in range(options.keys)]
         self.registers = [b"r-%d" % number for number in range(options.keys)]

@@ -9,6 +9,7 @@ and clocks jump. At the end every key is locked, and everything is read in one s
 * *store and clients*: the records must match what clients were told (`store_records`);
 * *isolation*: the history must have no anomaly that snapshot isolation forbids (`isolation`);
 * *fresh reads*: reads with isolation RC or of the latest value must see every acknowledged commit (`txn_fresh_reads`);
+* *PD's clock*: no commit may return with a timestamp above PD's next one (`txn_workload`);
 * *bank*: every transaction that reads all accounts must see the same total.
 """
 
@@ -149,6 +150,12 @@ class TxnRun(SimulatedRun):
         self.fresh_reads: list[FreshRead] = []
         self.codec = api.v2(api.DEFAULT_KEYSPACE_ID, is_raw=False) if options.api_version == "2" else api.txn_v1()
         self.workload = TxnWorkload(options)
+        self.workload.last_issued_ts = self.last_issued_ts
+
+    def last_issued_ts(self) -> int | None:
+        """Return PD's newest timestamp, or None while PD starts."""
+        pd = self.server.server.pd
+        return None if pd is None else pd.oracle.last
 
     def engines(self) -> list[RecordingEngine]:
         """Return the disks of all stores."""

@@ -222,9 +222,8 @@ class TxnProcess:
     async def _begin(self, options: dict[str, Any], *, skips: bool = True) -> Running:
         """Begin a transaction. Without `skips` it uses PD's next timestamp, which our client leaves out."""
         note = " ".join(name for name, on in options.items() if on is True and name != "pessimistic")
-        record = self.history.begin(
-            self.number, pessimistic=options["pessimistic"], causal=options["causal"], note=note
-        )
+        # A causal commit is not recorded as such, because later transactions must see it like any other.
+        record = self.history.begin(self.number, pessimistic=options["pessimistic"], note=note)
         if not skips:
             options = options | {"start_ts": await self.client.current_timestamp() - 1}
         txn = await self.client.begin(**options)
@@ -362,9 +361,16 @@ class TxnProcess:
         while not task.done():
             await self.rt.sleep(0.001)
 
+    def _check_against_pd(self, commit_ts: int | None) -> None:
+        """Fail if a snapshot at PD's next timestamp would miss a commit that has returned."""
+        issued_ts = self.workload.last_issued_ts()
+        if commit_ts is not None and issued_ts is not None and commit_ts > issued_ts + 1:
+            raise AssertionError(f"the commit at {commit_ts} is ahead of PD, whose last timestamp is {issued_ts}")
+
     def _record_outcome(self, run: Running) -> None:
         txn, record = run.source, run.record
         if txn.outcome is Outcome.APPLIED:
+            self._check_against_pd(txn.commit_ts)
             record.ops[:0] = run.facts
             self.history.committed(record, None if txn.commit_ts is None else int(txn.commit_ts))
         elif txn.outcome is not Outcome.UNDETERMINED:

@@ -20,6 +20,9 @@ the option `fair_locking`, a call uses this mode for a key where it met a newer 
 others. Otherwise, on a busy key, a client that has just committed would lock it again before those that wait. Shared
 locks never use the mode, and the backend turns the mode off for TiKV before 7.2 (`regions.features`).
 
+The version's timestamp may be one that a store has computed and PD has not reached. Stores commit above every timestamp
+that they are sent, so `catch_up` comes before it is sent anywhere. Otherwise commits would get ahead of PD.
+
 A key that was requested in this mode is *always requested in this mode*. The request of a cancelled call stays in the
 store's queue, and may get the lock above the transaction's for_update_ts. An ordinary request would find that lock,
 check no conflict, and return an old value. All other waiters stand behind such a lock. So with asyncio the request
@@ -136,6 +139,8 @@ class LockRequests:
         self._needs_new_ts = False
         self.primary: bytes | None = None
         self.for_update_ts = start_ts
+        self._issued_ts = start_ts
+        """The newest for_update_ts that came from PD."""
         self.expected: dict[bytes, int] = {}
         """The for_update_ts of locks in force-lock mode, by user key."""
         self._fair_keys: set[bytes] = set()
@@ -148,13 +153,26 @@ class LockRequests:
         """The task and the response of each request that has outlived the last call."""
         self.beat: Beat | None = None
 
+    async def catch_up(self, call: Call) -> None:
+        """Replace a for_update_ts that came from a store by one from PD. The client often has such a one already."""
+        if self.for_update_ts <= self._issued_ts:
+            return
+        issued_ts = await self._backend.low_resolution_timestamp(math.inf, call.backoffer.deadline)
+        if issued_ts < self.for_update_ts:
+            issued_ts = await self._backend.timestamp(call.backoffer.deadline)
+        self._advance_to(issued_ts)
+
+    def _advance_to(self, issued_ts: int) -> None:
+        self._issued_ts = issued_ts
+        self.for_update_ts = max(self.for_update_ts, issued_ts)
+
     async def _take_all(self, taking: Taking) -> None:
         if self._options.fair_locking and len(taking.keys) == 1:
             self._fair_keys.add(taking.keys[0])
         while True:
             if self._needs_new_ts:
                 now_ts = await self._backend.timestamp(taking.call.backoffer.deadline)
-                self.for_update_ts = max(self.for_update_ts, now_ts)
+                self._advance_to(now_ts)
                 self._needs_new_ts = False
             try:
                 await self._take_missing(taking)
@@ -179,6 +197,7 @@ class LockRequests:
             await self._take_keys(list(taking.missing), taking)
 
     async def _take_keys(self, keys: Sequence[bytes], taking: Taking) -> None:
+        await self.catch_up(taking.call)
         await for_each_batch(self._backend, keys, taking.call, partial(self._take_batch, taking), stops=True)
 
     async def _take_batch(self, taking: Taking, region: Any, batch: Sequence[bytes], call: Call) -> None:

@@ -80,7 +80,7 @@ class PessimisticLocks(LockRequests):
         # A request of an earlier call must not be repeated beside those of this call.
         while self._abandoned:
             self._abandoned.pop()[0].cancel()
-        found = await self._look_at_held(keys, wish)
+        found = await self._look_at_held(keys, wish, call)
         wanted = [key for key in keys if not self._buffer.flags(key) & LOCKED]
         done = 0
         # The primary must be a key that gets a lock, so keys are tried one by one until one exists.
@@ -102,7 +102,7 @@ class PessimisticLocks(LockRequests):
         if wish.is_shared and self.primary is None:
             raise InvalidArgument("a transaction's first lock cannot be shared: lock or write another key first")
 
-    async def _look_at_held(self, keys: Sequence[bytes], wish: LockWish) -> dict[bytes, Found]:
+    async def _look_at_held(self, keys: Sequence[bytes], wish: LockWish, call: Call) -> dict[bytes, Found]:
         """Return what `wish` asks for about keys that this transaction has locked but not written."""
         if not (wish.returns_values or wish.checks_existence or wish.must_not_exist):
             return {}
@@ -119,6 +119,7 @@ class PessimisticLocks(LockRequests):
             else:
                 unknown.setdefault(self._locked_at[key], []).append(key)
         for ts, some in unknown.items():
+            await self.catch_up(call)
             found |= await self._read_held(some, ts)
         self._check_absent(found, wish)
         return found
