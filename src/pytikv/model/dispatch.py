@@ -4,7 +4,8 @@ With a blocking transaction or client, the coroutine runs in the calling thread 
 asynchronous one, the coroutine itself is returned. So the results here are `Any`, and the overloads of the public
 methods give them their types.
 
-Tasks may share an asynchronous transaction. Its calls then run one after another, each as a whole.
+Tasks may share an asynchronous transaction. Its calls then run one after another, each as a whole. A call tells the
+transaction what it writes, so that no task loses the update of another (`client.txn.sharing`).
 
 A client can stand in for a transaction. A read then gets a new snapshot, and a write its own transaction with retries.
 A write saves a timestamp; the decision 0019 has the argument.
@@ -22,6 +23,7 @@ from pytikv.calls.outcome import counted
 from pytikv.client.txn.access import core_of, in_turn, is_observed, record_call, runtime_of, telemetry_of, unwrap
 from pytikv.client.txn.blocking import Snapshot, Transaction, TransactionClient
 from pytikv.client.txn.client import AsyncTransactionClient
+from pytikv.client.txn.sharing.tracker import READS, REPLACES, Intent
 from pytikv.client.txn.snapshot import AsyncSnapshot
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import WrongType
@@ -42,7 +44,6 @@ Work = Callable[..., Coroutine[Any, Any, T]]
 # `isinstance` is faster with tuples than with unions.
 _BLOCKING: Final = (Transaction, Snapshot)
 _ASYNC: Final = (AsyncTransaction, AsyncSnapshot)
-_TRANSACTIONS: Final = (Transaction, AsyncTransaction)
 _SNAPSHOTS: Final = (Snapshot, AsyncSnapshot)
 _CLIENTS: Final = (TransactionClient, AsyncTransactionClient)
 
@@ -83,11 +84,11 @@ def listed(name: str, values: Iterable[T]) -> tuple[T, ...]:
     return tuple(values)
 
 
-def in_transaction(txn: object, work: Work[T], *args: object) -> Any:
+def in_transaction(txn: object, work: Work[T], *args: object, intent: Intent = READS) -> Any:
     """Run `work`, which only reads if `txn` is not a transaction."""
     reader = reader_of(txn)
     if isinstance(reader, AsyncTransaction):
-        return in_turn(reader, work, reader, *args)
+        return in_turn(reader, work, reader, *args, intent=intent)
     if isinstance(reader, AsyncSnapshot):
         return work(reader, *args)
     core, rt, _ = unwrap(reader)
@@ -118,9 +119,14 @@ def reading(table: TableSchema, operation: str, txn: object, work: Work[T], *arg
     return reading(table, operation, reader_of(txn), work, *args)
 
 
-def writing(table: TableSchema, operation: str, txn: object, work: Work[T], *args: object) -> Any:
-    """Like `reading`, for `work` that writes. With a client, `work` may run several times."""
-    if isinstance(txn, _TRANSACTIONS):
+def writing(
+    table: TableSchema, operation: str, txn: object, work: Work[T], *args: object, fields: Iterable[str] | None = None
+) -> Any:
+    """Like `reading`, for `work` that writes whole rows or only `fields`. With a client, it may run several times."""
+    if isinstance(txn, AsyncTransaction):
+        intent = REPLACES if fields is None else Intent(writes=True, fields=frozenset(fields))
+        return in_turn(txn, recorded, table, operation, txn, work, *args, intent=intent)
+    if isinstance(txn, Transaction):
         return reading(table, operation, txn, work, *args)
     if isinstance(txn, _SNAPSHOTS):
         raise WrongType("a snapshot is read-only: write in a transaction (with db.begin() as txn), or pass the client")
@@ -134,6 +140,9 @@ def writing(table: TableSchema, operation: str, txn: object, work: Work[T], *arg
 def locking(table: TableSchema, operation: str, txn: object, work: Work[T], *args: object) -> Any:
     """Like `writing`, for `work` that locks rows for later calls. Raises WrongType for a client."""
     refuse_client(operation, txn)
+    if isinstance(txn, AsyncTransaction):
+        # The program gets the rows, so this is a read.
+        return reading(table, operation, txn, work, *args)
     return writing(table, operation, txn, work, *args)
 
 

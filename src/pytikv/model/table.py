@@ -376,7 +376,8 @@ class Table(TableQueries[R], TableUpkeep[R], TakesFields):
         key = changes.pop("key", ...) if key is ... else key
         if key is ...:
             raise WrongType("update needs the key of a row: update(txn, key, field=value)")
-        return writing(self.schema, "update", txn, self.rows.update, key, self.rows.records.reusable(changes))
+        reusable = self.rows.records.reusable(changes)
+        return writing(self.schema, "update", txn, self.rows.update, key, reusable, fields=changes)
 
     @overload  # generated
     def delete(self, txn: Writable, key: object) -> bool: ...

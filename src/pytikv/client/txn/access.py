@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable, Coroutine, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, Final, TypeVar, overload
 
+from pytikv._context_vars import reset_variable
 from pytikv.calls.current import end_of_call
 from pytikv.client.txn.attempts import NOT_GIVEN as NOT_GIVEN
 from pytikv.client.txn.attempts import Attempts
@@ -24,6 +25,8 @@ from pytikv.client.txn.factories import PLAIN, run_retried
 from pytikv.client.txn.lifecycle import OPEN, Lifecycle
 from pytikv.client.txn.options import ReadOptions, TxnOptions, txn_options
 from pytikv.client.txn.parallel_reads import ParallelReads as ParallelReads
+from pytikv.client.txn.sharing.callers import current_caller
+from pytikv.client.txn.sharing.tracker import READS, Intent, TableCall, table_call
 from pytikv.client.txn.snapshot import AsyncSnapshot
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.observe.telemetry import Telemetry
@@ -180,6 +183,9 @@ async def batch_get_as_of(txn: AsyncTransaction, own: FrozenWrites, keys: Sequen
     before: dict[bytes, bytes | None] = {key: own.value(key) for key in later if key in own}
     if stored:
         before |= await (await txn._scan_reader()).batch_get(stored)
+    if txn._tracker is not None:
+        # The caller gets older values of these keys than `batch_get` has noted.
+        txn._tracker.read([key for key in later if before.get(key) != found.get(key)], moment=0)
     for key in later:
         found.pop(key, None)
     return found | {key: value for key, value in before.items() if value is not None}
@@ -198,21 +204,32 @@ def has_written(txn: AsyncTransaction, key: bytes) -> bool:
     return txn._buffer.written(key) is not None
 
 
-async def in_turn(txn: AsyncTransaction, call: Callable[..., Awaitable[T]], *args: object) -> T:
+def in_turn(
+    txn: AsyncTransaction, call: Callable[..., Awaitable[T]], *args: object, intent: Intent = READS
+) -> Coroutine[Any, Any, T]:
     """Await `call(*args)` after the calls that other tasks have started in this way. It must not use this itself.
 
     A call of a table reads and then writes. If two of them overlapped, both could find a unique value free.
     """
+    # The caller is the task that makes the coroutine, even if another task awaits it.
+    return _in_turn(txn, (txn._tracker, current_caller(), intent), call, args)
+
+
+async def _in_turn(
+    txn: AsyncTransaction, declared: TableCall, call: Callable[..., Awaitable[T]], args: tuple[object, ...]
+) -> T:
     calls = txn._calls
     if calls is None:
         calls = txn._calls = Lifecycle(OPEN)
     elif not calls.token:
         await txn._wait(calls)
     calls.token.pop()
+    outer = table_call.set(declared)
     try:
         return await call(*args)
     finally:
         calls.leave()
+        reset_variable(outer)
 
 
 def write_at_once(txn: AsyncTransaction, writes: Mapping[bytes, bytes | None]) -> bool:

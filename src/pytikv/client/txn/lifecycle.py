@@ -5,8 +5,8 @@
 FAILED means that the commit raised; the transaction's `outcome` says whether the writes were applied.
 
 One operation runs at a time. Tasks that start another one meanwhile, as `asyncio.gather` does, wait in the order of
-their calls. The order of threads would be random, so a second thread is refused. Taking the token from the list is
-atomic for threads too.
+their calls, but a task keeps its turn for calls that follow each other directly (`turns`). The order of threads would
+be random, so a second thread is refused. Taking the token from the list is atomic for threads too.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from __future__ import annotations
 import collections
 import enum
 from types import TracebackType
-from typing import Any, Final
+from typing import Any, Final, Protocol
 
 from pytikv.errors import InvalidArgument
 
@@ -45,6 +45,18 @@ Turn = Any
 """A future of the runtime. This module does no I/O, so it cannot import that type."""
 
 
+class Keeper(Protocol):
+    """Keeps the token between two operations of one task while others wait."""
+
+    def keep(self, life: Lifecycle) -> bool:
+        """Take the token from an operation that ends, and call `pass_on` later. Or return False."""
+        ...
+
+    def give_back(self) -> bool:
+        """Give up the token if it is kept for the running task. Return whether it was."""
+        ...
+
+
 class Lifecycle:
     """Holds the state. Every operation of an open transaction runs inside `with lifecycle:`.
 
@@ -52,12 +64,13 @@ class Lifecycle:
     `with` in a third of the time, for `put`.
     """
 
-    __slots__ = ("_waiting", "state", "token")
+    __slots__ = ("_waiting", "keeper", "state", "token")
 
     def __init__(self, state: State = NEW) -> None:
         self.token: list[None] = [None]
         """Empty while an operation runs or waits."""
         self._waiting: collections.deque[Turn] | None = None
+        self.keeper: Keeper | None = None
         self.state = state
 
     def join(self, turn: Turn) -> None:
@@ -70,7 +83,7 @@ class Lifecycle:
         """Take a future out of the queue, or pass on the token that it has just got."""
         assert self._waiting is not None
         if turn.done() and not turn.cancelled():
-            self.leave()
+            self.pass_on()
         elif turn in self._waiting:
             self._waiting.remove(turn)
 
@@ -83,7 +96,20 @@ class Lifecycle:
 
     def leave(self) -> None:
         """End the operation."""
-        # The token goes straight to the first waiter, so that no later call can overtake it.
+        if not self._waiting:
+            self.token.append(None)
+        elif self.keeper is None or not self.keeper.keep(self):
+            self.pass_on()
+
+    def resume(self) -> bool:
+        """Make the token available if it is kept for the running task, which must take it at once."""
+        if self.keeper is None or self.state is not OPEN or not self.keeper.give_back():
+            return False
+        self.token.append(None)
+        return True
+
+    def pass_on(self) -> None:
+        """Give the token straight to the first waiter, so that no later call can overtake it."""
         while self._waiting:
             turn = self._waiting.popleft()
             if not turn.done():

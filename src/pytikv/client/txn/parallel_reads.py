@@ -20,12 +20,15 @@ from pytikv.client.txn.transaction import AsyncTransaction
 class ParallelReads:
     """The reads of one query. Call `get`, and `next_page` of a scan, only in a job of `run`."""
 
-    __slots__ = ("_txn", "own")
+    __slots__ = ("_moment", "_txn", "own")
 
     def __init__(self, txn: AsyncTransaction | AsyncSnapshot) -> None:
         self._txn = txn
         self.own = FrozenWrites(txn._buffer) if isinstance(txn, AsyncTransaction) else None
         """The transaction's writes before the query. None for a snapshot."""
+        self._moment = 0
+        if isinstance(txn, AsyncTransaction) and txn._tracker is not None:
+            self._moment = txn._tracker.moment()
 
     async def run(self, jobs: Sequence[Callable[[], Coroutine[Any, Any, object]]]) -> None:
         """Run jobs, up to `batch_concurrency` at once. The first failure cancels the others and is raised."""
@@ -44,6 +47,8 @@ class ParallelReads:
         txn, spec = self._txn, ScanSpec(start, end, None, reverse, keys_only, paging)
         if isinstance(txn, AsyncSnapshot):
             return txn._pages(spec)
+        if txn._tracker is not None:
+            txn._tracker.read_range(start, end, self._moment)
         stored = engine.SnapshotScan(txn._scan_reader, spec)
         if not self.own:
             return stored
@@ -54,6 +59,8 @@ class ParallelReads:
         txn, own = self._txn, self.own
         if isinstance(txn, AsyncSnapshot):
             return await txn.batch_get(keys)
+        if txn._tracker is not None:
+            txn._tracker.read(keys, self._moment)
         reader = await txn._scan_reader()
         if not own:
             return await reader.batch_get(keys)

@@ -4,6 +4,8 @@ The transaction holds the parts that do the work, and makes each part only if it
 
     Lifecycle          whether it is open, and that one operation runs at a time          `lifecycle`
     WriteBuffer        its writes until the commit; reads look here first                 `buffer`
+    Tracker            asyncio: refuses a write that would lose another task's update     `sharing.tracker`
+    Savepoints         the blocks that can be undone                                      `writes.savepoint`
     SnapshotReader     reads at `start_ts`, or with isolation RC at a new timestamp       `reads.snapshot_reader`
     TransactionScan    a scan of the snapshot, merged with the buffer                     `transaction_scan`
     PessimisticLocks   pessimistic: locks keys at once, so the commit meets no conflict   `writes.pessimistic`
@@ -22,7 +24,7 @@ from __future__ import annotations
 
 import contextlib
 import logging
-from collections.abc import Container, Coroutine, Generator, Iterable, Mapping, Sequence
+from collections.abc import Container, Generator, Iterable, Mapping, Sequence
 from types import TracebackType
 from typing import Any, Final, TypeVar
 
@@ -45,9 +47,10 @@ from pytikv.client.txn.conditions import Condition
 from pytikv.client.txn.drop_guard import Disarmed, DropGuard
 from pytikv.client.txn.lifecycle import COMMITTED, FAILED, NEW, OPEN, ROLLED_BACK, Lifecycle, State
 from pytikv.client.txn.options import TxnOptions
+from pytikv.client.txn.sharing.tracker import Tracker
 from pytikv.client.txn.transaction_scan import TransactionScan
 from pytikv.client.txn.turns import wait_for_turn
-from pytikv.client.txn.writes.savepoint import Savepoint
+from pytikv.client.txn.writes.savepoint import AllOrNone, Savepoint, Savepoints
 from pytikv.errors import ClientClosed, InvalidArgument, KeyExists, Outcome, TikvError, format_key
 from pytikv.types import Timestamp
 
@@ -68,7 +71,8 @@ class AsyncTransaction(AsyncScans):
     """Reads one consistent state and writes all its keys or none. Made by `AsyncTransactionClient.begin`.
 
     Keys and values are bytes. A range `[start, end)` excludes its end; None or `b""` means no limit. Calls of
-    several tasks, as in `asyncio.gather`, run one after another.
+    several tasks, as in `asyncio.gather`, run one after another. A write raises InvalidArgument if another task has
+    changed the key since this task read it.
     """
 
     __slots__ = (
@@ -88,7 +92,9 @@ class AsyncTransaction(AsyncScans):
         "_outcome",
         "_pipeline",
         "_reader",
+        "_savepoints",
         "_start_ts",
+        "_tracker",
     )
     _is_observed = False
     """Whether calls are recorded (`client.txn.observed`)."""
@@ -102,6 +108,9 @@ class AsyncTransaction(AsyncScans):
         self._life = Lifecycle()
         self._calls: Lifecycle | None = None  # the turns of the calls of tables; see `access.in_turn`
         self._buffer = WriteBuffer(options.max_entry_bytes, None if options.pipelined else options.max_txn_bytes)
+        # A blocking transaction has no tasks.
+        self._tracker = None if backend.rt.exclusive_connections else Tracker()
+        self._savepoints: Savepoints | None = None
         self._start_ts: Timestamp | None = None
         self._id: Timestamp | None = None  # the start_ts in its locks and records
         self._commit_ts: Timestamp | None = None
@@ -200,11 +209,14 @@ class AsyncTransaction(AsyncScans):
     def _deadline(self) -> float:
         return end_of_call(self._backend.rt.now(), self._backend.config)
 
-    def _wait(self, turns: Lifecycle | None = None) -> Coroutine[Any, Any, None]:
+    async def _wait(self, turns: Lifecycle | None = None) -> None:
         """Wait for the operations that other tasks have started, or for their calls in `turns`."""
+        turns = turns or self._life
+        if turns.resume():
+            return
         if self._buffer.stages:
             raise InvalidArgument(_SHARED_SAVEPOINT)
-        return wait_for_turn(turns or self._life, self._backend.rt)
+        await wait_for_turn(turns, self._backend.rt)
 
     async def _wait_for_all(self) -> None:
         """Wait for the calls of tables, which take several operations, and for all other operations."""
@@ -224,6 +236,8 @@ class AsyncTransaction(AsyncScans):
         if not self._life.token:
             await self._wait()
         with self._life:
+            if self._tracker is not None:
+                self._tracker.read((key,))
             entry = self._buffer.written(key)
             if entry is not None:
                 return entry.found
@@ -240,6 +254,8 @@ class AsyncTransaction(AsyncScans):
         if not self._life.token:
             await self._wait()
         with self._life:
+            if self._tracker is not None:
+                self._tracker.read(wanted)
             written = self._buffer.written
             own = {key: entry.found for key in wanted if (entry := written(key)) is not None}
             rest = [key for key in wanted if key not in own] if own else wanted
@@ -254,7 +270,7 @@ class AsyncTransaction(AsyncScans):
             return {key: value for key, value in merged.items() if value is not None}
 
     def _pages(self, spec: ScanSpec) -> Pages:
-        return TransactionScan(self._life, self._wait, self._buffer, self._scan_reader, spec)
+        return TransactionScan(self._life, self._wait, self._buffer, self._scan_reader, spec, self._tracker)
 
     async def _scan_reader(self) -> engine.SnapshotReader:
         if self._pipeline is not None and self._pipeline.has_flushed:
@@ -338,8 +354,9 @@ class AsyncTransaction(AsyncScans):
         with self._life:
             if self._locks is not None and len(writes) > 1:
                 await self._lock(list(writes), engine.LockWish())  # one request for all that are not locked yet
+            self._check_writes(writes)
             can_undo = self._pipeline is None and len(writes) > 1
-            with Savepoint(self._buffer) if can_undo else contextlib.nullcontext():
+            with AllOrNone(self._buffer) if can_undo else contextlib.nullcontext():
                 for key, value in writes.items():
                     await self._write(key, value)
 
@@ -352,7 +369,10 @@ class AsyncTransaction(AsyncScans):
             return False
         self._life.enter_open()
         try:
-            self._buffer.put(key, value)
+            if self._tracker is None:
+                self._buffer.put(key, value)
+            else:
+                self._buffer_one(key, value, 0)
         finally:
             self._life.leave()
         return True
@@ -364,11 +384,16 @@ class AsyncTransaction(AsyncScans):
         """
         if self._locks is not None or self._pipeline is not None or not self._life.token:
             return False
-        buffer = self._buffer
         with self._life:
-            if buffer.fill(writes, new):
-                return True
-        with self._life, Savepoint(buffer):
+            self._check_writes(writes)
+            if not self._buffer.fill(writes, new):
+                self._buffer_each(writes, new)
+            self._note_writes(writes)
+        return True
+
+    def _buffer_each(self, writes: Mapping[bytes, bytes | None], new: Container[bytes]) -> None:
+        buffer = self._buffer
+        with AllOrNone(buffer):
             for key, value in writes.items():
                 if value is None:
                     buffer.delete(key)
@@ -379,7 +404,28 @@ class AsyncTransaction(AsyncScans):
                     buffer.put(key, value, add_flags=MUST_NOT_EXIST if entry is None else 0)
                 else:
                     buffer.put(key, value)
-        return True
+
+    def _buffer_one(self, key: bytes, value: bytes | None, flags: int) -> None:
+        writes = {key: value}
+        self._check_writes(writes)
+        if value is None:
+            self._buffer.delete(key)
+        else:
+            self._buffer.put(key, value, flags)
+        self._note_writes(writes)
+
+    def _check_writes(self, writes: Mapping[bytes, bytes | None]) -> None:
+        """Raise InvalidArgument if the running task may not make these writes."""
+        if self._tracker is not None:
+            self._tracker.check(writes)
+            if self._savepoints is not None:
+                self._savepoints.check_write()
+
+    def _note_writes(self, writes: Mapping[bytes, bytes | None]) -> None:
+        if self._tracker is not None:
+            changes = self._tracker.wrote(writes, may_be_undone=self._savepoints is not None)
+            if self._savepoints is not None:
+                self._savepoints.wrote(changes)
 
     async def _write(self, key: bytes, value: bytes | None, *, must_not_exist: bool = False) -> None:
         buffer = self._buffer
@@ -389,10 +435,7 @@ class AsyncTransaction(AsyncScans):
             # The limits are checked before the key is locked.
             buffer.check(key, value or b"")
             await self._lock([key], engine.LockWish(must_not_exist=must_not_exist))
-        if value is None:
-            buffer.delete(key)
-        else:
-            buffer.put(key, value, add_flags=MUST_NOT_EXIST if must_not_exist else 0)
+        self._buffer_one(key, value, MUST_NOT_EXIST if must_not_exist else 0)
         if self._pipeline is not None:
             self._pipeline.check()
             if self._pipeline.is_due():
@@ -414,7 +457,10 @@ class AsyncTransaction(AsyncScans):
             raise InvalidArgument("a pipelined transaction has no savepoints: writes that were sent cannot be undone")
         if not self._life.token or (self._calls is not None and not self._calls.token):
             raise InvalidArgument(_SHARED_SAVEPOINT)
-        return Savepoint(self._buffer)
+        if self._savepoints is None:
+            on_undo = None if self._tracker is None else self._tracker.undid
+            self._savepoints = Savepoints(self._buffer, on_undo)
+        return Savepoint(self._savepoints)
 
     def assert_exists(self, key: bytes) -> None:
         """Let the stores check at the commit that a key existed before this transaction wrote it.
@@ -519,7 +565,10 @@ class AsyncTransaction(AsyncScans):
                 return {}
             # The wait for locks is added to the time of a call.
             end = end_of_call(self._backend.rt.now(), self._backend.config, wish.wait_s or 0.0)
-            return await self._locks.lock(keys, wish, self._backend.call(end))
+            found = await self._locks.lock(keys, wish, self._backend.call(end))
+            if self._tracker is not None and (wish.returns_values or wish.checks_existence):
+                self._tracker.read(keys)
+            return found
         if wish.is_shared or wish.only_if_exists:
             raise InvalidArgument("shared locks and only_if_exists need a pessimistic transaction")
         for key in keys:
@@ -570,7 +619,10 @@ class AsyncTransaction(AsyncScans):
     async def _check_before_commit(self, own_id: Timestamp) -> None:
         """Raise the errors that the stores cannot find, and release the locks in that case."""
         try:
-            await engine.refuse_changes(self._backend, self._options, self._buffer, self.start_ts, own_id)
+            if self._savepoints is not None:
+                self._savepoints.check_commit()
+            if own_id is not self._start_ts:
+                await engine.refuse_changes(self._backend, self._options, self._buffer, self.start_ts, own_id)
         except BaseException:
             if self._locks is not None:
                 await self._locks.roll_back(waits=False)
@@ -579,7 +631,7 @@ class AsyncTransaction(AsyncScans):
     async def _commit(self) -> None:
         own_id = self._id
         assert own_id is not None
-        if own_id is not self._start_ts:
+        if own_id is not self._start_ts or self._savepoints is not None:
             await self._check_before_commit(own_id)
         directly: engine.DirectCommit | None = self._backend.shared.get(engine.DirectCommit)
         if self._conditions:

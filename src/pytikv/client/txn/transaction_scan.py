@@ -10,6 +10,7 @@ from pytikv.client.txn import engine
 from pytikv.client.txn.buffer import WriteBuffer
 from pytikv.client.txn.lifecycle import Lifecycle
 from pytikv.client.txn.reads.merged_scan import MergedScan
+from pytikv.client.txn.sharing.tracker import Tracker
 
 
 @dataclasses.dataclass(slots=True, eq=False, repr=False)
@@ -24,6 +25,7 @@ class TransactionScan:
     buffer: WriteBuffer
     reader: Callable[[], Awaitable[engine.SnapshotReader]]
     spec: ScanSpec
+    tracker: Tracker | None
     scan: Pages | None = None
 
     @property
@@ -42,6 +44,8 @@ class TransactionScan:
 
     def _start(self, reader: engine.SnapshotReader) -> Pages:
         spec, buffer = self.spec, self.buffer
+        if self.tracker is not None:
+            self.tracker.read_range(spec.start, spec.end, self.tracker.moment())
         if not len(buffer):
             return engine.SnapshotScan(reader, spec)
         most = None

@@ -1,11 +1,52 @@
-"""Lets a task wait for the operations that other tasks have started in the same transaction. See `lifecycle`."""
+"""Lets a task wait for the operations that other tasks have started in the same transaction. See `lifecycle`.
+
+A task keeps its turn until it ends or awaits something else than the transaction. So no other task gets between its
+read and its write, just as with an embedded store in memory, whose calls never suspend a task.
+"""
 
 from __future__ import annotations
+
+from functools import partial
+from typing import Final
 
 from pytikv.calls.current import current_deadline
 from pytikv.client.txn.lifecycle import BUSY, OPEN, Lifecycle
 from pytikv.errors import DeadlineExceeded, InvalidArgument
 from pytikv.rt.interface import Future, Runtime
+from pytikv.rt.running_task import running_task
+
+_MAX_IN_A_ROW: Final = 1000  # a task may be polling for the write of one that waits
+
+
+class _TaskKeeper:
+    """The `Keeper` for asyncio. Once the loop runs a callback, the task has stopped making calls."""
+
+    __slots__ = ("_in_a_row", "_rt", "_task")
+
+    def __init__(self, rt: Runtime) -> None:
+        self._rt = rt
+        self._task: object = None
+        self._in_a_row = 0
+
+    def keep(self, life: Lifecycle) -> bool:
+        self._task = running_task()
+        if self._task is None:
+            return False
+        self._rt.call_soon(partial(self._pass_on, life))
+        return True
+
+    def give_back(self) -> bool:
+        if self._task is None or self._task is not running_task() or self._in_a_row >= _MAX_IN_A_ROW:
+            return False
+        self._task = None
+        self._in_a_row += 1
+        return True
+
+    def _pass_on(self, life: Lifecycle) -> None:
+        if self._task is not None:
+            self._task = None
+            self._in_a_row = 0
+            life.pass_on()
 
 
 async def wait_for_turn(life: Lifecycle, rt: Runtime) -> None:
@@ -18,6 +59,8 @@ async def wait_for_turn(life: Lifecycle, rt: Runtime) -> None:
         raise InvalidArgument(BUSY)
     rt.check_loop()
     turn: Future[None] = rt.create_future()
+    if life.keeper is None:
+        life.keeper = _TaskKeeper(rt)
     life.join(turn)
     try:
         await rt.wait(turn, current_deadline())
@@ -30,4 +73,4 @@ async def wait_for_turn(life: Lifecycle, rt: Runtime) -> None:
         life.token.append(None)
     else:
         # The caller will be refused without taking the token, so it goes on to the next one now.
-        life.leave()
+        life.pass_on()

@@ -19,6 +19,7 @@ from pytikv.client.arguments import check_count
 from pytikv.client.txn.access import Reader, backend_of, has_written, snapshot_at
 from pytikv.client.txn.blocking import TransactionClient
 from pytikv.client.txn.client import AsyncTransactionClient
+from pytikv.client.txn.sharing.tracker import ADDS
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import WrongType
 from pytikv.model.dispatch import (
@@ -62,7 +63,7 @@ class Counter:
         if isinstance(txn, (TransactionClient, AsyncTransactionClient)):
             return self.add_now(txn, amount)
         refuse_snapshot("add", txn)
-        return in_transaction(txn, self._add, amount)
+        return in_transaction(txn, self._add, amount, intent=ADDS)
 
     @overload  # generated
     def add_now(self, db: TransactionClient, amount: int = 1) -> None: ...

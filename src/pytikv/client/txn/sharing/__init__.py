@@ -1,0 +1,1 @@
+"""What keeps the asyncio tasks that share a transaction from losing each other's updates."""
