@@ -282,7 +282,7 @@ def test_a_guard_refuses_a_snapshot_from_before_the_acquisition(db: pytikv.Trans
             lease.guard(txn)
 
 
-def test_run_repeats_a_transaction_during_which_the_holder_acquired_again(db: pytikv.TransactionClient) -> None:
+def test_run_commits_a_transaction_during_which_the_holder_acquired_again(db: pytikv.TransactionClient) -> None:
     lease, tokens = Lease("l", ttl_s=600), []
 
     def work(txn):
@@ -293,7 +293,7 @@ def test_run_repeats_a_transaction_during_which_the_holder_acquired_again(db: py
 
     assert lease.acquire(db)
     db.run(work)
-    assert tokens == [lease.token] * 2
+    assert tokens == [lease.token]
     lease.release(db)
     with pytest.raises(LeaseLost, match=r"is not held\."):
         db.run(lease.guard)

@@ -7,6 +7,9 @@
 Expiry uses the cluster's time (the start_ts of the transaction that checks it), so the clocks of programs do not
 matter. Each acquisition gets a *token* that is larger than all earlier ones, also after a restore.
 
+A stall can use up the time of a lease before its commit returns. So `acquire` and `renew` look at the cluster's time
+afterwards, and start over if too little is left.
+
 Call `guard` in every transaction that relies on the lease. Such a transaction cannot commit after the lease has ended,
 even if its program was suspended past the expiry: the commit reads the lease's row again when its keys are locked and
 it has its timestamp. The row is not locked, so guarded transactions and renewals are not in each other's way. To
@@ -19,11 +22,10 @@ A lease that is held at a fork stays with the parent. In the child, the object h
 
 from __future__ import annotations
 
-import sys
 import threading
 import warnings
-from collections.abc import Coroutine
-from typing import Any, Final, NamedTuple, overload
+from collections.abc import Awaitable, Callable, Coroutine
+from typing import Any, Final, overload
 
 from pytikv.client.txn.access import Reader, backend_of, conditions_of, now_ts, snapshot_at
 from pytikv.client.txn.backend import TxnBackend
@@ -34,12 +36,15 @@ from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import ClientClosed, InvalidArgument, TransactionError, WriteConflict
 from pytikv.model.dispatch import in_client, in_transaction, refuse_client, refuse_snapshot
 from pytikv.model.patterns.names import name_key
+from pytikv.model.patterns.tenure import Claim, LeaseRow, Tenure
 from pytikv.model.storage.tuples import decode, encode
 from pytikv.rt.forks import in_child, notice_fork
+from pytikv.rt.running_task import running_task
 from pytikv.types import Timestamp
 
 _MIN_TTL_S: Final = 0.1
 _MAX_TTL_S: Final = 86_400.0
+_MAX_ROUNDS: Final = 5
 
 
 class LeaseLost(TransactionError):
@@ -52,26 +57,21 @@ class LeaseLost(TransactionError):
 
 def _caller() -> tuple[int, str]:
     """Return the current thread, and the name of the current asyncio task if there is one."""
-    # A blocking program should not have to import asyncio.
-    asyncio = sys.modules.get("asyncio")
-    try:
-        task = None if asyncio is None else asyncio.current_task()
-    except RuntimeError:
-        task = None
+    task = running_task()
     return threading.get_ident(), "" if task is None else task.get_name()
 
 
-class _Row(NamedTuple):
-    """The stored form of a lease. `end_ms` is the expiry in milliseconds of cluster time."""
-
-    token: int = 0
-    end_ms: int = 0
-    owner: str = ""
-
-
-async def _read(reader: Reader, key: bytes) -> _Row:
+async def _read(reader: Reader, key: bytes) -> LeaseRow:
     stored = await reader.get(key)
-    return _Row() if stored is None else _Row(*decode(stored))
+    return LeaseRow() if stored is None else LeaseRow(*decode(stored))
+
+
+async def _left_ms(backend: TxnBackend, end_ms: int) -> float:
+    """Return how long a lease still lasts at least. PD's response may have been delayed too."""
+    asked_s = backend.rt.now()
+    now = Timestamp(await now_ts(backend))
+    delay_ms = (backend.rt.now() - asked_s) * 1000
+    return end_ms - now.physical_ms - delay_ms
 
 
 class _Held:
@@ -118,6 +118,9 @@ class Lease:
     """Whether the object held the lease when this process was forked, and was not asked to acquire it since."""
 
     _acquired_by: object = None
+    _tenure = Tenure()
+    _claim: Claim | None = None
+    """The last acquisition that was tried. Its response may be on its way, or lost."""
 
     def __init__(self, name: str, *, ttl_s: float = 10.0, owner: str = "", prefix: bytes = b"") -> None:
         if isinstance(ttl_s, bool) or not isinstance(ttl_s, (int, float)) or not _MIN_TTL_S <= ttl_s <= _MAX_TTL_S:
@@ -166,6 +169,9 @@ class Lease:
     def guard(self, txn: Any) -> Any:
         """Let a transaction commit only if the lease is still held then. Raises LeaseLost if it is not held now.
 
+        A transaction that began before this object became the holder could miss the writes of the previous one. It
+        gets a LeaseLost that `run` retries.
+
         The commit raises LeaseLost if the lease has ended since, or WriteConflict if it was acquired again.
         """
         refuse_client("guard", txn)
@@ -185,46 +191,106 @@ class Lease:
     async def _write(self, txn: AsyncTransaction, token: int, end_ms: int) -> None:
         await txn.put(self._key, encode((token, end_ms, self.owner)))
 
-    async def _acquire(self, db: AsyncTransactionClient) -> bool:
-        async def work(txn: AsyncTransaction) -> int:
-            token, end_ms, _ = await _read(txn, self._key)
-            now_ms = txn.start_ts.physical_ms
-            if now_ms < end_ms and token != self.token:
-                return 0
-            if now_ms < end_ms and caller != self._acquired_by:
-                self._warn_of_sharing()
-            # A restore may have taken the row back to before tokens that are still in use. Fewer than 1,000 are given
-            # out in a millisecond, so all of those are below the restore's time in microseconds.
-            restored = Timestamp(await last_restore(txn, [(self._key, self._key + b"\0")]))
-            token = max(token, restored.physical_ms * 1000)
-            await self._write(txn, token + 1, now_ms + self._ttl_ms)
-            return token + 1
+    def _owns(self, row: LeaseRow, now: Timestamp) -> bool:
+        """Tell whether a row has a token of this object. That may be one which `acquire` has not returned."""
+        claim = self._claim
+        if claim is not None and claim.old.token == self.token and claim.is_proved_by(row, now.physical_ms):
+            self._take(claim, now)
+        tenure = self._tenure
+        if tenure.has(self.token):
+            return tenure.has(row.token)
+        # The lease was given up, or the program has set the token.
+        return self.token != 0 and row.token == self.token
 
+    def _take(self, claim: Claim, committed_by: int) -> None:
+        """Note that an acquisition was committed."""
+        token = claim.new.token
+        if claim.continues_tenure and self._tenure.has(claim.old.token):
+            self._tenure = self._tenure._replace(last_token=max(token, self._tenure.last_token))
+        else:
+            self._tenure = Tenure(token, token, committed_by)
+        self.token = self._tenure.last_token
+
+    async def _hold(
+        self, db: AsyncTransactionClient, extend: Callable[[AsyncTransactionClient], Awaitable[int]]
+    ) -> bool:
+        """Call `extend`, which returns the new expiry or 0, until the lease outlasts it. Return whether it does."""
+        wanted_ms = self._ttl_ms / 2
+        for _ in range(_MAX_ROUNDS):
+            end_ms = await extend(db)
+            if not end_ms:
+                return False
+            if await _left_ms(backend_of(db), end_ms) > wanted_ms:
+                return True
+            # The store may always be this slow.
+            wanted_ms = 0
+        return False
+
+    async def _acquire(self, db: AsyncTransactionClient) -> bool:
         in_child(self, Lease._leave_to_parent)
         self._is_parents = False
+        is_held = await self._hold(db, self._acquire_once)
+        if not is_held:
+            self.token = 0
+        return is_held
+
+    async def _acquire_once(self, db: AsyncTransactionClient) -> int:
+        async def work(txn: AsyncTransaction) -> tuple[AsyncTransaction, Claim | None]:
+            return txn, await self._write_claim(txn, caller)
+
         caller = _caller()
-        self.token = await db.run(work)
+        # No code of the program runs in the transaction, so it needs no second timestamp (decision 0019).
+        txn, claim = await db.run(work, causal=True)
         self._acquired_by = caller
-        return self.token != 0
+        if claim is None:
+            return 0
+        assert txn.commit_ts is not None
+        self._take(claim, txn.commit_ts)
+        return claim.new.end_ms
+
+    async def _write_claim(self, txn: AsyncTransaction, caller: object) -> Claim | None:
+        """Write the row with the next token, unless somebody else holds the lease."""
+        old = await _read(txn, self._key)
+        now_ms = txn.start_ts.physical_ms
+        is_held = now_ms < old.end_ms
+        if is_held and not self._owns(old, txn.start_ts):
+            return None
+        if is_held and caller != self._acquired_by:
+            self._warn_of_sharing()
+        # A restore may have taken the row back to before tokens that are still in use. Fewer than 1,000 are given
+        # out in a millisecond, so all of those are below the restore's time in microseconds.
+        restored = Timestamp(await last_restore(txn, [(self._key, self._key + b"\0")]))
+        token = max(old.token, restored.physical_ms * 1000) + 1
+        new = LeaseRow(token, now_ms + self._ttl_ms, self.owner)
+        await self._write(txn, token, new.end_ms)
+        claim = self._claim = Claim(old, new, continues_tenure=is_held and token == old.token + 1)
+        return claim
 
     def _warn_of_sharing(self) -> None:
         text = f"lease {self.name!r} is held by another thread or task through the same object, and now by both"
         warnings.warn(f"{text}: give each its own Lease, or extend it with renew", RuntimeWarning, stacklevel=1)
 
     async def _renew(self, db: AsyncTransactionClient) -> None:
-        async def work(txn: AsyncTransaction) -> None:
-            await self._check(txn, txn.start_ts)
-            await self._write(txn, self.token, txn.start_ts.physical_ms + self._ttl_ms)
+        if not await self._hold(db, self._renew_once):
+            raise LeaseLost(f"lease {self.name!r} ended while it was renewed", token=self.token, key=self._key)
 
-        await db.run(work)
+    async def _renew_once(self, db: AsyncTransactionClient) -> int:
+        async def work(txn: AsyncTransaction) -> int:
+            token = await self._check(txn, txn.start_ts)
+            end_ms = txn.start_ts.physical_ms + self._ttl_ms
+            await self._write(txn, token, end_ms)
+            return end_ms
+
+        return await db.run(work, causal=True)
 
     async def _release(self, db: AsyncTransactionClient) -> None:
-        mine = self.token
+        mine, claim = self.token, self._claim
 
         async def work(txn: AsyncTransaction) -> None:
-            token, _, _ = await _read(txn, self._key)
-            if mine and token == mine:
-                await self._write(txn, token, 0)
+            row = await _read(txn, self._key)
+            is_claimed = claim is not None and claim.is_proved_by(row, txn.start_ts.physical_ms)
+            if mine and (row.token == mine or is_claimed):
+                await self._write(txn, row.token, 0)
 
         await db.run(work)
         # After an error the token stays, so that the call can be repeated.
@@ -239,16 +305,25 @@ class Lease:
         token = await self._check(snapshot_at(backend, now), now)
         conditions_of(txn).setdefault((self._key, token), _Held(self.name, token, self._key, backend))
         # Its snapshot could miss the last writes of the previous holder.
-        if not txn.is_pessimistic and (await _read(txn, self._key)).token != token:
+        if not await self._sees_tenure(txn, token):
             text = f"lease {self.name!r} was acquired after this transaction began. Begin a new one"
             error = LeaseLost(text, token=token, key=self._key)
             error.retryable = True
             raise error
 
+    async def _sees_tenure(self, txn: AsyncTransaction, token: int) -> bool:
+        """Tell whether a transaction reads at a moment since which this object has held the lease."""
+        tenure = self._tenure
+        if tenure.has(token) and tenure.since_ts <= txn.start_ts:
+            return True
+        # With isolation RC, an older transaction reads the present too.
+        return (await _read(txn, self._key)).token == token
+
     async def _check(self, reader: Reader, now: Timestamp) -> int:
         """Return the token. Raises LeaseLost unless this object holds the lease at `now`."""
-        token, end_ms, owner = await _read(reader, self._key)
-        if self.token and token == self.token and now.physical_ms < end_ms:
+        row = await _read(reader, self._key)
+        token, end_ms, owner = row
+        if self._owns(row, now) and now.physical_ms < end_ms:
             return token
         is_held = now.physical_ms < end_ms
         who = f"held by {owner or 'another program'} (token {token})" if is_held else "not held"
