@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 
 from pytikv.errors import WriteConflict
+from tests.support.places import EMBEDDED
 
 
 def put(txn, key, value):
@@ -21,8 +22,9 @@ def test_the_advice_to_lock_names_the_read_that_locks(db):
 
 
 @pytest.mark.parametrize("pessimistic", [False, True])
-def test_writes_conflict_with_everything_since_a_given_start(place, pessimistic):
-    with place.connect() as db:
+@pytest.mark.parametrize("kind", [pytest.param("embedded", marks=EMBEDDED), "served"])
+def test_writes_conflict_with_everything_since_a_given_start(new_place, kind, pessimistic):
+    with new_place(kind).connect() as db:
         options = {"start_ts": db.current_timestamp(), "pessimistic": pessimistic, "attempts": 1}
         db.run(put, b"a", b"theirs")
         for write in (lambda txn: txn.put(b"a", b"mine"), lambda txn: txn.delete(b"a")):

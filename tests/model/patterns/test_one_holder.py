@@ -12,6 +12,7 @@ import pytest
 from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.errors import CommitUndetermined, WriteConflict
 from pytikv.model.patterns import Lease, LeaseLost
+from tests.support.places import EMBEDDED
 from tests.support.txn_world import Fault
 
 TTL_S = 3.0
@@ -91,9 +92,10 @@ def test_holders_take_turns_under_random_stalls(store, seed):
 
 
 @pytest.mark.parametrize("pessimistic", [False, True])
-def test_a_transaction_must_begin_after_the_previous_holder_has_left(place, pessimistic):
+@pytest.mark.parametrize("kind", [pytest.param("embedded", marks=EMBEDDED), "served"])
+def test_a_transaction_must_begin_after_the_previous_holder_has_left(new_place, kind, pessimistic):
     lease, rival = Lease("l", ttl_s=3600), Lease("l", ttl_s=3600)
-    with place.connect() as db:
+    with new_place(kind).connect() as db:
         assert lease.acquire(db)
         with db.begin(pessimistic=pessimistic) as txn:
             assert lease.acquire(db)

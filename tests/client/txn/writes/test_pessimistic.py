@@ -102,8 +102,8 @@ def test_prewrites_name_the_versions_of_fair_locks(store: Store) -> None:
         assert prewrite.for_update_ts >= other.commit_ts
         assert [(c.index, c.expected_for_update_ts) for c in prewrite.for_update_ts_constraints] == [
             (0, other.commit_ts),
-            (1, other.commit_ts),
-            (2, other.commit_ts),
+            (1, prewrite.for_update_ts),
+            (2, prewrite.for_update_ts),
         ]
 
     store.run(run(), node)

@@ -4,12 +4,14 @@ from __future__ import annotations
 
 import pytest
 
+from tests.support.places import EMBEDDED
 from tests.support.txn_world import simulated
 
 
 @pytest.mark.parametrize("one_pc", [False, True])
-def test_a_queue_of_commits_stays_behind_the_next_timestamp(place, one_pc):
-    with place.connect() as db:
+@pytest.mark.parametrize("kind", [pytest.param("embedded", marks=EMBEDDED), "served"])
+def test_a_queue_of_commits_stays_behind_the_next_timestamp(new_place, kind, one_pc):
+    with new_place(kind).connect() as db:
         waiting = [db.begin(pessimistic=True, fair_locking=True, causal=True, one_pc=one_pc) for _ in range(8)]
         while waiting:
             with waiting.pop() as txn:
