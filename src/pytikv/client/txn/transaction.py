@@ -369,7 +369,7 @@ class AsyncTransaction(AsyncScans):
             return False
         self._life.enter_open()
         try:
-            if self._tracker is None:
+            if self._tracker is None or (self._savepoints is None and self._tracker.is_alone()):
                 self._buffer.put(key, value)
             else:
                 self._buffer_one(key, value, 0)
@@ -449,7 +449,7 @@ class AsyncTransaction(AsyncScans):
         """Return a block, for `with` or `async with`, whose writes are undone if an exception leaves the block.
 
         Its `rollback()` undoes them without an exception. Keys that were locked stay locked. Not for pipelined
-        transactions.
+        transactions. If it undoes a write of an asyncio task outside the block, the commit raises InvalidArgument.
         """
         if self._life.state is not OPEN:
             raise InvalidArgument(f"the transaction {self._life.state.value}")

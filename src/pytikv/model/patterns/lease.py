@@ -192,7 +192,7 @@ class Lease:
         await txn.put(self._key, encode((token, end_ms, self.owner)))
 
     def _owns(self, row: LeaseRow, now: Timestamp) -> bool:
-        """Tell whether a row has a token of this object. That may be one which `acquire` has not returned."""
+        """Tell whether a row has a token of this object. Take over one that `acquire` has stored but not returned."""
         claim = self._claim
         if claim is not None and claim.old.token == self.token and claim.is_proved_by(row, now.physical_ms):
             self._take(claim, now)

@@ -54,6 +54,12 @@ class Tracker:
             self._is_shared = True
         return caller, intent
 
+    def is_alone(self) -> bool:
+        """Tell whether no other caller has read anything, so that a write needs neither `check` nor `wrote`."""
+        if self._first is None:
+            return True
+        return not self._is_shared and current_caller() is self._first
+
     def moment(self) -> int:
         """Return the present, for later reads that see the transaction as it is now."""
         self._call()
