@@ -34,14 +34,14 @@ class ServerProcess:
     Args:
         path: Directory of the data. None: in memory.
         arguments: Further options of `pytikv serve`.
-        api_version: "1", "1ttl" or "2".
+        api_version: 1, "1ttl" or 2. The numbers may be strings too.
     """
 
-    def __init__(self, path: str | None = None, *arguments: str, api_version: str = "1") -> None:
+    def __init__(self, path: str | None = None, *arguments: str, api_version: int | str = "1") -> None:
         self._path = path
-        self._arguments = [*arguments, "--api-version", api_version]
+        self._arguments = [*arguments, "--api-version", str(api_version)]
         self._addresses = ["--pd-addr", "127.0.0.1:0", "--addr", "127.0.0.1:0"]
-        self._api_version = api_version
+        self._api_version = str(api_version)
         self._process: subprocess.Popen[bytes] | None = None
         self._guard: Guard | None = None
         self._log = tempfile.TemporaryFile("w+b")  # noqa: SIM115  # closed by close()
