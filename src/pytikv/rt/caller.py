@@ -45,7 +45,9 @@ from pytikv.rt.polling import CallScope, SocketLoop
 from pytikv.rt.sockets import SocketTransport
 from pytikv.rt.tasks import Cancelled, LoopFuture, LoopTask, LoopTimer
 from pytikv.rt.tls import TlsContext
+from pytikv.rt.tracebacks import clear_own_frames
 from pytikv.rt.waits import gather, with_deadline
+from pytikv.rt.workers import WorkerExit
 
 T = TypeVar("T")
 
@@ -236,6 +238,7 @@ class CallerRuntime:
         # `_at_exit` closes all runtimes.
         self._finalizer.atexit = False
         _runtimes.add(self)
+        _worker_exit.arm()
         in_child(self, CallerRuntime._leave_to_parent)
         self._rest = resting.Rest(self._housekeeper)
         if resting.is_needed():
@@ -264,9 +267,12 @@ class CallerRuntime:
             if sys.flags.dev_mode:
                 raise
             raise error.with_traceback(None) from error.__cause__
-        except BaseException:
+        except BaseException as error:
             # The exception may have come from anywhere, and at any point.
             _restore(before)
+            if is_interrupt(error) or may_be_sent(error):
+                # The pool takes a lost connection back only when no variable refers to its owner.
+                clear_own_frames(error)
             raise
 
     def _run_and_rest(self, coroutine: Coroutine[Any, Any, T]) -> T:
@@ -454,7 +460,13 @@ class CallerRuntime:
 
 _runtimes: Final[weakref.WeakSet[CallerRuntime]] = weakref.WeakSet()
 before_exit: Final[list[Callable[[], None]]] = []
-"""Called when the program exits, while the runtimes are still open. Each must limit its own time."""
+"""Called when the program or a worker exits, while the runtimes are still open. Each must limit its own time."""
+
+
+def _finish_work() -> None:
+    notice_fork()
+    for finish in before_exit:
+        finish()
 
 
 def _at_exit() -> None:
@@ -467,12 +479,12 @@ def _at_exit() -> None:
     # Daemon threads are about to get ClientClosed. Python aborts if it exits while one of them prints a traceback.
     threading.excepthook = report_unless_closed
     try:
-        notice_fork()
-        for finish in before_exit:
-            finish()
+        _finish_work()
     finally:
         for runtime in list(_runtimes):
             runtime.close()
 
 
 atexit.register(_at_exit)
+# The runtimes of a worker stay open, because its other threads may still use them.
+_worker_exit: Final = WorkerExit(_finish_work)
