@@ -30,6 +30,7 @@ from operator import itemgetter
 from typing import Any, Final, Generic, TypeVar, cast
 
 from pytikv._interrupts import pass_interrupt
+from pytikv.errors import ClientClosed
 from pytikv.rt.interface import Runtime
 from pytikv.rt.timers import LazyTimer
 from pytikv.rt.tracebacks import to_keep
@@ -113,6 +114,17 @@ class SharedFuture(Generic[T]):
 
 _ABANDONED: Final = object()
 """The result of a load whose leader was lost."""
+
+
+async def settle_with(future: SharedFuture[T], work: Callable[[], Awaitable[T]]) -> None:
+    """Give `future` the result or error of `work`. For a spawned task, which the close of its client cancels."""
+    try:
+        future.set_result(await work())
+    except Exception as error:
+        future.set_exception(error)
+    finally:
+        if not future.done():
+            future.set_exception(ClientClosed("the client was closed"))
 
 
 class SingleFlight:

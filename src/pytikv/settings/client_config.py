@@ -124,7 +124,8 @@ class ClientConfig(kinds.Checked):
     max_connections: int = field(default=256, metadata=kinds.kind(kinds.integer(1, 65_536)))
     """Number of connections that one client may have open, to all stores together. Further calls wait for their
     turn. If the streams to PD have taken all connections, the client opens one more. Each watch has its own connection
-    to each store, in addition to this number."""
+    to each store, in addition to this number. Waits for locks use at most half of the connections; further waits
+    share one additional connection to each store."""
 
     idle_timeout: float = field(default=60.0, metadata=kinds.kind(kinds.seconds()))
     """Seconds after which an unused connection is closed."""

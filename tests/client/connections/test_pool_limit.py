@@ -226,7 +226,7 @@ def test_threads_that_wait_for_a_lock_leave_connections_for_its_owner(monkeypatc
     send, queued, counts, has_asked = PessimisticLocks._send, set(), [], threading.Semaphore(0)
 
     async def counted(locks, region, request, call):
-        if request.wait_timeout > 1:
+        if request.wait_timeout > 1 and not call.uses_side_channel:
             queued.add(locks)
         counts.append(len(queued))
         if not hasattr(own, "has_asked"):

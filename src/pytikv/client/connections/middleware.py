@@ -26,7 +26,7 @@ RPCs to PD are limited and recorded, but not intercepted. Streams (timestamps) u
 
 from __future__ import annotations
 
-from collections.abc import Callable, Coroutine
+from collections.abc import Awaitable, Callable, Coroutine
 from typing import Any, Final
 
 from pytikv._interrupts import pass_interrupt
@@ -34,6 +34,7 @@ from pytikv.calls.interceptors import Interceptor, Proceed, RpcInfo
 from pytikv.client.connections.pool import ConnectionPool
 from pytikv.client.connections.rpcs import (
     KV_BATCH_ROLLBACK,
+    KV_CHECK_TXN_STATUS,
     KV_COMMIT,
     KV_FLUSH,
     KV_PESSIMISTIC_LOCK,
@@ -44,8 +45,9 @@ from pytikv.client.connections.rpcs import (
     REGION_ERROR,
     is_write_name,
 )
+from pytikv.client.connections.side_channels import SideChannel
 from pytikv.client.connections.slots import Owner
-from pytikv.client.resilience.admission import Leftover, LockRequest, admitted_at
+from pytikv.client.resilience.admission import Leftover, LockRequest, SideRequest, admitted_at
 from pytikv.client.resilience.guard import Guard, Guards
 from pytikv.errors import ConnectionFailed, Outcome, TikvError, WrongType
 from pytikv.observe.telemetry import CallRecord, current_record, status_of
@@ -68,7 +70,14 @@ _REFRESHES: Final = (
     b"/etcdserverpb.KV/Range",
 )
 _LEFTOVERS: Final = (*_ENDING, KV_FLUSH.slot, KV_RESOLVE_LOCK.slot, *_REFRESHES)
-_HOLDERS: Final[dict[object, type]] = {**dict.fromkeys(_LEFTOVERS, Leftover), KV_PESSIMISTIC_LOCK.slot: LockRequest}
+_HOLDERS: Final[dict[object, type]] = {
+    **dict.fromkeys(_LEFTOVERS, Leftover),
+    **dict.fromkeys((KV_PESSIMISTIC_LOCK.slot, KV_PESSIMISTIC_LOCK.path), LockRequest),
+    **dict.fromkeys((KV_CHECK_TXN_STATUS.slot, KV_CHECK_TXN_STATUS.path), LockRequest),
+}
+_SIDE_HOLDERS: Final[dict[object, type]] = dict.fromkeys(
+    (KV_PESSIMISTIC_LOCK.slot, KV_PESSIMISTIC_LOCK.path), SideRequest
+)
 
 
 class MiddlewareChannel:
@@ -78,12 +87,13 @@ class MiddlewareChannel:
     RpcError; nothing was sent), and those of interceptors.
     """
 
-    __slots__ = ("_channel", "_forwarder", "_guard", "_now", "_outer", "_way", "address", "batch")
+    __slots__ = ("_channel", "_forwarder", "_guard", "_holders", "_now", "_outer", "_way", "address", "batch")
 
     def __init__(self, pool: ConnectionPool, way: str, guard: Guard | None, outer: tuple[Interceptor, ...]) -> None:
         self.address, self._forwarder = split_way(way)
         self._way = way
-        self._channel = pool.channel
+        self._channel: Callable[[str, float], Awaitable[ClientChannel | SideChannel]] = pool.channel
+        self._holders = _HOLDERS
         self._now = pool.now
         self._guard = guard
         self._outer = outer
@@ -115,10 +125,10 @@ class MiddlewareChannel:
         now, guard = self._now, self._guard
         began = now()
         ticket, holder, is_further_part = 0, None, False
-        channel: ClientChannel | None = None
+        channel: ClientChannel | SideChannel | None = None
         try:
             if guard is not None:
-                holder = _HOLDERS.get(slot or path, object)()
+                holder = self._holders.get(slot or path, object)()
                 ticket = guard.admit(holder, began)
                 if ticket < 0:
                     began, ticket = await self._queue(guard, holder, slot, began, deadline)
@@ -148,7 +158,7 @@ class MiddlewareChannel:
             ended = now()
             if guard is not None:
                 guard.leave(holder)
-                if type(holder) is LockRequest:
+                if isinstance(holder, LockRequest):
                     guard.done_untimed(ticket, ended, data)
                 else:
                     answer = data if slot or path.startswith(_STORE_SERVICE) else b""
@@ -318,6 +328,17 @@ class DedicatedChannel(MiddlewareChannel):
             self._plain.close_dedicated(self._opened.pop())
 
 
+class MiddlewareSideChannel(MiddlewareChannel):
+    """A channel whose lock requests use a `SideChannel` and take no slot. The breaker still applies."""
+
+    __slots__ = ()
+
+    def __init__(self, plain: ConnectionPool, way: str, guard: Guard | None, outer: tuple[Interceptor, ...]) -> None:
+        super().__init__(plain, way, guard, outer)
+        self._channel = plain.side_channel
+        self._holders = _SIDE_HOLDERS
+
+
 class MiddlewarePool:
     """A pool whose channels have middleware. `plain` is the connection pool below the middleware."""
 
@@ -342,6 +363,10 @@ class MiddlewarePool:
             channel = MiddlewareChannel(self.plain, address, self._guard(address), self._interceptors)
             channel = self._channels.setdefault(address, channel)
         return channel
+
+    async def side_channel(self, address: str, deadline: float) -> MiddlewareChannel:
+        """See `ConnectionPool.side_channel`."""
+        return MiddlewareSideChannel(self.plain, address, self._guard(address), self._interceptors)
 
     async def open_dedicated(self, address: str, deadline: float, owner: Owner) -> DedicatedChannel:
         """Return a channel with a dedicated connection. Close it with `close_dedicated`."""

@@ -18,6 +18,7 @@ from google.protobuf.message import DecodeError
 from pytikv.client.connections.connector import Address, PoolSettings
 from pytikv.client.connections.leases import LeasedChannels
 from pytikv.client.connections.shared_channels import SharedChannels
+from pytikv.client.connections.side_channels import SideChannel
 from pytikv.client.connections.slots import Owner
 from pytikv.client.connections.tokens import TokenSource
 from pytikv.errors import ConnectionFailed, DeadlineExceeded, Overloaded
@@ -46,6 +47,8 @@ class ConnectionPool:
     """The pool of one client. Thread-safe for blocking calls; otherwise the pool belongs to one event loop."""
 
     def __init__(self, rt: Runtime, settings: PoolSettings | None = None, tls: TlsContext | None = None) -> None:
+        self._rt = rt
+        self._side_channels: dict[str, SideChannel] = {}
         self._settings = settings or PoolSettings()
         self.uses_tls = tls is not None
         """Whether connections are encrypted."""
@@ -77,6 +80,14 @@ class ConnectionPool:
         """Note that a stream that outlives calls has begun (1) or ended (-1) on a shared channel."""
         assert isinstance(self._channels, SharedChannels)
         self._channels.count_streams(channel, change)
+
+    async def side_channel(self, address: str, deadline: float) -> SideChannel:
+        """Return the channel to `address` that lock waits share. Its connection is opened on use."""
+        channel = self._side_channels.get(address)
+        if channel is None:
+            channel = SideChannel(self._rt, self._connector, address, self.tokens, self._settings.connect_timeout_s)
+            channel = self._side_channels.setdefault(address, channel)
+        return channel
 
     async def open_dedicated(self, address: str, deadline: float, owner: Owner | None = None) -> ClientChannel:
         """Open a dedicated channel, for a stream that outlives calls. Close it with `close_dedicated`.

@@ -66,6 +66,8 @@ class Call:
     prepare: Callable[[int, float], Awaitable[bytes]] | None = None
     """Runs before each attempt, with the store's id and the attempt's deadline. Returns serialized fields that are
     added to the request. If it raises RpcError or ConnectionFailed, the attempt has failed."""
+    uses_side_channel: bool = False
+    """Whether the present request is a lock request that takes no connection or slot (`txn.writes.lock_places`)."""
 
     @property
     def metadata(self) -> Metadata:

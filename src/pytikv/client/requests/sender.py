@@ -28,6 +28,7 @@ from pytikv.calls.current import current_context
 from pytikv.client.connections.backoff import Backoffer, RetryRules
 from pytikv.client.connections.middleware import AnyChannel, AnyPool
 from pytikv.client.connections.rpcs import RAW_COPROCESSOR, Kind, Rpc
+from pytikv.client.connections.side_channels import SideChannel
 from pytikv.client.connections.slots import Owner
 from pytikv.client.regions.cache import CachedRegion, Route
 from pytikv.client.regions.replica_selector import Choice, Health, ReadAs, ReplicaSelector, StoreView, is_tiflash
@@ -229,7 +230,9 @@ class RequestSender(FailureHandler):
                 way = request.way = store.way
                 if is_dedicated:
                     return await self._ask_alone(request, way, data, deadline)
-                if rpc.slot and not call.needs_own_stream:
+                if call.uses_side_channel:
+                    answer = await self._ask_aside(request, way, data, deadline)
+                elif rpc.slot and not call.needs_own_stream:
                     channel = await self._pool.channel(way, deadline)
                     answer = await channel.batch(rpc.slot, data, deadline)
                 else:
@@ -304,6 +307,12 @@ class RequestSender(FailureHandler):
             return await self._loader.leading_store(region, deadline) in (store_id, None)
         except TikvError:
             return True
+
+    async def _ask_aside(self, request: Request, way: str, data: bytes, deadline: float) -> bytes:
+        channel = await self._pool.side_channel(way, deadline)
+        if request.call.needs_own_stream:
+            return await _unary(channel, request, data, deadline)
+        return await channel.batch(request.rpc.slot, data, deadline)
 
     async def _ask_alone(self, request: Request, way: str, data: bytes, deadline: float) -> bytes:
         # This variable keeps the owner alive until the channel is closed.
@@ -420,7 +429,9 @@ class RequestSender(FailureHandler):
         return True
 
 
-def _unary(channel: AnyChannel, request: Request, data: bytes, deadline: float) -> Coroutine[Any, Any, bytes]:
+def _unary(
+    channel: AnyChannel | SideChannel, request: Request, data: bytes, deadline: float
+) -> Coroutine[Any, Any, bytes]:
     call = request.call
     return channel.unary(
         request.rpc.path, data, deadline=deadline, metadata=call.metadata, max_bytes=call.max_response_bytes

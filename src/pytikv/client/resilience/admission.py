@@ -33,7 +33,11 @@ class Leftover:
 
 
 class LockRequest:
-    """The holder of a slot for a request that may wait at the store for another transaction's lock."""
+    """The holder of a slot for a request that may wait for another transaction's lock, or that asks about its owner."""
+
+
+class SideRequest(LockRequest):
+    """Stands for a lock request on a side channel, which takes no slot (`txn.writes.lock_places`)."""
 
 
 async def gather_parts(rt: Runtime, *parts: Coroutine[Any, Any, T]) -> list[T]:

@@ -16,7 +16,7 @@ A late response counts as slow only if the store may be the reason. The time of 
 of another transaction (`done_untimed`). The further parts of a call queue behind its first, so the call is slow once.
 
 Requests for locks have their own slots, which the adaptive limit does not lower. Otherwise those that wait would keep
-out the transaction that they wait for.
+out the transaction that they wait for. `txn.writes.lock_places` keeps half of these slots free of waits.
 
 Calls share requests to PD, for example those for timestamps, so a silent PD gets only one request every few seconds.
 After `slow_s` without a response, a failure there counts for each call that waits (`Guard.waiting`).
@@ -46,7 +46,7 @@ from typing import Any, Final, TypeVar, TypeVarTuple
 
 from google.protobuf.message import DecodeError
 
-from pytikv.client.resilience.admission import Leftover, LockRequest, StillQueued, admitted_at
+from pytikv.client.resilience.admission import Leftover, LockRequest, SideRequest, StillQueued, admitted_at
 from pytikv.client.resilience.breaker import REFUSED, Breaker
 from pytikv.client.resilience.bulkhead import Bulkhead, QueueFull, QueueTimeout
 from pytikv.client.resilience.limiter import Limiter
@@ -138,7 +138,12 @@ class Guard:
         return breaker.epoch if breaker is not None else 0
 
     def _slots_for(self, holder: object) -> Bulkhead | None:
-        return self._lock_slots if type(holder) is LockRequest else self._bulkhead
+        kind = type(holder)
+        if kind is LockRequest:
+            return self._lock_slots
+        if kind is SideRequest:
+            return None
+        return self._bulkhead
 
     def _admit_probe(self, breaker: Breaker, holder: object, now: float) -> int:
         """Admit a request while the breaker is not closed. A probe does not wait for a slot."""

@@ -8,7 +8,6 @@ import pytest
 
 import pytikv
 from pytikv.client.txn.background import Background
-from pytikv.client.txn.writes.lock_places import places_of, wait_for_place
 from pytikv.errors import (
     Deadlock,
     InvalidArgument,
@@ -936,25 +935,6 @@ async def test_a_holder_that_has_just_shown_life_is_not_checked(node, silent_ms,
             await txn.lock_keys([b"a"], wait=0)
         assert node.names().count("KvPessimisticLock") == 2
         assert [one.caller_start_ts for one in node.requests("KvCheckTxnStatus")] == [0] * is_checked
-
-
-@pytest.mark.parametrize(("connections", "count"), [(1, 1), (7, 3)])
-@simulated
-async def test_half_of_the_connections_of_a_blocking_client_may_wait_for_locks(node, connections, count):
-    assert places_of(node) is None
-    node.config = node.config.replace(max_connections=connections)
-    rt = node.rt
-    rt.exclusive_connections = True
-    places = places_of(node)
-    assert sum(places.try_enter(holder) for holder in range(7)) == count
-    began = rt.now()
-    assert not await wait_for_place(places, "late", began, began + 60)
-    assert rt.now() - began == pytest.approx(1)
-    async with node.begin(pessimistic=True) as txn:
-        await txn.put(b"a", b"1")
-    assert node.requests("KvPessimisticLock")[0].wait_timeout == 1
-    places.leave(0)
-    assert await wait_for_place(places, "late", rt.now(), began + 60)
 
 
 @simulated

@@ -1,36 +1,89 @@
-"""Limits the lock requests of a blocking client that wait in the queues of stores.
+"""Decides where a lock request waits. The rule: no limit of the client holds back a lock's owner behind its waiters.
 
-Each such request keeps a connection. If they had all connections, the owner of the lock could not commit. So half of
-`max_connections` may wait there. A request without a place asks the store to respond at once. If its key is locked, the
-call waits in the client for a place, and asks again after `_POLL_S` at the latest.
+A request that waits at a store keeps a connection busy, and a slot of the bulkhead. So only half of each may wait.
+The others cannot wait in the client instead: a store finds a deadlock only among the requests in its queues, and
+forgets a wait when it ends (TiKV src/server/lock_manager/waiter_manager.rs). They use a side channel
+(`connections.side_channels`), which no limit counts.
+
+That way is open only to transactions that want or hold a *contended* key: one at which a running call of this client
+has met another transaction. So the limits still refuse new calls to a store that is merely slow.
 """
 
 from __future__ import annotations
 
+import enum
+from collections.abc import Iterable, KeysView
 from typing import Final
 
-from pytikv.client.resilience.bulkhead import Bulkhead, QueueTimeout
+from pytikv.client.resilience.bulkhead import Bulkhead
 from pytikv.client.txn.backend import TxnBackend, shared_service
+from pytikv.rt.locks import mutex
+from pytikv.settings.client_config import ClientConfig
 
-_POLL_S: Final = 1.0  # as long as TiKV queues a request
-
-
-def places_of(backend: TxnBackend) -> Bulkhead | None:
-    """Return the places of a client, or None if its requests share connections."""
-    if not backend.rt.exclusive_connections:
-        return None
-    return shared_service(backend, Bulkhead, _new_places)
+MAX_SIDE_REQUESTS: Final = 10_000
+_PD_STREAMS: Final = 3  # for timestamps, regions and resource groups; each may keep a connection
 
 
-def _new_places(backend: TxnBackend) -> Bulkhead:
-    limit = max(1, backend.config.max_connections // 2)
-    return Bulkhead(backend.rt, limit, max_queue=0, max_queue_s=0.0)
+class Place(enum.Enum):
+    """Where a lock request waits."""
+
+    POOL = "on a connection of the pool, within the limits"
+    SIDE = "on the side channel"
+    NOWHERE = "nowhere: the store is asked to respond at once"
 
 
-async def wait_for_place(places: Bulkhead, holder: object, now: float, until: float) -> bool:
-    """Wait for a place, at most until `until`. Return whether `holder` has one."""
-    try:
-        await places.enter(holder, min(now + _POLL_S, until), is_patient=True)
-    except QueueTimeout:
-        return False
-    return True
+def places_in_pool(config: ClientConfig) -> int:
+    """Return how many lock requests may wait within the limits of a client."""
+    tightest = max(0, config.max_connections - _PD_STREAMS)
+    if config.bulkhead is not None:
+        tightest = min(tightest, config.bulkhead.max_in_flight)
+    return tightest // 2
+
+
+class LockPlaces:
+    """The places and the contended user keys of one client. Thread-safe.
+
+    A *holder* is any object that stands for the requests for one batch of keys. It must `leave` in the end.
+    """
+
+    def __init__(self, backend: TxnBackend) -> None:
+        self.pool = Bulkhead(backend.rt, places_in_pool(backend.config), max_queue=0, max_queue_s=0.0)
+        self.side = Bulkhead(backend.rt, MAX_SIDE_REQUESTS, max_queue=0, max_queue_s=0.0)
+        self._lock = mutex()
+        self._keys_of: dict[object, set[bytes]] = {}
+        self._waiters_at: dict[bytes, set[object]] = {}
+
+    @classmethod
+    def of(cls, backend: TxnBackend) -> LockPlaces:
+        """Return the instance that all views of this connection share."""
+        return shared_service(backend, cls, cls)
+
+    def note_contended(self, holder: object, keys: Iterable[bytes]) -> None:
+        """Count keys as contended until `holder` leaves."""
+        with self._lock:
+            for key in keys:
+                self._keys_of.setdefault(holder, set()).add(key)
+                self._waiters_at.setdefault(key, set()).add(holder)
+
+    def step_aside(self, holder: object, wanted: Iterable[bytes], held: KeysView[bytes]) -> Place:
+        """Return the place of a request that finds no room within the limits. `held`: its transaction's locks."""
+        self.pool.leave(holder)
+        with self._lock:
+            contended = self._waiters_at.keys()
+            is_unrelated = contended.isdisjoint(wanted) and contended.isdisjoint(held)
+        if is_unrelated or not self.side.try_enter(holder):
+            return Place.NOWHERE
+        return Place.SIDE
+
+    def leave(self, holder: object) -> None:
+        """Free the place of `holder`, and forget its keys."""
+        self.pool.leave(holder)
+        self.side.leave(holder)
+        if holder not in self._keys_of:
+            return
+        with self._lock:
+            for key in self._keys_of.pop(holder):
+                waiters = self._waiters_at.pop(key, set())
+                waiters.discard(holder)
+                if waiters:
+                    self._waiters_at[key] = waiters

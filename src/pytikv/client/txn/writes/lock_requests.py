@@ -11,6 +11,7 @@ owner shows no sign of life; an owner that was active within `_ALIVE_MS` is left
 after the wait, so the first wait takes only `_FIRST_WAIT_S`: most locks are released by then, and locks of dead clients
 are found early. Queues are ordered by start_ts, so repeating a request loses no position. With `wait_s` 0 the call
 raises KeyLocked at once, unless the owner is dead. When the time is over, the call raises LockTimeout.
+`lock_places` keeps these waits from using up the client's limits.
 
 *Fair locking* (force-lock mode, single keys): the store grants the lock despite a newer version and returns the
 version's timestamp, which becomes the for_update_ts. This saves a round trip, and waiting transactions are served in
@@ -35,7 +36,7 @@ task at a time.
 from __future__ import annotations
 
 import math
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Sequence
 from functools import partial
 from typing import Any, Final, NamedTuple, NoReturn
 
@@ -51,18 +52,19 @@ from pytikv.client.txn.locks.resolver import LockResolver
 from pytikv.client.txn.options import TxnOptions
 from pytikv.client.txn.plan import MANAGED_TTL_MS
 from pytikv.client.txn.writes.heartbeat import Beat, Heartbeats
-from pytikv.client.txn.writes.lock_places import places_of, wait_for_place
+from pytikv.client.txn.writes.lock_places import LockPlaces, Place
 from pytikv.errors import (
-    ClientClosed,
+    CircuitOpen,
     InvalidArgument,
     KeyLocked,
     LockTimeout,
+    Overloaded,
     ServerError,
     format_key,
 )
 from pytikv.observe.telemetry import current_record, status_of
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
-from pytikv.rt.shared import SharedFuture
+from pytikv.rt.shared import SharedFuture, settle_with
 
 _ALIVE_MS: Final = 300
 _FIRST_WAIT_S: Final = 0.1
@@ -115,16 +117,8 @@ class Taking:
         self.found: dict[bytes, Found] = {}
         self.waits = 0
         """How often another transaction's lock was met."""
-
-
-async def _settle(response: SharedFuture[Any], send: Callable[[], Awaitable[Any]]) -> None:
-    try:
-        response.set_result(await send())
-    except Exception as error:
-        response.set_exception(error)
-    finally:
-        if not response.done():
-            response.set_exception(ClientClosed("the client was closed"))
+        self.contended: set[bytes] = set()
+        """The keys of the batches that a store could not lock."""
 
 
 class LockRequests:
@@ -132,6 +126,7 @@ class LockRequests:
 
     def __init__(self, backend: TxnBackend, options: TxnOptions, start_ts: int, begun_s: float) -> None:
         self._backend = backend
+        self._places = LockPlaces.of(backend)
         self._options = options
         self._context = options.write_context()
         self._start_ts = start_ts
@@ -216,29 +211,71 @@ class LockRequests:
                     record.step("lock_wait", "pessimistic", began, ended, status)
 
     async def _send_batch(self, region: Any, batch: Sequence[bytes], taking: Taking, call: Call) -> None:
-        rt, places, holder = self._backend.rt, places_of(self._backend), object()
+        rt, holder = self._backend.rt, object()
         try:
-            may_queue = places is None or places.try_enter(holder)
+            place = self._find_place(holder, batch, taking)
             while True:
-                request = self._request(batch, taking, may_queue)
                 sent_at = rt.now()
-                self._queued_until = max(self._queued_until, sent_at + request.wait_timeout / 1000 + _MARGIN_S)
-                response = await self._send(region, request, call)
-                if not response.errors:
-                    self._read(request, response, taking)
+                errors = await self._ask_within_limits(region, batch, taking, call, holder, place)
+                if not errors:
                     return
-                wait_s = await self._on_errors(response.errors, taking, call)
-                if wait_s and places is not None and not may_queue:
-                    may_queue = await wait_for_place(places, holder, rt.now(), taking.wait_until)
-                elif wait_s and rt.now() - sent_at < _QUICK_S:
-                    # A quick response means that the store did not queue the request, so the client waits instead.
-                    reason = f"locked by {locks_met(response.errors)[0].lock_version}"
+                taking.contended.update(batch)
+                last_place, place = place, self._find_place(holder, batch, taking)
+                wait_s = await self._on_errors(errors, taking, call)
+                is_quick = rt.now() - sent_at < _QUICK_S
+                if wait_s and (place is Place.NOWHERE or (is_quick and last_place is not Place.NOWHERE)):
+                    # The store may not queue the request, or did not, so the client waits instead.
+                    reason = f"locked by {locks_met(errors)[0].lock_version}"
                     await call.backoffer.backoff(backoff.TXN_LOCK, reason, at_most_s=wait_s)
         except InvalidArgument as error:
             raise refused_entry(error, [(key, len(key)) for key in batch], self._backend.codec) from error
         finally:
-            if places is not None:
-                places.leave(holder)
+            self._places.leave(holder)
+
+    def _find_place(self, holder: object, batch: Sequence[bytes], taking: Taking) -> Place:
+        if batch[0] in taking.contended:
+            self._places.note_contended(holder, map(self._backend.codec.decode_key, batch))
+        if self._places.pool.try_enter(holder):
+            return Place.POOL
+        return self._step_aside(holder, batch)
+
+    def _step_aside(self, holder: object, batch: Sequence[bytes]) -> Place:
+        wanted = map(self._backend.codec.decode_key, batch)
+        return self._places.step_aside(holder, wanted, self._locked_at.keys())
+
+    async def _ask_within_limits(
+        self, region: Any, batch: Sequence[bytes], taking: Taking, call: Call, holder: object, place: Place
+    ) -> Sequence[kvrpcpb.KeyError]:
+        """Like `_ask`. If a crowd at a contended key has filled the bulkhead, ask again on the side channel."""
+        try:
+            return await self._ask(region, batch, taking, call, place)
+        except Overloaded as error:
+            if place is Place.SIDE or not self._is_crowded_out(error, call):
+                raise
+            if self._step_aside(holder, batch) is not Place.SIDE:
+                raise
+        return await self._ask(region, batch, taking, call, Place.SIDE)
+
+    def _is_crowded_out(self, error: Overloaded, call: Call) -> bool:
+        """Return whether a request was refused for lack of room, and its call has time left."""
+        return not isinstance(error, CircuitOpen) and self._backend.rt.now() < call.backoffer.deadline
+
+    async def _ask(
+        self, region: Any, batch: Sequence[bytes], taking: Taking, call: Call, place: Place
+    ) -> Sequence[kvrpcpb.KeyError]:
+        """Request the locks once. Note them if they are granted, otherwise return the store's errors."""
+        request = self._request(batch, taking, may_queue=place is not Place.NOWHERE)
+        queued_until = self._backend.rt.now() + request.wait_timeout / 1000 + _MARGIN_S
+        self._queued_until = max(self._queued_until, queued_until)
+        call.uses_side_channel = place is Place.SIDE
+        try:
+            response: kvrpcpb.PessimisticLockResponse = await self._send(region, request, call)
+        finally:
+            call.uses_side_channel = False
+        if response.errors:
+            return response.errors
+        self._read(request, response, taking)
+        return ()
 
     async def _send(self, region: Any, request: kvrpcpb.PessimisticLockRequest, call: Call) -> Any:
         """Send a request. One in force-lock mode gets its own task, unless only Ctrl-C can cancel the call."""
@@ -247,7 +284,7 @@ class LockRequests:
         if rt.exclusive_connections or request.wake_up_mode != kvrpcpb.WakeUpModeForceLock:
             return await send()
         response: SharedFuture[Any] = SharedFuture()
-        task = rt.spawn(_settle(response, send), name="pessimistic lock")
+        task = rt.spawn(settle_with(response, send), name="pessimistic lock")
         try:
             # The limit is for a task that the client's close cancels before its first step.
             with ignore_timeout():
@@ -333,8 +370,7 @@ class LockRequests:
         silent = [lock for lock in locks if not 0 < lock.duration_to_last_update_ms < _ALIVE_MS]
         wait_ms = 1 if len(silent) < len(locks) else 0
         if silent:
-            resolver = LockResolver.of(self._backend)
-            wait_ms = max(wait_ms, await resolver.resolve_for_write(silent, 0, call, resolve_pessimistic_region=True))
+            wait_ms = max(wait_ms, await self._resolve(silent, call))
         if wait_ms == 0:
             return 0
         taking.store_wait_s = math.inf
@@ -342,6 +378,17 @@ class LockRequests:
         if now >= taking.wait_until:
             self._raise_locked(locks[0], taking.wish)
         return min(wait_ms / 1000, taking.wait_until - now)
+
+    async def _resolve(self, locks: Sequence[kvrpcpb.LockInfo], call: Call) -> int:
+        """Remove the locks of transactions that have ended. Return the milliseconds to wait for the others, or 0."""
+        resolver = LockResolver.of(self._backend)
+        try:
+            return await resolver.resolve_for_write(locks, 0, call, resolve_pessimistic_region=True)
+        except Overloaded as error:
+            if not self._is_crowded_out(error, call):
+                raise
+            # The owners count as alive until the check after the next wait.
+            return _ALIVE_MS
 
     def _raise_locked(self, lock: kvrpcpb.LockInfo, wish: LockWish) -> NoReturn:
         key = self._backend.codec.decode_key(lock.key)
