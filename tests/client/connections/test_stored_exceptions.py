@@ -24,17 +24,19 @@ def place(new_place, monkeypatch):
     return new_place("served v2")
 
 
-def check(client, call, **how):
+def check(client, call, prepare=lambda: None, **how):
     """Interrupt `call` at every point, and store the exceptions."""
     call()
     pool, stored = client._core._backend._cluster.connections, []
     before = pool.open_connections
     for number in itertools.count():
+        prepare()
         try:
             with Interrupt(number, TimeLimit, **how) as interrupt:
                 call()
         except TimeLimit as error:
             stored.append(error)
+        prepare()
         call()
         assert pool.open_connections <= before, interrupt.place
         if not interrupt.has_come:
@@ -55,12 +57,11 @@ def test_the_connection_of_the_timestamp_stream(place):
 
 @pytest.mark.long
 def test_a_connection_that_is_being_opened(place):
-    def reconnect():
+    def break_connections():
         for state in connector.addresses.values():
             for channel in connector.channels_of(state):
                 channel.usable = False
-        kv.get(b"k")
 
     with place.connect_raw() as kv:
         connector = kv._core._backend._cluster.connections._connector
-        check(kv, reconnect, within=os.path.join(PACKAGE, "client", "connections"))
+        check(kv, lambda: kv.get(b"k"), break_connections, within=os.path.join(PACKAGE, "client", "connections"))
