@@ -115,8 +115,12 @@ def test_a_refused_page_is_no_error(kind, place, new_place, statuses):
 @pytest.mark.needs(OWN_REGIONS)
 def test_a_caller_that_blocks_the_loop_for_longer_than_the_timeout(kind, new_place, statuses, monkeypatch):
     url = new_place("served v2").url
-    clock, skipped = time.monotonic, []
-    monkeypatch.setattr(time, "monotonic", lambda: clock() + sum(skipped))
+    skipped = []
+
+    def clock():
+        return time.monotonic() + sum(skipped)
+
+    monkeypatch.setattr("pytikv.rt.aio.monotonic", clock)
 
     async def main(url):
         async def late(rpc, proceed):
@@ -126,7 +130,8 @@ def test_a_caller_that_blocks_the_loop_for_longer_than_the_timeout(kind, new_pla
                     await was_busy.wait()
             return await proceed(rpc)
 
-        ambient_clock.set(time.monotonic)
+        ambient_clock.set(clock)
+        asyncio.get_running_loop().time = clock
         found, scans, was_busy = {}, [], asyncio.Event()
         async with KINDS[kind].connect(url, timeout=5, interceptors=late) as client:
             async for key, value in (await filled(client)).scan(batch_size=EAGER._replace(most=4)):

@@ -41,6 +41,7 @@ from pytikv.cluster.readiness import (
     store_of,
 )
 from pytikv.codec.address import split_address
+from pytikv.rt.clock import monotonic
 from pytikv.rt.locks import mutex
 from pytikv.settings.toml_text import to_toml
 
@@ -174,12 +175,12 @@ class Launcher:
 
     def wait(self, missing: Callable[[], str | None], members: Sequence[Member] = ()) -> None:
         """Wait until `missing` returns None. Raises ClusterError if one of `members` ends, or after `timeout`."""
-        deadline = time.monotonic() + self.timeout
+        deadline = monotonic() + self.timeout
         while (why := _reason(missing)) is not None:
             for member in self.notice_exits():
                 if member in members:
                     raise ClusterError(f"{member.name} exited; its log ends: {self.log_tail(member)}")
-            if time.monotonic() > deadline:
+            if monotonic() > deadline:
                 raise ClusterError(f"after {self.timeout:g} s {why}; {self._logs()}")
             time.sleep(_PAUSE_S)
 
@@ -275,14 +276,14 @@ class Launcher:
 
         Waits a few seconds for the report of a split, and up to `timeout` while PD has a gap. Raises ClusterError.
         """
-        began = time.monotonic()
+        began = monotonic()
         while True:
             regions = self.regions().get("regions") or ()
             for region in regions:
                 if region["id"] == region_id or (region_id is None and not region["start_key"]):
                     return dict(region)
             # A new leader of PD lacks the regions of a recent split until their next report, for up to a minute.
-            if time.monotonic() > began + (self.timeout if has_gap(regions) else _REPORT_S):
+            if monotonic() > began + (self.timeout if has_gap(regions) else _REPORT_S):
                 raise ClusterError(
                     "PD knows no first region" if region_id is None else f"there is no region {region_id}"
                 )

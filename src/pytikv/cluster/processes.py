@@ -6,11 +6,11 @@ import contextlib
 import os
 import signal
 import subprocess
-import time
 from collections.abc import Iterable, Sequence
 from pathlib import Path
 
 from pytikv.cluster.errors import ClusterError
+from pytikv.rt.clock import monotonic
 from pytikv.rt.guard import Guard
 
 _STOP_S = 10.0
@@ -60,10 +60,10 @@ class Processes:
             process.send_signal(signal.SIGTERM)
             # A paused process does not react to SIGTERM.
             process.send_signal(signal.SIGCONT)
-        deadline = time.monotonic() + _STOP_S
+        deadline = monotonic() + _STOP_S
         for name, process in stopping.items():
             with contextlib.suppress(subprocess.TimeoutExpired):
-                process.wait(max(0.0, deadline - time.monotonic()))
+                process.wait(max(0.0, deadline - monotonic()))
             self.kill(name)
 
     def close(self) -> None:

@@ -85,9 +85,10 @@ class EmbeddedStore:
         self.api_version = version
         # A snapshot of an embedded store at a given time is exact to the millisecond.
         self.pd = PdServer(EngineMeta(engine), PdConfig(tso_step_ms=1), time=time, getrandbits=bits)
-        self.raw = open_raw_storage(
-            engine, version, now_s=time, causal_ts=CausalTs(self.pd.get_ts, _TIMESTAMPS_PER_BATCH)
-        )
+        self.pd.oracle.save_bound()
+        # A store in memory takes no timestamp before its first use, so that a test can still set a date in the past.
+        causal_ts = CausalTs(self.pd.get_ts, _TIMESTAMPS_PER_BATCH, is_lazy=not engine.path)
+        self.raw = open_raw_storage(engine, version, now_s=time, causal_ts=causal_ts)
         self._time = time
         self._txn: TxnStorage | None = None
         self._feeds: EmbeddedFeeds | None = None
@@ -105,7 +106,10 @@ class EmbeddedStore:
 
             with _guard:
                 if self._txn is None:
-                    self._txn = TxnStorage(self.engine, self.api_version, now_s=self._time, current_ts=self.pd.get_ts)
+                    is_new = self.pd.oracle.physical_ms == 0
+                    self._txn = TxnStorage(
+                        self.engine, self.api_version, now_s=self._time, current_ts=self.pd.get_ts, is_new=is_new
+                    )
                     self._txn.reads.max_scan_bytes = MAX_SCAN_BYTES
         return self._txn
 

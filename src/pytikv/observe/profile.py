@@ -30,7 +30,7 @@ from pytikv.observe import telemetry
 from pytikv.observe.attribution import Call, Part, Slot, attribute, move_cpu
 from pytikv.observe.report import MethodStats, Report, StoreStats
 from pytikv.observe.telemetry import CallRecord, Sink
-from pytikv.rt.clock import ambient_clock
+from pytikv.rt.clock import ambient_clock, monotonic
 from pytikv.rt.locks import mutex
 
 KEPT_CALLS: Final = 5_000
@@ -128,7 +128,7 @@ class _Collector(Sink):
         report.thread_cpu_seconds = time.thread_time() - self._cpu_before[0]
         report.process_cpu_seconds = time.process_time() - self._cpu_before[1]
         # With several threads, or in virtual time, CPU time cannot be compared with the duration.
-        is_comparable = not self._everywhere and self._now is time.monotonic
+        is_comparable = not self._everywhere and self._now is monotonic
         report.shares = move_cpu(self.shares, cpu_s) if is_comparable else dict(self.shares)
         report.methods = dict(self.methods)
         report.stores = dict(self.stores)

@@ -2,7 +2,7 @@
 
 It differs from asyncio's own functions in a few points: `gather` waits until all tasks have ended and raises the first
 error itself, not an ExceptionGroup. `wait` does not cancel the future when its deadline passes, and returns a value
-that is already there even after the deadline. Times are those of `time.monotonic()`, as in both event loops.
+that is already there even after the deadline. Times are those of `rt.clock`.
 
 A runtime belongs to the loop that first uses it. Connecting, listening or spawning from another one raises
 InvalidArgument. `run_blocking` uses up to `_BLOCKING_THREADS` threads, started when needed.
@@ -14,7 +14,6 @@ import asyncio
 import contextvars
 import logging
 import random
-import time
 import weakref
 from collections.abc import Callable, Coroutine
 from concurrent import futures
@@ -23,6 +22,8 @@ from typing import Any, Final, NoReturn, TypeVar, cast
 
 from pytikv.errors import ClientClosed, InvalidArgument
 from pytikv.rt.aio_sockets import AioListener, AioTransport, listen, open_connection
+from pytikv.rt.aio_timers import AioTimer, Alarms
+from pytikv.rt.clock import monotonic, wall_time
 from pytikv.rt.forks import FORKED, in_child, is_same_process, notice_fork
 from pytikv.rt.interface import Extend, Future, SharedFutureLike, StreamProtocol, WithoutLeases, wake
 from pytikv.rt.tls import TlsContext
@@ -102,8 +103,9 @@ class _Limit:
             self._deadline = later
         self._timer = self._arm()
 
-    def _arm(self) -> asyncio.TimerHandle:
-        return self.task.get_loop().call_later(max(0.0, self._deadline - self._rt.now()), self._expire)
+    def _arm(self) -> AioTimer:
+        delay_s = max(0.0, self._deadline - self._rt.now())
+        return AioTimer(self.task.get_loop(), self._rt.alarms, delay_s, self._expire)
 
     def end(self) -> None:
         """Stop the timer, and revoke its cancellation."""
@@ -119,11 +121,12 @@ class AioRuntime(WithoutLeases):
 
     def __init__(self, loop: asyncio.AbstractEventLoop | None = None) -> None:
         self.rng = random.Random()
-        self.now = time.monotonic
-        self.time = time.time
+        self.now = monotonic
+        self.time = wall_time
         # Replaced at the first use, which saves a call in each request.
         self.create_future: Callable[[], asyncio.Future[Any]] = self._create_first_future
         self.call_soon: Callable[[Callable[[], None]], object] = self._call_soon_first
+        self.alarms = Alarms()
         self._own_loop = loop
         self._is_forked = False
         self._spawned: set[asyncio.Task[Any]] = set()
@@ -218,7 +221,16 @@ class AioRuntime(WithoutLeases):
 
     async def sleep(self, seconds: float) -> None:
         """See `Runtime.sleep`."""
-        await asyncio.sleep(seconds)
+        if seconds <= 0:
+            await asyncio.sleep(0)
+            return
+        loop = asyncio.get_running_loop()
+        over: asyncio.Future[None] = loop.create_future()
+        timer = AioTimer(loop, self.alarms, seconds, partial(wake, over))
+        try:
+            await over
+        finally:
+            timer.cancel()
 
     async def gather(self, *coroutines: Coroutine[Any, Any, T]) -> list[T]:
         """See `Runtime.gather`."""
@@ -288,9 +300,9 @@ class AioRuntime(WithoutLeases):
         if not task.cancelled() and (error := task.exception()) is not None and not isinstance(error, SystemExit):
             logger.error("background task %s failed", task.get_name(), exc_info=error)
 
-    def call_at(self, when: float, callback: Callable[[], None]) -> asyncio.TimerHandle:
+    def call_at(self, when: float, callback: Callable[[], None]) -> AioTimer:
         """See `Runtime.call_at`."""
-        return self._loop.call_later(max(0.0, when - self.now()), callback)
+        return AioTimer(self._loop, self.alarms, max(0.0, when - self.now()), callback)
 
     async def run_blocking(self, function: Callable[..., T], *args: Any) -> T:
         """See `Runtime.run_blocking`."""

@@ -149,8 +149,8 @@ async def open_connection(
 
     async def connect(family: int, address: Any, until: float) -> AioTransport:
         adaptor = AioTransport(protocol)
-        async with asyncio.timeout(until - rt.now()):
-            await asyncio.get_running_loop().create_connection(lambda: adaptor, address[0], address[1], **options)
+        opening = asyncio.get_running_loop().create_connection(lambda: adaptor, address[0], address[1], **options)
+        await rt.with_deadline(opening, until)
         return adaptor
 
     return await connect_to_name(host, port, deadline, rt.wait, connect)

@@ -28,7 +28,6 @@ import contextlib
 import random
 import sys
 import threading
-import time
 import weakref
 from collections.abc import Callable, Coroutine
 from contextvars import Context, copy_context
@@ -37,6 +36,7 @@ from typing import Any, Final, NoReturn, TypeVar, cast
 from pytikv._interrupts import is_interrupt, may_be_sent
 from pytikv.errors import ClientClosed, InvalidArgument, TikvError
 from pytikv.rt import resting
+from pytikv.rt.clock import monotonic, wall_time
 from pytikv.rt.connecting import open_connection
 from pytikv.rt.forks import FORKED, in_child, is_same_process, notice_fork
 from pytikv.rt.housekeeper import BackgroundTask, Housekeeper, HousekeeperLoop
@@ -53,7 +53,6 @@ T = TypeVar("T")
 
 _GRACE_S: Final = 1.0
 _RECHECK_AFTER_S: Final = 0.1
-_monotonic: Final = time.monotonic
 
 
 class CallLoop(SocketLoop):
@@ -137,7 +136,7 @@ class CallLoop(SocketLoop):
             self._root.close()
             self._root.reset()
         elif self._root.cancel():
-            self.call_at(_monotonic() + _GRACE_S, self._root.close)
+            self.call_at(monotonic() + _GRACE_S, self._root.close)
             try:
                 self._drive()
             except BaseException:
@@ -224,8 +223,8 @@ class CallerRuntime:
 
     def __init__(self) -> None:
         self.rng = random.Random()
-        self.now = time.monotonic
-        self.time = time.time
+        self.now = monotonic
+        self.time = wall_time
         self.create_future: Callable[[], LoopFuture[Any]] = LoopFuture
         self.is_closed = False
         """Whether `run` raises ClientClosed. Running calls go on, except in a forked child."""
@@ -332,7 +331,7 @@ class CallerRuntime:
         """See `Runtime.sleep`."""
         over: LoopFuture[None] = LoopFuture()
         loop = self._loop()
-        timer = loop.call_at(_monotonic() + seconds, lambda: over.set_result(None))
+        timer = loop.call_at(monotonic() + seconds, lambda: over.set_result(None))
         try:
             await over
         finally:
@@ -404,7 +403,7 @@ class CallerRuntime:
         loop.adopt(transport)
         if type(loop) is not CallLoop:
             self._note_lease(loop, transport)
-        if _monotonic() - transport.idle_since > _RECHECK_AFTER_S:
+        if monotonic() - transport.idle_since > _RECHECK_AFTER_S:
             while transport.receive():
                 pass
 

@@ -1,7 +1,11 @@
-"""The clock for deadlines that are set outside a runtime, for example by `with pytikv.deadline(0.05):`.
+"""The clocks of the library.
 
-A deadline is a value of the runtime's `now()`. Code that sets one this way does not know the runtime, so a context
-variable holds the clock: monotonic time, or the virtual time of a simulation.
+*Waits and deadlines* use `monotonic`, which always runs, also while a test freezes the time. Otherwise a pause would
+never end, and a jump would end every running call. *Dates* use `wall_time`, which follows such a test, so that the test
+can let the data of an embedded store expire.
+
+Code that sets a deadline outside a runtime, as `with pytikv.deadline(0.05):` does, takes its clock from a context
+variable: `monotonic`, or the virtual time of a simulation.
 """
 
 from __future__ import annotations
@@ -9,7 +13,31 @@ from __future__ import annotations
 import time
 from collections.abc import Callable
 from contextvars import ContextVar
+from functools import partial
+from types import BuiltinFunctionType
 from typing import Final
 
-ambient_clock: Final[ContextVar[Callable[[], float]]] = ContextVar("pytikv_clock", default=time.monotonic)
+
+def is_frozen() -> bool:
+    """Return whether `time.monotonic` was replaced, as freezegun does. Then asyncio's timers may never fire."""
+    return not isinstance(time.monotonic, BuiltinFunctionType)
+
+
+def _running_clock() -> Callable[[], float]:
+    if is_frozen():
+        # This module is imported during a freeze. Ask the system for the clock behind `time.monotonic`.
+        return partial(time.clock_gettime, getattr(time, "CLOCK_UPTIME_RAW", time.CLOCK_MONOTONIC))
+    # freezegun replaces the function in the variables of all modules, but does not look inside other objects.
+    return partial(time.monotonic)
+
+
+def wall_time() -> float:
+    """Return the Unix time. `time.time` is looked up at each call, because a freeze may begin or end at any moment."""
+    return time.time()
+
+
+monotonic: Final = _running_clock()
+"""Returns the seconds of the real `time.monotonic`."""
+
+ambient_clock: Final[ContextVar[Callable[[], float]]] = ContextVar("pytikv_clock", default=monotonic)
 """Returns the current time. Only simulations set this variable, in the context of their tasks."""

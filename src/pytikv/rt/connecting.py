@@ -5,11 +5,11 @@ from __future__ import annotations
 import errno
 import os
 import socket
-import time
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
 from pytikv.codec.address import join_address
+from pytikv.rt.clock import monotonic
 from pytikv.rt.forks import in_child
 from pytikv.rt.interface import StreamProtocol
 from pytikv.rt.names import connect_to_name
@@ -21,7 +21,6 @@ if TYPE_CHECKING:
     from pytikv.rt.tls_sockets import TlsSocketTransport
 
 
-_monotonic: Final = time.monotonic
 _IN_PROGRESS: Final = (errno.EINPROGRESS, errno.EWOULDBLOCK)
 
 
@@ -29,7 +28,7 @@ async def open_connection(
     loop: SocketLoop, host: str, port: int, protocol: StreamProtocol, deadline: float, tls: TlsContext | None
 ) -> SocketTransport:
     """Connect and attach the transport to `loop`. Raises OSError, ssl.SSLError or TimeoutError."""
-    if deadline <= _monotonic():
+    if deadline <= monotonic():
         raise TimeoutError
     raw = await connect_to_name(host, port, deadline, loop.wait_outside, partial(_connect, loop))
     peer_name = join_address(host, port)

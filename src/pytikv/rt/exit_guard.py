@@ -13,6 +13,7 @@ import time
 from collections.abc import Callable
 from typing import Final, TypeVar
 
+from pytikv.rt.clock import monotonic
 from pytikv.rt.forks import in_every_child, notice_fork
 
 T = TypeVar("T")
@@ -37,8 +38,8 @@ def _at_exit() -> None:
     global _exiting
     notice_fork()
     _exiting = threading.get_ident()
-    deadline = time.monotonic() + _LONGEST_WAIT_S
-    while _running and time.monotonic() < deadline:
+    deadline = monotonic() + _LONGEST_WAIT_S
+    while _running and monotonic() < deadline:
         time.sleep(0.0005)
 
 

@@ -15,11 +15,11 @@ from __future__ import annotations
 
 import socket
 import threading
-import time
 from collections.abc import Callable, Coroutine
 from typing import Any, Final, TypeVar
 
 from pytikv._interrupts import pass_interrupt
+from pytikv.rt.clock import monotonic
 from pytikv.rt.forks import in_every_child
 from pytikv.rt.shared import SharedFuture
 
@@ -33,7 +33,6 @@ _MAX_KNOWN: Final = 1024
 
 _running: Final[dict[tuple[str, int], Lookup]] = {}
 _known: Final[dict[tuple[str, int], Found]] = {}
-_monotonic: Final = time.monotonic
 
 
 async def connect_to_name(
@@ -46,7 +45,7 @@ async def connect_to_name(
     found = await _resolve(host, port, deadline, wait)
     failure: OSError | None = None
     for position, (family, _, _, _, address) in enumerate(found):
-        now = _monotonic()
+        now = monotonic()
         try:
             return await connect(family, address, now + (deadline - now) / (len(found) - position))
         except OSError as error:
@@ -61,7 +60,7 @@ async def _resolve(host: str, port: int, deadline: float, wait: Wait) -> Found:
         return socket.getaddrinfo(host, port, type=socket.SOCK_STREAM, flags=socket.AI_NUMERICHOST)
     except socket.gaierror:
         pass  # a name
-    known, now = _known.get((host, port)), _monotonic()
+    known, now = _known.get((host, port)), monotonic()
     until = deadline if known is None else now + min(_PATIENCE_S, (deadline - now) / 2)
     try:
         found = await wait(_look_up(host, port), until)

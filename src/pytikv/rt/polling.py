@@ -19,13 +19,13 @@ import os
 import select
 import socket
 import sys
-import time
 from collections import deque
 from collections.abc import Callable
 from typing import Any, Final, Protocol, TypeVar
 
 from pytikv._interrupts import pass_interrupt
 from pytikv.errors import ClientClosed
+from pytikv.rt.clock import monotonic
 from pytikv.rt.forks import FORKED
 from pytikv.rt.interface import SharedFutureLike, wake
 from pytikv.rt.sockets import DIRECT_FROM_S, SocketTransport
@@ -36,7 +36,6 @@ T = TypeVar("T")
 
 logger: Final = logging.getLogger("pytikv")
 
-_monotonic: Final = time.monotonic
 _READABLE: Final = select.POLLIN | select.POLLHUP | select.POLLERR | select.POLLNVAL
 _WRITABLE: Final = select.POLLOUT | select.POLLHUP | select.POLLERR
 _FOREVER_S: Final = 1e9
@@ -178,7 +177,7 @@ class SocketLoop(Loop):
 
     def now(self) -> float:
         """Return the monotonic time in seconds."""
-        return _monotonic()
+        return monotonic()
 
     def call_soon(self, callback: Callable[[], None]) -> None:
         """Run `callback` later in this turn."""
@@ -202,7 +201,7 @@ class SocketLoop(Loop):
         if transport.closed:
             return
         keeper = self._keeper
-        transport.idle_since = _monotonic()
+        transport.idle_since = monotonic()
         keeper.idle[transport] = True
         if not keeper.is_watching or not transport.direct:
             keeper.watch(transport)
@@ -259,10 +258,10 @@ class SocketLoop(Loop):
             due = self.next_timer()
             if due is not None and (when is None or due < when):
                 when = due
-        timeout = _FOREVER_S if when is None else when - _monotonic()
+        timeout = _FOREVER_S if when is None else when - monotonic()
         if not self._receive_directly(timeout):
             self._poll(None if when is None else timeout)
-        if when is not None and (now := _monotonic()) >= when:
+        if when is not None and (now := monotonic()) >= when:
             self.fire_timers(now)
             root = self.root
             if root is not None and root.expires is not None and root.expires <= now:
@@ -291,9 +290,9 @@ class SocketLoop(Loop):
             deadline = min(deadline, due)
         # Other transports may need attention too, such as PINGs.
         if len(self.attached) > 1:
-            deadline = min(deadline, _monotonic() + _ALONE_S)
+            deadline = min(deadline, monotonic() + _ALONE_S)
         while source.direct and not (self.ready or self.interrupt):
-            timeout = deadline - _monotonic()
+            timeout = deadline - monotonic()
             if timeout <= DIRECT_FROM_S:
                 break
             try:

@@ -15,6 +15,8 @@ import threading
 import time
 from collections.abc import Callable, Collection
 
+from pytikv.rt.clock import monotonic
+
 _PATIENCE_SECONDS = 2.0
 _SHARED_THREADS = ("pytikv-housekeeper", "asyncio_", "ThreadPoolExecutor", "pytest_timeout")
 """Name prefixes of threads that belong to the process or to the executor of an event loop."""
@@ -51,10 +53,10 @@ class LeakGuard:
 
 def _left_after(seconds: float, find: Callable[[], Collection[str]]) -> Collection[str]:
     """Wait until `find` returns nothing, for at most `seconds`. Return its last result."""
-    end = time.monotonic() + seconds
+    end = monotonic() + seconds
     while True:
         left = find()
-        if not left or time.monotonic() > end:
+        if not left or monotonic() > end:
             return left
         time.sleep(0.002)
 

@@ -10,7 +10,6 @@ from __future__ import annotations
 
 import contextlib
 import dataclasses
-import time
 import urllib.parse
 from collections.abc import Generator
 from typing import Any, Final
@@ -20,6 +19,7 @@ from pytikv.client.regions.features import Feature, is_before
 from pytikv.cluster import ClusterError, LocalCluster
 from pytikv.cluster.binaries import find_binaries, version_of
 from pytikv.codec import memcomparable
+from pytikv.rt.clock import monotonic
 from pytikv.testing.wiping import wipe
 
 _MAX_KEYSPACES: Final = 150
@@ -111,7 +111,7 @@ class RealStores:
             yield _new_keyspace(pooled) if pooled.has_keyspaces else pooled.cluster.url
         finally:
             pooled.users -= 1
-            pooled.last_used = time.monotonic()
+            pooled.last_used = monotonic()
             if not pooled.users:
                 self._put_back(pooled)
 
@@ -139,7 +139,7 @@ class RealStores:
         return self._pool[-1]
 
     def _stop_idle_clusters(self) -> None:
-        since = time.monotonic() - _MAX_IDLE_S
+        since = monotonic() - _MAX_IDLE_S
         for pooled in [one for one in self._pool if not one.users and one.last_used < since]:
             self._pool.remove(pooled)
             pooled.discard()

@@ -16,11 +16,12 @@ from pytikv.rt.locks import mutex
 class CausalTs:
     """Returns timestamps. Thread-safe. `take(count)` gets timestamps from PD and returns the last."""
 
-    def __init__(self, take: Callable[[int], int], block_size: int) -> None:
+    def __init__(self, take: Callable[[int], int], block_size: int, *, is_lazy: bool = False) -> None:
+        """`is_lazy`: fetch the first block only when it is needed, for a PD without a disk."""
         self._take = take
         self._block_size = block_size
         self._lock = mutex()
-        self._block = self._next_block()
+        self._block: Iterator[int] = iter(()) if is_lazy else self._next_block()
 
     def _next_block(self) -> Iterator[int]:
         last = int(self._take(self._block_size))

@@ -51,15 +51,17 @@ class InvalidMaxTsUpdate(InvalidArgument):
 class ConcurrencyManager:
     """max_ts and the memory locks of one store. Keys are encoded keys."""
 
-    def __init__(self, current_ts: Callable[[], int], latest_ts: Callable[[], int] | None = None) -> None:
-        """`current_ts()` returns PD's current timestamp: max_ts starts there.
+    def __init__(
+        self, current_ts: Callable[[], int], latest_ts: Callable[[], int] | None = None, *, is_new: bool = False
+    ) -> None:
+        """`current_ts()` returns PD's current timestamp: max_ts starts there, or at 0 if PD `is_new`.
 
         If that timestamp may lag behind, because PD cannot be asked at that moment, `latest_ts()` must not be below
         PD's. Requests with larger timestamps are checked against `latest_ts()`.
         """
         self._latest_ts = latest_ts or current_ts
         self._mutex = mutex()
-        self.max_ts = current_ts()
+        self.max_ts = 0 if is_new else current_ts()
         self.limit = self.max_ts + _MAX_DRIFT
         self._known_ts = self.max_ts
         """The largest timestamp received from PD."""

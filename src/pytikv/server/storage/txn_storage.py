@@ -62,11 +62,12 @@ class TxnStorage:
         now_s: Callable[[], float],
         current_ts: Callable[[], int],
         latest_ts: Callable[[], int] | None = None,
+        is_new: bool = False,
     ) -> None:
-        """`latest_ts`: see `ConcurrencyManager`."""
+        """`latest_ts` and `is_new`: see `ConcurrencyManager`."""
         self.engine = engine
         self.api_version = api_version
-        self.concurrency = ConcurrencyManager(current_ts, latest_ts)
+        self.concurrency = ConcurrencyManager(current_ts, latest_ts, is_new=is_new)
         self.reads = TxnReads(engine, self.concurrency)
         self.runner = TxnRunner(engine, self.concurrency, now_s)
         self.ranges = TxnRanges(self.runner, current_ts)

@@ -1,0 +1,179 @@
+"""While a test freezes the time, waits and deadlines keep real time, and an embedded store follows the date."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import dataclasses
+import datetime
+import subprocess
+import sys
+
+import freezegun
+import pytest
+import time_machine
+
+import pytikv
+from pytikv.model import Table
+from pytikv.model.patterns import Lease
+from tests.support.places import EMBEDDED
+
+PAST = datetime.datetime(2024, 1, 1, tzinfo=datetime.UTC)
+HOUR = datetime.timedelta(hours=1)
+KINDS = [pytest.param("embedded", marks=EMBEDDED), "served v2"]
+moves_the_store = pytest.mark.own_server("only a store in this process follows the test's clock")
+
+
+@contextlib.contextmanager
+def with_freezegun(moment):
+    # freezegun searches every module that it does not ignore, and a test worker has thousands.
+    packages = {name.partition(".")[0] for name in list(sys.modules)}
+    others = packages - {"pytikv", "tests", "asyncio", "concurrent", "freezegun"}
+    with freezegun.freeze_time(moment, ignore=[f"{name}." for name in others]) as frozen:
+        yield frozen.tick
+
+
+@contextlib.contextmanager
+def with_time_machine(moment):
+    with time_machine.travel(moment, tick=False) as traveller:
+        yield traveller.shift
+
+
+@pytest.fixture(params=[with_freezegun, with_time_machine])
+def freeze(request):
+    """`with freeze(moment) as advance` stops the time, and `advance(timedelta)` moves it."""
+    return request.param
+
+
+def work(db):
+    """Retry a conflict under a watch, and let two waits time out."""
+
+    def lose_once(txn):
+        attempts.append(txn.get(b"k"))
+        if len(attempts) == 1:
+            db.run(lambda rival: rival.put(b"k", b"rival"))
+        txn.put(b"k", b"own")
+
+    attempts = []
+    with db.watch(b"k") as changes:
+        db.run(lose_once)
+        assert [changes.poll(20).value for _ in range(2)] == [b"rival", b"own"]
+        assert changes.poll(0.01) is None
+    with db.begin(pessimistic=True) as owner, db.begin(pessimistic=True) as waiter:
+        owner.lock_keys([b"lock"])
+        with pytest.raises(pytikv.LockTimeout):
+            waiter.lock_keys([b"lock"], wait=0.01)
+
+
+async def work_async(db):
+    async def lose_once(txn):
+        attempts.append(await txn.get(b"k"))
+        if len(attempts) == 1:
+            await db.run(lambda rival: rival.put(b"k", b"rival"))
+        await txn.put(b"k", b"own")
+
+    attempts = []
+    async with db.watch(b"k") as changes:
+        await db.run(lose_once)
+        assert [(await changes.poll(20)).value for _ in range(2)] == [b"rival", b"own"]
+        assert await changes.poll(0.01) is None
+    async with db.begin(pessimistic=True) as owner, db.begin(pessimistic=True) as waiter:
+        await owner.lock_keys([b"lock"])
+        with pytest.raises(pytikv.LockTimeout):
+            await waiter.lock_keys([b"lock"], wait=0.01)
+
+
+@pytest.mark.parametrize("kind", KINDS)
+def test_blocking_clients_work_across_the_start_and_the_end_of_a_freeze(new_place, kind, freeze):
+    place = new_place(kind)
+    with place.connect() as earlier, freeze(PAST):
+        work(earlier)
+        later = place.connect()
+    with later:
+        work(later)
+
+
+@pytest.mark.parametrize("kind", KINDS)
+def test_asyncio_clients_work_across_the_start_and_the_end_of_a_freeze(new_place, kind, freeze):
+    async def main():
+        async with pytikv.AsyncTransactionClient.connect(place.url, **place.options) as earlier:
+            with freeze(PAST):
+                await work_async(earlier)
+                later = await pytikv.AsyncTransactionClient.connect(place.url, **place.options)
+        async with later:
+            await work_async(later)
+
+    place = new_place(kind)
+    asyncio.run(main())
+
+
+def test_a_jump_ends_no_deadline_and_no_wait(new_place, freeze):
+    async def main():
+        async with pytikv.AsyncTransactionClient.connect(place.url, **place.options) as db, db.watch(b"k") as changes:
+            waiting = asyncio.ensure_future(changes.poll(60))
+            await asyncio.sleep(0)
+            with freeze(PAST) as advance, pytikv.deadline(60):
+                advance(HOUR)
+                for _ in range(5):
+                    await asyncio.sleep(0)
+                await db.run(lambda txn: txn.put(b"k", b"v"))
+                assert (await waiting).value == b"v"
+
+    place = new_place()
+    asyncio.run(main())
+
+
+@moves_the_store
+def test_keys_and_leases_expire_when_the_test_moves_the_time(new_place, freeze):
+    place = new_place()
+    with place.connect() as db, place.connect_raw() as kv, freeze(PAST) as advance:
+        kv.put(b"k", b"v", ttl=60)
+        assert Lease("job", ttl_s=60).acquire(db)
+        assert not Lease("job", ttl_s=60).acquire(db)
+        assert kv.get(b"k") == b"v"
+        advance(HOUR)
+        assert kv.get(b"k") is None
+        assert Lease("job", ttl_s=60).acquire(db)
+
+
+@dataclasses.dataclass
+class Login:
+    id: int
+    until: datetime.datetime
+
+
+@moves_the_store
+def test_rows_expire_when_the_test_moves_the_time(db, freeze):
+    logins = Table("login", Login, key="id", expires="until")
+    with freeze(PAST) as advance:
+        login = Login(1, datetime.datetime.now(datetime.UTC) + HOUR)
+        logins.put(db, login)
+        assert logins.get(db, 1) == login
+        advance(HOUR)
+        assert logins.get(db, 1) is None
+
+
+@moves_the_store
+def test_the_threads_of_an_asyncio_client_see_the_frozen_date(freeze):
+    async def main():
+        async with pytikv.AsyncTransactionClient.connect("embedded://:memory:") as db:
+            # After a jump, a thread saves the oracle's new limit and takes the timestamp.
+            advance(HOUR)
+            return await db.current_timestamp()
+
+    with freeze(PAST) as advance:
+        assert asyncio.run(main()).physical_ms == (PAST + HOUR).timestamp() * 1000
+
+
+FIRST_IMPORT = """
+import freezegun
+with freezegun.freeze_time("2024-01-01"):
+    from pytikv.rt.clock import monotonic
+    during = monotonic()
+import time
+assert 0 <= time.monotonic() - during < 120
+"""
+
+
+def test_the_first_import_may_come_during_a_freeze():
+    subprocess.run([sys.executable, "-c", FIRST_IMPORT], timeout=120, check=True)
