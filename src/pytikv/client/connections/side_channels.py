@@ -13,7 +13,7 @@ from collections.abc import Awaitable, Callable
 from functools import partial
 from typing import Final
 
-from pytikv._interrupts import ignore_timeout
+from pytikv._interrupts import ignore_timeout, pass_interrupt
 from pytikv.client.connections.connector import Connector
 from pytikv.client.connections.tokens import TokenSource
 from pytikv.errors import ConnectionFailed, TikvError
@@ -106,6 +106,7 @@ class SideChannel:
         try:
             result = await self._rt.wait(connection.opened, deadline)
         except TimeoutError:
+            pass_interrupt()
             raise ConnectionFailed(f"{self._address.name}: could not connect in time") from None
         if isinstance(result, TikvError):
             raise to_raise(result)
