@@ -367,7 +367,7 @@ class Table(TableQueries[R], TableUpkeep[R], TakesFields):
         """Change fields of a row and return the new row, or None if there is none.
 
         Stored fields that the class does not have stay as they are. A program of another release may need them. `put`
-        removes them.
+        removes them. A named field is stored even if a validator already shows its new value.
 
         Raises RowError for an unknown field, a wrong value or a change of the key or the revision, and UniqueViolation.
         """

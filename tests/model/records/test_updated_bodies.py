@@ -10,7 +10,7 @@ import msgspec
 import pydantic
 import pytest
 
-from pytikv.model import Index, RowError, Table
+from pytikv.model import Index, Table
 from tests.model.thinning import each_pair, each_value
 
 KINDS = ("dataclass", "struct", "pydantic")
@@ -244,7 +244,7 @@ def test_the_rows_of_update_where_share_no_value(db):
     assert changes == {"readers": []}
 
 
-def test_an_update_is_refused_if_a_part_of_it_would_not_be_read(db):
+def test_an_update_replaces_the_keys_that_a_validator_renames(db):
     class Before(pydantic.BaseModel):
         id: int
         limits: dict[str, int]
@@ -257,10 +257,7 @@ def test_an_update_is_refused_if_a_part_of_it_would_not_be_read(db):
 
     Table("account", Before, key="id").put(db, Before(id=1, limits={"eur": 100}))
     table, wanted = Table("account", After, key="id"), {"EUR": 5, "GBP": 7}
-    with pytest.raises(RowError, match="replace the row with put"):
-        table.update(db, 1, limits=wanted)
-    assert table.get(db, 1).limits == {"EUR": 100}
-    table.put(db, After(id=1, limits=wanted))
+    table.update(db, 1, limits=wanted)
     assert table.get(db, 1).limits == wanted
 
 

@@ -75,9 +75,14 @@ class Body(ABC, Generic[R]):
         return body
 
     def updated(
-        self, stored: Sequence[bytes | None], before: list[bytes], after: list[bytes], renamed: Mapping[str, str]
+        self,
+        stored: Sequence[bytes | None],
+        before: list[bytes],
+        after: list[bytes],
+        renamed: Mapping[str, str],
+        named: Iterable[str],
     ) -> list[bytes]:
-        """Return the bodies `after` a change, with the stored bytes of everything that was the same `before` it."""
+        """Return the bodies `after` a change. What is as `before` keeps its stored bytes, unless it is `named`."""
         return after  # protobuf messages keep unknown fields themselves
 
     def mirrored(self, stored: bytes, written: bytes, renamed: Mapping[str, str]) -> bytes | None:
@@ -220,13 +225,19 @@ class _MapBody(Body[R]):
         return self._join(with_old_names(self._raw(body), stored_renames(renamed, self._wire_names)))
 
     def updated(
-        self, stored: Sequence[bytes | None], before: list[bytes], after: list[bytes], renamed: Mapping[str, str]
+        self,
+        stored: Sequence[bytes | None],
+        before: list[bytes],
+        after: list[bytes],
+        renamed: Mapping[str, str],
+        named: Iterable[str],
     ) -> list[bytes]:
         held, known = self._merge([body for body in stored if body is not None], renamed), self._merge(before, {})
         renames = stored_renames(renamed, self._wire_names)
+        named = [self._wire_names.get(name, name) for name in named]
         bodies = []
         for old, new in zip(stored, after, strict=True):
-            members = with_old_names(self._merger.members(held, known, self._raw(new)), renames)
+            members = with_old_names(self._merger.members(held, known, self._raw(new), named), renames)
             for name, raw in self._raw(old).items() if old is not None else ():
                 if name not in known and name not in renamed and name not in self._stored_names:
                     members.setdefault(name, raw)

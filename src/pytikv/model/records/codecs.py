@@ -214,7 +214,13 @@ class RowCodec(Framing[R]):
         return body
 
     def updated(
-        self, stored: Sequence[bytes | None], old: R, new: R, parts: Sequence[Sequence[str]], version: int
+        self,
+        stored: Sequence[bytes | None],
+        old: R,
+        new: R,
+        parts: Sequence[Sequence[str]],
+        version: int,
+        named: Collection[str] = (),
     ) -> list[bytes]:
         """Return the values of a row after a change. What did not change keeps its stored bytes; see `merging`.
 
@@ -224,13 +230,16 @@ class RowCodec(Framing[R]):
             new: The record to write.
             parts: The fields of each value.
             version: The version to write.
+            named: The fields to store even if they seem unchanged.
         """
         bodies = [None if value is None else self.opened(value) for value in stored]
         before, after = (
             [self._encoded(record, names, at > 0) for at, names in enumerate(parts)] for record in (old, new)
         )
-        merged = self.body.updated(bodies, before, after, self.renamed)
-        if self.is_deep and merged != after:
+        merged = self.body.updated(bodies, before, after, self.renamed, named)
+        if self.is_deep and merged != after and (misread := self._misread(new, merged)):
+            # The class has made these values from stored ones, and would make others after this change.
+            merged = self.body.updated(bodies, before, after, self.renamed, [*named, *misread])
             self._refuse_lost_changes(old, new, merged)
         return [self.closed(body, version) for body in merged]
 
@@ -244,14 +253,18 @@ class RowCodec(Framing[R]):
             return written
         return self.closed(body, self.version_of(written))
 
+    def _misread(self, record: R, bodies: list[bytes]) -> dict[str, Any]:
+        """Return the fields that some bodies give otherwise than a record has them, each as it is read."""
+        back = self.decode([self.closed(body, 0) for body in bodies])
+        if self._comparer is None or self._comparer.change(record, back) is None:
+            return {}
+        found = {name: getattr(back, name) for name in self._records.fields}
+        return {name: value for name, value in found.items() if not is_kept(getattr(record, name), value)}
+
     def _refuse_lost_changes(self, old: R, new: R, bodies: list[bytes]) -> None:
         """Raise RowError if any part of a change is lost, because a validator prefers an older stored member."""
-        back = self.decode([self.closed(body, 0) for body in bodies])
-        if self._comparer is None or self._comparer.change(new, back) is None:
-            return
-        for name in self._records.fields:
-            was, wanted, found = (getattr(record, name) for record in (old, new, back))
-            if not is_kept(was, wanted) and not is_kept(wanted, found):
+        for name, found in self._misread(new, bodies).items():
+            if not is_kept(getattr(old, name), getattr(new, name)):
                 text = (
                     f"would still be read as {shown(found)}, because of other stored fields: replace the row with put"
                 )

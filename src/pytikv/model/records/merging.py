@@ -5,6 +5,9 @@ three encodings: the *stored* one, the record *before* the change as this class 
 Whatever is the same before and after keeps its stored bytes. At any depth, a record also gets the fields that it lacks,
 so that a computed default has one value from then on.
 
+A field that the update *names* gets all its new values, also those that look unchanged because the class's code has
+made them from other stored ones. Only the unknown members of its records stay.
+
 Members of maps are matched by name. An element of a list is recognized if it is unchanged, or if it is a record and no
 other element has the same first field, such as an `id`. Its position says nothing: the element there may be a new one.
 """
@@ -18,7 +21,7 @@ from typing import Any, NamedTuple
 
 import msgspec
 
-from pytikv.model.records.fields import is_flat
+from pytikv.model.records.fields import has_records, is_flat
 from pytikv.model.records.hints import class_of, is_a, reachable, stored_hints
 
 Members = dict[Any, msgspec.Raw]
@@ -41,11 +44,14 @@ class Merger:
     def __init__(self, library: Any, cls: type, *, runs_code: bool) -> None:
         self._encode = library.Encoder().encode
         self._decode = library.Decoder(dict[Any, msgspec.Raw] | list[msgspec.Raw]).decode
+        self._ints = library.Decoder(int | list[int]).decode
+        self._floats = library.Decoder(float | list[float]).decode
         self._shapes: list[_Shape] = []
         self._tags: set[tuple[str, bytes]] = set()
         """The members that tell the classes of a union apart, with their encoded values."""
         self._keeps_order = not runs_code and not any(map(_is_set_of_containers, reachable(cls)))
         """Whether each record within a list is read at its stored position."""
+        self._with_records = {name for name, hint in stored_hints(cls).items() if has_records(hint)}
         for arm in reachable(cls):
             names, tags = _names_and_tags(arm)
             if names or tags:
@@ -53,24 +59,41 @@ class Merger:
                 self._shapes.append(_Shape(frozenset([*names, *tags]), first))
             self._tags.update((name, self._encode(tag)) for name, tag in tags.items())
 
-    def members(self, stored: Members, before: Members, after: Members) -> Members:
-        """Return the members of `after`, with the stored bytes of all that did not change."""
-        return {
-            name: self._value(stored[name], before[name], raw) if name in stored and name in before else raw
-            for name, raw in after.items()
-        }
+    def members(self, stored: Members, before: Members, after: Members, named: Collection[str] = ()) -> Members:
+        """Return the fields of `after`, with the stored bytes of all that did not change and is not `named`."""
+        kept = dict(stored)
+        for name in stored.keys() & after.keys() & set(named):
+            # Only records can have members of another release.
+            if name not in self._with_records and not self._is_same_number(stored[name], after[name]):
+                del kept[name]
+        return self._members(kept, before, after, named)
 
-    def _value(self, stored: msgspec.Raw, before: msgspec.Raw, after: msgspec.Raw) -> msgspec.Raw:
+    def _members(self, stored: Members, before: Members, after: Members, named: Collection[str]) -> Members:
+        merged = dict(after)
+        for name, raw in after.items():
+            if name in stored and name in before:
+                merged[name] = self._value(stored[name], before[name], raw, name in named)
+        return merged
+
+    def _value(self, stored: msgspec.Raw, before: msgspec.Raw, after: msgspec.Raw, is_named: bool) -> msgspec.Raw:
         if before == stored:
             return after
-        if before == after:
+        if before == after and (not is_named or self._is_same_number(stored, after)):
             return self._filled(stored, before)
-        parts = [self._parts(raw) for raw in (stored, before, after)]
-        if all(type(part) is dict for part in parts):
-            return msgspec.Raw(self._encode(self._map(*parts)))
-        if all(type(part) is list for part in parts):
-            return msgspec.Raw(self._encode(self._list(*parts)))
+        held, seen, new = map(self._parts, (stored, before, after))
+        kinds = {type(held), type(seen), type(new)}
+        if kinds == {dict}:
+            return msgspec.Raw(self._encode(self._map(held, seen, new, is_named)))
+        if kinds == {list}:
+            return msgspec.Raw(self._encode(self._list(held, seen, new, is_named)))
         return after
+
+    def _is_same_number(self, stored: msgspec.Raw, new: msgspec.Raw) -> bool:
+        """Tell whether floats are stored as equal ints. These stay, since another release may read only ints."""
+        try:
+            return bool(self._ints(stored) == self._floats(new))
+        except ValueError:
+            return False
 
     def _filled(self, stored: msgspec.Raw, read: msgspec.Raw) -> msgspec.Raw:
         """Return a stored value in which each record has the fields that it was `read` with."""
@@ -109,31 +132,44 @@ class Merger:
         except (ValueError, TypeError):
             return None
 
-    def _map(self, stored: Members, before: Members, after: Members) -> Members:
+    def _map(self, stored: Members, before: Members, after: Members, is_named: bool) -> Members:
         old_tags, new_tags = self._tags_of(before), self._tags_of(after)
         if old_tags and new_tags and old_tags != new_tags:
             return after
-        merged = self.members(stored, before, after)
+        merged = self._members(stored, before, after, after.keys() if is_named else ())
         # If no class has the names of both sides, a record was replaced by a record of another class.
         names = before.keys() | after.keys()
         if len(names) == max(len(before), len(after)) or any(names <= shape.names for shape in self._shapes):
-            merged.update((name, raw) for name, raw in stored.items() if name not in before and name not in after)
+            unread = stored.keys() - names
+            if is_named:
+                unread = self._of_other_releases(unread, names)
+            merged.update((name, raw) for name, raw in stored.items() if name in unread)
         return merged
+
+    def _of_other_releases(self, unread: set[Any], read: set[Any]) -> set[Any]:
+        """Return those stored members of a map that the class does not know, and has not just left out."""
+        # This is no record, so the class's code has removed or renamed the other keys.
+        if read and all(read.isdisjoint(shape.names) for shape in self._shapes):
+            return set()
+        # A record may omit a field that has its default.
+        if classes := [shape.names for shape in self._shapes if read <= shape.names]:
+            return unread - frozenset.intersection(*classes)
+        return unread
 
     def _tags_of(self, members: Members) -> set[tuple[str, bytes]]:
         return {(name, tag) for name, tag in self._tags if name in members and bytes(members[name]) == tag}
 
     def _list(
-        self, stored: list[msgspec.Raw], before: list[msgspec.Raw], after: list[msgspec.Raw]
+        self, stored: list[msgspec.Raw], before: list[msgspec.Raw], after: list[msgspec.Raw], is_named: bool
     ) -> list[msgspec.Raw]:
         known: dict[bytes, deque[msgspec.Raw]] = defaultdict(deque)
         for at, seen in self._read_as(stored, before).items():
-            known[bytes(seen)].append(self._filled(stored[at], seen))
+            known[bytes(seen)].append(self._value(stored[at], seen, seen, is_named))
         merged = [same.popleft() if (same := known.get(bytes(raw))) else raw for raw in after]
         held_at, seen_at, new_at = self._positions(stored, before, after)
         for identity in held_at.keys() & seen_at.keys() & new_at.keys():
             at = new_at[identity]
-            merged[at] = self._value(stored[held_at[identity]], before[seen_at[identity]], after[at])
+            merged[at] = self._value(stored[held_at[identity]], before[seen_at[identity]], after[at], is_named)
         return merged
 
     def _positions(self, stored: list[msgspec.Raw], *own: list[msgspec.Raw]) -> list[dict[frozenset[Any], int]]:

@@ -7,7 +7,7 @@ import copy
 import dataclasses
 import functools
 import types
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from typing import Any, Final, TypeVar
 
 from pytikv.client.txn.buffer import MAX_KEY_BYTES
@@ -174,19 +174,25 @@ class NewRows(RowReads[R]):
             row = self.new_row(new, stored_key)
         # If this class would have stored the same bytes, the row has nothing else to keep.
         if len(values) > 1 or values[0] != self.codec.encode(old):
-            row.puts.update(self._merged(places, values, old, row.record, version))
+            row.puts.update(self._merged(places, values, old, row.record, version, changes.keys()))
         if values is not stored:
             # An upgrade or a correction has made this record, so it does not tell which entries the row has.
             return row, None
         return row, old
 
     def _merged(
-        self, places: Sequence[bytes], values: list[bytes | None], old: R, new: R, version: int
+        self,
+        places: Sequence[bytes],
+        values: list[bytes | None],
+        old: R,
+        new: R,
+        version: int,
+        named: Collection[str] = (),
     ) -> dict[bytes, bytes]:
         """Return the values of a changed row by their keys. They keep their version, unless `version` is higher."""
         parts = [self.schema.main_fields, *self.schema.groups.values(), ()][: len(values)]
         version = max(version, self.codec.version_of(values[0] or b""))
-        return dict(zip(places, self.codec.updated(values, old, new, parts, version), strict=False))
+        return dict(zip(places, self.codec.updated(values, old, new, parts, version, named), strict=False))
 
     def _readable(self, values: list[bytes | None], changes: Mapping[str, Any]) -> tuple[R, list[bytes | None]]:
         """Return the record of a row that is about to change, and the values that it was decoded from.
