@@ -7,6 +7,7 @@ pessimistic one locks the rows and judges their newest versions again.
 
 from __future__ import annotations
 
+import dataclasses
 import functools
 from collections.abc import Mapping
 from typing import Generic, NamedTuple, TypeVar
@@ -24,6 +25,30 @@ from pytikv.model.storage.layout import EncodedKey
 from pytikv.model.storage.walk import OnProgress, Progress, Steps
 
 R = TypeVar("R")
+
+
+class _Result(Progress):
+    """The progress at the end of a call, which is false if no row has changed.
+
+    Any other `Progress` is always true, as programs rely on to tell it from None.
+    """
+
+    __slots__ = ()
+
+    def __bool__(self) -> bool:
+        return self.changed > 0
+
+    def __eq__(self, other: object) -> bool:
+        return self._plain() == other
+
+    def __hash__(self) -> int:
+        return hash(self._plain())
+
+    def __repr__(self) -> str:
+        return repr(self._plain())
+
+    def _plain(self) -> Progress:
+        return Progress(*dataclasses.astuple(self))
 
 
 class _Step(NamedTuple):
@@ -63,7 +88,7 @@ class BulkChange(Generic[R]):
             if on_progress is not None:
                 on_progress(progress)
             if step.position is None:
-                return progress
+                return _Result(changed, changed, None)
 
     async def _step(self, txn: AsyncTransaction, size: int) -> _Step:
         rows = self._rows
