@@ -87,13 +87,14 @@ def _keys(kind: ValueType, value: object, *, is_text: bool) -> Sequence[object]:
 
 
 async def _unique_index(txn: Reader, rows: Rows[R], fields: Mapping[str, object]) -> IndexSchema:
-    """Return a unique index with exactly these fields that is built."""
+    """Return a unique index with exactly these fields that is built, and a full one if there is a choice."""
     unique = [one for one in rows.schema.indexes.values() if one.is_unique]
     found = [one for one in unique if fields.keys() == set(one.fields)]
     if not found:
         names = "; ".join(" and ".join(one.fields) for one in unique)
         known = f"its unique indexes are: {names}" if unique else "it has no unique index"
         raise rows.records.error(f"has no unique index over {', '.join(fields) or 'no fields'}; {known}")
+    found.sort(key=lambda index: index.where is not None)
     for index in found[:-1]:
         with contextlib.suppress(SchemaError):
             await rows.catalog.require(txn, index.name)
