@@ -114,6 +114,43 @@ def _instant_text(value: datetime.datetime) -> str:
     return value.astimezone(datetime.UTC).replace(tzinfo=None).isoformat(timespec="microseconds") + "Z"
 
 
+def _without_zone(value: datetime.time) -> datetime.time:
+    # Python cannot order such a time among those without a zone.
+    if value.tzinfo is not None:
+        raise InvalidArgument("a key cannot contain a time of day with a zone: give the zone a field of its own")
+    return value
+
+
+def _time_key(value: datetime.time) -> bytes:
+    moment = datetime.datetime.combine(_EPOCH, _without_zone(value), datetime.UTC)
+    return b"\x43" + _microseconds(moment - _EPOCH).to_bytes(5)
+
+
+def _time_of_key(body: bytes) -> datetime.time:
+    since_midnight = int.from_bytes(body) * _MICROSECOND
+    if since_midnight.days:
+        raise ValueError("a time of day is beyond midnight")
+    return (_EPOCH + since_midnight).time()
+
+
+def _time_text(value: datetime.time) -> str:
+    return _without_zone(value).isoformat(timespec="microseconds")
+
+
+def _microseconds(value: datetime.timedelta) -> int:
+    # Subclasses, such as that of pendulum, have their own arithmetic.
+    return datetime.timedelta.__floordiv__(value, _MICROSECOND)
+
+
+def _duration_key(value: datetime.timedelta) -> bytes:
+    # 8 bytes would not hold `timedelta.max`.
+    return b"\x44" + (_microseconds(value) + (1 << 71)).to_bytes(9)
+
+
+def _duration_of_key(body: bytes) -> datetime.timedelta:
+    return (int.from_bytes(body) - (1 << 71)) * _MICROSECOND
+
+
 SCALARS: Final = (
     Scalar(
         bool,
@@ -186,8 +223,22 @@ SCALARS: Final = (
         text_key=TextKey(datetime.date.isoformat, datetime.date.fromisoformat, True),
         pydantic_names=("PastDate", "FutureDate"),
     ),
-    Scalar(datetime.time, {"type": "string", "format": "time"}, arrow="time64[us]"),
-    Scalar(datetime.timedelta, {"type": "string", "format": "duration"}, arrow="duration[us]"),
+    Scalar(
+        datetime.time,
+        {"type": "string", "format": "time"},
+        arrow="time64[us]",
+        key_name="time",
+        fixed_key=FixedKey(0x43, 5, _time_key, _time_of_key),
+        text_key=TextKey(_time_text, datetime.time.fromisoformat, True),
+    ),
+    Scalar(
+        datetime.timedelta,
+        {"type": "string", "format": "duration"},
+        arrow="duration[us]",
+        key_name="duration",
+        fixed_key=FixedKey(0x44, 9, _duration_key, _duration_of_key),
+        text_key=TextKey(lambda value: str(_microseconds(value)), lambda text: int(text) * _MICROSECOND),
+    ),
 )
 """A class comes before its base class: bool before int, and datetime before date."""
 

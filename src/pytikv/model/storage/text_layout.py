@@ -9,8 +9,8 @@ variants of other programs can also be read: unique entries that hold the whole 
 a str, and other entries with any value, because their key ends with the row's key.
 
 Text of a part: int in decimal, str as it is, bool `true` or `false`, UUID and date as usual (`2026-01-31`), datetime
-`2026-01-31T12:00:00.000000Z` in UTC, an Enum its value. None has no text. A row with None in an indexed field has no
-entry, so no query by that index finds it, and no key may contain None.
+`2026-01-31T12:00:00.000000Z` in UTC, time `12:00:00.000000`, timedelta its microseconds, an Enum its value. None has no
+text. A row with None in an indexed field has no entry, so no query by that index finds it, and no key may contain None.
 
 Text keys can be ambiguous. Therefore these are refused:
 
@@ -19,9 +19,9 @@ Text keys can be ambiguous. Therefore these are refused:
   prefix; fields that can have several types, or a type without a text;
 * in a write (RowError): `_` in a part that another part follows. A str in a secondary index can therefore not contain
   `_`; in a key or a unique index, only the last part can;
-* in a query: ranges of a part whose texts do not sort like its values. That is any int, and a str that another part
-  follows. Ranges of dates, datetimes, UUIDs, bools and of a str at the end work. Other ranges can only filter rows that
-  another condition finds, or need `scan=True`. Rows come in the order of their texts.
+* in a query: ranges of a part whose texts do not sort like its values. That is any int or timedelta, and a str that
+  another part follows. Ranges of dates, times, UUIDs, bools and of a str at the end work. Other ranges can only filter
+  rows that another condition finds, or need `scan=True`. Rows come in the order of their texts.
 
 All tables of a store with the same prefix share `idx_`, so their indexes need different names, such as `user_email`.
 """

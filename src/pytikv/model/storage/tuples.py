@@ -22,6 +22,8 @@ one, so tuples compare part by part, and a tuple sorts before its own extensions
 | 40 | datetime | microseconds since 1970 in UTC, 8 bytes, sign bit flipped |
 | 41 | date | days since 1970, 4 bytes, sign bit flipped |
 | 42 | Decimal | see `_encode_decimal` |
+| 43 | time without a zone | microseconds since midnight, 5 bytes |
+| 44 | timedelta | microseconds, 9 bytes, sign bit flipped |
 
 Codes below 40 are those of FoundationDB's tuple layer, so its libraries for other languages can read such keys.
 
@@ -126,7 +128,7 @@ def _encode_part(part: Any, depth: int, end: bytes = b"\0") -> bytes:
             return encoder(part)
     raise WrongType(
         f"a key cannot contain a value of type {type(part).__name__}, only None, bool, int, float, str, bytes, UUID, "
-        "date, datetime with a time zone, Decimal, Enum, and tuples of these"
+        "date, datetime with a time zone, time, timedelta, Decimal, Enum, and tuples of these"
     )
 
 
