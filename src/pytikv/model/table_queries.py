@@ -240,8 +240,9 @@ class TableQueries(Generic[R]):
         """Return the row with these values in a unique index, or None: `users.by(txn, email="a@b")`.
 
         The fields of the key work too. For an index over elements, pass one element. Raises RowError if no unique
-        index has exactly these fields.
+        index has exactly these fields. A partial index is used only if no full one over these fields is built.
         """
+        self.queries.parser.check_unique_values(fields)
         return reading(self.rows.schema, "by", txn, row_by, self.rows, self.queries.types, fields)
 
     @overload  # generated
@@ -257,6 +258,7 @@ class TableQueries(Generic[R]):
         reads the newest data. An optimistic transaction fails to commit (WriteConflict) if somebody else takes the
         value or changes the row meanwhile.
         """
+        self.queries.parser.check_unique_values(fields)
         return locking(self.rows.schema, "by_for_update", txn, row_by_for_update, self.rows, self.queries.types, fields)
 
     @overload  # generated
@@ -330,7 +332,7 @@ class TableQueries(Generic[R]):
         """Change fields of all rows of a query: `users.update_where(db, {"city": "Mumbai"}, c.city == "Bombay")`.
 
         It works like `delete_where`, and changes each row as `update` does. If a row is refused (UniqueViolation,
-        RowError), the transactions before its own stay committed.
+        RowError), the transactions before its own stay committed. The result is false if no row was changed.
         """
         if not isinstance(changes, Mapping):
             raise WrongType(f"update_where takes a dict of changes before its conditions, not {shown(changes)}")
@@ -364,6 +366,8 @@ class TableQueries(Generic[R]):
 
         Takes the arguments of `query` except `limit` and `fields`. Each row is judged in the transaction that deletes
         it. Rows that are written meanwhile may remain. After an interruption, call it again.
+
+        The result has the number of rows as `changed`, and is false if that is 0.
 
         Raises RowError if there is no condition (to delete all rows, use `truncate`), or a keyword for which `query`
         would give a `QueryWarning`.

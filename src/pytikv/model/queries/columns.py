@@ -153,8 +153,8 @@ def converted(kind: ValueType, value: object) -> object:
 def _member(kind: ValueType, value: object) -> object:
     """Like `converted`, for a value that the field is to equal."""
     found = converted(kind, value)
-    if kind.choices is not None and found is not None and found not in kind.choices:
-        raise kind.subject.error(f"cannot be {shown(value)}; the values are {', '.join(map(repr, kind.choices))}")
+    if text := kind.objection(value):
+        raise kind.subject.error(text)
     return found
 
 

@@ -201,13 +201,16 @@ def _range(subject: Subject, low: object, high: object) -> Leaf:
 
 
 def doubt_about(types: FieldTypes[R], field: str, given: object) -> tuple[str, bool]:
-    """Explain how a keyword's value is easy to misread, and tell whether calls that change rows must refuse it.
+    """Explain how a keyword's value is impossible or unclear, and tell whether calls that change rows refuse it.
 
     The text is empty if the value is clear.
     """
     kind, value = types.searched(field), given
     while isinstance(value, Not):
         value = value.value
+    for one in _compared_values(value):
+        if text := kind.objection(one):
+            return text, True
     if _is_unclear_pair(kind, value):
         advice = f"write c.{field}.in_([...]) for a choice of values, or c.{field} >= low, c.{field} < high"
         # Ranges of texts have always been accepted, also by calls that change rows.
@@ -219,6 +222,15 @@ def doubt_about(types: FieldTypes[R], field: str, given: object) -> tuple[str, b
         advice = f"write c.{field} == None for that, or c.{field}.contains(None) for an element"
         return f"is given None, which stands for the field itself: {advice}", True
     return "", False
+
+
+def _compared_values(given: object) -> Iterable[object]:
+    """Return the values that a field is to equal. A prefix and the bounds of a range need not be possible ones."""
+    if isinstance(given, (Prefix, tuple)):
+        return ()
+    if isinstance(given, _LISTS):
+        return given
+    return (given,)
 
 
 def _is_unclear_pair(kind: ValueType, given: object) -> bool:

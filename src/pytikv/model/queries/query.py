@@ -61,7 +61,7 @@ METHODS: Final = {
     "update_where": _BULK._replace(options=_BULK.options | {"limit", "fields"}),
 }
 _CLEAR: Final = (int, str)
-"""The most common values of keywords, which need no further look."""
+"""The most common values of keywords, which need no further look unless their field lists its values."""
 _USER_FRAME: Final = 4
 """The frames from a warning to the program: `_unclear`, `parse`, the method of the table."""
 
@@ -92,7 +92,7 @@ class Parser(Generic[R]):
             conditions += self._expression(given)
         for field, given in by_field.items():
             conditions.append(keyword_condition(self._types, field, given))
-            if type(given) not in _CLEAR:
+            if type(given) not in _CLEAR or self._types.searched(field).is_enumerated:
                 text, refuses = doubt_about(self._types, field, given)
                 if text:
                     self._unclear(name, field, text, refuses=refuses)
@@ -108,6 +108,12 @@ class Parser(Generic[R]):
     def of_all_rows(self, where: object = None, fields: object = None) -> Query:
         """Return a query with these two options and no conditions. Raises WrongType and RowError."""
         return Query(where=_function(where), fields=self._fields(fields))
+
+    def check_unique_values(self, fields: Mapping[str, object]) -> None:
+        """Warn of an impossible value in a call of `by` or `by_for_update`."""
+        for field, given in fields.items():
+            if self._records.part(field) is not None and (text := self._types.searched(field).objection(given)):
+                self._unclear("by", field, text, refuses=False)
 
     def _split(self, method: _Method, keywords: Mapping[str, object]) -> tuple[dict[str, object], dict[str, object]]:
         """Return the keywords that are options, and those that are conditions."""

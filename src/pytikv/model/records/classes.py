@@ -327,6 +327,14 @@ class Records(ABC, Generic[R]):
         if not self.has_extras:
             self.check_fields(changes)
 
+    def refuse_impossible(self, changes: Mapping[str, Any]) -> None:
+        """Raise RowError for a value that its field cannot have, unless the code of the class may correct it."""
+        if self.runs_code:
+            return
+        for name, value in changes.items():
+            if name in self.fields and (text := self.type_of(name).objection_to_change(value)):
+                raise self.error(text, name)
+
     def check_fields(self, names: Iterable[object]) -> None:
         """Raise RowError unless each name is that of a field."""
         for name in names:

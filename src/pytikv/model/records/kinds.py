@@ -6,13 +6,13 @@ import copy
 import types
 import typing
 import warnings
-from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from typing import Any, Final, TypeVar
 
 from pytikv.model.errors import SchemaError, explained, shown
 from pytikv.model.records.classes import Records, require_msgspec
 from pytikv.model.records.fields import ClassView, has_records, kind_of, view_of
-from pytikv.model.records.hints import accepts_aliases, input_names, is_model, is_pydantic_dataclass, resolved_hints
+from pytikv.model.records.hints import accepts_aliases, is_pydantic_dataclass, resolved_hints
 from pytikv.model.records.remaking import RemadeRecords
 
 R = TypeVar("R")
@@ -118,10 +118,6 @@ class _Pydantic(RemadeRecords[R]):
         by_alias = accepts_aliases(self.cls) and not self._without_records.issuperset(named)
         new: R = self._form.validate(values, strict=False, by_name=True, by_alias=by_alias)
         self._form.check_strictly(values, changes.keys(), by_alias=by_alias)
-        # A validator may expect other keys than the fields.
-        for name in () if self.runs_code else changes.keys() & self.fields.keys():
-            for model, key in _ignored_keys(changes[name], getattr(new, name)):
-                raise self.error(f"rejects the change: {model.__name__} has no field {shown(key)}", name)
         return new
 
     def _hooks(self) -> list[Callable[[R, Mapping[str, Any]], R]]:
@@ -151,23 +147,6 @@ def _lacks_foreign_key(record: Any, name: str) -> bool:
         mapper, holders = link.mapper, list(related) if isinstance(related, (list, set)) else [related]
     fields = [mapper.get_property_by_column(column).key for _, column in link.synchronize_pairs]
     return any(getattr(holder, field, ...) is None for holder in holders for field in fields)
-
-
-def _ignored_keys(given: Any, made: Any) -> Iterator[tuple[type, Any]]:
-    """Yield the keys that pydantic dropped when it made models of dicts, unless a model asks for that with `extra`."""
-    pairs: Iterable[tuple[Any, Any]] = ()
-    if isinstance(given, Mapping) and is_model(type(made)) and not made.__pydantic_root_model__:
-        model = type(made)
-        fields = input_names(model)
-        if "extra" not in model.model_config:
-            yield from ((model, key) for key in given if key not in fields and key not in model.model_computed_fields)
-        pairs = [(value, getattr(made, fields[key])) for key, value in given.items() if fields.get(key)]
-    elif isinstance(given, Mapping) and isinstance(made, Mapping):
-        pairs = [(value, made.get(key)) for key, value in given.items()]
-    elif isinstance(given, (list, tuple)) and isinstance(made, (list, tuple)):
-        pairs = zip(given, made, strict=False)
-    for pair in pairs:
-        yield from _ignored_keys(*pair)
 
 
 class _Protobuf(Records[R]):

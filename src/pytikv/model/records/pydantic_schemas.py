@@ -69,6 +69,40 @@ def traits_of(schema: Schema) -> Traits:
     return Traits(has_validator, has_serializer, is_encoded, next(iter(foreign), ""))
 
 
+def gets_input(node: Schema) -> bool:
+    """Tell whether the program's own code gets the input of a schema before pydantic does."""
+    if node.get("custom_init"):
+        # The constructor of SQLModel hands its arguments on.
+        return not node["cls"].__init__.__module__.startswith("sqlmodel.")
+    return node["type"] != "function-after" and _is_own_validator(node)
+
+
+def may_leave_type(cls: Any, field: str) -> bool:
+    """Tell whether a validator or a setting of pydantic may give a field values that its type does not describe."""
+    if not hasattr(cls, "__pydantic_complete__"):
+        return False
+    settings = settings_of(cls) or {}
+    if settings.get("use_enum_values") or settings.get("extra") == "allow":
+        return True
+    schema = field_schemas(cls).get(field)
+    if schema is None:
+        return False
+    return any(map(_is_own_validator, _nodes(schema["schema"], {one["ref"]: one for one in schema["definitions"]})))
+
+
+def settings_of(cls: Any) -> dict[str, object] | None:
+    """Return the settings of a model, a dataclass or a typed dict. None: it inherits those of the class around it."""
+    return getattr(cls, "model_config", getattr(cls, "__pydantic_config__", None))
+
+
+def _is_own_validator(node: Schema) -> bool:
+    if not node["type"].startswith("function"):
+        return False
+    function = node["function"]["function"]
+    # pydantic wraps the validators that are written for its version 1.
+    return _is_own(function) or str(getattr(function, "__module__", "")).endswith("_decorators_v1")
+
+
 def has_strict_part(cls: Any) -> bool:
     """Tell whether a model, or any type within it, may be strict."""
     if not cls.__pydantic_complete__:

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import contextlib
 import copy
+import functools
 import warnings
 from abc import abstractmethod
 from collections.abc import Callable, Collection, Iterable, Mapping
@@ -17,7 +18,9 @@ from typing import Any, Final, TypeVar
 from pytikv._interrupts import pass_interrupt
 from pytikv.model.errors import explained
 from pytikv.model.records.classes import Records
+from pytikv.model.records.dropped_keys import dropped_key
 from pytikv.model.records.equality import is_kept
+from pytikv.model.records.fields import has_records
 
 R = TypeVar("R")
 
@@ -39,9 +42,17 @@ class RemadeRecords(Records[R]):
                 new = self._assigned(new, self._underived(record, others, changes.keys()))
         except REJECTIONS as error:
             raise self.error(f"rejects the change: {explained(error)}", self.field_of(error)) from error
+        for name in self._converted_fields:
+            if name in changes and (text := dropped_key(new, name, changes[name])):
+                raise self.error(f"rejects the change: {text}", name)
         if self.runs_code:
             self._report_ignored(record, new, changes)
         return new
+
+    @functools.cached_property
+    def _converted_fields(self) -> list[str]:
+        """The fields in which pydantic may make records of dicts. In other classes, the codec notices a lost key."""
+        return [name for name, field in self.fields.items() if self.checks_itself and has_records(field.hint)]
 
     def _underived(self, record: R, others: list[str], named: Collection[str]) -> dict[str, Any]:
         """Return the former values of those fields among `others` that the class changes by itself."""

@@ -1,7 +1,7 @@
 """Convert a value to the type of its field. No I/O.
 
 `ValueType.typed` is the one conversion. Keys, index entries, conditions and the changes of an update all use it, so a
-value is searched in the form in which it was stored.
+value is searched in the form in which it was stored. `value_checks` then judges what the value contains.
 """
 
 from __future__ import annotations
@@ -17,8 +17,10 @@ from collections.abc import Iterable
 from typing import Any, Final
 
 from pytikv.model.errors import RowError, shown
-from pytikv.model.records.fields import classes_of
+from pytikv.model.records.fields import classes_of, is_flat
 from pytikv.model.records.hints import arms, class_of, is_a, is_record, member_hints
+from pytikv.model.records.pydantic_schemas import may_leave_type
+from pytikv.model.records.value_checks import ValueCheck, has_literal
 
 NUMBERS: Final = (bool, int, float, decimal.Decimal)
 """Python compares values of these classes with each other, whereas keys keep them apart."""
@@ -90,6 +92,7 @@ class ValueType:
     ) -> None:
         self.subject = subject
         self.classes = classes
+        self._hint = hint
         self._arms = arms(hint)
         self._needs_zone = needs_zone
         self._enums = [one for one in classes or () if issubclass(one, enum.Enum)]
@@ -129,6 +132,40 @@ class ValueType:
             found.is_loose = found._keeps_ints = True
         found.is_rounded = False
         return found
+
+    # --- the check ----------------------------------------------------------------------------------------------------
+
+    def objection(self, value: object) -> str:
+        """Explain why no value of this type equals that of a condition, or return an empty text."""
+        if self._condition_check is None:
+            return ""
+        return self._objection(self._condition_check, value)
+
+    def objection_to_change(self, value: object) -> str:
+        """Like `objection`, for the value of an update. The class may convert it, and checks the result itself."""
+        if self._change_check is None:
+            return ""
+        return self._objection(self._change_check, value)
+
+    def _objection(self, check: ValueCheck, value: object) -> str:
+        try:
+            found = check.objection(self.typed(value))
+        except (RowError, RecursionError):
+            # The conversion and the codec report such values.
+            return ""
+        return found and f"cannot be or contain {found}"
+
+    @functools.cached_property
+    def _condition_check(self) -> ValueCheck | None:
+        if is_flat(self._hint):
+            return None
+        return ValueCheck(self._hint, is_lenient=may_leave_type(self.subject.cls, self.subject.field))
+
+    @functools.cached_property
+    def _change_check(self) -> ValueCheck | None:
+        if not has_literal(self._hint):
+            return None
+        return ValueCheck(self._hint, is_lenient=True)
 
     # --- the conversion -----------------------------------------------------------------------------------------------
 

@@ -151,8 +151,9 @@ class Rows(NumberedRows[R]):
         return [key for key in keys if len(key) <= SURELY_STORABLE]
 
     def check_changes(self, changes: Mapping[str, Any]) -> None:
-        """Raise RowError if an update names an unknown field, or the revision."""
+        """Raise RowError if an update names an unknown field or the revision, or has an impossible value."""
         self.records.refuse_unknown(changes)
+        self.records.refuse_impossible(changes)
         if self.revisions is not None and self.revisions.field in changes:
             text = "is the revision, which every write raises: leave it out. To save only an unchanged row, use put"
             raise self.records.error(text, self.revisions.field)

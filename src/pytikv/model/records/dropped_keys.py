@@ -1,0 +1,167 @@
+"""Find the keys that pydantic drops when it makes records of the dicts in an update. No I/O.
+
+The search follows the core schema, and ends where the program's own code gets the input: such code may read any key.
+A class that sets `extra` has said itself what becomes of unknown keys.
+"""
+
+from __future__ import annotations
+
+import functools
+import itertools
+from collections import deque
+from collections.abc import Iterable, Iterator, Mapping
+from typing import Any, Final
+
+from pytikv.model.errors import shown
+from pytikv.model.records.hints import input_names, is_model, is_record, member_hints, per_class
+from pytikv.model.records.pydantic_schemas import Schema, gets_input, settings_of
+
+_COLLECTIONS: Final = (list, tuple, set, frozenset, deque)
+_CONTAINERS: Final = (dict, *_COLLECTIONS, Mapping)
+_INNER: Final = ("schema", "lax_schema", "json_schema")
+"""The members by which a schema hands its input on."""
+
+_fields_of: Final = per_class(member_hints)
+
+
+def dropped_key(record: Any, field: str, given: object) -> str:
+    """Describe a key that was dropped when `record` got a value for a field, or return an empty text."""
+    if not isinstance(given, _CONTAINERS):
+        return ""
+    cls = type(record)
+    return _Search(record).within({field: given}, cls.__pydantic_core_schema__, cls) or ""
+
+
+class _Search:
+    """One search. Its methods return None if a value was not read by that schema, as happens within a union."""
+
+    def __init__(self, record: object) -> None:
+        self._record = record
+        self._definitions: dict[str, Schema] = {}
+        self._keys: dict[int, dict[Any, Schema]] = {}
+        """The results of `_schemas_by_key`, by the id of the schema."""
+
+    def within(self, given: Any, node: Schema, cls: Any) -> str | None:
+        """Describe a dropped key in a value. `cls` is the record that the schema is a part of."""
+        if not isinstance(given, _CONTAINERS) or node["type"] == "any" or gets_input(node):
+            return ""
+        for one in node.get("definitions", ()):
+            self._definitions[one["ref"]] = one
+        match node["type"]:
+            case "definition-ref":
+                return self.within(given, self._definitions[node["schema_ref"]], cls)
+            case "union" | "tagged-union":
+                return self._in_union(given, node["choices"], cls)
+            case "model" | "dataclass":
+                return self.within(given, node["schema"], node["cls"])
+            case "model-fields" | "dataclass-args" | "typed-dict":
+                return self._in_record(given, node, node.get("cls", cls))
+        for name in _INNER:
+            if name in node:
+                return self.within(given, node[name], cls)
+        return self._in_container(given, node, cls)
+
+    @functools.cached_property
+    def _made(self) -> set[type]:
+        """The classes that pydantic has chosen."""
+        return set(_classes_in(self._record))
+
+    def _in_union(self, given: object, choices: Any, cls: Any) -> str | None:
+        if isinstance(choices, dict):
+            choices = choices.values()
+        # A choice may come with a label.
+        nodes = [choice[0] if isinstance(choice, tuple) else choice for choice in choices]
+        found = [self.within(given, node, cls) for node in nodes if self._may_be_chosen(node)]
+        if "" in found:
+            return ""
+        return next(filter(None, found), None)
+
+    def _may_be_chosen(self, node: Schema) -> bool:
+        """Tell whether pydantic may have taken a choice of a union: not if it has made no record of that class."""
+        if node["type"] == "definition-ref":
+            return self._may_be_chosen(self._definitions[node["schema_ref"]])
+        if node["type"] in ("model", "dataclass"):
+            return node["cls"] in self._made
+        return "schema" not in node or self._may_be_chosen(node["schema"])
+
+    def _in_record(self, given: object, node: Schema, cls: Any) -> str | None:
+        if not isinstance(given, Mapping):
+            return None
+        if id(node) not in self._keys:
+            self._keys[id(node)] = _schemas_by_key(node, cls)
+        schemas = self._keys[id(node)]
+        parts = [(value, schemas[key]) for key, value in given.items() if key in schemas]
+        if any(itertools.starmap(_is_other_tag, parts)):
+            return None
+        for key in given:
+            if key not in schemas and not self._sets_extra(cls):
+                return f"{cls.__name__} has no field {shown(key)}"
+        return self._first(parts, cls)
+
+    def _sets_extra(self, cls: Any) -> bool:
+        settings = settings_of(cls)
+        # A standard dataclass or typed dict inherits its settings.
+        if settings is None:
+            return any("extra" in (settings_of(one) or ()) for one in self._made)
+        return "extra" in settings
+
+    def _in_container(self, given: Any, node: Schema, cls: Any) -> str | None:
+        if isinstance(given, Mapping):
+            schemas, values = node.get("values_schema"), given.values()
+        else:
+            schemas, values = node.get("items_schema"), given
+        if schemas is None:
+            return None
+        # Only a tuple has a list of schemas.
+        if not isinstance(schemas, list):
+            schemas = [schemas]
+        return self._first(zip(values, itertools.cycle(schemas), strict=False), cls)
+
+    def _first(self, parts: Iterable[tuple[object, Schema]], cls: Any) -> str:
+        for value, node in parts:
+            if found := self.within(value, node, cls):
+                return found
+        return ""
+
+
+def _schemas_by_key(node: Schema, cls: Any) -> dict[Any, Schema]:
+    """Return the keys that a record takes, each with the schema of its value."""
+    fields = node["fields"]
+    if isinstance(fields, list):
+        fields = {field["name"]: field for field in fields}
+    schemas = {name: field["schema"] for name, field in fields.items()}
+    aliases = input_names(cls) if is_model(cls) else dict(_aliases(fields))
+    # A dump has the computed fields too.
+    aliases |= {one["property_name"]: "" for one in node.get("computed_fields", ())}
+    return {key: schemas.get(name, {"type": "any"}) for key, name in aliases.items()} | schemas
+
+
+def _aliases(fields: Mapping[str, Schema]) -> Iterator[tuple[str, str]]:
+    """Like `input_names`, for a dataclass or typed dict. Only the schema has its aliases."""
+    for name, field in fields.items():
+        match field.get("validation_alias"):
+            case str(alias):
+                yield alias, name
+            case [str(start), *_]:
+                yield start, ""
+            case [*paths]:
+                yield from ((path[0], "") for path in paths)
+
+
+def _is_other_tag(value: object, node: Schema) -> bool:
+    if node["type"] == "default":
+        node = node["schema"]
+    return node["type"] == "literal" and value not in node["expected"]
+
+
+def _classes_in(value: object) -> Iterator[type]:
+    parts: Iterable[object] = ()
+    if is_record(type(value)):
+        yield type(value)
+        parts = [getattr(value, name, None) for name in _fields_of(type(value))]
+    elif isinstance(value, Mapping):
+        parts = value.values()
+    elif isinstance(value, _COLLECTIONS):
+        parts = value
+    for part in parts:
+        yield from _classes_in(part)

@@ -1,0 +1,189 @@
+"""Keywords, expressions and updates agree on the values that a field cannot have, at any depth."""
+
+import collections
+import dataclasses
+import enum
+from collections.abc import Sequence
+from decimal import Decimal
+from typing import Annotated, Any, Literal, NamedTuple
+from uuid import UUID
+
+import pydantic
+import pytest
+from typing_extensions import TypedDict
+
+from pytikv.model import Index, Not, QueryWarning, RowError, Table
+from tests.support.record_kinds import KINDS, PYDANTIC_KINDS, record_class
+
+State = Literal["Open", "Shut"]
+Color = enum.Enum("Color", {"RED": "red"})
+Size = enum.StrEnum("Size", ["big"])
+
+
+@dataclasses.dataclass
+class Door:
+    state: State = "Open"
+    width: int = 1
+
+
+class Pair(NamedTuple):
+    state: State
+    width: int
+
+
+class Lid(TypedDict, total=False):
+    state: State
+
+
+class Gate(pydantic.BaseModel):
+    state: State = "Open"
+
+
+def filled(db, kind, hint, value, name="row", tidy=None, **options):
+    table = Table(name, record_class(kind, tidy, id=(int, 1), value=(hint | None, None)), key="id", **options)
+    table.put(db, table.cls(value=value))
+    return table
+
+
+IMPOSSIBLE = [
+    (State, "Open", "open"),
+    (State | int, 5, "open"),
+    (Literal[1, 2], 1, 3),
+    (list[State], ["Open"], ["Open", "open"]),
+    (frozenset[State], frozenset(["Open"]), frozenset(["open"])),
+    (tuple[int, State], (1, "Open"), (1, "open")),
+    (tuple[State, ...], ("Open", "Shut"), ("Open", "open")),
+    (dict[State, int], {"Open": 1}, {"open": 1}),
+    (dict[str, list[Door]], {"a": [Door()]}, {"a": [Door("open")]}),
+    (Door, Door(), Door(width="wide")),
+    (Pair, Pair("Open", 1), Pair("open", 1)),
+    (Lid, {"state": "Open"}, {"state": "open"}),
+    (Lid, {"state": "Open"}, {"stat": "Open"}),
+    (list[int], [1], ["one"]),
+    (list[Color], [Color.RED], ["rot"]),
+    (list[Door], [Door()], [{"stat": "Shut"}]),
+    (list[Gate], [Gate()], [{"stat": "Shut"}]),
+]
+
+
+@pytest.mark.parametrize("kind", KINDS)
+def test_no_call_takes_an_impossible_value_in_silence(db, kind):
+    for at, (hint, good, bad) in enumerate(IMPOSSIBLE):
+        table = filled(db, kind, hint, good, f"row{at}")
+        with pytest.raises(RowError, match="field 'value'"):
+            table.delete_where(db, table.c.value != bad, scan=True)
+        with pytest.raises(RowError, match="field 'value'"):
+            table.delete_where(db, value=Not([bad]), scan=True)
+        with pytest.raises(RowError, match="field 'value'"):
+            table.update(db, 1, value=bad)
+        with pytest.warns(QueryWarning, match="field 'value'"):
+            assert table.count(db, value=[good, bad], scan=True) == 1
+        assert table.update_where(db, {"value": good}, table.c.value == good, scan=True).changed == 1
+
+
+def test_reads_warn_of_a_keyword_and_changes_refuse_it(remote_driver):
+    db, do = remote_driver.db, remote_driver.do
+    cls = record_class("dataclass", id=(State, "Open"), state=(State, "Open"), past=(tuple[State, ...], ()))
+    table = Table("door", cls, key="id", unique=["state", Index("past", each="past")])
+    do(table.put(db, cls()))
+    for field in ("id", "state", "past"):
+        for read in (table.first, table.count, table.by):
+            with pytest.warns(QueryWarning, match="the values are 'Open', 'Shut'") as caught:
+                assert not do(read(db, **{field: "open"}))
+            assert [one.filename for one in caught] == [__file__]
+        with pytest.raises(RowError, match="nothing was changed"):
+            table.update_where(db, {"state": "Shut"}, where={field: Not("open")}, scan=True)
+    with pytest.raises(RowError, match="the values are 'Open', 'Shut'"):
+        do(table.update_where(db, {"state": "shut"}, id="Shut"))
+    assert do(table.count(db, state=("A", None))) == 1
+
+
+def test_a_value_that_python_finds_equal_is_possible(db):
+    text = str(UUID(int=1))
+    cases = [
+        (list[Decimal], [Decimal(1), Decimal("0.5")], [1, 0.5]),
+        (list[int], [1, 2], [True, 2.0]),
+        (list[Size], [Size.big], ["big"]),
+        (list[frozenset[int]], [frozenset([1])], [{1}]),
+        (list[Pair], [Pair("Open", 1)], [("Open", 1)]),
+        (dict[str, Any], {"a": [1]}, {"a": [1]}),
+        (list[State] | list[int], [1], [1]),
+        (State | str, "other", "other"),
+        (list[Annotated[UUID, pydantic.AfterValidator(str)]], [text], [text]),
+    ]
+    for at, (hint, stored, given) in enumerate(cases):
+        table = filled(db, "pydantic", hint, stored, f"row{at}")
+        assert table.count(db, table.c.value == given, scan=True) == 1, hint
+
+
+def test_the_value_of_a_nested_enum_is_possible_only_where_records_hold_it():
+    class Members(pydantic.BaseModel):
+        id: int
+        colors: list[Color]
+
+    class Values(Members, use_enum_values=True):
+        pass
+
+    Table("values", Values, key="id").c.colors.in_([["red"]])
+    with pytest.raises(RowError, match="Color"):
+        Table("members", Members, key="id").c.colors.in_([["red"]])
+
+
+def test_a_default_of_another_type_is_possible():
+    part = record_class("dataclass", state=(State, ""))
+    Table("odd", record_class("dataclass", id=(int, 1), part=(part | None, None)), key="id").c.part.in_([part()])
+
+
+def test_the_class_may_correct_the_value_of_an_update(db):
+    table = filled(db, "dataclass", State, "Open", tidy=lambda row: setattr(row, "value", row.value.title()))
+    assert table.update(db, 1, value="shut").value == "Shut"
+
+
+class Cat(pydantic.BaseModel):
+    kind: Literal["cat"]
+
+
+class Dog(pydantic.BaseModel):
+    kind: Literal["dog"]
+    stat: str = ""
+
+
+@pytest.mark.parametrize("kind", PYDANTIC_KINDS)
+def test_unrelated_code_does_not_let_an_update_drop_a_key(db, kind):
+    typo = {"stat": "Shut"}
+    cases = [
+        (record_class(kind, lambda row: None, url=(pydantic.HttpUrl | None, None)), typo),
+        (Annotated[Gate, pydantic.AfterValidator(lambda gate: gate)], typo),
+        (dict[int, tuple[int, Gate]], {"1": [1, typo]}),
+        (Sequence[Gate], [typo]),
+        (collections.deque[Gate], [typo]),
+        (pydantic.RootModel[list[Door]], [typo]),
+        (Gate | Dog | str, typo),
+        (list[Annotated[Cat | Dog, pydantic.Field(discriminator="kind")]], [{"kind": "dog"}, {"kind": "cat"} | typo]),
+    ]
+    for at, (hint, given) in enumerate(cases):
+        if kind == "pydantic dataclass" and at > 1:
+            break  # msgspec reads its fields, and knows fewer types
+        table = filled(db, kind, hint, None, f"row{at}", tidy=lambda row: None)
+        with pytest.raises(RowError, match="has no field 'stat'"):
+            table.update(db, 1, value=given)
+
+
+def test_an_update_may_have_keys_that_a_validator_or_another_class_reads(db):
+    def translated(given):
+        return {"state": given["stat"]} if isinstance(given, dict) and "stat" in given else given
+
+    class Translating(Gate):
+        translate = pydantic.model_validator(mode="before")(staticmethod(translated))
+
+    class Constructed(Gate):
+        def __init__(self, **given):
+            super().__init__(**translated(given))
+
+    class Other(pydantic.BaseModel):
+        stat: str
+
+    hints = [Translating, Constructed, Annotated[Gate, pydantic.BeforeValidator(translated)], Gate | Other]
+    for at, hint in enumerate(hints):
+        table = filled(db, "pydantic", hint, None, f"row{at}")
+        assert "Shut" in repr(table.update(db, 1, value={"stat": "Shut"}))
