@@ -308,7 +308,7 @@ def test_an_upgrade_that_needs_a_dropped_group_is_unsafe(db, notes, unsafe):
     before, after = record_class(("memo", str, "")), record_class(("notes", str | None, None))
     Table("invoice", before, key="id", groups={"memo": ["memo"]}).put(db, before(1, "PO 4711"))
     new = Table("invoice", after, key="id", version=1, upgrade={0: lambda row: row | {"notes": notes(row)}})
-    assert [step.name for step in plan(db, [new]) if step.action == "unsafe"] == unsafe
+    assert [step.name for step in plan(db, [new]) if step.action == "unsafe" and "group" in step.reason] == unsafe
 
 
 def test_a_message_is_upgraded(db):

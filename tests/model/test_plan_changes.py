@@ -22,6 +22,7 @@ from pytikv.model.description.value import Description, FieldDescription
 from pytikv.model.storage.place import Place
 from tests.model.catalog.test_memory import OF_THE_PAST
 from tests.model.description.test_meanings import OF_MEANINGS
+from tests.model.test_upgrade_trial import OF_UPGRADES
 from tests.support.table_changes import (
     BASE,
     CENTS,
@@ -138,7 +139,7 @@ def test_the_reference_lists_every_kind_of_change():
 
 
 def test_every_kind_of_change_has_an_example():
-    tested_below = {Change.NUMBER_CHANGED, Change.EXTRAS_CHANGED, Change.OTHER}
+    tested_below = {Change.NUMBER_CHANGED, Change.EXTRAS_CHANGED, Change.OTHER} | OF_UPGRADES
     assert {example.change for example in EXAMPLES} | tested_below | OF_MEANINGS | OF_THE_PAST == set(Change)
 
 

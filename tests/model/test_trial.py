@@ -142,7 +142,9 @@ def test_an_upgrade_needs_no_dropped_group_for_a_random_value_or_if_it_refuses_t
     filled(db, release(NAME, groups={"large": ["name"]}), 1)
     numbers = itertools.count()
     for upgrade in (lambda row: row | {"cents": next(numbers)}, lambda row: row | {"cents": int(row.get("name", 0))}):
-        assert steps(db, release(CENTS, version=2, upgrade={1: upgrade})) == []
+        assert not [
+            step for step in plan(db, [release(CENTS, version=2, upgrade={1: upgrade})]) if "group" in step.reason
+        ]
 
 
 # --- the steps --------------------------------------------------------------------------------------------------------

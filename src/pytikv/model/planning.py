@@ -29,6 +29,7 @@ from pytikv.model.schema.maintenance import Maintenance
 from pytikv.model.storage.jobs import Pace
 from pytikv.model.table import Table
 from pytikv.model.trial import Trial
+from pytikv.model.upgrade_trial import UpgradeTrial
 from pytikv.types import MAX_TIMESTAMP
 
 logger: Final = logging.getLogger("pytikv")
@@ -88,16 +89,19 @@ async def plan_of(db: AsyncTransactionClient, table: Table[Any], sample: int | N
 
     ready = {name for name, status in report.items() if status.state == "ready"}
     trial = Trial(table, ready, time_at(await now_ts(backend)))
-    history = History(table, None if stored is None else stored.description, row.memory, trial.misfits)
+    before = None if stored is None else stored.description
+    history = History(table, before, row.memory, trial.misfits)
+    upgrades = UpgradeTrial(table, before)
     rows = Sample(db, table, sample)
     async for snapshot, page in rows.pages():
         readable = await trial.look(snapshot, page)
         history.look(readable)
+        upgrades.look(readable)
         await history.look_at_groups(snapshot, readable, catalog.declaration.duty(row).other_groups)
         if sample is None and pace is not None and pace.rate is not None:
             await backend.rt.sleep(len(page) / pace.rate)
 
-    findings = _Findings(table, stored, row, report, trial, history, rows.has_all_rows)
+    findings = _Findings(table, stored, row, report, trial, history, upgrades, rows.has_all_rows)
     lost_fields = await history.lost_fields(await db.snapshot())
     migrates = not trial.has_damage and await _is_migration_due(db, findings, pace)
     return findings.plan(lost_fields, migrates=migrates)
@@ -150,6 +154,7 @@ class _Findings:
     report: dict[str, IndexStatus]
     trial: Trial
     history: History
+    upgrades: UpgradeTrial
     has_all_rows: bool
 
     def plan(self, lost_fields: dict[str, str], *, migrates: bool) -> Plan:
@@ -225,6 +230,7 @@ class _Findings:
     def _found_in_sample(self) -> Iterator[Difference]:
         """Yield the changes that only the rows show."""
         table, trial = self.table, self.trial
+        yield from self.upgrades.differences(trial.seen)
         in_place = self.history.in_place.found(trial.seen)
         for name, reason in in_place:
             yield Difference(Change.CONVERTED_IN_PLACE, name, reason)

@@ -61,6 +61,10 @@ class Change(enum.Enum):
     UPGRADE_ADDED = "convert into a new field", "safe"
     UPGRADE_SKIPPED = "add an upgrade for a version that rows have passed", "unsafe"
     CONVERTED_IN_PLACE = "convert a field in place", "unsafe", STOPPED
+    UPGRADE_VARIES = "add an upgrade that gives two results for one row", "unsafe"
+    UPGRADE_READS_CLOCK = "add an upgrade that reads the clock", "note"
+    DEFAULT_IGNORED = "add an upgrade that tells a missing field from its default", "unsafe"
+    UPGRADE_REMOVES = "add an upgrade that removes a field of the old release", "unsafe", LATER
     UPGRADE_REMOVED = "remove an upgrade that no row needs", "safe"
     UPGRADE_NEEDED = "remove an upgrade earlier", "unsafe", LATER
     INDEX_ADDED = "add an index", "safe"

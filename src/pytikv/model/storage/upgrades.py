@@ -75,6 +75,10 @@ class Upgrades:
         """Tell whether a version has a function."""
         return version in dict(self._functions)
 
+    def functions_for(self, stored: int) -> list[tuple[int, UpgradeFunction]]:
+        """Return the functions that a row of some version needs, each with its own version."""
+        return [(version, function) for version, function in self._functions if version >= stored]
+
     def refusing(self, lost: int) -> Upgrades:
         """Return upgrades that refuse the rows up to a version, whose function an earlier release had."""
         changed = copy.copy(self)
