@@ -44,7 +44,8 @@ def list_backups(root: Location, *, storage_options: Mapping[str, Any] | None = 
     Raises:
         BackupError: `root` cannot be listed. A root that does not exist has no backups.
     """
-    return [each.info for each in _search(root, storage_options)]
+    with Folder(root, storage_options) as folder:
+        return [each.info for each in _search(folder)]
 
 
 def prune_backups(
@@ -73,19 +74,19 @@ def prune_backups(
         BackupError: A folder cannot be listed, or a file cannot be deleted.
     """
     check_count("keep", keep)
-    found = _search(root, storage_options)
-    expired = _expired(found, keep)
-    infos = [each.info for each in expired]
-    if dry_run or not expired:
-        return infos
-    if confirm is not None and not confirm(infos):
-        return []
-    # `confirm` may have waited long, and an unfinished backup may have continued meanwhile.
-    return [each.info for each in expired if _delete(each)]
+    with Folder(root, storage_options) as folder:
+        found = _search(folder)
+        expired = _expired(found, keep)
+        infos = [each.info for each in expired]
+        if dry_run or not expired:
+            return infos
+        if confirm is not None and not confirm(infos):
+            return []
+        # `confirm` may have waited long, and an unfinished backup may have continued meanwhile.
+        return [each.info for each in expired if _delete(each)]
 
 
-def _search(root: Location, options: Mapping[str, Any] | None) -> list[_Found]:
-    folder = Folder(root, options)
+def _search(folder: Folder) -> list[_Found]:
     folder.check_name()
     return sorted(_walk(folder, folder.entries(), DEPTH), key=_age_order)
 

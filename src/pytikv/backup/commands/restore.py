@@ -107,7 +107,11 @@ def restore(
 def run_restore(request: RestoreRequest, on_progress: OnProgress | None) -> Report:
     """Carry out a request of `restore` or of the command line."""
     job = Job(request.scope.jobs, request.scope.rate, on_progress)
-    folder = Folder(request.source, request.storage_options)
+    with Folder(request.source, request.storage_options) as folder:
+        return _restore_from(folder, request, job)
+
+
+def _restore_from(folder: Folder, request: RestoreRequest, job: Job) -> Report:
     with _advising_on_damage(request):
         source = Source(folder, request.identity, job, skip_damaged=request.skip_damaged)
     with contextlib.closing(source):

@@ -96,9 +96,10 @@ def backup(
     ts = None if at is None else to_timestamp(at)
     job = Job(jobs, rate, on_progress)
     recipients = None if encrypt_to is None else Recipients(encrypt_to)
-    folder = Folder(destination, storage_options)
-    folder.check_name()
-    with open_store(store, must_exist=True) as source:
+    with contextlib.ExitStack() as stack:
+        folder = stack.enter_context(Folder(destination, storage_options))
+        folder.check_name()
+        source = stack.enter_context(open_store(store, must_exist=True))
         if kind == "auto":
             scope = dataclasses.replace(scope, kind=source.apparent_kind(scope.keys))
         follower = None if options is None else Follower(source, scope, options, job)

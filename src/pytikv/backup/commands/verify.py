@@ -75,15 +75,15 @@ def verify(
         if same_ts or to is not None:
             raise InvalidArgument("two stores are compared at the moment that the copy has, so give no other")
         return _compare_stores(cast("ConnectTarget", source), against, scope.keys, kind, job)
-    folder = Folder(cast("Location", source), storage_options)
-    check = _Check(str(folder), job)
-    needs_contents = any(given is not None for given in (identity, against, to, kind))
-    if not needs_contents and scope.keys == EVERYTHING:
-        sizes = folder.files()
-        if isinstance(found := find_manifest(folder, sizes), Outline):
-            return _verify_hashes(folder, sizes, found, check)
-    with contextlib.closing(Archive(folder, identity, job)) as archive:
-        _verify_contents(archive, scope, against, to, check, same_ts=same_ts)
+    with Folder(cast("Location", source), storage_options) as folder:
+        check = _Check(str(folder), job)
+        needs_contents = any(given is not None for given in (identity, against, to, kind))
+        if not needs_contents and scope.keys == EVERYTHING:
+            sizes = folder.files()
+            if isinstance(found := find_manifest(folder, sizes), Outline):
+                return _verify_hashes(folder, sizes, found, check)
+        with contextlib.closing(Archive(folder, identity, job)) as archive:
+            _verify_contents(archive, scope, against, to, check, same_ts=same_ts)
     return check.conclude()
 
 

@@ -13,7 +13,7 @@ from collections.abc import Iterable, Sequence
 
 from pytikv.backup.errors import BackupDamaged, BackupError
 from pytikv.backup.folder.documents import lost_manifest, read_outline
-from pytikv.backup.folder.folders import TEMPORARY, Folder
+from pytikv.backup.folder.folders import TEMPORARY, Folder, Unreadable, final_name
 from pytikv.backup.format import manifests
 from pytikv.backup.format.logs import is_log_file
 from pytikv.backup.format.manifests import MANIFEST, MAX_MANIFEST_BYTES, PLAN, Label, Plan
@@ -24,8 +24,7 @@ VOLUME_FILES = frozenset({"lost+found"})
 
 def is_backup_file(name: str) -> bool:
     """Return whether a backup writes files with this name."""
-    if temporary := TEMPORARY.fullmatch(name):
-        name = temporary[1]
+    name = final_name(name)
     return name in (PLAN, MANIFEST) or PART_NAME.match(name) is not None or is_log_file(name)
 
 
@@ -117,6 +116,8 @@ class Claim:
     def _holds(self, name: str, data: bytes) -> bool:
         try:
             return self._folder.read(name, len(data)) == data
+        except Unreadable as error:
+            raise error.as_outage() from None
         except BackupDamaged:
             return False
 

@@ -13,13 +13,14 @@ import os
 import re
 from collections.abc import Iterator, Mapping
 from pathlib import Path
-from typing import Any, Final, NamedTuple
+from typing import Any, Final, NamedTuple, Self
 
 import fsspec  # type: ignore[import-untyped]  # it has no annotations
 from fsspec.implementations.local import LocalFileSystem  # type: ignore[import-untyped]  # no annotations
 
 from pytikv._interrupts import pass_interrupt
 from pytikv.backup.errors import BackupDamaged, BackupError
+from pytikv.backup.folder.connections import GuardedFileSystem, open_file_system
 from pytikv.backup.folder.locations import path_mistake, url_mistake, without_secrets
 from pytikv.backup.plan.requests import Location
 from pytikv.errors import ConfigError, InvalidArgument, WrongType
@@ -33,6 +34,23 @@ _LOST_SLASH = re.compile(r"[a-z][a-z0-9]+:/(?!/)")
 _UNREADABLE = frozenset(getattr(errno, name, errno.EIO) for name in ("EIO", "EREMOTEIO", "EBADMSG", "EUCLEAN"))
 """What disks, file systems with checksums and object stores report for contents that they have lost."""
 _STORE_SCHEMES = ("tikv://", "embedded://", "k8s://")
+
+
+class Unreadable(BackupDamaged):
+    """A file gives I/O errors while others can be read. It may be lost, or only its server may be down.
+
+    A restore or a check must go by what it can read now. Whoever can wait takes `as_outage` instead.
+    """
+
+    def as_outage(self) -> BackupError:
+        """Return the same failure as one that may pass."""
+        return BackupError(str(self).replace(" is damaged: it cannot", " cannot"))
+
+
+def final_name(name: str) -> str:
+    """Return the name that a temporary file will get, and any other name as it is."""
+    temporary = TEMPORARY.fullmatch(name)
+    return temporary[1] if temporary else name
 
 
 def names_store(given: object) -> bool:
@@ -51,7 +69,7 @@ class Entry(NamedTuple):
 
 
 class Folder:
-    """Reads and writes whole files by their names. Threads may share a folder."""
+    """Reads and writes whole files by their names. Threads may share a folder. `with` closes its connection."""
 
     def __init__(self, location: Location, options: Mapping[str, Any] | None = None) -> None:
         """`options` go to the file system's class. Raises InvalidArgument, ConfigError, BackupError."""
@@ -79,9 +97,16 @@ class Folder:
     def __str__(self) -> str:
         return self.name
 
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        if isinstance(self._fs, GuardedFileSystem):
+            self._fs.close()
+
     def _connect(self, url: str, options: Mapping[str, Any] | None) -> tuple[Any, str]:
         try:
-            fs, root = fsspec.core.url_to_fs(url, **(options or {}))
+            fs, root = open_file_system(url, options or {})
         except Exception as error:
             pass_interrupt()
             if isinstance(error, ImportError) and url.startswith("s3"):
@@ -140,21 +165,35 @@ class Folder:
         return {name: entry.size for name, entry in self.entries().items()}
 
     def read(self, name: str, limit: int) -> bytes:
-        """Return a file. Raises BackupDamaged if it is missing, has more than `limit` bytes, or gives I/O errors."""
+        """Return a file. Raises BackupDamaged if it is missing, has more than `limit` bytes, or is `Unreadable`."""
         with self._reporting("read", self.path(name)):
             try:
                 return self._get(name, limit)
             except OSError as error:
-                if error.errno not in _UNREADABLE:
+                # An error that hits the whole folder is no damage.
+                if error.errno not in _UNREADABLE or not self._can_read_others(name):
                     raise
-            # An error that passes is no damage, and neither is one that hits the whole folder.
-            self.entries()
+            # Neither is an error that passes.
             try:
                 return self._get(name, limit)
             except OSError as error:
-                if error.errno not in _UNREADABLE:
+                if error.errno not in _UNREADABLE or not self._can_read_others(name):
                     raise
-                raise BackupDamaged(f"{self.path(name)} is damaged: it cannot be read: {self._reason(error)}") from None
+                raise Unreadable(f"{self.path(name)} is damaged: it cannot be read: {self._reason(error)}") from None
+
+    def _can_read_others(self, name: str) -> bool:
+        """Try a few files beside `name`. An object store whose data servers are down still lists them."""
+        entries = self.entries().items()
+        others = sorted(other for other, entry in entries if other != name and entry.size and not entry.is_folder)
+        middle = len(others) // 2
+        for other in dict.fromkeys([*others[:1], *others[middle : middle + 1], *others[-1:]]):
+            try:
+                self._fs.cat_file(f"{self._root}/{other}", start=0, end=1)
+            except OSError:
+                pass_interrupt()
+            else:
+                return True
+        return False
 
     def _get(self, name: str, limit: int) -> bytes:
         path = f"{self._root}/{name}"
@@ -164,11 +203,15 @@ class Folder:
                 raise BackupDamaged(f"{self.path(name)} is not a regular file")
             if info["size"] > limit:
                 raise BackupDamaged(f"{self.path(name)} is damaged: it has more than {limit:,} bytes")
-            if info["size"]:
-                return bytes(self._fs.cat_file(path, start=0, end=info["size"]))
-            return b""
+            if not info["size"]:
+                return b""
+            data = bytes(self._fs.cat_file(path, start=0, end=info["size"]))
         except FileNotFoundError:
             raise BackupDamaged(f"{self.path(name)} is missing") from None
+        # Some libraries take the end of a connection for the end of the file.
+        if len(data) < info["size"]:
+            raise OSError(errno.EIO, "the transfer has ended early")
+        return data
 
     def create(self) -> None:
         """Create the folder if necessary. A new local folder is private to its owner."""

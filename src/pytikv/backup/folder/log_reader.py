@@ -3,16 +3,17 @@
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import Final, NamedTuple
 
 from pytikv.backup.errors import BackupDamaged
 from pytikv.backup.folder.folders import Folder
-from pytikv.backup.format import logs, manifests
-from pytikv.backup.format.logs import HEAD_NAME, Extent, Head
+from pytikv.backup.folder.heads import Reach, find_reach
+from pytikv.backup.format import logs
+from pytikv.backup.format.logs import Extent
 from pytikv.backup.format.manifests import NewerFormat
 from pytikv.backup.format.parts import MAX_PART_BYTES, as_damage
-from pytikv.backup.job import Job
+from pytikv.backup.job import Job, warn
 from pytikv.backup.plan import log_layout
 from pytikv.backup.plan.log_layout import Gap
 
@@ -42,24 +43,26 @@ class Log:
     """The log of the backup `backup_id`, in a folder that has the files `sizes`. Raises BackupDamaged for its head.
 
     With `may_guess`, the names of the files stand in for a damaged head, and `doubt` says what is wrong with it.
+    `head` includes the segments that are later than the stored head, except with `as_stated`.
     """
 
     def __init__(
-        self, folder: Folder, sizes: Mapping[str, int], backup_id: str, start: int, *, may_guess: bool = False
+        self,
+        folder: Folder,
+        sizes: Mapping[str, int],
+        backup_id: str,
+        start: int,
+        *,
+        may_guess: bool = False,
+        as_stated: bool = False,
     ) -> None:
         self.folder = folder
         self.start = start
         self.doubt = ""
         self._id = backup_id
         self._arrange(sizes)
-        try:
-            self.head = self._read_head(sizes)
-        except (BackupDamaged, NewerFormat) as error:
-            # A wrong byte in the number of the format looks like a newer format.
-            if not may_guess:
-                raise
-            self.doubt = str(error)
-            self.head = log_layout.guess_head(backup_id, start, [*self.extents, *self._misfits])
+        self.reach = self._find_reach(may_guess=may_guess)
+        self.head = self.reach.stated if as_stated else self.reach.shown
         self.layout = log_layout.layout(self.head, start, self.extents)
         # The head may be newer than the listing, and a listing may miss both a new bundle and its deleted segments.
         for _ in range(_ATTEMPTS - 1):
@@ -79,25 +82,21 @@ class Log:
         self.layout = log_layout.layout(self.head, self.start, self.extents)
         return self._sizes != before
 
-    def _read_head(self, names: Iterable[str]) -> Head:
-        for _ in range(_ATTEMPTS - 1):
-            try:
-                return self._furthest_head(names)
-            except BackupDamaged:
-                # A new run deletes the heads of earlier runs.
-                names = self.folder.files()
-        return self._furthest_head(names)
-
-    def _furthest_head(self, names: Iterable[str]) -> Head:
-        heads = []
-        for name in filter(HEAD_NAME.match, names):
-            where = self.folder.path(name)
-            heads.append(manifests.decode_head(Head, self.folder.read(name, MAX_PART_BYTES), where))
-            if heads[-1].backup != self._id:
-                raise BackupDamaged(f"{where} is damaged: it belongs to another backup")
-        if not heads:
-            raise BackupDamaged(f"{self.folder.path('log-*.json')} is missing, which lists the segments of the log")
-        return max(heads, key=lambda head: (head.position, bool(head.ended), head.is_stopped))
+    def _find_reach(self, *, may_guess: bool) -> Reach:
+        files = [*self.extents, *self._misfits]
+        try:
+            reach = find_reach(self.folder, self._sizes, self._id, files)
+        except (BackupDamaged, NewerFormat) as error:
+            # A wrong byte in the number of the format looks like a newer format.
+            if not may_guess:
+                raise
+            self.doubt = str(error)
+        else:
+            if not (reach.lost_head and may_guess):
+                return reach
+            self.doubt = reach.lost_head
+        guess = log_layout.guess_head(self._id, self.start, files)
+        return Reach(guess, guess)
 
     @property
     def end(self) -> int:
@@ -127,24 +126,41 @@ class Log:
 
         A file that fails may have been merged meanwhile. So after any failure, other files get their turn.
         """
+        self._warn_of_end(ts)
         step = job.step("reading the log")
         progress = _Progress(self.folder, on_segment, step)
         while True:
-            untried = [extent for extent in self.extents if extent not in progress.tried]
-            files, gaps = log_layout.layout(self.head, self.start, [*progress.sound, *untried])
-            # The order of guessed runs is not certain, so none of their files is left out.
-            if ts is not None and not self.doubt:
-                files = list(log_layout.needed_for(ts, self.start, files))
-            if not (wanted := [file for file in files if file.file]):
+            wanted, gaps = self._still_needed(ts, progress)
+            if not wanted:
                 break
             if not progress.read(wanted):
                 self._look_again()
                 if self.layout.gaps:
                     self._look_again()
         damaged = {file: problem for file, problem in progress.failed.items() if file.file in self._sizes}
-        losses = [self._loss(gap, damaged, progress.after_damage) for gap in gaps if ts is None or gap.after < ts]
-        problems = dict.fromkeys([*(loss.problem for loss in losses), *damaged.values()])
-        return Reading(step.report.pairs, losses, list(problems))
+        losses = [self._loss(gap, damaged, progress.after_damage) for gap in gaps]
+        problems = dict.fromkeys([*(loss.problem for loss in losses), *damaged.values(), self.reach.lost_head])
+        return Reading(step.report.pairs, losses, list(filter(None, problems)))
+
+    def _warn_of_end(self, ts: int | None) -> None:
+        if ts is None or ts >= self.reach.stated.position:
+            warn(*self.reach.remarks)
+        if ts == self.head.position and self.reach.lost_head:
+            warn(f"{self.reach.lost_head}. They are left out: put the file back, or restore with --skip-damaged")
+
+    def _still_needed(self, ts: int | None, progress: _Progress) -> tuple[list[Extent], list[Gap]]:
+        """Return the files to read next for the moment `ts`, and the gaps that no sound file can close."""
+        untried = [extent for extent in self.extents if extent not in progress.tried]
+        files, gaps = log_layout.layout(self.head, self.start, [*progress.sound, *untried])
+        gaps = [gap for gap in gaps if ts is None or gap.after < ts]
+        # The order of guessed runs is not certain, so none of their files is left out.
+        if ts is not None and not self.doubt:
+            files = list(log_layout.needed_for(ts, self.start, files))
+        if wanted := [file for file in files if file.file]:
+            return wanted, gaps
+        # The last resort is what is left in bundles of the wrong size.
+        remains = [file for file in self._misfits if file.is_bundle and file not in progress.tried]
+        return [file for file in remains if any(_overlaps(file, gap) for gap in gaps)], gaps
 
 
 class _Progress:
@@ -168,12 +184,17 @@ class _Progress:
         return not any(file in self.failed for file in files)
 
     def _read_file(self, file: Extent) -> None:
+        data = b""
         segments: list[logs.Packed] = []
         with self._noting_damage(file):
             data = self._folder.read(file.file, MAX_PART_BYTES)
-            segments = logs.segments_in(file, data)
+            if problem := logs.size_problem(file):
+                raise ValueError(problem)
             logs.check_hash(file.file, data)
+            segments = logs.segments_in(file, data)
         # Each segment has its own hash, so the others in a damaged bundle are still good.
+        if file.is_bundle and file in self.failed:
+            segments = list(logs.sound_segments(data))
         self._new.extend(log_layout.coalesced(self._read_segments(file, segments)))
 
     def _read_segments(self, file: Extent, segments: list[logs.Packed]) -> list[Extent]:
@@ -200,6 +221,10 @@ class _Progress:
                 yield
         except BackupDamaged as error:
             self.failed.setdefault(file, str(error))
+
+
+def _overlaps(file: Extent, gap: Gap) -> bool:
+    return file.run == gap.run and file.first <= gap.last and gap.first <= file.last
 
 
 def _holds(outer: Extent, inner: Extent) -> bool:

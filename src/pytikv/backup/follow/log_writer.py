@@ -5,12 +5,12 @@ from __future__ import annotations
 import contextlib
 import secrets
 import time
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from typing import Final
 
 from pytikv.backup.errors import BackupDamaged, BackupError, ChangesLost
 from pytikv.backup.folder.documents import read_outline
-from pytikv.backup.folder.folders import Folder
+from pytikv.backup.folder.folders import Folder, Unreadable, final_name
 from pytikv.backup.folder.log_reader import Log
 from pytikv.backup.follow.merging import Merger
 from pytikv.backup.follow.steps import Step
@@ -75,7 +75,10 @@ class LogWriter:
         if not logs.has_log(sizes):
             return None
         try:
-            log = Log(self._folder, sizes, self._head.backup, self._start)
+            # Only a head names the last commit, which shows whether the source was put back. So a run begins there.
+            log = Log(self._folder, sizes, self._head.backup, self._start, as_stated=True)
+        except Unreadable as error:
+            raise error.as_outage() from None
         except BackupDamaged as error:
             raise BackupDamaged(f"{error}: {self.remedy}") from None
         if log.problem:
@@ -89,7 +92,8 @@ class LogWriter:
             self._head = log.head
         if self._head.ended:
             raise ChangesLost(f"{self} ends at {show(self.position)}, because {self._head.ended}: {self.remedy}")
-        self._old_heads = list(filter(HEAD_NAME.match, sizes))
+        self._leftovers = _leftovers(sizes)
+        self._earlier_end = self._start if log is None else log.reach.shown.position
         self._earlier, self._run, self._count = self._head.runs, secrets.token_hex(6), 0
         self._pending: list[Write] = []
         self._size, self._reached, self._last_commit = 0, self.position, self.last_commit
@@ -195,7 +199,19 @@ class LogWriter:
         )
         self._folder.write(logs.head_name(self._run), logs.encode_head(head))
         self._head = head
-        while self._old_heads:
-            # A follower need not have the right to delete.
-            with contextlib.suppress(BackupError):
-                self._folder.remove(self._old_heads.pop())
+        # Until then, readers need an earlier head to place the segments that it does not count.
+        if head.position >= self._earlier_end:
+            self._remove_leftovers()
+
+    def _remove_leftovers(self) -> None:
+        names, self._leftovers = self._leftovers, []
+        # A follower need not have the right to delete.
+        with contextlib.suppress(BackupError):
+            for name in names:
+                self._folder.remove(name)
+
+
+def _leftovers(names: Collection[str]) -> list[str]:
+    """Return the heads of earlier runs, and then their temporary files, which an incomplete head needs."""
+    temporary = [name for name in names if final_name(name) != name and logs.is_log_file(final_name(name))]
+    return [*filter(HEAD_NAME.match, names), *temporary]

@@ -8,7 +8,7 @@ from itertools import groupby
 from typing import Final
 
 from pytikv.backup.errors import BackupDamaged, BackupError
-from pytikv.backup.folder.folders import Folder
+from pytikv.backup.folder.folders import Folder, Unreadable
 from pytikv.backup.folder.log_reader import Log
 from pytikv.backup.format import logs
 from pytikv.backup.format.logs import Extent, Packed, Write
@@ -29,6 +29,8 @@ class Merger:
         self._encrypt = encrypt
         self._remembered: dict[str, list[Write]] = {}
         self._damaged: set[Extent] = set()
+        self._unreadable: set[Extent] = set()
+        """Those of the damaged files that get another chance after the next listing."""
         self._requests: Iterator[None] | None = None
         self._may_delete = True
         self._has_warned = False
@@ -48,6 +50,8 @@ class Merger:
     def begin(self, log: Log, open_run: str) -> None:
         """Plan the merges of a log. Before `work`, write a head in the present format, which older releases refuse."""
         self._may_delete = True
+        self._damaged -= self._unreadable
+        self._unreadable.clear()
         self._requests = self._merge_all(log, open_run)
 
     def work(self, seconds: float) -> None:
@@ -121,6 +125,11 @@ class Merger:
             with as_damage(self._folder.path(file.file)):
                 data = self._folder.read(file.file, MAX_PART_BYTES)
                 logs.check_hash(file.file, data)
+        except Unreadable as error:
+            self._damaged.add(file)
+            self._unreadable.add(file)
+            logger.warning("%s; merging it will be tried again", error.as_outage())
+            return None
         except BackupDamaged as error:
             self._damaged.add(file)
             logger.warning("%s; `pytikv verify` tells whether the log is still whole", error)

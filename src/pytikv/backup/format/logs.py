@@ -11,7 +11,7 @@ from __future__ import annotations
 
 import hashlib
 import re
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from typing import Annotated, Final, NamedTuple
 
 import msgspec
@@ -20,11 +20,15 @@ from pytikv.backup.format import manifests
 from pytikv.backup.format.parts import Cipher, Count, compress, decompress
 from pytikv.backup.markers import MARKER_PREFIX
 
-HEAD_NAME: Final = re.compile(r"log-[0-9a-f]{12}\.json\Z")
+HEAD_NAME: Final = re.compile(r"log-(?P<run>[0-9a-f]{12})\.json\Z")
 _FILE_NAME: Final = re.compile(
     r"log-(?P<run>[0-9a-f]{12})-(?P<first>[0-9]{9})(?:_(?P<last>[0-9]{9}))?-(?P<position>[0-9]{1,19})"
     r"-(?P<hash>[0-9a-f]{16})(?:-(?P<size>[0-9]{1,9}))?\.(?:zst|zst\.age|bundle)\Z"
 )
+_IN_BUNDLE: Final = re.compile(
+    rb"(?P<name>log-[-_0-9a-f]{40,90}\.zst(?:\.age)?)(?P<length>\xc4.|\xc5..|\xc6....)", re.DOTALL
+)
+"""The name of a segment in a bundle, and MessagePack's header of the byte string that follows it."""
 
 Write = tuple[int, bytes, bytes | None]
 """A commit timestamp, a key, and its new value. None: the key was deleted."""
@@ -110,6 +114,11 @@ def extent_of(name: str, size: int) -> Extent | None:
     return Extent(match["run"], first, int(match["last"] or first), int(match["position"]), name, size)
 
 
+def states_size(extent: Extent) -> bool:
+    """Return whether the name of a file has its size, as it does from format 3 on."""
+    return _field(extent.file, "size") is not None
+
+
 def size_problem(extent: Extent) -> str | None:
     """Return what the size of a file shows to be wrong with it. The names of earlier releases state no size."""
     stated = _field(extent.file, "size")
@@ -168,3 +177,18 @@ def bundle(extent: Extent, segments: list[Packed]) -> Packed:
 def segments_in(file: Extent, data: bytes) -> list[Packed]:
     """Return the segments in a file, whose hashes are not checked yet. Raises ValueError with the reason."""
     return _BUNDLE.decode(data) if file.is_bundle else [(file.file, data)]
+
+
+def sound_segments(data: bytes) -> Iterator[Packed]:
+    """Search what is left of a bundle for the segments whose hashes are right."""
+    at = 0
+    while match := _IN_BUNDLE.search(data, at):
+        name = match["name"].decode()
+        end = match.end() + int.from_bytes(match["length"][1:])
+        content = data[match.end() : end]
+        if _field(name, "hash") == _hash(content):
+            yield name, content
+            at = end
+        else:
+            # The length may be wrong too, so the next segment can begin anywhere.
+            at = match.end("name")

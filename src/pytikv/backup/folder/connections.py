@@ -1,0 +1,175 @@
+"""Opens the file system of a URL, and guards those of which little is known.
+
+fsspec does not say whether a file system takes calls from several threads, connects again, or ever gives up waiting.
+That of SFTP does none of these. So all but a few get a connection and a thread of their own, which end at any error.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import queue
+import threading
+from collections.abc import Callable, Mapping
+from concurrent.futures import Future, wait
+from typing import Any, Final
+
+import fsspec  # type: ignore[import-untyped]  # it has no annotations
+
+from pytikv.backup.folder.staging import Staging
+
+TIMEOUT_S: Final = 60.0
+"""The time for one request, apart from that for its data."""
+_LISTING_S: Final = 240.0
+"""The time for the data of a listing, whose size is not known."""
+_SLOWEST_BYTES_PER_S: Final = 16 << 10
+_CLOSING_S: Final = 5.0
+_TRUSTED: Final = ("file://", "local://", "memory://", "s3://", "s3a://")
+_OBJECT_STORES: Final = ("gs://", "gcs://", "abfs://", "az://")
+"""An object appears there only when it is complete, and renaming it would copy it."""
+
+_Request = Callable[["_Connection"], Any]
+
+
+def open_file_system(url: str, options: Mapping[str, Any]) -> tuple[Any, str]:
+    """Return a file system that threads may share, and the URL's path in it. Raises the errors of its library."""
+    if url.startswith(_TRUSTED):
+        fs, root = fsspec.core.url_to_fs(url, **options)
+        return fs, root
+    guarded = GuardedFileSystem(url, options)
+    return guarded, guarded.root
+
+
+class GuardedFileSystem:
+    """The methods of fsspec that a folder needs, one call at a time. It must be closed."""
+
+    def __init__(self, url: str, options: Mapping[str, Any]) -> None:
+        self._url = url
+        self._options = options
+        self._lock = threading.Lock()
+        self._connection: _Connection | None = None
+        self.root: str = self._run(lambda connection: connection.root)
+        self.async_impl: bool = self._run(lambda connection: connection.fs.async_impl)
+
+    def close(self) -> None:
+        """End the connection. A later call opens another."""
+        connection, self._connection = self._connection, None
+        if connection is not None:
+            connection.close()
+
+    def _run(self, request: _Request, data_s: float = 0.0) -> Any:
+        with self._lock:
+            if self._connection is None:
+                self._connection = _Connection(self._url, self._options)
+            try:
+                return self._connection.run(request, TIMEOUT_S + data_s)
+            except BaseException as error:
+                is_answer = isinstance(error, (FileNotFoundError, FileExistsError)) and self._connection.is_open
+                if not is_answer:
+                    self.close()
+                raise
+
+    def invalidate_cache(self) -> None:
+        """Forget earlier listings."""
+        if self._connection is not None:
+            self._run(lambda connection: connection.fs.invalidate_cache())
+
+    def ls(self, path: str, *, detail: bool) -> Any:
+        """List a folder."""
+        return self._run(lambda connection: connection.fs.ls(path, detail=detail), _LISTING_S)
+
+    def info(self, path: str) -> Any:
+        """Describe a file."""
+        return self._run(lambda connection: connection.fs.info(path))
+
+    def cat_file(self, path: str, *, start: int, end: int) -> Any:
+        """Read a range of a file."""
+        data_s = (end - start) / _SLOWEST_BYTES_PER_S
+        return self._run(lambda connection: connection.fs.cat_file(path, start=start, end=end), data_s)
+
+    def pipe_file(self, path: str, data: bytes, **options: str) -> None:
+        """Write a file. If that is cut off, the contents that it replaces or the new ones can still be read."""
+        data_s = len(data) / _SLOWEST_BYTES_PER_S
+        if options.get("mode") == "create" or self._url.startswith(_OBJECT_STORES):
+            self._run(lambda connection: connection.fs.pipe_file(path, data, **options), data_s)
+        else:
+            self._run(lambda connection: connection.staging.write(connection.fs, path, data), data_s)
+
+    def makedirs(self, path: str, *, exist_ok: bool) -> None:
+        """Create a folder and its parents."""
+        self._run(lambda connection: connection.fs.makedirs(path, exist_ok=exist_ok))
+
+    def rm_file(self, path: str) -> None:
+        """Delete a file."""
+        self._run(lambda connection: connection.fs.rm_file(path))
+
+    def rmdir(self, path: str) -> None:
+        """Delete an empty folder."""
+        self._run(lambda connection: connection.fs.rmdir(path))
+
+
+class _Connection:
+    """One instance of a file system, and the thread that creates and uses it."""
+
+    def __init__(self, url: str, options: Mapping[str, Any]) -> None:
+        self.fs: Any = None
+        self.root = ""
+        self.staging = Staging()
+        self._url = url
+        self._options = _uncached(url, options)
+        self._requests: queue.SimpleQueue[tuple[_Request, Future[Any]] | None] = queue.SimpleQueue()
+        # A request that hangs must not keep the program from ending.
+        self._thread = threading.Thread(target=self._serve, name="pytikv-backup-folder", daemon=True)
+        self._thread.start()
+
+    @property
+    def is_open(self) -> bool:
+        return self.fs is not None
+
+    def run(self, request: _Request, timeout_s: float) -> Any:
+        if not self.is_open:
+            self._ask(_Connection._open, TIMEOUT_S)
+        return self._ask(request, timeout_s)
+
+    def close(self) -> None:
+        self._requests.put(None)
+        # This also ends a request that hangs.
+        _hang_up(self.fs)
+        self._thread.join(_CLOSING_S)
+
+    def _open(self) -> None:
+        self.fs, self.root = fsspec.core.url_to_fs(self._url, **self._options)
+
+    def _ask(self, request: _Request, timeout_s: float) -> Any:
+        answer: Future[Any] = Future()
+        self._requests.put((request, answer))
+        if not wait([answer], timeout_s).done:
+            raise TimeoutError(f"no answer within {timeout_s:.0f} s")
+        return answer.result()
+
+    def _serve(self) -> None:
+        while (item := self._requests.get()) is not None:
+            request, answer = item
+            try:
+                answer.set_result(request(self))
+            except BaseException as error:
+                answer.set_exception(error)
+        # The file system may have connected only after `close`.
+        _hang_up(self.fs)
+        self.fs = None
+
+
+def _uncached(url: str, options: Mapping[str, Any]) -> dict[str, Any]:
+    """Return options that make fsspec create new instances, also in a chain such as `simplecache::sftp://`."""
+    fresh = {**options, "skip_instance_cache": True}
+    for link in url.split("::")[1:]:
+        protocol, separator, _ = link.partition("://")
+        if separator:
+            fresh[protocol] = {**options.get(protocol, {}), "skip_instance_cache": True}
+    return fresh
+
+
+def _hang_up(fs: Any) -> None:
+    """Close the SSH client of SFTP. fsspec has no call for that, and others close when they are no longer used."""
+    if "sftp" in getattr(fs, "protocol", ()):
+        with contextlib.suppress(OSError, EOFError, AttributeError):
+            fs.client.close()
