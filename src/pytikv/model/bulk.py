@@ -18,6 +18,8 @@ their number, from 1, for an iterable) and skipped, up to `max_errors`. One more
 the store. These errors are in the report and are not raised: check `is_complete`. A load that stopped or skipped rows
 also logs a warning. Ctrl-C is raised as usual; the checkpoint then holds the last complete wave.
 
+*Notes.* What may be a mistake, such as a column that matches no field, is in `notes`, and is logged as a warning.
+
 *Ids and revisions.* A row replaces the stored one whatever its revision is, and gets a higher revision than that. If
 the table has `ids`, its sequence is moved past the ids of each wave, or gives the rows their ids if they have none.
 
@@ -28,6 +30,7 @@ no regions to split.
 
 from __future__ import annotations
 
+import functools
 from collections.abc import Callable, Coroutine, Iterable, Iterator, Mapping
 from pathlib import Path
 from typing import Any, Final, Protocol, TypeVar, overload
@@ -40,7 +43,7 @@ from pytikv.errors import InvalidArgument, TikvError, WrongType  # noqa: F401 (f
 from pytikv.model.errors import read_only
 from pytikv.model.files.releases import Release
 from pytikv.model.files.row_source import Reading, row_source
-from pytikv.model.loader import Loader, LoadReport, OnLoad, Refused
+from pytikv.model.loader import Loader, LoadReport, OnLoad, Refused, warn_of
 from pytikv.model.table import ReflectedTable, Table
 
 __all__ = ["LoadReport", "Refused", "load"]
@@ -163,12 +166,13 @@ def load(
     reading = Reading(format, delimiter, columns, null, encoding, decimal, date_format, time_zone, sheet)
     if isinstance(table, ReflectedTable):
         raise read_only(table.name)
-    source = row_source(_release_of(table, report.tell), rows, reading)
+    note = functools.partial(warn_of, report, table.name)
+    source = row_source(_release_of(table, note), rows, reading)
     if split and isinstance(rows, Iterator):
         raise InvalidArgument("split reads the rows twice: give it a list or a file, not an iterator")
     if not isinstance(db, (TransactionClient, AsyncTransactionClient)):
         raise WrongType(f"the first argument must be a transaction client, not {type(db).__name__}")
-    state = None if checkpoint is None else source.checkpoint(Path(checkpoint), table.name, report.tell)
+    state = None if checkpoint is None else source.checkpoint(Path(checkpoint), table.name, note)
     wave_bytes = check_count("max_bytes", max_bytes)
     loader = Loader(core_of(db), table, source, concurrency, wave_bytes, max_errors, state, split, on_progress, report)
     return loader.run_blocking(db) if isinstance(db, TransactionClient) else loader.run()

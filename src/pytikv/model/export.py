@@ -25,6 +25,7 @@ import dataclasses
 import functools
 import gzip
 import json
+import logging
 import shutil
 import sys
 from collections.abc import Callable, Coroutine, Mapping, Sequence
@@ -51,14 +52,20 @@ from pytikv.model.regions import TablePart, part_plan, table_parts
 from pytikv.model.rows.by_key import Reader, Rows
 from pytikv.model.table import Table
 from pytikv.transfer.csv_rows import QuotedText
-from pytikv.transfer.csv_writer import BY_NAME, CsvWriter, delimiter_for
+from pytikv.transfer.csv_writer import BY_NAME, CsvWriter, delimiter_for, formulas_note
 from pytikv.transfer.dumper import check_target, exported_file, names_folder, replace_atomically
 from pytikv.transfer.formats import output_format
 
 __all__ = ["ExportReport", "export"]
 
+logger: Final = logging.getLogger("pytikv.export")
+
 _CONCURRENCY: Final = 4
 _MANIFEST: Final = "manifest.json"
+_CONTINUED: Final = (
+    "this run continued an unfinished export, so the rows are as they were when that one began: "
+    "export again for the present rows"
+)
 
 
 @loads_older_pickles
@@ -74,6 +81,7 @@ class ExportReport:
         files: The files that were written. Empty for standard output.
         formulas: Number of cells of CSV that a spreadsheet would run as formulas. After an interruption, some may
             be counted twice.
+        notes: What a user of the files should know, such as that the rows are old. Each is logged as a warning.
     """
 
     ts: int
@@ -82,6 +90,7 @@ class ExportReport:
     rows: int = 0
     files: list[Path] = dataclasses.field(default_factory=list)
     formulas: int = 0
+    notes: list[str] = dataclasses.field(default_factory=list)
 
 
 OnExport = Callable[[ExportReport], None]
@@ -253,6 +262,17 @@ async def _to_stdout(
             report.done_parts += 1
     out.flush()
     report.formulas = form.csv.formulas
+    return _with_notes(report, table, has_old_rows=False)
+
+
+def _with_notes(report: ExportReport, table: Table[Any], *, has_old_rows: bool) -> ExportReport:
+    """Add the notes to the report of a finished export, and log them."""
+    if has_old_rows:
+        report.notes.append(_CONTINUED)
+    if report.formulas:
+        report.notes.append(formulas_note(report.formulas))
+    for note in report.notes:
+        logger.warning("the export of table %r: %s", table.name, note)
     return report
 
 
@@ -283,6 +303,8 @@ class _Manifest:
     rows: dict[int, int] = dataclasses.field(default_factory=dict)
     """The number of rows of each finished part."""
     formulas: int = 0
+    is_continued: bool = False
+    """Whether an earlier run has begun the export."""
 
     def write(self, path: Path) -> None:
         first = self.parts[0]
@@ -307,7 +329,9 @@ def _read_manifest(path: Path, store: str) -> _Manifest:
         rows = {int(number): int(count) for number, count in held["rows"].items()}
         common = (held["table"], held["fingerprint"], held["ts"])
         parts = [TablePart(*common, *map(bytes.fromhex, borders)) for borders in held["parts"]]
-        return _Manifest(held.get("store", store), held["format"], parts, rows, held.get("formulas", 0))
+        return _Manifest(
+            held.get("store", store), held["format"], parts, rows, held.get("formulas", 0), is_continued=True
+        )
     except (ValueError, KeyError, TypeError) as error:
         raise InvalidArgument(f"{path} is not a valid export manifest: {error}") from None
 
@@ -342,7 +366,7 @@ class _FileExport:
         else:
             report.files = [self._join(numbers, self._target)]
         shutil.rmtree(self._work)
-        return report
+        return _with_notes(report, self._table, has_old_rows=manifest.is_continued and ts is None)
 
     def _prepare_target(self) -> None:
         # An error about a missing folder should name it, and not the working directory.

@@ -55,7 +55,7 @@ class LoadReport:
         error: The error that stopped the load. An error of the store is NOT_APPLIED only if no row was written.
         done_bytes: Number of bytes read from the file.
         size_bytes: Size of the file, or None if unknown.
-        notes: Remarks on how the file was read, such as its encoding or columns that match no field.
+        notes: Remarks on how the source was read, such as columns that match no field. Each is logged as a warning.
         duplicates: Number of rows whose key an earlier row of this run had. Only the first million keys are remembered.
     """
 
@@ -85,6 +85,13 @@ class LoadReport:
 
 
 OnLoad = Callable[[LoadReport], None]
+
+
+def warn_of(report: LoadReport, table: str, note: str) -> None:
+    """Add a new note to a report, and log it at once, because the load may never return the report."""
+    if note not in report.notes:
+        report.tell(note)
+        logger.warning("the load into table %r: %s", table, note)
 
 
 class _Writer(AsyncBatchWriter):
@@ -157,21 +164,24 @@ class Loader:
             yield self._db.split(borders_of(self._table, sample, self._split), scatter=True)
         with self._source.open() as opened:
             report.size_bytes = opened.size_bytes
-            rows = self._keys.decided(opened.rows, report.tell)
+            rows = self._keys.decided(opened.rows, self._note)
             report.skipped = report.acknowledged = self._passed = sum(1 for _ in itertools.islice(rows, done))
             while more is _MORE and not self._has_failed:
                 more = self._fill(rows)
                 yield recorded_in_client(self._table.schema, "load", self._db, self._write(opened))
         self._end(more)
 
+    def _note(self, note: str) -> None:
+        warn_of(self.report, self._table.name, note)
+
     def _end(self, more: object) -> None:
         report = self.report
         report.is_complete = more is _ALL and not self._has_failed
         report.error = report.error or self._unreadable
         if report.duplicates:
-            report.tell(self._duplicates.note)
+            self._note(self._duplicates.note)
         if self._keys.fills and report.rows and (report.errors or not report.is_complete):
-            report.tell("the written rows got new ids, so another load would add them again: leave them out of it")
+            self._note("the written rows got new ids, so another load would add them again: leave them out of it")
         report.seconds = backend_of(self._db).rt.now() - self._began_s
         if self._state is not None:
             if report.is_complete:

@@ -38,6 +38,12 @@ def delimiter_for(name: str, delimiter: str) -> str:
     return "\t" if delimiter is BY_NAME and is_tsv else delimiter
 
 
+def formulas_note(count: int) -> str:
+    """Return the warning for a file with so many cells that are not safe to open."""
+    cells = "1 cell" if count == 1 else f"{count:,} cells"
+    return f"a spreadsheet would run {cells} as a formula; spreadsheet=True prevents that"
+
+
 class CsvWriter:
     """Formats records as lines. `null`: how to write None. `spreadsheet`: keep every text from being a formula."""
 

@@ -25,6 +25,7 @@ from pytikv.transfer.csv_rows import BadRow, CsvRecords, Note, Piece, allow_larg
 from pytikv.transfer.json_rows import compact_json, explained, json_text, plain_member, read_json, read_objects
 from pytikv.transfer.lines import first_lines
 from pytikv.transfer.opening import Source, guess_format, open_source
+from pytikv.transfer.stray_quotes import noting_stray_quotes
 from pytikv.transfer.template import DECODERS, compile_spec, json_object, spec_columns
 from pytikv.transfer.workbooks import Sheet
 
@@ -185,7 +186,11 @@ def read_csv(
         nulls=nulls,
         is_pipe=opened.again is None,
     )
-    return head, _noting_headers(head, records.pieces(), note)
+    pieces = _noting_headers(head, records.pieces(), note)
+    # The quotes in a converted dump are our own.
+    if opened.null is None:
+        pieces = noting_stray_quotes(pieces, head.delimiter, note)
+    return head, pieces
 
 
 def _head(

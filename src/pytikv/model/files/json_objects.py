@@ -63,7 +63,6 @@ class ObjectReader(Generic[R]):
         # pydantic reads the text 20260325 as seconds since 1970.
         dated = {*self._dates, *(alias for alias, name in self._aliases.items() if name in self._dates)}
         self._misread_dates = dated if is_model else set()
-        self._takes_any_member = records.has_extras or (records.model is not None and records.model.may_reshape)
         self._given: set[str] = set()
         self._plain: dict[tuple[str, ...], tuple[str, ...] | None] = {}
         """Combinations of names that match the class, each with the names that its decoder needs instead."""
@@ -94,7 +93,7 @@ class ObjectReader(Generic[R]):
 
     def note_missing(self) -> None:
         """Report the fields that no object had. Protobuf leaves defaults out, and a validator may fill any field."""
-        if self._given and self._records.kind != "protobuf" and not self._takes_any_member:
+        if self._given and self._records.kind != "protobuf" and not self._texts.may_reshape:
             self._texts.note_missing(self._given)
 
     def _needs_names(self, members: Mapping[str, Any]) -> bool:
@@ -128,7 +127,7 @@ class ObjectReader(Generic[R]):
         columns = match_names(names, tuple(records.fields))
         self._given.update(self.fields_of(names))
         for name, column in zip(names, columns, strict=True):
-            if column not in self._known and not self._takes_any_member:
+            if column not in self._known and not self._texts.takes_any_member:
                 self._note_once(f"{name!r} is not a field of table {records.table!r} and is ignored")
         if columns != names or self._needs_members:
             return False

@@ -6,7 +6,7 @@ import contextlib
 import datetime
 import functools
 import os
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Generator, Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Any, NamedTuple
 
@@ -16,6 +16,7 @@ from pytikv.model.files.column_forms import ColumnForms
 from pytikv.model.files.columns import Numbered, read_by_pieces, read_each
 from pytikv.model.files.frame_rows import ParquetRows, frame_reader, frame_rows
 from pytikv.model.files.json_objects import ObjectReader
+from pytikv.model.files.mappings import MappingReader
 from pytikv.model.files.notations import Form, date_order, decimal_mark, time_zone
 from pytikv.model.files.parquet_folders import ParquetFile, fingerprint, parquet_files, partitions_above
 from pytikv.model.files.releases import Release
@@ -83,7 +84,7 @@ def row_source(release: Release, rows: Any, reading: Reading) -> RowStream:
         return RowStream("a data frame", lambda: _opened_frame(texts, rows))
     if not isinstance(rows, Iterable):
         raise WrongType(f"rows must be an iterable, a data frame or the name of a file, not {type(rows).__name__}")
-    return RowStream("an iterable", lambda: contextlib.nullcontext(_iterated(rows, release)))
+    return RowStream("an iterable", lambda: _opened_iterable(rows, release))
 
 
 def _file_source(texts: TextRows[Any], name: str, reading: Reading) -> RowStream:
@@ -113,7 +114,8 @@ def _opened_file(texts: TextRows[Any], name: str, format: str, reading: Reading)
             if source.note:
                 texts.note(source.note)
             if format == "jsonl":
-                yield OpenedRows(_json_rows(texts, source), source.size_bytes, source.position)
+                with contextlib.closing(_json_rows(texts, source)) as rows:
+                    yield OpenedRows(rows, source.size_bytes, source.position)
             else:
                 yield OpenedRows(_csv_rows(texts, source, reading), source.size_bytes, source.position)
 
@@ -181,7 +183,7 @@ def _sheet_rows(texts: TextRows[Any], name: str, format: str, reading: Reading) 
     return OpenedRows(read_by_pieces(pieces, reader), sheet.size_bytes, sheet.position)
 
 
-def _json_rows(texts: TextRows[Any], source: Source) -> Iterator[Numbered | BadRow]:
+def _json_rows(texts: TextRows[Any], source: Source) -> Generator[Numbered | BadRow, None, None]:
     detector = ColumnForms(texts.records, texts.fields, texts.given)
 
     @functools.cache
@@ -198,17 +200,27 @@ def _json_rows(texts: TextRows[Any], source: Source) -> Iterator[Numbered | BadR
         return detector.given
 
     reader = ObjectReader(texts, texts.note, forms)
-    yield from read_each(read_objects(source.text), reader)
-    reader.note_missing()
+    try:
+        yield from read_each(read_objects(source.text), reader)
+    finally:
+        reader.note_missing()
 
 
-def _iterated(rows: Iterable[Any], release: Release) -> OpenedRows:
-    # Only mappings need the extra that `TextRows` asks for.
-    texts = functools.cache(lambda: TextRows(release.records, release=release))
+@contextlib.contextmanager
+def _opened_iterable(rows: Iterable[Any], release: Release) -> Iterator[OpenedRows]:
+    reader: MappingReader[Any] | None = None
 
     def converted(row: Any) -> Any:
-        if isinstance(row, Mapping):
-            return texts().from_mapping(row)
-        return row
+        nonlocal reader
+        if not isinstance(row, Mapping):
+            return row
+        # Only mappings need the extra that `TextRows` asks for.
+        if reader is None:
+            reader = MappingReader(TextRows(release.records, release=release))
+        return reader(row)
 
-    return OpenedRows(read_each(enumerate(rows, 1), converted), None, lambda: 0)
+    try:
+        yield OpenedRows(read_each(enumerate(rows, 1), converted), None, lambda: 0)
+    finally:
+        if reader is not None:
+            reader.note_missing()

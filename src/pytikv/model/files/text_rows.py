@@ -89,6 +89,9 @@ class TextRows(Generic[R]):
         self.raw_members = msgspec.json.Decoder(dict[str, msgspec.Raw]).decode
         self._unset, self._encode_error = msgspec.UNSET, msgspec.EncodeError
         self._model = records.model
+        self.may_reshape = self._model is not None and self._model.may_reshape
+        """Whether a validator may fill any field from other members."""
+        self.takes_any_member = records.has_extras or self.may_reshape
         self._is_misread = self._model is not None and bool(self._model.revivers(True))
         may_have_nan = any(class_of(arm) in (float, None) for arm in reachable(records.cls))
         self._encoded = self._plain.encode_with_nan if may_have_nan else self._plain.encode_unsorted

@@ -59,6 +59,8 @@ _IN_PYTHON: tuple[tuple[str, str], ...] = (
     (r"(as a change): read a new snapshot and watch from .*", r"\1: leave out --from to watch from now"),
     (r"read a new snapshot and watch from .*", "these changes are gone; leave out --from to watch from now"),
     (r"(\d+): catch the error to go on, .* again", r"\1: correct the class, or skip that commit with --from \1"),
+    (r"spreadsheet=True prevents", "--spreadsheet prevents"),
+    (r"export again for the present", "run the command again for the present"),
     (r"pass null=''", "add --null ''"),
     (r"as in encoding='(\w+)'", r"as in --encoding \1"),
     (r"of a file: time_zone='UTC'", "of a file: --time-zone UTC"),

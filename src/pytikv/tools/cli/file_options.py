@@ -10,7 +10,7 @@ from typing import Annotated
 import typer
 
 from pytikv.tools.cli import output
-from pytikv.tools.cli.failures import USAGE, Failure
+from pytikv.tools.cli.failures import USAGE, Failure, for_commands
 
 FORMAT = typer.Option("--format", help="Format of the file. Default: by its name.")
 """Each command has its own choice of formats."""
@@ -72,8 +72,10 @@ def print_loaded(rows: int, seconds: float, per_second: float, skipped: int, bad
 
 def warn_of_formulas(count: int) -> None:
     """Tell the user if an export has cells that are not safe to open."""
+    from pytikv.transfer.csv_writer import formulas_note
+
     if count:
-        output.warn(f"a spreadsheet would run {output.amount(count, 'cell')} as a formula; --spreadsheet prevents that")
+        output.warn(for_commands(formulas_note(count)))
 
 
 def delimiter_of(text: str) -> str:

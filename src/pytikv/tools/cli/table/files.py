@@ -10,7 +10,7 @@ import typer
 
 from pytikv.tools.cli import output
 from pytikv.tools.cli.failures import FAILED, INTERRUPTED, USAGE, Failure, fail, for_commands
-from pytikv.tools.cli.file_options import FORMAT, CsvFlags, InputFlags, delimiter_of, print_loaded, warn_of_formulas
+from pytikv.tools.cli.file_options import FORMAT, CsvFlags, InputFlags, delimiter_of, print_loaded
 from pytikv.tools.cli.options import check_at, command
 from pytikv.tools.cli.session import transaction_client
 from pytikv.tools.cli.table.modules import NameArgument, ReadFlags, TableFlags, find_table
@@ -176,10 +176,11 @@ def export(
     from pytikv.model.export import export as export_rows
     from pytikv.transfer.csv_writer import BY_NAME
 
+    # The command prints the notes itself.
+    logging.getLogger("pytikv.export").addHandler(_SILENT)
     check_at(at)
     table = flags.table(name)
     with flags.connect() as db, output.task(f"export {name}", known=True) as update:
-        start_ts = db.current_timestamp()
         report = export_rows(
             db,
             table,
@@ -193,12 +194,8 @@ def export(
             concurrency=jobs,
             on_progress=lambda now: update(total=now.parts, completed=now.done_parts, detail=f"{now.rows:,} rows"),
         )
-    if at is None and report.ts < start_ts:
-        output.warn(
-            "this run continued an unfinished export, so the rows are as they were when that one began: "
-            "run the command again for the present rows"
-        )
-    warn_of_formulas(report.formulas)
+    for note in report.notes:
+        output.warn(for_commands(note))
     files = [str(path) for path in report.files]
     if flags.as_json and file != "-":
         output.print_json({"rows": report.rows, "ts": report.ts, "files": files})

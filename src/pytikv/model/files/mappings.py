@@ -1,0 +1,71 @@
+"""Create records from the mappings of an iterable, and report their names as those of a file are reported."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any, Final, Generic, TypeVar
+
+from pytikv.model.files.text_rows import TextRows
+from pytikv.model.records.classes import Records
+from pytikv.model.records.hints import aliases_of, input_names
+
+R = TypeVar("R")
+
+_MAX_IGNORED: Final = 100
+
+
+class MappingReader(Generic[R]):
+    """Reads the mappings of one load. `texts.note` is told of the names that match no field."""
+
+    def __init__(self, texts: TextRows[R]) -> None:
+        self._texts = texts
+        self._records = texts.records
+        self._fields = _fields_by_name(texts.records)
+        if release := texts.release:
+            self._fields |= dict.fromkeys(release.names, "") | dict(release.renamed)
+        self._seen: set[str] = set()
+        self._given: set[str] = set()
+        self._ignored = 0
+
+    def __call__(self, row: Mapping[str, Any]) -> R:
+        """Return the record of a mapping. Raises RowError."""
+        if not self._seen.issuperset(row):
+            self._look(row)
+        record = self._texts.from_mapping(row)
+        # A validator of pydantic may have filled a field from other members.
+        self._given.update(getattr(record, "model_fields_set", ()))
+        return record
+
+    def note_missing(self) -> None:
+        """Report the fields that no mapping had. Protobuf leaves defaults out."""
+        if self._seen and self._records.kind != "protobuf":
+            self._texts.note_missing(self._given)
+
+    def _look(self, row: Mapping[str, Any]) -> None:
+        for name in row:
+            if name in self._fields:
+                self._seen.add(name)
+                self._given.add(self._fields[name])
+            elif name not in self._seen and self._ignored <= _MAX_IGNORED:
+                self._seen.add(name)
+                self._note_ignored(name)
+
+    def _note_ignored(self, name: str) -> None:
+        self._ignored += 1
+        if self._texts.takes_any_member:
+            return
+        if self._ignored <= _MAX_IGNORED:
+            self._texts.note(f"{name!r} is not a field of table {self._records.table!r} and is ignored")
+        else:
+            self._texts.note("further names are ignored too")
+
+
+def _fields_by_name(records: Records[Any]) -> dict[str, str]:
+    """Return the names that the class reads in a mapping, each with its field."""
+    cls: Any = records.cls
+    if records.model is not None:
+        return input_names(cls)
+    own = {name: name for name in records.fields}
+    if records.kind == "protobuf":
+        return {field.json_name: field.name for field in cls.DESCRIPTOR.fields} | own
+    return aliases_of(cls) | own

@@ -1,0 +1,143 @@
+"""What the command line says of a load or an export, the Python function logs as a warning."""
+
+from __future__ import annotations
+
+import asyncio
+import dataclasses
+import json
+
+import msgspec
+import pydantic
+import pytest
+
+import pytikv
+from pytikv.model import Table
+from pytikv.model.bulk import load
+from pytikv.model.export import export
+
+LACKS_PHONE = "the source lacks 'phone': defaults are written, also over stored values"
+
+
+@dataclasses.dataclass
+class Shop:
+    id: int
+    phone: str | None = None
+
+
+class ShopStruct(msgspec.Struct, rename={"phone": "tel"}):
+    id: int
+    phone: str | None = None
+
+
+class ShopModel(pydantic.BaseModel):
+    id: int
+    phone: str | None = pydantic.Field(None, validation_alias=pydantic.AliasChoices("phone", "tel"))
+
+
+class OpenShop(ShopModel, extra="allow"):
+    pass
+
+
+@pytest.fixture
+def shops():
+    return Table("shop", Shop, key="id")
+
+
+@pytest.fixture(params=["blocking", "asyncio"])
+def call(request, new_place):
+    """Return a function that calls `load` or `export` with a client of either kind."""
+    url = new_place().url
+
+    def blocking(function, *arguments, **options):
+        with pytikv.TransactionClient.connect(url) as db:
+            return function(db, *arguments, **options)
+
+    async def awaited(function, *arguments, **options):
+        async with await pytikv.AsyncTransactionClient.connect(url) as db:
+            return await function(db, *arguments, **options)
+
+    if request.param == "blocking":
+        return blocking
+    return lambda *arguments, **options: asyncio.run(awaited(*arguments, **options))
+
+
+def source_of(rows, kind, folder):
+    if kind == "dicts":
+        return iter(rows)
+    lines = list(map(json.dumps, rows))
+    if kind == "csv":
+        lines = [",".join(rows[0]), *(",".join(map(str, row.values())) for row in rows)]
+    path = folder / f"shops.{kind}"
+    path.write_text("\n".join(lines))
+    return path
+
+
+class Interrupted(Exception):
+    pass
+
+
+def interrupt(report):
+    raise Interrupted
+
+
+@pytest.mark.parametrize("kind", ["dicts", "csv", "jsonl"])
+def test_each_note_of_a_load_is_logged_once(call, shops, tmp_path, caplog, kind):
+    report = call(load, shops, source_of([{"id": 1, "telephone": "5"}] * 2, kind, tmp_path), max_bytes=1)
+    ignored, lacking, _duplicates = report.notes
+    assert "'telephone' is not a field" in ignored
+    assert lacking == LACKS_PHONE
+    assert caplog.messages == [f"the load into table 'shop': {note}" for note in report.notes]
+
+
+@pytest.mark.parametrize("kind", ["dicts", "csv", "jsonl"])
+def test_a_load_that_ends_early_still_names_the_fields_that_it_has_reset(db, shops, tmp_path, caplog, kind):
+    rows = [{"id": 1}, {"id": "bad"}, {"id": 3}]
+    assert load(db, shops, source_of(rows, kind, tmp_path)).notes == [LACKS_PHONE]
+    with pytest.raises(Interrupted):
+        load(db, shops, source_of(rows, kind, tmp_path), on_progress=interrupt)
+    assert caplog.text.count(LACKS_PHONE) == 2
+
+
+@pytest.mark.parametrize("cls", [Shop, ShopStruct, ShopModel, OpenShop])
+@pytest.mark.parametrize("kind", ["dicts", "jsonl"])
+def test_there_is_a_note_exactly_if_a_value_is_dropped(db, tmp_path, cls, kind):
+    shops = Table("shop", cls, key="id")
+    for name in ("phone", "tel", "telephone"):
+        report = load(db, shops, source_of([{"id": 1, name: "5"}], kind, tmp_path))
+        is_dropped = shops.get(db, 1).phone is None
+        assert (LACKS_PHONE in report.notes) == is_dropped
+        assert any("is ignored" in note for note in report.notes) == (is_dropped and cls is not OpenShop)
+
+
+def test_dicts_with_endless_names_get_few_notes(db, shops):
+    report = load(db, shops, ({"id": n, "phone": "5", f"visit {n}": 1} for n in range(500)))
+    assert len(report.notes) == 101
+
+
+def test_an_export_that_continues_warns_of_its_old_rows(call, shops, tmp_path, caplog):
+    target = tmp_path / "shops.jsonl"
+    call(load, shops, [Shop(1, "old")])
+    with pytest.raises(Interrupted):
+        call(export, shops, target, on_progress=interrupt)
+    call(load, shops, [Shop(1, "new")])
+    [note] = call(export, shops, target).notes
+    assert "continued an unfinished export" in note
+    assert call(export, shops, target).notes == []
+    assert "new" in target.read_text()
+    assert caplog.messages == [f"the export of table 'shop': {note}"]
+
+
+def test_an_export_of_a_named_moment_continues_without_a_warning(db, shops, tmp_path):
+    shops.put(db, Shop(1))
+    target, ts = tmp_path / "shops.csv", db.current_timestamp()
+    with pytest.raises(Interrupted):
+        export(db, shops, target, ts=ts, on_progress=interrupt)
+    assert export(db, shops, target, ts=ts).notes == []
+
+
+def test_an_export_warns_of_formulas(call, shops, tmp_path, caplog):
+    call(load, shops, [Shop(1, "=1+1")])
+    for target in (tmp_path / "shops.csv", "-"):
+        call(export, shops, target, format="csv")
+        call(export, shops, target, format="csv", spreadsheet=True)
+    assert caplog.text.count("would run 1 cell as a formula; spreadsheet=True prevents that") == 2
