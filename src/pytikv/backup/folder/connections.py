@@ -127,7 +127,7 @@ class _Connection:
 
     def run(self, request: _Request, timeout_s: float) -> Any:
         if not self.is_open:
-            self._ask(_Connection._open, TIMEOUT_S)
+            self._ask(lambda _: self._open(), TIMEOUT_S)
         return self._ask(request, timeout_s)
 
     def close(self) -> None:
