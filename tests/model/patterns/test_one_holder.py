@@ -110,6 +110,36 @@ def test_a_transaction_must_begin_after_the_previous_holder_has_left(new_place, 
             assert lost.value.retryable
 
 
+@pytest.mark.parametrize(
+    ("before", "after", "is_accepted"),
+    [
+        ("", "", True),
+        ("acquire release", "", True),
+        ("acquire expire", "", True),
+        ("acquire", "release", False),
+        ("acquire", "expire", False),
+        ("", "acquire release", False),
+    ],
+)
+def test_a_pessimistic_transaction_may_acquire_a_lease_that_was_free_since_it_began(store, before, after, is_accepted):
+    node, lease, rival = store.node(), Lease("l", ttl_s=TTL_S), Lease("l", ttl_s=TTL_S)
+    db = client_of(node)
+
+    async def let_rival(steps):
+        for step in steps.split():
+            await (node.rt.sleep(TTL_S + 1) if step == "expire" else getattr(rival, step)(db))
+
+    async def run():
+        await let_rival(before)
+        async with db.begin(pessimistic=True) as txn:
+            await let_rival(after)
+            assert await lease.acquire(db)
+            with contextlib.nullcontext() if is_accepted else pytest.raises(LeaseLost):
+                await lease.guard(txn)
+
+    store.run(run(), node)
+
+
 @pytest.mark.parametrize("slow", ["KvPrewrite", "KvGet"])
 def test_the_holders_calls_succeed_while_it_acquires_again(store, slow):
     node, lease = store.node(), Lease("l", ttl_s=600)

@@ -170,7 +170,7 @@ class Lease:
         """Let a transaction commit only if the lease is still held then. Raises LeaseLost if it is not held now.
 
         A transaction that began before this object became the holder could miss the writes of the previous one. It
-        gets a LeaseLost that `run` retries.
+        gets a LeaseLost that `run` retries, unless it is pessimistic and the lease was free in between.
 
         The commit raises LeaseLost if the lease has ended since, or WriteConflict if it was acquired again.
         """
@@ -208,7 +208,7 @@ class Lease:
         if claim.continues_tenure and self._tenure.has(claim.old.token):
             self._tenure = self._tenure._replace(last_token=max(token, self._tenure.last_token))
         else:
-            self._tenure = Tenure(token, token, committed_by)
+            self._tenure = Tenure(token, token, committed_by, claim.old)
         self.token = self._tenure.last_token
 
     async def _hold(
@@ -312,12 +312,15 @@ class Lease:
             raise error
 
     async def _sees_tenure(self, txn: AsyncTransaction, token: int) -> bool:
-        """Tell whether a transaction reads at a moment since which this object has held the lease."""
+        """Tell whether a transaction reads at a moment since which only this object has held the lease."""
         tenure = self._tenure
         if tenure.has(token) and tenure.since_ts <= txn.start_ts:
             return True
+        row = await _read(txn, self._key)
+        if txn.is_pessimistic and tenure.has(token) and tenure.is_next_after(row, txn.start_ts.physical_ms):
+            return True
         # With isolation RC, an older transaction reads the present too.
-        return (await _read(txn, self._key)).token == token
+        return row.token == token
 
     async def _check(self, reader: Reader, now: Timestamp) -> int:
         """Return the token. Raises LeaseLost unless this object holds the lease at `now`."""

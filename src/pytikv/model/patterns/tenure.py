@@ -18,15 +18,20 @@ class LeaseRow(NamedTuple):
 
 
 class Tenure(NamedTuple):
-    """The tokens of a tenure, and the commit timestamp of the first one."""
+    """The tokens of a tenure, the commit timestamp of the first one, and the row that it replaced."""
 
     first_token: int = 0
     last_token: int = 0
     since_ts: int = 0
+    replaced: LeaseRow = LeaseRow()
 
     def has(self, token: int) -> bool:
         """Tell whether a token was given out in this tenure."""
         return 0 < self.first_token <= token <= self.last_token
+
+    def is_next_after(self, row: LeaseRow, at_ms: int) -> bool:
+        """Tell whether the lease was free from a moment at which it had `row` until this tenure."""
+        return row == self.replaced and row.end_ms <= at_ms
 
 
 class Claim(NamedTuple):
