@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import contextvars
 import dataclasses
 import functools
 
@@ -64,7 +65,12 @@ async def listed(rows):
 
 
 async def elsewhere(call, *args, **fields):
-    """Make a call in another task, and wait for it."""
+    """Make a call in a task that is not related to this one, and wait for it."""
+    return await asyncio.create_task(in_helper(call, *args, **fields), context=contextvars.Context())
+
+
+async def in_helper(call, *args, **fields):
+    """Start a task that makes a call, and wait for it."""
 
     async def task():
         return await call(*args, **fields)
@@ -198,14 +204,83 @@ async def test_a_task_around_a_single_call_acts_for_its_creator(txn):
     await txn.put(b"n", b"4")
 
 
+@in_both_modes
+async def test_a_helper_between_a_read_and_a_write_is_no_race(txn):
+    await items.get(txn, 1)
+    item = await in_helper(items.update, txn, 1, left=90)
+    await items.update(txn, 1, left=item.left - 10)
+    async for item in items.query(txn):
+        assert item.left == 80
+        await in_helper(items.update, txn, item.id, shelf="low")
+        await items.delete(txn, item.id)
+
+    async def nested():
+        await txn.get(b"a")
+        await in_helper(txn.put, b"n", b"busy")
+
+    for read in (lambda: txn.get(b"n"), lambda: asyncio.gather(txn.get(b"n"))):
+        await read()
+        await in_helper(nested)
+        await txn.put(b"n", b"done")
+
+
+@pytest.mark.parametrize("read", ["before the start", "after the start"])
+@in_both_modes
+async def test_a_task_races_with_its_creator_if_it_runs_during_the_read_or_the_write(txn, read):
+    step = asyncio.Barrier(2)
+
+    async def work():
+        await step.wait()
+        await txn.put(b"n", b"90")
+        await step.wait()
+        await may_end.wait()
+
+    may_end = asyncio.Event()
+    await txn.get(b"n")
+    task = asyncio.create_task(work())
+    if read == "after the start":
+        await txn.get(b"n")
+    await step.wait()
+    await step.wait()
+    may_end.set()
+    if read == "after the start":
+        await task
+    with refused():
+        await txn.put(b"n", b"stale")
+    await task
+
+
+@in_both_modes
+async def test_index_entries_that_changed_since_a_query_refuse_no_write(txn):
+    await items.first(txn, shelf="top")
+    await items.by(txn, code="x")
+    await elsewhere(items.update, txn, 1, shelf="low", code="y")
+    await items.get(txn, 1)
+    await items.update(txn, 1, shelf="top", code="x")
+    assert await items.by(txn, code="x") == Item(1)
+
+
+@in_both_modes
+async def test_the_only_writer_of_a_key_does_not_search_its_history(txn, monkeypatch):
+    monkeypatch.delattr(ledger.Ledger, "_last_read", raising=False)
+    await txn.get(b"n")
+    await elsewhere(txn.get, b"n")
+    for _ in range(3):
+        await txn.put(b"n", b"1")
+        with txn.savepoint() as savepoint:
+            await txn.put(b"n", b"2")
+            savepoint.rollback()
+
+
 def test_a_ledger_forgets_its_oldest_entries(monkeypatch):
     monkeypatch.setattr(ledger, "MAX_ENTRIES", 4)
     kept, keys = ledger.Ledger(), [b"%d" % number for number in range(9)]
+    one, other = ledger.Caller(), ledger.Caller()
     for key in keys:
-        kept.note_keys("one", [key], kept.now)
-        kept.note_write("other", {key: b""}, None)
-    assert not kept.is_stale("one", keys[0], b"", None)
-    assert kept.is_stale("one", keys[-1], b"", None)
+        kept.note_keys(one, [key], kept.now)
+        kept.note_write(other, {key: b""}, None)
+    assert not kept.is_stale(one, keys[0], b"", None)
+    assert kept.is_stale(one, keys[-1], b"", None)
 
 
 # --- savepoints ---
@@ -264,7 +339,7 @@ async def test_overlapping_savepoints_commit_the_blocks_that_succeeded_or_nothin
 async def test_tasks_that_a_block_starts_fail_with_it(txn):
     await txn.get(b"a")
     with contextlib.suppress(ZeroDivisionError), txn.savepoint():
-        await elsewhere(txn.put, b"a", b"1")
+        await in_helper(txn.put, b"a", b"1")
         late = asyncio.create_task(txn.put(b"b", b"1"))
         raise ZeroDivisionError
     with pytest.raises(InvalidArgument, match="savepoint that has failed"):

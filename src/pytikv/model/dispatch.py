@@ -23,7 +23,7 @@ from pytikv.calls.outcome import counted
 from pytikv.client.txn.access import core_of, in_turn, is_observed, record_call, runtime_of, telemetry_of, unwrap
 from pytikv.client.txn.blocking import Snapshot, Transaction, TransactionClient
 from pytikv.client.txn.client import AsyncTransactionClient
-from pytikv.client.txn.sharing.tracker import READS, REPLACES, Intent
+from pytikv.client.txn.sharing.tracker import READS, Intent
 from pytikv.client.txn.snapshot import AsyncSnapshot
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import WrongType
@@ -124,7 +124,7 @@ def writing(
 ) -> Any:
     """Like `reading`, for `work` that writes whole rows or only `fields`. With a client, it may run several times."""
     if isinstance(txn, AsyncTransaction):
-        intent = REPLACES if fields is None else Intent(writes=True, fields=frozenset(fields))
+        intent = Intent(writes=True, fields=None if fields is None else frozenset(fields), is_derived=table.is_entry)
         return in_turn(txn, recorded, table, operation, txn, work, *args, intent=intent)
     if isinstance(txn, Transaction):
         return reading(table, operation, txn, work, *args)

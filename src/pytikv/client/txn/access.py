@@ -25,7 +25,7 @@ from pytikv.client.txn.factories import PLAIN, run_retried
 from pytikv.client.txn.lifecycle import OPEN, Lifecycle
 from pytikv.client.txn.options import ReadOptions, TxnOptions, txn_options
 from pytikv.client.txn.parallel_reads import ParallelReads as ParallelReads
-from pytikv.client.txn.sharing.callers import current_caller
+from pytikv.client.txn.sharing.callers import count_call
 from pytikv.client.txn.sharing.tracker import READS, Intent, TableCall, table_call
 from pytikv.client.txn.snapshot import AsyncSnapshot
 from pytikv.client.txn.transaction import AsyncTransaction
@@ -212,7 +212,7 @@ def in_turn(
     A call of a table reads and then writes. If two of them overlapped, both could find a unique value free.
     """
     # The caller is the task that makes the coroutine, even if another task awaits it.
-    return _in_turn(txn, (txn._tracker, current_caller(), intent), call, args)
+    return _in_turn(txn, (txn._tracker, count_call(), intent), call, args)
 
 
 async def _in_turn(

@@ -155,6 +155,10 @@ class TableSchema:
         """Where the table is stored."""
         return Place(self.name, self.prefix, self.is_text)
 
+    def is_entry(self, key: bytes) -> bool:
+        """Tell whether a stored key belongs to one of the indexes."""
+        return key.startswith(tuple(map(self.place.index_head, self.indexes)))
+
     @property
     def key_fields(self) -> tuple[str, ...]:
         """The names of the key's fields."""

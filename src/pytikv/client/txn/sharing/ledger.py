@@ -3,6 +3,9 @@
 A write is *stale* if another caller has changed the key since this caller last read it. It is not stale if the two set
 different fields of a row, or if both delete the key. Time is a counter that each write and each rollback advances.
 
+A task that the caller started after its read, and that has ended, is a *helper*. It races with nothing, so its changes
+count as the caller's own, like those of a function.
+
 A scan counts as a read of its whole range. Beyond `MAX_ENTRIES` reads of a caller, or as many written keys, the older
 half is forgotten, so that a transaction can still be larger than memory.
 """
@@ -12,21 +15,44 @@ from __future__ import annotations
 import dataclasses
 import itertools
 from collections import defaultdict
-from collections.abc import Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from typing import Any, Final
 
 MAX_ENTRIES: Final = 100_000
-_NEVER: Final = -1
+_NEVER: Final = (-1, 0)
+
+_Read = tuple[int, int]
+"""The moment that a read saw, and the number of its caller's call."""
 
 Fields = frozenset[str] | None
 """The fields of a row that a write sets. None is the whole value."""
+
+
+@dataclasses.dataclass(slots=True, eq=False)
+class Caller:
+    """A task that runs code of the program; see `callers`."""
+
+    task: Callable[[], Any] = lambda: None
+    """A weak reference."""
+    creators: tuple[tuple[object, int], ...] = ()
+    """The `name` of each caller that started this one, directly or not, and its `calls` at that time."""
+    name: object = dataclasses.field(default_factory=object)
+    calls: int = 0
+
+    def acts_for(self, other: Caller, since_call: int) -> bool:
+        """Tell whether this is `other`, or a helper that it started after one of its calls."""
+        if self is other:
+            return True
+        task = self.task()
+        has_ended = task is None or task.done()
+        return has_ended and any(name is other.name and calls >= since_call for name, calls in self.creators)
 
 
 @dataclasses.dataclass(slots=True)
 class Change:
     """One write of one key."""
 
-    caller: object
+    caller: Caller
     at: int
     fields: Fields
     is_deletion: bool
@@ -46,65 +72,80 @@ class Change:
 class Ledger:
     """The reads and writes of one transaction."""
 
-    __slots__ = ("_changes", "_keys", "_ranges", "now")
+    __slots__ = ("_changes", "_keys", "_only_writer", "_ranges", "now")
 
     def __init__(self) -> None:
         self.now = 0
-        self._keys: defaultdict[object, dict[bytes, int]] = defaultdict(dict)
-        self._ranges: dict[object, dict[tuple[bytes, bytes], int]] = {}
+        self._keys: defaultdict[Caller, dict[bytes, _Read]] = defaultdict(dict)
+        self._ranges: dict[Caller, dict[tuple[bytes, bytes], _Read]] = {}
         self._changes: dict[bytes, list[Change]] = {}
+        self._only_writer: dict[bytes, Caller] = {}
+        """Saves the search through the changes of a key that one caller writes again and again."""
 
-    def note_keys(self, caller: object, keys: Iterable[bytes], moment: int) -> None:
+    def note_keys(self, caller: Caller, keys: Iterable[bytes], moment: int) -> None:
         """Note that a caller has read keys as they were at a moment."""
         read = self._keys[caller]
         _trim(read)
+        when = moment, caller.calls
         for key in keys:
-            read[key] = moment
+            read[key] = when
 
-    def note_range(self, caller: object, start: bytes, end: bytes, moment: int) -> None:
+    def note_range(self, caller: Caller, start: bytes, end: bytes, moment: int) -> None:
         """Like `note_keys`, for `[start, end)`. An empty end means no limit."""
         read = self._ranges.setdefault(caller, {})
         _trim(read)
-        read[start, end] = moment
+        read[start, end] = moment, caller.calls
 
-    def note_write(self, caller: object, writes: Mapping[bytes, bytes | None], fields: Fields) -> list[Change]:
+    def note_write(self, caller: Caller, writes: Mapping[bytes, bytes | None], fields: Fields) -> list[Change]:
         """Note that a caller has put or deleted (None) keys, and return the changes."""
         _trim(self._changes)
+        _trim(self._only_writer)
         self.now += 1
         changes = [Change(caller, self.now, fields, value is None) for value in writes.values()]
         for key, change in zip(writes, changes, strict=True):
+            if key not in self._changes:
+                self._only_writer[key] = caller
+            elif self._only_writer.get(key) is not caller:
+                self._only_writer.pop(key, None)
             self._changes.setdefault(key, []).append(change)
         return changes
 
-    def note_undo(self, caller: object, changes: Iterable[Change]) -> None:
+    def note_undo(self, caller: Caller, changes: Iterable[Change]) -> None:
         """Note that a caller has rolled changes back. To others who have read them, that is a write of this caller."""
         self.now += 1
         for change in changes:
+            if change.caller is not caller:
+                self._only_writer.clear()
             change.caller = caller
             change.undone_at = self.now
 
-    def is_stale(self, caller: object, key: bytes, value: bytes | None, fields: Fields) -> bool:
+    def is_stale(self, caller: Caller, key: bytes, value: bytes | None, fields: Fields) -> bool:
         """Tell whether a write would lose the update of another caller."""
-        if key not in self._changes:
+        if key not in self._changes or self._only_writer.get(key) is caller:
             return False
-        read_at = self._last_read(caller, key)
-        if read_at == _NEVER:
+        read = self._last_read(caller, key)
+        if read == _NEVER:
             return False
+        read_at, call = read
         for change in reversed(self._changes[key]):
             was_seen = change.is_in_effect(read_at)
             is_kept = change.undone_at is None
             # A rollback undoes the newest changes, so nothing has happened to those before this one.
             if was_seen and is_kept:
                 return False
-            if was_seen != is_kept and change.caller is not caller and change.is_replaced_by(value, fields):
+            if (
+                was_seen != is_kept
+                and not change.caller.acts_for(caller, call)
+                and change.is_replaced_by(value, fields)
+            ):
                 return True
         return False
 
-    def _last_read(self, caller: object, key: bytes) -> int:
+    def _last_read(self, caller: Caller, key: bytes) -> _Read:
         last = self._keys[caller].get(key, _NEVER)
-        for (start, end), moment in self._ranges.get(caller, {}).items():
+        for (start, end), read in self._ranges.get(caller, {}).items():
             if start <= key and (not end or key < end):
-                last = max(last, moment)
+                last = max(last, read)
         return last
 
 

@@ -6,12 +6,12 @@ for that never reaches the program, so it does not count as a read.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextvars import ContextVar
 from typing import Final, NamedTuple
 
-from pytikv.client.txn.sharing.callers import current_caller
-from pytikv.client.txn.sharing.ledger import Change, Fields, Ledger
+from pytikv.client.txn.sharing.callers import count_call, current_caller
+from pytikv.client.txn.sharing.ledger import Caller, Change, Fields, Ledger
 from pytikv.errors import InvalidArgument, format_key
 
 
@@ -20,17 +20,19 @@ class Intent(NamedTuple):
 
     writes: bool
     fields: Fields = None
+    is_derived: Callable[[bytes], bool] = lambda key: False
+    """Tells whether the call computes a key's write from the current rows, so that it cannot be stale."""
 
 
 READS: Final = Intent(writes=False)
-REPLACES: Final = Intent(writes=True)
 ADDS: Final = Intent(writes=True, fields=frozenset())
 """The call computes what it writes from the current value, so two of them lose nothing."""
 
-TableCall = tuple["Tracker | None", object, Intent]
+TableCall = tuple["Tracker | None", Caller, Intent]
 """The tracker of the call's transaction, its caller and its intent."""
 
-table_call: Final[ContextVar[TableCall]] = ContextVar("pytikv_table_call", default=(None, None, READS))
+_NO_CALL: Final = (None, Caller(), READS)
+table_call: Final[ContextVar[TableCall]] = ContextVar("pytikv_table_call", default=_NO_CALL)
 
 
 class Tracker:
@@ -43,11 +45,11 @@ class Tracker:
         self._first: object = None
         self._is_shared = False
 
-    def _call(self) -> tuple[object, Intent]:
+    def _call(self) -> tuple[Caller, Intent]:
         """Return the caller and the intent of the running operation."""
         tracker, caller, intent = table_call.get()
         if tracker is not self:
-            caller, intent = current_caller(), READS
+            caller, intent = count_call(), READS
         if self._first is None:
             self._first = caller
         elif caller is not self._first:
@@ -83,7 +85,7 @@ class Tracker:
             return
         caller, intent = self._call()
         for key, value in writes.items():
-            if self.ledger.is_stale(caller, key, value, intent.fields):
+            if self.ledger.is_stale(caller, key, value, intent.fields) and not intent.is_derived(key):
                 raise InvalidArgument(
                     f"another task of this transaction changed key {format_key(key)} after this task had read it, and "
                     "this write would lose that change: hold one asyncio.Lock from the read to the write in each task, "
