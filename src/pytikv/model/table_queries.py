@@ -369,8 +369,8 @@ class TableQueries(Generic[R]):
 
         The result has the number of rows as `changed`, and is false if that is 0.
 
-        Raises RowError if there is no condition (to delete all rows, use `truncate`), or a keyword for which `query`
-        would give a `QueryWarning`.
+        Raises RowError if there is no condition (to delete all rows, use `truncate`), or for most keywords for which
+        `query` would give a `QueryWarning`.
         """
         query = self.queries.parser.parse("delete_where", conditions, keywords)
         return self._change("delete_where", db, query, None, keywords)

@@ -187,3 +187,31 @@ def test_an_update_may_have_keys_that_a_validator_or_another_class_reads(db):
     for at, hint in enumerate(hints):
         table = filled(db, "pydantic", hint, None, f"row{at}")
         assert "Shut" in repr(table.update(db, 1, value={"stat": "Shut"}))
+
+
+def test_a_dict_in_a_union_excuses_a_key_only_if_pydantic_takes_it(db):
+    table = filled(db, "pydantic", Gate | dict[str, Any], None)
+    with pytest.raises(RowError, match="has no field 'width'"):
+        table.update(db, 1, value={"state": "Shut", "width": 2})
+    mixed = filled(db, "pydantic", list[Gate | dict[str, Any]], None, "mixed")
+    value = [Gate(), {"state": 1, "width": 2}]
+    assert mixed.update(db, 1, value=value).value == value
+
+
+def test_an_update_takes_a_dump_with_the_alias_of_a_computed_field(db):
+    class Shown(Gate):
+        @pydantic.computed_field(alias="isOpen")
+        def is_open(self) -> bool:
+            return self.state == "Open"
+
+    table = filled(db, "pydantic", Shown, None)
+    assert table.update(db, 1, value=Shown().model_dump(by_alias=True)).value == Shown()
+
+
+def test_a_keyword_deletes_the_rows_of_a_retired_value(db):
+    old, new = (Table("door", record_class("dataclass", id=(hint, "Open")), key="id") for hint in (str, State))
+    old.put(db, old.cls(id="Ajar"))
+    old.put(db, old.cls())
+    with pytest.warns(QueryWarning, match="the values are 'Open', 'Shut'"):
+        assert new.delete_where(db, id="Ajar").changed == 1
+    assert list(new.query(db)) == [new.cls()]

@@ -208,9 +208,6 @@ def doubt_about(types: FieldTypes[R], field: str, given: object) -> tuple[str, b
     kind, value = types.searched(field), given
     while isinstance(value, Not):
         value = value.value
-    for one in _compared_values(value):
-        if text := kind.objection(one):
-            return text, True
     if _is_unclear_pair(kind, value):
         advice = f"write c.{field}.in_([...]) for a choice of values, or c.{field} >= low, c.{field} < high"
         # Ranges of texts have always been accepted, also by calls that change rows.
@@ -221,6 +218,10 @@ def doubt_about(types: FieldTypes[R], field: str, given: object) -> tuple[str, b
     if field in types.by_element and type(None) in (kind.classes or ()) and _has_none(value):
         advice = f"write c.{field} == None for that, or c.{field}.contains(None) for an element"
         return f"is given None, which stands for the field itself: {advice}", True
+    for one in _compared_values(value):
+        if text := kind.objection(one):
+            # Old rows may have a value that the type has lost. Only `Not` lets a misspelt one match other rows.
+            return text, isinstance(given, Not)
     return "", False
 
 

@@ -29,14 +29,15 @@ def dropped_key(record: Any, field: str, given: object) -> str:
     if not isinstance(given, _CONTAINERS):
         return ""
     cls = type(record)
-    return _Search(record).within({field: given}, cls.__pydantic_core_schema__, cls) or ""
+    return _Search(record, field).within({field: given}, cls.__pydantic_core_schema__, cls) or ""
 
 
 class _Search:
     """One search. Its methods return None if a value was not read by that schema, as happens within a union."""
 
-    def __init__(self, record: object) -> None:
+    def __init__(self, record: object, field: str) -> None:
         self._record = record
+        self._field = field
         self._definitions: dict[str, Schema] = {}
         self._keys: dict[int, dict[Any, Schema]] = {}
         """The results of `_schemas_by_key`, by the id of the schema."""
@@ -64,25 +65,33 @@ class _Search:
     @functools.cached_property
     def _made(self) -> set[type]:
         """The classes that pydantic has chosen."""
-        return set(_classes_in(self._record))
+        return {type(part) for part in _records_and_maps(self._record)}
+
+    @functools.cached_property
+    def _map_sizes(self) -> set[int]:
+        """The sizes of the dicts in the new value. Their keys may have been converted."""
+        parts = _records_and_maps(getattr(self._record, self._field, None))
+        return {len(part) for part in parts if isinstance(part, Mapping)}
 
     def _in_union(self, given: object, choices: Any, cls: Any) -> str | None:
         if isinstance(choices, dict):
             choices = choices.values()
         # A choice may come with a label.
         nodes = [choice[0] if isinstance(choice, tuple) else choice for choice in choices]
-        found = [self.within(given, node, cls) for node in nodes if self._may_be_chosen(node)]
+        found = [self.within(given, node, cls) for node in nodes if self._may_be_chosen(given, node)]
         if "" in found:
             return ""
         return next(filter(None, found), None)
 
-    def _may_be_chosen(self, node: Schema) -> bool:
-        """Tell whether pydantic may have taken a choice of a union: not if it has made no record of that class."""
+    def _may_be_chosen(self, given: object, node: Schema) -> bool:
+        """Tell whether pydantic may have taken a choice of a union: not if it has made no such record or dict."""
         if node["type"] == "definition-ref":
-            return self._may_be_chosen(self._definitions[node["schema_ref"]])
+            return self._may_be_chosen(given, self._definitions[node["schema_ref"]])
         if node["type"] in ("model", "dataclass"):
             return node["cls"] in self._made
-        return "schema" not in node or self._may_be_chosen(node["schema"])
+        if node["type"] == "dict":
+            return isinstance(given, Mapping) and len(given) in self._map_sizes
+        return "schema" not in node or self._may_be_chosen(given, node["schema"])
 
     def _in_record(self, given: object, node: Schema, cls: Any) -> str | None:
         if not isinstance(given, Mapping):
@@ -132,7 +141,9 @@ def _schemas_by_key(node: Schema, cls: Any) -> dict[Any, Schema]:
     schemas = {name: field["schema"] for name, field in fields.items()}
     aliases = input_names(cls) if is_model(cls) else dict(_aliases(fields))
     # A dump has the computed fields too.
-    aliases |= {one["property_name"]: "" for one in node.get("computed_fields", ())}
+    for one in node.get("computed_fields", ()):
+        name = one["property_name"]
+        aliases = {name: "", one.get("alias", name): ""} | aliases
     return {key: schemas.get(name, {"type": "any"}) for key, name in aliases.items()} | schemas
 
 
@@ -154,14 +165,15 @@ def _is_other_tag(value: object, node: Schema) -> bool:
     return node["type"] == "literal" and value not in node["expected"]
 
 
-def _classes_in(value: object) -> Iterator[type]:
+def _records_and_maps(value: object) -> Iterator[object]:
     parts: Iterable[object] = ()
     if is_record(type(value)):
-        yield type(value)
+        yield value
         parts = [getattr(value, name, None) for name in _fields_of(type(value))]
     elif isinstance(value, Mapping):
+        yield value
         parts = value.values()
     elif isinstance(value, _COLLECTIONS):
         parts = value
     for part in parts:
-        yield from _classes_in(part)
+        yield from _records_and_maps(part)
