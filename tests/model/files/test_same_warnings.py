@@ -141,3 +141,21 @@ def test_an_export_warns_of_formulas(call, shops, tmp_path, caplog):
         call(export, shops, target, format="csv")
         call(export, shops, target, format="csv", spreadsheet=True)
     assert caplog.text.count("would run 1 cell as a formula; spreadsheet=True prevents that") == 2
+
+
+@pytest.mark.parametrize("decorate", [dataclasses.dataclass, pydantic.dataclasses.dataclass])
+def test_a_dict_may_lack_a_derived_field_as_a_file_may(db, decorate):
+    @decorate
+    class Order:
+        id: int
+        prices: tuple[int, ...]
+        total: int = dataclasses.field(init=False)
+
+        def __post_init__(self):
+            self.total = sum(self.prices)
+
+    table = Table("order", Order, key="id")
+    report = load(db, table, [{"id": 1, "prices": [2, 3]}, {"id": 2, "prices": "many"}, {"id": 3}], max_errors=3)
+    assert list(table.query(db)) == [Order(1, (2, 3))]
+    assert ["prices" in error.reason for error in report.errors] == [True, True]
+    assert not report.notes

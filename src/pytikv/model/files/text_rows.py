@@ -79,6 +79,7 @@ class TextRows(Generic[R]):
         self.null = null or ""
         self.nulls = null_texts(null)
         self.fields = tuple(records.fields)
+        self._derived = {name for name, one in records.fields.items() if not one.is_argument and one.default is None}
         self.given = form
         # Numbers in JSON have a decimal point, whatever the caller has said about texts.
         self.form = form._replace(decimal=None)
@@ -145,6 +146,9 @@ class TextRows(Generic[R]):
         """Return the record of a mapping by field name. Values may be in their JSON form. Raises RowError."""
         if self.release and not self.release.names.isdisjoint(row):
             row = self.release.members(row)
+        # msgspec would ask for a field with `init=False`, which the class sets itself.
+        if self._derived and not self._derived.issubset(row):
+            return self._make({name: self._converted(name, row[name]) for name in self.fields if name in row})
         try:
             if self._model is not None:
                 return self.records.create(dict(row))
@@ -157,6 +161,12 @@ class TextRows(Generic[R]):
             return self._plain.convert(named, self.records.cls)  # type: ignore[no-any-return]  # it is a `cls`
         except (ValueError, TypeError) as error:
             raise self._refused(error) from None
+
+    def _converted(self, name: str, value: object) -> Any:
+        try:
+            return self._plain.convert(value, self.records.fields[name].hint)
+        except (ValueError, TypeError) as error:
+            raise self.records.error(f"cannot be {shown(value)}: {error}", name) from None
 
     def columns(self, names: Sequence[str], forms: Mapping[str, Form] | None = None) -> RowReader[R]:
         """Return a reader for rows with these columns.
