@@ -118,3 +118,17 @@ def test_a_log_that_has_ended_stays_ended(diary):
     diary.writer.save("of a range delete")
     [info] = list_backups(diary.path)
     assert (info.ended, info.until_ts) == ("of a range delete", diary.label.ts + 2)
+
+
+def test_a_second_pass_without_heads_completes_the_copy_of_a_running_log(diary, tmp_path):
+    diary.begin_run()
+    diary.write(1)
+    copy = shutil.copytree(diary.path, tmp_path / "copy")
+    diary.write(1)
+    shutil.copy(*diary.path.glob("log-*.json"), copy)
+    with pytest.raises(VerifyFailed, match="is missing"):
+        verify(copy)
+    diary.write(1)
+    shutil.copytree(diary.path, copy, ignore=shutil.ignore_patterns("log-*.json"), dirs_exist_ok=True)
+    verify(copy)
+    assert diary.restored_days(copy) == [1, 2, 3]
