@@ -143,6 +143,9 @@ def resolved_hints(arm: Any) -> dict[str, Any]:
     return hints
 
 
+_hints_of_class = per_class(resolved_hints)
+
+
 def member_hints(arm: Any) -> dict[str, Any]:
     """Return the types of the members of a record, typed dict or named tuple. Empty for other types."""
     cls: Any = typing.get_origin(arm) or arm
@@ -162,7 +165,8 @@ def member_hints(arm: Any) -> dict[str, Any]:
     if not names:
         return {}
     try:
-        hints = resolved_hints(arm)
+        # A declaration asks dozens of times. A generic class with arguments has no place for a cache.
+        hints = _hints_of_class(cls) if arm is cls and is_record(cls) else resolved_hints(arm)
     except (NameError, TypeError):
         # pydantic also finds names that are local to a function.
         hints = {}
