@@ -15,7 +15,7 @@ from hypothesis import strategies as st
 from pytikv.model import Desc, RowExists, UniqueViolation
 from pytikv.model.storage.tuples import encode
 from pytikv.testing.sim import World
-from tests.model.thinning import each_value
+from tests.support.cases import each_value
 from tests.support.expiry import Clock
 from tests.support.model_drivers import DRIVERS
 from tests.support.model_tables import CLASSES, FIELDS, DataUser, PydanticUser, StructUser, make_table, plain

@@ -16,9 +16,10 @@ from pytikv.errors import InvalidArgument, Outcome
 from pytikv.model import Table, UniqueViolation
 from pytikv.model.batch import BatchWriter, batch, multi_get
 from pytikv.observe import telemetry
-from tests.model.thinning import each_value, every_driver
+from tests.support.cases import each_value
 from tests.support.model_drivers import DRIVERS
 from tests.support.older_tikv import OWN_REGIONS
+from tests.support.table_fixtures import every_driver
 from tests.support.waiting import until
 
 

@@ -15,7 +15,7 @@ from pytikv.model import Table, UniqueViolation
 from pytikv.model.batch import AsyncBatchWriter
 from pytikv.model.storage.tuples import encode
 from pytikv.testing.sim import SimRuntime
-from tests.model.thinning import each_value
+from tests.support.cases import each_value
 from tests.support.model_simulation import Work, run
 
 SEEDS = range(3)

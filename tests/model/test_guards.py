@@ -31,7 +31,7 @@ from pytikv.model import (
 )
 from pytikv.model.batch import multi_get
 from pytikv.model.queries.conditions import MAX_DEPTH
-from tests.model.thinning import each_pair
+from tests.support.cases import each_pair
 
 
 @dataclasses.dataclass

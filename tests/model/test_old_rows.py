@@ -24,8 +24,9 @@ from pytikv.model.bulk import load
 from pytikv.model.catalog.leases import Leases
 from pytikv.model.storage import registry
 from pytikv.model.storage.layout import Layout
-from tests.model.thinning import each_pair, each_value, every_driver
+from tests.support.cases import each_pair, each_value
 from tests.support.model_tables import make_table
+from tests.support.table_fixtures import every_driver
 
 _prefixes = itertools.count()
 

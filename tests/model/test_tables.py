@@ -17,8 +17,9 @@ import pytest
 
 import pytikv
 from pytikv.model import Index, RowError, SchemaError, Table, UniqueViolation
-from tests.model.thinning import each_value, every_driver
+from tests.support.cases import each_value
 from tests.support.model_tables import CLASSES, DataUser, MessageUser, make_table
+from tests.support.table_fixtures import every_driver
 
 
 class Kind(enum.IntEnum):

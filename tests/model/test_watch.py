@@ -16,7 +16,7 @@ from pytikv.model.storage import registry
 from pytikv.model.storage.tuples import encode
 from pytikv.model.watch.changes import WatchOptions
 from tests.client.watch.conftest import QUICK, Driven, connect, db, place, quick, read_up_to, take, watcher, write
-from tests.model.thinning import each_value
+from tests.support.cases import each_value
 from tests.support.serving import Serving
 
 __all__ = ["connect", "db", "place", "quick", "watcher"]

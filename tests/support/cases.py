@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import itertools
 from collections.abc import Collection
 from typing import Any
 
@@ -22,3 +23,60 @@ def in_turn(*columns: Collection[Any]) -> list[Any]:
 def only(fixture: str, *params: Any) -> pytest.MarkDecorator:
     """Run a test with just these parameters of a fixture."""
     return pytest.mark.parametrize(fixture, params, indirect=True)
+
+
+def each_value(*marks):
+    """Combine `parametrize` marks whose values do not interact, so that each value occurs."""
+    return _combined(marks, 1)
+
+
+def each_pair(*marks):
+    """Combine three or more `parametrize` marks, so that each value meets each value of the other marks."""
+    return _combined(marks, 2)
+
+
+def _combined(marks, size):
+    # Like pytest, begin the ids with the last mark.
+    marks = marks[::-1]
+    axes = [list(_cases(mark)) for mark in marks]
+    cases = []
+    for positions in _covering([len(axis) for axis in axes], size):
+        parts = [axes[axis][at] for axis, at in positions]
+        values = [value for _, held in parts for value in held]
+        cases.append(pytest.param(*values, id="-".join(label for label, _ in parts)))
+    indirect = [name for mark in marks if mark.kwargs.get("indirect") for name in _names(mark)]
+    return pytest.mark.parametrize([name for mark in marks for name in _names(mark)], cases, indirect=indirect)
+
+
+def _covering(lengths, size):
+    """Choose cases until every combination of `size` values occurs. Among equal cases, prefer rarely used values."""
+    cases = [tuple(enumerate(case)) for case in itertools.product(*map(range, lengths))]
+    covers = {case: set(itertools.combinations(case, size)) for case in cases}
+    missing, chosen, used = set().union(*covers.values()), [], []
+    while missing:
+        best = max(cases, key=lambda case: (len(covers[case] & missing), -sum(map(used.count, case))))
+        missing -= covers[best]
+        chosen.append(best)
+        used += best
+    return chosen
+
+
+def _names(mark):
+    names = mark.args[0]
+    return [names] if isinstance(names, str) else names
+
+
+def _cases(mark):
+    """Yield the id and the values of each case of a mark."""
+    names, ids = _names(mark), mark.kwargs.get("ids")
+    for at, case in enumerate(mark.args[1]):
+        values = case if len(names) > 1 else [case]
+        if ids is None:
+            labels = [_label(value, f"{name}{at}") for name, value in zip(names, values, strict=True)]
+        else:
+            labels = map(ids, values) if callable(ids) else [list(ids)[at]]
+        yield "-".join(labels), values
+
+
+def _label(value, default):
+    return str(value) if isinstance(value, str | int | float | None) else getattr(value, "__name__", default)

@@ -10,6 +10,8 @@ import pytest
 from tests.support.model_drivers import DRIVERS
 from tests.support.places import NewPlace, Place
 
+every_driver = pytest.mark.parametrize("driver", DRIVERS, indirect=True)
+
 
 @pytest.fixture(params=DRIVERS)
 def driver(request: pytest.FixtureRequest, new_place: NewPlace) -> Iterator[Any]:

@@ -12,7 +12,7 @@ import pytest
 
 from pytikv.model import Index, Table, apply, plan
 from tests.model.catalog.test_memory import NAME, filled, release, warnings
-from tests.model.thinning import each_value
+from tests.support.cases import each_value
 
 ROWS, SAMPLE = 12, 2
 """The sample has only the first and the last row."""

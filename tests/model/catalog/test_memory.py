@@ -14,7 +14,7 @@ from pytikv.model.description.changes import Change
 from pytikv.model.description.differences import differences
 from pytikv.model.storage import registry
 from pytikv.model.trial import Trial
-from tests.model.thinning import each_value
+from tests.support.cases import each_value
 
 OF_THE_PAST = {Change.NAME_REUSED, Change.VALUES_FOUND, Change.RENAME_NEEDED, Change.UPGRADE_NEEDED}
 OF_THE_PAST |= {Change.APPLY_SKIPPED, Change.UPGRADE_SKIPPED}

@@ -23,7 +23,7 @@ from pytikv.model.description.defaults import _MAX_DEPTH, is_constant
 from pytikv.model.description.differences import differences
 from pytikv.model.description.stored_form import decode, encode
 from pytikv.model.storage.place import Place
-from tests.model.thinning import each_value
+from tests.support.cases import each_value
 
 T = TypeVar("T")
 

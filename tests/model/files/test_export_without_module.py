@@ -20,7 +20,7 @@ from pytikv.model.files.row_source import Reading, row_source
 from pytikv.model.records.equality import is_kept
 from pytikv.model.records.hints import reachable
 from pytikv.transfer.readers import BadRow
-from tests.model.thinning import each_value
+from tests.support.cases import each_value
 from tests.support.generated_classes import exposed, records
 
 FORMATS = ("jsonl", "csv", "parquet")

@@ -24,7 +24,7 @@ from pytikv.model import Table
 from pytikv.model.bulk import load
 from pytikv.model.export import export
 from tests.model.files.notes import notes_of
-from tests.model.thinning import each_pair, each_value
+from tests.support.cases import each_pair, each_value
 
 
 class Status(enum.Enum):

@@ -17,8 +17,9 @@ from pytikv.errors import InvalidArgument, Outcome
 from pytikv.model import Sequence, Table
 from pytikv.model.bulk import LoadReport, load
 from pytikv.proto import metapb_pb2 as metapb
-from tests.model.thinning import each_value, every_driver
 from tests.support.bulk_tables import Flight, flights, made, sharded
+from tests.support.cases import each_value
+from tests.support.table_fixtures import every_driver
 
 HEADER = "carrier,number,day,origin,ticket,delay,unknown\n"
 

@@ -16,7 +16,7 @@ from pytikv.model import Table
 from pytikv.model.bulk import load
 from pytikv.transfer.misread import xlsx
 from tests.model.files.notes import notes_of
-from tests.model.thinning import each_value
+from tests.support.cases import each_value
 from tests.support.workbooks import ERROR, FORMATS, write_workbook
 
 D = decimal.Decimal

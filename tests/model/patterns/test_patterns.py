@@ -30,7 +30,7 @@ from pytikv.model.patterns import (
 )
 from pytikv.model.patterns.estimate import Range
 from pytikv.model.storage.tuples import decode, encode
-from tests.model.thinning import each_pair
+from tests.support.cases import each_pair
 from tests.support.expiry import Clock
 
 

@@ -8,7 +8,7 @@ from pytikv.client.txn.access import core_of
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import WrongType
 from pytikv.model import Desc, Index, RowError, Table, UniqueViolation
-from tests.model.thinning import each_pair
+from tests.support.cases import each_pair
 
 
 @dataclasses.dataclass

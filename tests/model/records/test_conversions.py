@@ -19,7 +19,7 @@ import pytest
 from pytikv.model import RowError, Sequence, Table
 from pytikv.model.records.codecs import RowCodec
 from pytikv.model.records.kinds import records_of
-from tests.model.thinning import each_pair, each_value
+from tests.support.cases import each_pair, each_value
 
 # Both are valid base64, so JSON can take each for the other.
 TEXT, BYTES = "abcd", b"abcd"

@@ -6,7 +6,7 @@ import pytest
 
 import pytikv
 from pytikv.model import Table
-from tests.model.thinning import each_pair
+from tests.support.cases import each_pair
 
 
 def release(default, init, slots, codec):

@@ -12,7 +12,7 @@ import pytest
 
 from pytikv.client.txn.snapshot import AsyncSnapshot
 from pytikv.model import Index, Table, Upgrade, apply, plan
-from tests.model.thinning import each_pair, each_value
+from tests.support.cases import each_pair, each_value
 
 COMPUTED = ("ref", uuid.UUID, dataclasses.field(default_factory=uuid.uuid4))
 

@@ -10,7 +10,7 @@ import pytest
 from pydantic.alias_generators import to_camel
 
 from pytikv.model import RowError, Table, apply
-from tests.model.thinning import each_value
+from tests.support.cases import each_value
 
 OLD, NEW = datetime(2020, 1, 1, tzinfo=UTC), datetime(2030, 1, 1, tzinfo=UTC)
 

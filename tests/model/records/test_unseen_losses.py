@@ -18,7 +18,7 @@ from sqlmodel import Field, Relationship, SQLModel
 from pytikv.errors import WrongType
 from pytikv.model import Index, RowError, Sequence, Table
 from pytikv.proto import metapb_pb2 as metapb
-from tests.model.thinning import each_value
+from tests.support.cases import each_value
 
 every_codec = pytest.mark.parametrize("codec", ["json", "msgpack"])
 MIDNIGHT = datetime(2026, 3, 1, tzinfo=ZoneInfo("Europe/Berlin"))

@@ -11,7 +11,7 @@ import pydantic
 import pytest
 
 from pytikv.model import Index, Table
-from tests.model.thinning import each_pair, each_value
+from tests.support.cases import each_pair, each_value
 
 KINDS = ("dataclass", "struct", "pydantic")
 every_class_and_codec = pytest.mark.parametrize(

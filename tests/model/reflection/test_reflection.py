@@ -30,7 +30,7 @@ from pytikv.proto import metapb_pb2
 from tests.model.catalog.test_memory import NAME, edit_catalog, filled, release
 from tests.model.description.built import described, field
 from tests.model.description.classes import ID, KINDS, NOON, REFLECTED, VALUES
-from tests.model.thinning import each_value
+from tests.support.cases import each_value
 from tests.support.direct_writes import write_pairs, write_row_only
 from tests.support.released_rows import SAMPLES
 

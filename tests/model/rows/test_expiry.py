@@ -17,7 +17,7 @@ from pytikv.model.regions import regions, scan_part
 from pytikv.model.rows.expiry import late_notes, noted_entries
 from pytikv.model.storage.layout import Entry
 from pytikv.types import MAX_TIMESTAMP, Timestamp
-from tests.model.thinning import each_value
+from tests.support.cases import each_value
 from tests.support.expiry import Login, at, logins, stored_ids
 from tests.support.model_tables import MessageUser
 

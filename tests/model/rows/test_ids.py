@@ -20,7 +20,7 @@ from pytikv.model.schema.footprint import sequence_key
 from pytikv.model.storage.tuples import encode
 from tests.model.catalog.test_memory import release
 from tests.model.test_plan_changes import message
-from tests.model.thinning import each_value
+from tests.support.cases import each_value
 from tests.support.direct_writes import write_pairs
 
 

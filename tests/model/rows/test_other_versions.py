@@ -8,7 +8,7 @@ import pytest
 
 from pytikv.model import RowError, Table
 from pytikv.model.patterns import put_version
-from tests.model.thinning import each_value
+from tests.support.cases import each_value
 
 
 @dataclasses.dataclass

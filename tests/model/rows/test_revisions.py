@@ -15,7 +15,8 @@ import pytikv
 from pytikv.model import RowError, RowExists, SchemaError, Sequence, StaleRow, Table, bulk
 from pytikv.model.patterns import put_version
 from tests.model.catalog.test_memory import CENTS, release
-from tests.model.thinning import each_value, every_driver
+from tests.support.cases import each_value
+from tests.support.table_fixtures import every_driver
 
 PAST = datetime(2001, 1, 1, tzinfo=UTC)
 

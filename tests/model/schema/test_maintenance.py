@@ -17,7 +17,7 @@ from pytikv.model import Desc, Index, RowError, SchemaError, Table, UniqueViolat
 from pytikv.model.storage.layout import Entry
 from pytikv.model.storage.tuples import encode
 from pytikv.model.storage.walk import Progress
-from tests.model.thinning import each_value
+from tests.support.cases import each_value
 
 _prefixes = itertools.count()
 

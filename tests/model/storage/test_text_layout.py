@@ -14,8 +14,9 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from pytikv.model import Desc, Index, Prefix, RowError, SchemaError, Table, UniqueViolation
-from tests.model.thinning import each_value, every_driver
+from tests.support.cases import each_value
 from tests.support.model_drivers import Blocking
+from tests.support.table_fixtures import every_driver
 
 
 class Level(enum.Enum):
