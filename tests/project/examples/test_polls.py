@@ -173,7 +173,7 @@ for _ in range(6):
 @pytest.mark.parametrize(
     ("words", "address", "start"),
     [
-        ("runserver", "127.0.0.1:{}", "Starting development server"),
+        ("runserver", "127.0.0.1:{}", "development server at"),
         ("--debug", "--host=127.0.0.1 --port={}", "Debugger is active"),
     ],
     ids=["django", "flask"],
