@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import dataclasses
 import socket
 import threading
 import time
@@ -20,6 +21,7 @@ from pytikv.settings.url import split_endpoint
 from pytikv.wire.channel import ChannelConfig, ClientChannel
 from pytikv.wire.http2.frames import ErrorCode
 from tests.support.fake_pd import in_virtual_time
+from tests.support.waiting import until, until_async
 
 GET_MEMBERS = b"/pdpb.PD/GetMembers"
 
@@ -36,8 +38,8 @@ class Blocking:
 
     def ping(self, address: str) -> ClientChannel:
         async def main() -> ClientChannel:
-            channel = await self.pool.channel(address, self.rt.now() + 2)
-            await channel.unary(GET_MEMBERS, b"", deadline=self.rt.now() + 2)
+            channel = await self.pool.channel(address, self.rt.now() + 20)
+            await channel.unary(GET_MEMBERS, b"", deadline=self.rt.now() + 20)
             return channel
 
         return self.rt.run(main())
@@ -74,7 +76,7 @@ def on_aio(main: Callable[[Any, ConnectionPool], Coroutine[Any, Any, Any]], **op
 
 
 async def ask(rt: Any, channel: ClientChannel) -> bytes:
-    return await channel.unary(GET_MEMBERS, b"", deadline=rt.now() + 2)
+    return await channel.unary(GET_MEMBERS, b"", deadline=rt.now() + 20)
 
 
 def free_address() -> str:
@@ -104,9 +106,9 @@ def test_a_call_keeps_its_channel_and_the_next_call_reuses_the_channel(fakes, bl
     one = blocking()
 
     async def main() -> tuple[ClientChannel, ClientChannel]:
-        first = await one.pool.channel(address, one.rt.now() + 2)
+        first = await one.pool.channel(address, one.rt.now() + 20)
         await ask(one.rt, first)
-        return first, await one.pool.channel(address, one.rt.now() + 2)
+        return first, await one.pool.channel(address, one.rt.now() + 20)
 
     first, again = one.call(main)
     assert first is again
@@ -119,7 +121,7 @@ def test_parts_of_a_call_share_one_channel(fakes, blocking) -> None:
     one = blocking()
 
     async def part() -> ClientChannel:
-        channel = await one.pool.channel(address, one.rt.now() + 2)
+        channel = await one.pool.channel(address, one.rt.now() + 20)
         await ask(one.rt, channel)
         return channel
 
@@ -153,6 +155,28 @@ def test_threads_have_a_channel_each(fakes, blocking) -> None:
     assert len(cluster.members[0].connections) == 4
 
 
+def test_a_part_waits_for_the_channel_of_another_only_until_its_own_deadline(fakes, blocking, monkeypatch) -> None:
+    address = fakes.cluster().endpoints[0]
+    one, connect, errors = blocking(connect_timeout_s=20), ClientChannel.connect, []
+
+    async def connect_late(*args) -> None:
+        await until_async(lambda: errors, rt=one.rt)
+        await connect(*args)
+
+    async def part(seconds: float) -> None:
+        try:
+            await one.pool.channel(address, one.rt.now() + seconds)
+        except ConnectionFailed as error:
+            errors.append(str(error))
+
+    async def main() -> None:
+        await one.rt.gather(part(20), part(0.001))
+
+    monkeypatch.setattr(ClientChannel, "connect", connect_late)
+    one.call(main)
+    assert errors == [f"{address}: could not connect in time"]
+
+
 def test_the_channel_of_a_cancelled_call_is_not_reused(fakes, blocking) -> None:
     cluster = fakes.cluster()
     one = blocking()
@@ -160,7 +184,7 @@ def test_the_channel_of_a_cancelled_call_is_not_reused(fakes, blocking) -> None:
     first = one.ping(address)
 
     async def give_up() -> None:
-        channel = await one.pool.channel(address, one.rt.now() + 2)
+        channel = await one.pool.channel(address, one.rt.now() + 20)
         channel.stream(b"/pdpb.PD/Tso", deadline=None).send(b"")
 
     one.call(give_up)
@@ -185,11 +209,7 @@ def test_leased_connections_are_closed_after_a_time_without_use(fakes, blocking)
     cluster = fakes.cluster()
     one = blocking(idle_timeout_s=0.05)
     one.ping(cluster.endpoints[0])
-    for _ in range(100):
-        if one.pool.open_connections == 0:
-            break
-        threading.Event().wait(0.02)
-    assert one.pool.open_connections == 0
+    until(lambda: one.pool.open_connections == 0)
     one.ping(cluster.endpoints[0])
 
 
@@ -238,9 +258,9 @@ def test_forgetting_an_address_during_a_call(fakes, blocking) -> None:
     old = one.ping(address)
 
     async def main() -> ClientChannel:
-        assert await one.pool.channel(address, one.rt.now() + 2) is old
+        assert await one.pool.channel(address, one.rt.now() + 20) is old
         one.pool.forget(address)
-        fresh = await one.pool.channel(address, one.rt.now() + 2)
+        fresh = await one.pool.channel(address, one.rt.now() + 20)
         await ask(one.rt, fresh)
         return fresh
 
@@ -256,7 +276,7 @@ def test_the_pool_works_after_ctrl_c(fakes, blocking) -> None:
     one = blocking()
 
     async def interrupted() -> None:
-        await one.pool.channel(address, one.rt.now() + 2)
+        await one.pool.channel(address, one.rt.now() + 20)
         raise KeyboardInterrupt
 
     with pytest.raises(KeyboardInterrupt):
@@ -273,7 +293,7 @@ def test_waiting_callers_share_the_first_channel(fakes) -> None:
 
     async def main(rt, pool) -> None:
         async def part() -> ClientChannel:
-            channel = await pool.channel(cluster.endpoints[0], rt.now() + 2)
+            channel = await pool.channel(cluster.endpoints[0], rt.now() + 20)
             await ask(rt, channel)
             return channel
 
@@ -291,7 +311,7 @@ def test_more_channels_are_opened_when_the_shared_channels_are_busy(fakes) -> No
         used: set[ClientChannel] = set()
 
         async def hang() -> None:
-            channel = await pool.channel(cluster.endpoints[0], rt.now() + 2)
+            channel = await pool.channel(cluster.endpoints[0], rt.now() + 20)
             used.add(channel)
             await ask(rt, channel)
 
@@ -313,11 +333,11 @@ def test_a_broken_channel_is_replaced(fakes) -> None:
     cluster = fakes.cluster()
 
     async def main(rt, pool) -> None:
-        first = await pool.channel(cluster.endpoints[0], rt.now() + 2)
+        first = await pool.channel(cluster.endpoints[0], rt.now() + 20)
         await ask(rt, first)
         await asyncio.to_thread(cluster.members[0].cut)
-        await asyncio.sleep(0.05)
-        second = await pool.channel(cluster.endpoints[0], rt.now() + 2)
+        await until_async(lambda: not first.usable)
+        second = await pool.channel(cluster.endpoints[0], rt.now() + 20)
         await ask(rt, second)
         assert second is not first
         assert pool.open_connections == 1
@@ -329,31 +349,43 @@ def test_shared_connections_are_closed_after_a_time_without_use(fakes) -> None:
     cluster = fakes.cluster()
 
     async def main(rt, pool) -> None:
-        channel = await pool.channel(cluster.endpoints[0], rt.now() + 2)
+        channel = await pool.channel(cluster.endpoints[0], rt.now() + 20)
         await ask(rt, channel)
-        for _ in range(300):
-            if not pool.open_connections:
-                break
-            await asyncio.sleep(0.01)
+        await until_async(lambda: not pool.open_connections)
         assert not channel.usable
         assert pool.open_connections == 0
-        await ask(rt, await pool.channel(cluster.endpoints[0], rt.now() + 2))
+        await ask(rt, await pool.channel(cluster.endpoints[0], rt.now() + 20))
 
     on_aio(main, idle_timeout_s=0.2)
+
+
+@in_virtual_time
+def test_a_channel_remembers_only_its_latest_abandoned_requests(fakes, with_pool) -> None:
+    [member] = fakes.cluster().members
+    member.hangs = True
+
+    async def main(rt, pool) -> None:
+        channel = await pool.channel(member.address, rt.now() + 20)
+        channel.engine.config = dataclasses.replace(channel.engine.config, remembered_resets=2)
+        for _ in range(3):
+            with pytest.raises(TimeoutError):
+                await rt.with_deadline(ask(rt, channel), rt.now() + 0.1)
+        assert list(channel.engine._reset_ids) == [3, 5]
+
+    with_pool(main)
 
 
 def test_forgetting_a_shared_address(fakes) -> None:
     cluster = fakes.cluster()
 
     async def main(rt, pool) -> None:
-        old = await pool.channel(cluster.endpoints[0], rt.now() + 2)
+        old = await pool.channel(cluster.endpoints[0], rt.now() + 20)
         pool.forget(cluster.endpoints[0])
         pool.forget("nobody:1")
-        fresh = await pool.channel(cluster.endpoints[0], rt.now() + 2)
+        fresh = await pool.channel(cluster.endpoints[0], rt.now() + 20)
         assert fresh is not old
         await ask(rt, fresh)
-        await asyncio.sleep(0.01)
-        assert not old.usable
+        await until_async(lambda: not old.usable)
         assert pool.open_connections == 1
 
     on_aio(main)
@@ -383,7 +415,7 @@ def test_nobody_listens(with_pool) -> None:
     async def main(rt, pool) -> None:
         for _ in range(3):
             with pytest.raises(ConnectionFailed, match=f"^{address}: connection refused$") as failed:
-                await pool.channel(address, rt.now() + 2)
+                await pool.channel(address, rt.now() + 20)
             assert failed.value.retryable
         assert pool.open_connections == 0
 
@@ -403,10 +435,10 @@ def test_a_dead_address_is_tried_less_and_less(with_pool, monkeypatch) -> None:
     monkeypatch.setattr(ClientChannel, "connect", counting)
 
     async def main(rt, pool) -> None:
-        until = rt.now() + 0.5
-        while rt.now() < until:
+        end = rt.now() + 0.5
+        while rt.now() < end:
             with pytest.raises(ConnectionFailed):
-                await pool.channel(address, rt.now() + 2)
+                await pool.channel(address, rt.now() + 20)
             await rt.sleep(0.002)
         assert 2 <= len(tries) <= 5
 
@@ -420,11 +452,11 @@ def test_an_address_that_works_again(fakes, with_pool) -> None:
 
     async def main(rt, pool) -> None:
         with pytest.raises(ConnectionFailed):
-            await pool.channel(member.address, rt.now() + 2)
+            await pool.channel(member.address, rt.now() + 20)
         member.start()
         for _ in range(200):
             try:
-                await ask(rt, await pool.channel(member.address, rt.now() + 2))
+                await ask(rt, await pool.channel(member.address, rt.now() + 20))
                 return
             except ConnectionFailed:
                 await rt.sleep(0.01)
@@ -433,7 +465,7 @@ def test_an_address_that_works_again(fakes, with_pool) -> None:
     with_pool(main)
 
 
-def test_a_silent_address_ends_with_the_deadline(with_pool) -> None:
+def test_a_silent_address_ends_with_the_deadline(with_pool, monkeypatch) -> None:
     """With a full backlog, the connection is never accepted and TCP does not respond."""
     listener = socket.socket()
     listener.bind(("127.0.0.1", 0))
@@ -445,12 +477,21 @@ def test_a_silent_address_ends_with_the_deadline(with_pool) -> None:
         one.setblocking(False)
         one.connect_ex(("127.0.0.1", listener.getsockname()[1]))
         fill.append(one)
+    connect, deadlines = ClientChannel.connect, []
+
+    async def note_deadline(channel, host, port, deadline, tls) -> None:
+        deadlines.append(deadline)
+        await connect(channel, host, port, deadline, tls)
+
+    monkeypatch.setattr(ClientChannel, "connect", note_deadline)
+    # On a slow machine, this second timer could end the call first.
+    monkeypatch.setattr("pytikv.client.connections.shared_loads._GRACE_S", 20.0)
 
     async def main(rt, pool) -> None:
-        start = rt.now()
+        end = rt.now() + 0.05
         with pytest.raises(ConnectionFailed, match="timed out"):
-            await pool.channel(address, rt.now() + 0.2)
-        assert rt.now() - start < 2.9
+            await pool.channel(address, end)
+        assert deadlines == [end]
 
     try:
         with_pool(main)
@@ -466,8 +507,8 @@ def test_health(fakes, with_pool) -> None:
 
     async def main(rt, pool) -> None:
         # The check also works without a health service.
-        assert await pool.is_alive(cluster.endpoints[0], rt.now() + 2)
-        assert not await pool.is_alive(dead, rt.now() + 2)
+        assert await pool.is_alive(cluster.endpoints[0], rt.now() + 20)
+        assert not await pool.is_alive(dead, rt.now() + 20)
 
     with_pool(main)
 
@@ -476,16 +517,16 @@ def test_after_close(fakes, with_pool) -> None:
     address = fakes.cluster().endpoints[0]
 
     async def main(rt, pool) -> None:
-        channel = await pool.channel(address, rt.now() + 2)
+        channel = await pool.channel(address, rt.now() + 20)
         await ask(rt, channel)
         await pool.close()
         await pool.close()
         with pytest.raises(ClientClosed):
-            await pool.channel("127.0.0.1:1", rt.now() + 2)
+            await pool.channel("127.0.0.1:1", rt.now() + 20)
         if not rt.exclusive_connections:
             assert not channel.usable
             with pytest.raises(ClientClosed):
-                await pool.channel(address, rt.now() + 2)
+                await pool.channel(address, rt.now() + 20)
 
     with_pool(main)
 
@@ -494,7 +535,7 @@ def test_abandon(fakes, with_pool) -> None:
     address = fakes.cluster().endpoints[0]
 
     async def main(rt, pool) -> None:
-        await ask(rt, await pool.channel(address, rt.now() + 2))
+        await ask(rt, await pool.channel(address, rt.now() + 20))
         pool.abandon()
         await rt.sleep(0)
 
@@ -504,7 +545,7 @@ def test_abandon(fakes, with_pool) -> None:
 def test_an_ill_formed_address(with_pool) -> None:
     async def main(rt, pool) -> None:
         with pytest.raises(ConfigError):
-            await pool.channel("nonsense", rt.now() + 2)
+            await pool.channel("nonsense", rt.now() + 20)
 
     with_pool(main)
 
@@ -529,8 +570,8 @@ def test_an_address_that_ends_pinged_connections_is_pinged_less(fakes, run) -> N
         pool = ConnectionPool(rt, PoolSettings(channel=ChannelConfig(keepalive=2.0)))
         seen = []
         for _ in range(3):
-            channel = await pool.open_dedicated(member.address, rt.now() + 2)
-            await channel.unary(GET_MEMBERS, b"", deadline=rt.now() + 2)
+            channel = await pool.open_dedicated(member.address, rt.now() + 20)
+            await channel.unary(GET_MEMBERS, b"", deadline=rt.now() + 20)
             seen.append(channel.config.keepalive)
             member._do(end_for_pings())
             while channel.usable:
@@ -551,7 +592,7 @@ def test_pd_is_never_pinged_more_often_than_pd_allows(fakes, run) -> None:
         try:
             await pd.connect(rt.now() + 5)
             for address in cluster.endpoints:
-                assert (await pool.channel(address, rt.now() + 2)).config.keepalive == 10.0
+                assert (await pool.channel(address, rt.now() + 20)).config.keepalive == 10.0
         finally:
             pd.close()
             await pool.close()

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import contextlib
 import socket
-import time
 
 import pytest
 
@@ -14,6 +13,7 @@ from pytikv.errors import ConfigError, ConnectionFailed, DeadlineExceeded, Regio
 from pytikv.proto import metapb_pb2 as metapb
 from tests.support.fake_pd import in_virtual_time
 from tests.support.ports import free_port
+from tests.support.waiting import until
 
 
 def test_connects_and_learns_the_members(fakes, with_pd) -> None:
@@ -424,17 +424,15 @@ def test_identical_lookups_across_threads(fakes) -> None:
 
     cluster = fakes.cluster()
     cluster.regions = [fakes.region(1, b"", b"")]
-    cluster.before_answer = lambda member, method: time.sleep(0.02) if method == "GetRegion" else None
     rt = CallerRuntime()
     pool = ConnectionPool(rt, PoolSettings())
     pd = PdClient(rt, pool, cluster.endpoints)
     rt.run(pd.connect(rt.now() + 5))
-    gate = threading.Barrier(8)
+    cluster.before_answer = lambda member, method: until(lambda: found or pd.loads.waiting == 8)
     found = []
 
     def look() -> None:
-        gate.wait()
-        found.append(rt.run(pd.get_region(b"k", rt.now() + 5)).id)
+        found.append(rt.run(pd.get_region(b"k", rt.now() + 30)).id)
 
     threads = [threading.Thread(target=look) for _ in range(8)]
     for thread in threads:

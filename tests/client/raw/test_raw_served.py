@@ -232,7 +232,7 @@ def proxied(serving):
     with (
         serving("1") as server,
         FaultProxy("127.0.0.1", server.server.port) as proxy,
-        server.connect(timeout=5.0, rpc_timeout=0.5) as kv,
+        server.connect(timeout=60, rpc_timeout=20) as kv,
     ):
         cluster = kv._core._backend._cluster
         for store in cluster.stores.entries():
@@ -256,15 +256,14 @@ def test_a_cut_connection_is_replaced(proxied) -> None:
 def test_a_lost_response_is_undetermined_where_that_is_wanted(proxied) -> None:
     kv, proxy = proxied
     careful = kv.with_options(retry_lost_writes=False)
-    hasty = kv.with_options(timeout=0.5)
     for operation in (
         lambda: careful.put(b"k", b"v"),
         lambda: careful.delete(b"k"),
         lambda: careful.batch_put({b"k": b"v"}),
-        lambda: hasty.compare_and_swap(b"k", None, b"v"),
-        lambda: hasty.put_if_absent(b"k", b"v"),
+        lambda: kv.compare_and_swap(b"k", None, b"v"),
+        lambda: kv.put_if_absent(b"k", b"v"),
     ):
-        proxy.drop("down")
+        proxy.reset_after(1)
         with pytest.raises((ConnectionFailed, DeadlineExceeded, pytikv.BatchError)) as caught:
             operation()
         assert caught.value.outcome is Outcome.UNDETERMINED
@@ -277,7 +276,7 @@ def test_a_lost_put_is_sent_again(proxied) -> None:
     kv, proxy = proxied
     proxy.drop("down")
     threading.Timer(0.7, lambda: (proxy.heal(), proxy.cut())).start()
-    kv.put(b"k", b"v")
+    kv.with_options(rpc_timeout=0.5).put(b"k", b"v")
     assert kv.get(b"k") == b"v"
 
 

@@ -51,10 +51,12 @@ def store_address(server):
 @pytest.mark.long
 def test_threads_share_the_slots_of_a_store(server, proxy):
     policy = BulkheadPolicy(max_in_flight=2, max_queue=2, max_queue_s=0.05)
-    with server.connect(bulkhead=policy, breaker=True, retry_budget=True, adaptive_limit=True) as kv:
+    with server.connect(
+        bulkhead=policy, breaker=True, retry_budget=True, adaptive_limit=True, timeout=60, rpc_timeout=60
+    ) as kv:
         through(kv._core, proxy)
         kv.put(b"k", b"v")
-        proxy.delay(0.2)
+        proxy.stall()
         results = []
 
         def work():
@@ -66,11 +68,12 @@ def test_threads_share_the_slots_of_a_store(server, proxy):
         threads = [threading.Thread(target=work) for _ in range(12)]
         for thread in threads:
             thread.start()
+        until(lambda: len(results) == 10)
+        proxy.heal()
         for thread in threads:
             thread.join()
-        assert results.count(b"v") >= 2
+        assert results.count(b"v") == 2
         assert all(result == b"v" or type(result) is Overloaded for result in results)
-        assert sum(type(result) is Overloaded for result in results) >= 8
         [state] = [one for one in kv._core._backend._cluster.guards.snapshot() if one.address == proxy.address]
         assert (state.in_flight, state.queued) == (0, 0)
 
@@ -103,7 +106,7 @@ def test_a_breaker_opens_and_closes_for_a_blocking_client(server, proxy, monkeyp
 
 
 def test_a_single_store_is_hedged_over_another_connection(server, proxy):
-    with server.connect(hedge_after_ms=30, hedge_ratio=1.0, timeout=5.0) as kv:
+    with server.connect(hedge_after_ms=30, hedge_ratio=1.0) as kv:
         through(kv._core, proxy)
         kv.put(b"k", b"v")
         assert kv.get(b"k") == b"v"

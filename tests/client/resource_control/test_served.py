@@ -69,7 +69,9 @@ def put_all(kv: pytikv.RawClient, count: int) -> None:
         kv.put(b"p%d" % n, b"v")
 
 
-def test_requests_are_held_to_their_group(server_and_groups: tuple[str, Groups]) -> None:
+def test_requests_are_held_to_their_group(
+    server_and_groups: tuple[str, Groups], monkeypatch: pytest.MonkeyPatch
+) -> None:
     url, groups = server_and_groups
     groups.add("plenty", 1_000_000)
     groups.add("poor", 1)
@@ -77,10 +79,13 @@ def test_requests_are_held_to_their_group(server_and_groups: tuple[str, Groups])
         for n in range(20):
             kv.put(b"k%d" % n, b"v")
         assert kv.get(b"k1") == b"v"
-        poor = kv.with_options(resource_group="poor", timeout=2.0)
-        with pytest.raises(pytikv.Overloaded, match="resource group 'poor' has no request units left"):
-            # Each write costs 1.7 request units, and the group gets one a second.
-            put_all(poor, 50)
+        poor = kv.with_options(resource_group="poor")
+        with monkeypatch.context() as patch:
+            patch.setattr(controller, "_MAX_WAIT_S", 0.01)
+            patch.setattr(controller, "_PATIENCE_S", 0.05)
+            with pytest.raises(pytikv.Overloaded, match="resource group 'poor' has no request units left"):
+                # Each write costs 1.7 request units, and the group gets one a second.
+                put_all(poor, 50)
         with pytikv.context(resource_group="plenty"):
             # The other group pays for this read.
             assert poor.get(b"k1") == b"v"
@@ -99,7 +104,7 @@ def test_groups_of_a_keyspace_come_before_those_of_none() -> None:
         groups.add("own", 1)
         groups.add("common", 1_000_000)
         try:
-            with pytikv.RawClient.connect(server.url, resource_control=True, timeout=2.0) as kv:
+            with pytikv.RawClient.connect(server.url, resource_control=True) as kv:
                 for name in ("own", "common"):
                     with pytikv.context(resource_group=name):
                         put_all(kv, 50)
