@@ -2,7 +2,8 @@
 
 Each call runs against a real server with three regions, in virtual time. A call runs with a fault at each of its
 requests, and the outcome that it reports is compared with what the store and PD have afterwards. Its first write of
-each type, and each write of a commit, meets every kind of fault. At the other writes, the kinds take turns.
+each type, and each write of a commit, meets every kind of fault. At the other writes, the kinds take turns. A
+read after a read is left out unless its type is new, because the call has written nothing between the two.
 
 Calls that exist only in blocking form, or have blocking code of their own, run against a server process instead.
 
@@ -497,6 +498,8 @@ def test_not_applied_means_that_nothing_was_written(name: str, write: Write) -> 
         if rpcs.is_write_name(request):
             is_first = request not in complete.names[:number]
             kinds = kinds + OF_WRITES if is_first or name == "Transaction.commit" else [next(turns)]
+        elif request in complete.names[:number] and not rpcs.is_write_name(complete.names[number - 1]):
+            continue
         for kind in kinds:
             fault = dataclasses.replace(kind, at=number)
             check(run(name, write, fault), complete, f"{fault} of {complete.names}")

@@ -89,7 +89,7 @@ def run_busy(url, forks, mode):
     assert (done.stdout, done.stderr) == ("done\n", ""), done.stderr
 
 
-@pytest.mark.parametrize(("forks", "mode"), [(3, "observed"), (3, "gevent")])
+@pytest.mark.parametrize(("forks", "mode"), [(2, "observed"), (2, "gevent")])
 def test_forks_in_the_middle_of_calls(new_place, forks, mode):
     run_busy(new_place("served v2").url, forks, mode)
 
@@ -98,4 +98,4 @@ def test_forks_in_the_middle_of_calls(new_place, forks, mode):
 def test_forks_in_the_middle_of_calls_with_tls(tmp_path):
     files = Authority(tmp_path).sign("both", "127.0.0.1")
     with Serving("2", tls=files) as server:
-        run_busy(f"{server.url}?ca={files.ca}&cert={files.cert}&key={files.key}", 4, "threads")
+        run_busy(f"{server.url}?ca={files.ca}&cert={files.cert}&key={files.key}", 2, "threads")

@@ -71,7 +71,7 @@ def settings():
     return {variable.name: value for variable, value in contextvars.copy_context().items() if value is not None}
 
 
-def problems_of(clients, use, kinds, first, step, monkeypatch, is_sent):
+def problems_of(clients, use, kinds, first, step, monkeypatch, is_sent, reconnects):
     """Interrupt `use` at every `step`th point. Return what went wrong, and where."""
     problems, in_destructors = set(), []
     # Python itself drops the exceptions of destructors.
@@ -79,6 +79,8 @@ def problems_of(clients, use, kinds, first, step, monkeypatch, is_sent):
     before = settings()
     for count, number in enumerate(range(first, 10**6, step)):
         kind, raised = kinds[count % len(kinds)], None
+        if reconnects:
+            clients.kv.get(b"a")
         in_destructors.clear()
         try:
             with Interrupt(number, kind, within=PACKAGE, is_sent=is_sent) as interrupt:
@@ -100,12 +102,16 @@ def problems_of(clients, use, kinds, first, step, monkeypatch, is_sent):
     raise AssertionError("the call does not end")
 
 
-def check(clients, names, kinds, step, monkeypatch, *, is_sent=False):
+def check(clients, names, kinds, step, monkeypatch, *, is_sent=False, reconnects=False):
+    """An interrupt may cost the connection, so most points lie in the next call's attempt to connect.
+
+    With `reconnects`, another call does that first, and only the points of the call itself are left.
+    """
     monkeypatch.setattr(caller, "_GRACE_S", 0.01)
     problems = set()
     for first, name in enumerate(names):
         run_now(CALLS[name](clients))
-        problems |= problems_of(clients, CALLS[name], kinds, first % step, step, monkeypatch, is_sent)
+        problems |= problems_of(clients, CALLS[name], kinds, first % step, step, monkeypatch, is_sent, reconnects)
     if problems:
         pytest.fail("\n".join(sorted(problems)), pytrace=False)
 
@@ -159,7 +165,8 @@ def test_no_code_runs_when_an_ended_transaction_is_dropped(new_place, options, e
 @pytest.mark.timeout(900)
 @pytest.mark.own_server("repeats each call hundreds of times, and the store plays no part")
 def test_at_every_point_of_an_increment(clients, monkeypatch):
-    check(clients, ["RawClient.increment", "RawClient.increment refused"], KINDS, 1, monkeypatch)
+    is_served = not clients.kv.url.startswith("embedded:")
+    check(clients, ["RawClient.increment", "RawClient.increment refused"], KINDS, 1, monkeypatch, reconnects=is_served)
 
 
 @interrupts_calls
@@ -170,7 +177,7 @@ def test_at_every_point_of_an_increment(clients, monkeypatch):
 def test_no_slot_of_a_bulkhead_is_lost(name, new_place, monkeypatch):
     place, one = new_place("served v2"), pytikv.BulkheadPolicy(max_in_flight=1, max_queue_s=20)
     with place.connect_raw(bulkhead=one) as kv, place.connect(bulkhead=one) as db:
-        check(Clients(kv, db), [name], [RuntimeError], 1, monkeypatch)
+        check(Clients(kv, db), [name], [RuntimeError], 1, monkeypatch, reconnects=name == "RawClient.get")
 
 
 @interrupts_calls
@@ -207,6 +214,31 @@ def test_at_every_point_of_a_lock_wait_that_expires(new_place, kind, path):
             if not interrupt.has_come:
                 break
             assert caught.type is kind, interrupt.place
+
+
+@interrupts_calls
+@pytest.mark.own_server("it is about the embedded store")
+@only("clients", "embedded")
+def test_at_every_point_of_a_batch_put(clients, monkeypatch):
+    check(clients, ["RawClient.batch_put"], KINDS, 1, monkeypatch)
+
+
+@interrupts_calls
+@pytest.mark.own_server("repeats the commit dozens of times, and the store plays no part")
+@pytest.mark.parametrize("path", ["client/txn/writes/committer.py", "client/txn/background.py"])
+def test_an_interrupted_pipelined_commit_has_a_true_outcome(new_place, path):
+    with new_place("served v2").connect() as db:
+        for number in itertools.count():
+            pairs = {b"a%d" % number: b"v", b"b%d" % number: b"v"}
+            txn = db.begin(pipelined=True, flush_keys=1, flush_bytes=1)
+            txn.batch_put(pairs)
+            with contextlib.suppress(TimeLimit), Interrupt(number, TimeLimit, str(Path(PACKAGE, path))) as interrupt:
+                txn.commit()
+            allowed = {"APPLIED": [pairs], "NOT_APPLIED": [{}], "UNDETERMINED": [pairs, {}]}[txn.outcome.name]
+            assert db.snapshot().batch_get(list(pairs)) in allowed, interrupt.place
+            if not interrupt.has_come:
+                break
+        assert number > 0
 
 
 def test_a_thread_gets_its_latch_although_an_interrupt_kept_it_from_being_woken():
@@ -246,18 +278,18 @@ def test_in_every_call(clients, monkeypatch):
 
 @interrupts_calls
 @pytest.mark.parametrize(
-    ("clients", "name"),
+    ("clients", "name", "reconnects"),
     [
-        ("embedded", "RawClient.increment"),
-        ("served v2", "RawClient.get"),
-        pytest.param("served v2", "RawClient.increment", marks=pytest.mark.long),
+        ("embedded", "RawClient.increment", False),
+        ("served v2", "RawClient.get", False),
+        pytest.param("served v2", "RawClient.increment", True, marks=pytest.mark.long),
     ],
     indirect=["clients"],
 )
 @pytest.mark.timeout(900)
 @pytest.mark.own_server("repeats each call hundreds of times, and the store plays no part")
-def test_an_exception_from_another_thread_at_every_point(clients, name, monkeypatch):
-    check(clients, [name], SENT_KINDS, 1, monkeypatch, is_sent=True)
+def test_an_exception_from_another_thread_at_every_point(clients, name, reconnects, monkeypatch):
+    check(clients, [name], SENT_KINDS, 1, monkeypatch, is_sent=True, reconnects=reconnects)
 
 
 @pytest.mark.parametrize("kind", [RuntimeError, TimeoutError, HardTimeLimit])

@@ -102,14 +102,14 @@ def test_late_responses_after_a_pause_of_the_client_do_not_open_the_breaker() ->
 
 @pytest.mark.long
 @settings(max_examples=100, deadline=None)
-@given(st.data())
-def test_invariants_hold_for_any_order_of_events(data: st.DataObject) -> None:
+@given(st.randoms(use_true_random=True))
+def test_invariants_hold_for_any_order_of_events(rng: random.Random) -> None:
     """Whatever the order of calls, responses and clock jumps, probes are limited and the breaker can recover."""
     breaker, now = new(), 0.0
     out: list[tuple[int, int]] = []  # calls without a response yet: ticket and epoch
-    for _ in range(data.draw(st.integers(1, 80))):
-        now += data.draw(st.sampled_from([0.0, 0.01, 0.3, 1.0, 5.0, 40.0, 3600.0, -0.001, -30.0]))
-        what = data.draw(st.sampled_from(["ask", "ask", "good", "slow", "bad", "lost"]))
+    for _ in range(rng.randint(1, 80)):
+        now += rng.choices([0.0, 0.01, 0.3, 1.0, 5.0, 40.0, 3600.0, -0.001, -30.0], [8, 8, 4, 2, 1, 1, 1, 1, 1])[0]
+        what = rng.choice(["ask", "ask", "ask", "good", "slow", "bad", "lost"])
         if what == "ask":
             before = breaker.state
             ticket = breaker.admit(now)
@@ -118,7 +118,7 @@ def test_invariants_hold_for_any_order_of_events(data: st.DataObject) -> None:
             else:
                 out.append((ticket, breaker.epoch))
         elif out:
-            ticket, epoch = out.pop(data.draw(st.integers(0, len(out) - 1)))
+            ticket, epoch = out.pop(rng.randrange(len(out)))
             before, was_late = breaker.state, epoch != breaker.epoch
             if what == "bad":
                 breaker.on_failure(ticket, now)

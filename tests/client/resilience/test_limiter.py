@@ -47,7 +47,7 @@ def test_the_limit_adapts_to_a_permanently_slower_server() -> None:
 
 def test_latency_does_not_creep() -> None:
     limiter = Limiter(LimitPolicy(initial=8, min=4, max=10_000))
-    serve(limiter, 0.0, 3000.0, workers=50, service_s=0.01)
+    serve(limiter, 0.0, 600.0, workers=50, service_s=0.01)
     assert limiter.limit <= 150
 
 

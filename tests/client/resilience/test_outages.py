@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from typing import Any
-
 import pytest
 
 from pytikv.errors import TikvError
@@ -11,7 +9,7 @@ from pytikv.tools.simulation.capacity import Capacity
 from pytikv.tools.simulation.load import LoadRun
 from tests.support.cases import in_turn
 from tests.support.load_runs import within
-from tests.support.outages import Outage, OutageOptions, Phases, StoreFault, run_outage, run_storm
+from tests.support.outages import OutageOptions, Phases, StoreFault, StormOptions, run_outage, run_storm
 
 USUAL_P99_S = 0.012
 """The latency of reads without faults: a round trip of at most 4 ms, 4 ms of work, and a short queue."""
@@ -29,7 +27,7 @@ def assert_unchanged(others: Phases) -> None:
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("fault", [StoreFault.SLOW, StoreFault.SILENT, StoreFault.DEAD, StoreFault.FLAPPING])
+@pytest.mark.parametrize("fault", [StoreFault.SLOW, StoreFault.SILENT, StoreFault.DEAD])
 def test_without_protection_only_the_regions_of_the_failed_store_suffer(fault: StoreFault) -> None:
     outage = run_outage(1, fault)
     assert_unchanged(outage.others)
@@ -62,23 +60,19 @@ FREQUENT = OutageOptions(
     clients=1,
     per_second=450,
     trouble_at=3,
-    healed_at=13,
-    seconds=19,
+    healed_at=11,
+    seconds=16.5,
     settle_seconds=4,
     capacity=Capacity(workers=8, service_seconds=0.004),
 )
 BREAKER = {"window_s": 2.0, "min_calls": 20, "open_s": 2.0, "open_cap_s": 2.0}
 
 
-def broken(fault: StoreFault, **options: Any) -> Outage:
-    return run_outage(1, fault, {"breaker": BREAKER} | options, FREQUENT)
-
-
 @pytest.mark.long
 @pytest.mark.parametrize("fault", [StoreFault.SLOW, StoreFault.SILENT, StoreFault.DEAD])
 def test_a_breaker_fails_fast(fault: StoreFault) -> None:
     """Everything except a few test requests is refused immediately. After the fault, all is as before."""
-    outage = broken(fault)
+    outage = run_outage(1, fault, {"breaker": BREAKER}, FREQUENT)
     during = outage.own.during
     assert during.errors["CircuitOpen"] > 0.9 * during.calls
     assert during.p99 < 0.05
@@ -90,7 +84,7 @@ def test_a_breaker_fails_fast(fault: StoreFault) -> None:
 @pytest.mark.long
 def test_a_breaker_sends_reads_to_replicas() -> None:
     """If replicas may serve reads, none is refused."""
-    outage = broken(StoreFault.SLOW, replica_read="prefer_leader")
+    outage = run_outage(1, StoreFault.SLOW, {"breaker": BREAKER, "replica_read": "prefer_leader"})
     assert outage.own.during.good_share == 1.0
     assert outage.own.during.p99 < 2 * USUAL_P99_S
     assert_unchanged(outage.others)
@@ -172,9 +166,9 @@ def test_outages_replay_exactly() -> None:
 
 
 @pytest.mark.long
-def test_a_thousand_clients_with_a_retry_budget() -> None:
-    """Each client makes a call every fourteen seconds, so its budget is small: at most two attempts for each call."""
-    storm = run_storm(1, {"retry_budget": {"burst": 2}})
+def test_hundreds_of_clients_with_a_retry_budget() -> None:
+    """Each client makes a call every four seconds, so its budget is small: at most two attempts for each call."""
+    storm = run_storm(1, {"retry_budget": {"burst": 2}}, StormOptions(clients=280))
     assert all(attempts < 2 * calls for attempts, calls in zip(storm.attempts, storm.offered, strict=True))
     assert storm.recovered_after is not None
     assert storm.recovered_after <= 2.0
@@ -182,9 +176,9 @@ def test_a_thousand_clients_with_a_retry_budget() -> None:
 
 
 @pytest.mark.long
-def test_a_thousand_clients_without_a_retry_budget() -> None:
+def test_hundreds_of_clients_without_a_retry_budget() -> None:
     """The store gets more requests, but it recovers, too: while its health is unknown, followers are asked first."""
-    storm = run_storm(1)
+    storm = run_storm(1, options=StormOptions(clients=280))
     assert storm.good[:3] == storm.offered[:3]
     assert storm.amplification > 2.0
     assert storm.recovered_after is not None

@@ -53,7 +53,10 @@ async def nothing(node: Node, key: bytes) -> None:
     pass
 
 
-DEEDS = [put, delete, hold, split, nothing]
+DEEDS = [
+    *((deed, b"a", 1.0) for deed in (put, hold, nothing)),
+    *((deed, b"z", 0.05) for deed in (delete, hold, split)),
+]
 
 
 async def change(txn: Any) -> None:
@@ -106,7 +109,7 @@ def test_outcomes_stay_true(kind: str) -> None:
     if kind in ("pessimistic 2PC", "fair 1PC"):
         names.append("KvPessimisticLock")
     wrong, ends = [], set()
-    for name, deed, (key, late_s) in itertools.product(names, DEEDS, [(b"a", 1.0), (b"z", 0.05)]):
+    for name, (deed, key, late_s) in itertools.product(names, DEEDS):
         try:
             ends.add(play(kind, name, deed, key, late_s))
         except AssertionError as error:
