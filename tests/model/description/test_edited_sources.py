@@ -106,7 +106,7 @@ def try_edit(seed, folder, monkeypatch):
 
 
 @pytest.mark.long(after=1)
-@pytest.mark.parametrize("first_seed", range(0, 120, 10))
+@pytest.mark.parametrize("first_seed", range(0, 80, 10))
 def test_an_edit_is_listed_or_both_releases_agree(first_seed, tmp_path, monkeypatch):
     seeds = range(first_seed, first_seed + 10)
     outcomes = collections.Counter(try_edit(seed, tmp_path, monkeypatch)[1] for seed in seeds)

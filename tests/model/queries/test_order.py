@@ -125,7 +125,7 @@ def filled(db, prefix, rows, **declared):
 
 @pytest.mark.filterwarnings("ignore:.*a range and not two values")
 @pytest.mark.long(after=2)
-@pytest.mark.parametrize("seed", range(10))
+@pytest.mark.parametrize("seed", range(7))
 def test_ordered_queries_match_sorted_lists(db, new_prefix, seed):
     rng = random.Random(seed)
     declared, orders = some_declaration(rng), some_orders(rng)

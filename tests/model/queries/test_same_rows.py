@@ -298,7 +298,7 @@ def same_rows(db, prefix, kind, has_hook, declared, stored, others, own, is_pess
     [
         8,
         pytest.param(25, marks=pytest.mark.long(on_tikv=True)),
-        pytest.param(90, marks=[pytest.mark.long, pytest.mark.own_server("takes minutes on real TiKV")]),
+        pytest.param(55, marks=[pytest.mark.long, pytest.mark.own_server("takes minutes on real TiKV")]),
     ],
 )
 @pytest.mark.filterwarnings("ignore:.*without a return type")

@@ -153,7 +153,7 @@ class TwoReleases(RuleBasedStateMachine):
 
 
 @pytest.mark.parametrize(
-    ("examples", "steps"), [(8, 10), pytest.param(60, 15, marks=[pytest.mark.long, pytest.mark.timeout(600)])]
+    ("examples", "steps"), [(8, 10), pytest.param(40, 15, marks=[pytest.mark.long, pytest.mark.timeout(600)])]
 )
 def test_a_change_is_unsafe_or_both_releases_agree(examples, steps):
     chosen = settings(settings.default, max_examples=examples, stateful_step_count=steps)

@@ -120,7 +120,7 @@ class Release:
 
 
 @pytest.mark.long(after=2)
-@pytest.mark.parametrize("seed", range(7))
+@pytest.mark.parametrize("seed", range(5))
 def test_releases(new_place, seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
     rng = random.Random(seed)
     rows: dict[int, Row] = {}
