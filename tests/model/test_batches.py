@@ -16,7 +16,7 @@ from pytikv.errors import InvalidArgument, Outcome
 from pytikv.model import Table, UniqueViolation
 from pytikv.model.batch import BatchWriter, batch, multi_get
 from pytikv.observe import telemetry
-from tests.support.cases import each_value
+from tests.support.cases import each_value, only
 from tests.support.model_drivers import DRIVERS
 from tests.support.older_tikv import OWN_REGIONS
 from tests.support.table_fixtures import every_driver
@@ -81,6 +81,7 @@ def test_puts_and_deletes_of_several_tables(driver: Any) -> None:
     assert driver.do(users.check(driver.db)).is_sound
 
 
+@only("driver", "blocking")
 def test_the_last_operation_on_a_row_counts(driver: Any) -> None:
     def work(do: Any, writer: Any) -> None:
         do(writer.put(users, user(1)))
@@ -94,7 +95,7 @@ def test_the_last_operation_on_a_row_counts(driver: Any) -> None:
     assert stored(driver, users) == [user(1, age=50), user(3)]
 
 
-@pytest.mark.parametrize("is_known", [False, True])
+@each_value(pytest.mark.parametrize("is_known", [False, True]), every_driver)
 def test_a_value_moves_from_a_row_that_goes_to_another(driver: Any, is_known: bool) -> None:
     fill(driver, lambda do, writer: [do(writer.put(users, user(n))) for n in (3, 5, 7)] and None)
 
@@ -273,6 +274,7 @@ def test_bad_options(driver: Any) -> None:
         batch(5)  # type: ignore[arg-type]
 
 
+@only("driver", "asyncio")
 def test_tables_of_one_name_under_several_prefixes_do_not_mix(driver: Any) -> None:
     other = Table("batch-seat", Seat, key=("flight", "row"), prefix=b"other/")
 
@@ -284,6 +286,7 @@ def test_tables_of_one_name_under_several_prefixes_do_not_mix(driver: Any) -> No
     assert len(stored(driver, seats)) == len(stored(driver, other)) == 1
 
 
+@only("driver", "blocking")
 def test_a_writer_that_expects_new_rows_meets_old_ones(driver: Any) -> None:
     core = getattr(driver.db, "_core", driver.db)
     fill(driver, lambda do, writer: [do(writer.put(users, user(n))) for n in range(0, 100, 10)] and None)

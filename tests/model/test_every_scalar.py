@@ -139,9 +139,10 @@ def test_every_file_format(scalar, db, tmp_path):
         export(db, table, path)
     with sources["csv"].open(encoding="utf-8", newline="") as file:
         cells = list(csv.reader(file))
-    for name in ("xlsx", "xls", "ods"):
-        sources[name] = tmp_path / f"rows.{name}"
-        write_workbook(sources[name], cells)
+    # All cells are texts, so the kind of workbook does not affect how a type is read.
+    suffix = ("xlsx", "xls", "ods")[SCALARS.index(scalar) % 3]
+    sources[suffix] = tmp_path / f"rows.{suffix}"
+    write_workbook(sources[suffix], cells)
     sources["arrow"] = pa.table(table.arrow(db))
     for name, source in sources.items():
         copy = Table(name, cls, key="id")

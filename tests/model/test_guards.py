@@ -31,7 +31,7 @@ from pytikv.model import (
 )
 from pytikv.model.batch import multi_get
 from pytikv.model.queries.conditions import MAX_DEPTH
-from tests.support.cases import each_pair
+from tests.support.cases import each_pair, each_value
 
 
 @dataclasses.dataclass
@@ -107,7 +107,10 @@ def test_a_record_with_a_revision_keeps_its_default_id(db):
 # --- get or insert ---
 
 
-@pytest.mark.parametrize("other", [User(1, "other"), User(2, "ada")], ids=["key", "unique value"])
+@each_value(
+    pytest.mark.parametrize("other", [User(1, "other"), User(2, "ada")], ids=["key", "unique value"]),
+    pytest.mark.parametrize("place", ["embedded", "served v2"], indirect=True),
+)
 def test_run_starts_again_after_a_row_that_is_newer_than_its_snapshot(place, other):
     def get_or_insert(txn):
         found = users.get(txn, 1) or users.by(txn, email="ada")

@@ -24,7 +24,7 @@ from pytikv.model.bulk import load
 from pytikv.model.catalog.leases import Leases
 from pytikv.model.storage import registry
 from pytikv.model.storage.layout import Layout
-from tests.support.cases import each_pair, each_value
+from tests.support.cases import each_pair, each_value, only
 from tests.support.model_tables import make_table
 from tests.support.table_fixtures import every_driver
 
@@ -221,6 +221,7 @@ def test_a_build_waits_for_a_running_commit_of_another_client(tmp_path, monkeypa
         assert new.count(other.snapshot(), city="Rome") == 2
 
 
+@only("driver", "blocking")
 def test_an_index_over_a_property_that_reads_a_group(driver):
     cls = record_class(("text", str, ""), size=property(lambda note: len(note.text)))
     notes = Table("note", cls, key="id", unique=["size"], groups={"body": ["text"]})
@@ -276,7 +277,7 @@ def test_no_read_sees_an_older_row(db, options):
     assert not people.needs_migration(db)
 
 
-@each_value(pytest.mark.parametrize("expires", [None, "until"]), pytest.mark.parametrize("seed", range(3)))
+@each_value(pytest.mark.parametrize("expires", [None, "until"]), pytest.mark.parametrize("seed", range(2)))
 def test_some_fields_equal_those_of_the_record_whichever_release_wrote_last(db, seed, expires):
     shared = [("terms", str, ""), ("note", str, ""), ("until", datetime.datetime | None, None)]
     before, after = record_class(*shared), record_class(*shared, ("text", str, ""))

@@ -41,7 +41,6 @@ KINDS = {
     "shards": {"shards": 4},
     "groups": {"groups": {"photo": ["photo"]}},
     "expiry": {"expires": "until"},
-    "revisions": {"revision": "revision"},
     "everything": {"shards": 4, "groups": {"photo": ["photo"]}, "expires": "until", "revision": "revision"},
 }
 
@@ -251,6 +250,7 @@ def test_no_more_scans_run_at_once_than_batch_concurrency_allows():
     assert simulate(work, batch_concurrency=8) == (120, 8)
 
 
+@pytest.mark.parametrize(("server", "remote_driver"), [("1", "blocking"), ("2", "asyncio")], indirect=True)
 def test_the_scans_of_either_client_run_at_once(remote_driver):
     users = Table("user", User, key="id", index=[Index("city")], prefix=b"twins")
     db = remote_driver.db

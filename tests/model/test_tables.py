@@ -17,7 +17,7 @@ import pytest
 
 import pytikv
 from pytikv.model import Index, RowError, SchemaError, Table, UniqueViolation
-from tests.support.cases import each_value
+from tests.support.cases import each_value, only
 from tests.support.model_tables import CLASSES, DataUser, MessageUser, make_table
 from tests.support.table_fixtures import every_driver
 
@@ -81,6 +81,7 @@ def test_entries_contain_the_values_as_read(driver: Any, codec: str, values: dic
     driver.do(txn.rollback())
 
 
+@only("driver", "asyncio")
 def test_elements_that_cannot_be_indexed(driver: Any) -> None:
     table = Table("loose", Loose, key="id", index=[Index("parts", each="parts")], prefix=b"p")
     txn = driver.begin()
@@ -92,9 +93,12 @@ def test_elements_that_cannot_be_indexed(driver: Any) -> None:
     driver.do(txn.rollback())
 
 
-@pytest.mark.parametrize(
-    "options",
-    [{"pipelined": True}, {"pessimistic": True, "fair_locking": True}, {"isolation": "RC"}, {"causal": True}],
+@each_value(
+    pytest.mark.parametrize(
+        "options",
+        [{"pipelined": True}, {"pessimistic": True, "fair_locking": True}, {"isolation": "RC"}, {"causal": True}],
+    ),
+    every_driver,
 )
 def test_every_kind_of_transaction(driver: Any, options: dict[str, Any]) -> None:
     table = make_table("struct", groups=True)
@@ -113,6 +117,7 @@ def test_every_kind_of_transaction(driver: Any, options: dict[str, Any]) -> None
     assert driver.do(table.check(driver.db)).is_sound
 
 
+@only("driver", "blocking")
 def test_tables_are_separate(driver: Any) -> None:
     names = ["a", "a.b", "ab", "a-b", "A"]
     tables = [
@@ -127,6 +132,7 @@ def test_tables_are_separate(driver: Any) -> None:
     driver.do(txn.rollback())
 
 
+@only("driver", "blocking")
 def test_messages_with_text_keys(driver: Any) -> None:
     table = Table("user", MessageUser, key=("city", "id"), unique=["email"], index=["age"], keys="text", prefix=b"m/")
     txn = driver.begin()
@@ -180,6 +186,7 @@ def test_indexes_over_properties(driver: Any, kind: str, groups: bool) -> None:
         driver.do(table.by(driver.db.snapshot(), login=5))
 
 
+@only("driver", "asyncio")
 def test_a_property_that_fails(driver: Any) -> None:
     class Item(msgspec.Struct):
         id: int
@@ -200,6 +207,7 @@ def test_a_property_that_fails(driver: Any) -> None:
             Table("other", Item, **options)  # type: ignore[arg-type]
 
 
+@only("driver", "blocking")
 def test_unknown_fields_of_messages_are_kept_once(driver: Any) -> None:
     table = make_table("protobuf", groups=True, prefix=b"unknown")
     newer = MessageUser(id=1, note="n")

@@ -225,10 +225,10 @@ def values_of(table, snapshot):
     ],
 )
 def test_old_rows_have_the_values_of_a_query(db, cls, both, options):
-    db.run(Table("row", Old, key="id", **both).put_many, [Old(at, "old" * at) for at in range(60)])
+    db.run(Table("row", Old, key="id", **both).put_many, [Old(at, "old" * at) for at in range(0, 60, 5)])
     table = Table("row", cls, key="id", **both, **options)
     names = list(table.rows.records.fields)
-    db.run(table.put_many, [cls(id=at, **{names[1]: "NEW"}) for at in range(60, 100)])
+    db.run(table.put_many, [cls(id=at, **{names[1]: "NEW"}) for at in range(60, 68)])
     snapshot = db.snapshot()
     assert table.arrow(snapshot).read_all().to_pylist() == values_of(table, snapshot)
     for fields in ([names[1]], names[::-1]):

@@ -16,6 +16,7 @@ from pytikv.model.arrow import parquet
 from pytikv.model.bulk import load
 from pytikv.model.export import export
 from tests.support.bulk_tables import flights, made, sharded
+from tests.support.cases import only
 from tests.support.generated_classes import exposed, records
 
 numbers = itertools.count()
@@ -64,6 +65,7 @@ def test_generated_records_come_back_equal(shared_db, tmp_path_factory, data):
     assert loosely(exposed(copy.get(db.snapshot(), 1))) == loosely(exposed(record)), pq.read_table(file)
 
 
+@only("driver", "blocking")
 def test_parts_are_joined_in_row_groups_of_limited_size(driver, tmp_path, monkeypatch):
     monkeypatch.setattr(parquet, "_GROUP_BYTES", 2000)
     driver.do(load(driver.db, sharded, made(300)))

@@ -111,8 +111,8 @@ def test_the_value_of_an_abandoned_member_keeps_its_meaning(db, applied, later):
         return status, release(("status", status, status.NEW))
 
     (_, first), (status, second) = with_members(), with_members("RETURNED")
-    filled(db, first)
-    second.update(db, 20, status=status.RETURNED)
+    filled(db, first, 10)
+    second.update(db, 5, status=status.RETURNED)
     for number in applied:
         apply(db, [first if number == "1" else second], sample=2)
     _, third = with_members(later)
@@ -413,8 +413,7 @@ def test_a_row_lacks_the_fields_of_a_record_that_a_computed_default_builds(db, c
     assert warnings(db, with_days(7, 2)) == []
 
 
-@pytest.mark.parametrize("grouped", [False, True])
-@pytest.mark.parametrize("write", ["update", "put"])
+@each_value(pytest.mark.parametrize("grouped", [False, True]), pytest.mark.parametrize("write", ["update", "put"]))
 def test_a_migration_stores_the_new_name_again_after_a_write_from_before_the_rename(db, write, grouped):
     def of(*names, version):
         return named(*names, version=version, groups={"cold": names[-1:]} if grouped else {})
@@ -450,8 +449,10 @@ NEED_ALL_ROWS = {
 }
 
 
-@pytest.mark.parametrize("keys", ["tuple", "text"])
-@pytest.mark.parametrize(("fields", "options", "later"), NEED_ALL_ROWS.values(), ids=NEED_ALL_ROWS)
+@each_value(
+    pytest.mark.parametrize("keys", ["tuple", "text"]),
+    pytest.mark.parametrize(("fields", "options", "later"), NEED_ALL_ROWS.values(), ids=NEED_ALL_ROWS),
+)
 def test_a_change_is_safe_once_the_advice_of_plan_was_followed(db, fields, options, later, keys):
     filled(db, release(NAME, keys=keys), name="Ann")
     filled(db, release(*fields, keys=keys, **options), 10)

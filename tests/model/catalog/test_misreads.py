@@ -10,6 +10,7 @@ from pytikv.model import SchemaError, Table, apply, plan
 from pytikv.model.catalog import misread_rows
 from pytikv.model.catalog.leases import Leases
 from tests.model.catalog.test_storing import CALLS, KEY, NAME, release, stored, write
+from tests.support.cases import each_value
 from tests.support.direct_writes import write_pairs
 
 TEXT, BINARY = ("data", str | None, None), ("data", bytes | None, None)
@@ -30,8 +31,12 @@ def without_description(db, table, values):
     Leases.of(backend_of(core_of(db)), key).revoke()
 
 
-@pytest.mark.parametrize("options", [{}, {"groups": {"cold": ["data"]}}, {"keys": "text"}], ids=["", "group", "text"])
-@pytest.mark.parametrize(("old", "new", "value"), [(TEXT, BINARY, b"\xff"), (BINARY, TEXT, "abcd")])
+@each_value(
+    pytest.mark.parametrize(
+        "options", [{}, {"groups": {"cold": ["data"]}}, {"keys": "text"}], ids=["", "group", "text"]
+    ),
+    pytest.mark.parametrize(("old", "new", "value"), [(TEXT, BINARY, b"\xff"), (BINARY, TEXT, "abcd")]),
+)
 def test_a_field_without_values_takes_another_type(db, old, new, value, options):
     filled(db, release(old, **options), [None, None])
     changed = release(new, **options)

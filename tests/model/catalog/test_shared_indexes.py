@@ -6,6 +6,7 @@ import pytest
 
 from pytikv.model import Index, SchemaError, Table
 from pytikv.model.storage import registry
+from tests.support.cases import each_value
 
 
 @dataclasses.dataclass
@@ -29,8 +30,9 @@ def stored(db, prefix=b""):
     return dict(db.snapshot().scan_prefix(prefix))
 
 
-@pytest.mark.parametrize("has_rows", [False, True])
-@pytest.mark.parametrize("name", ["status", "status_open"])
+@each_value(
+    pytest.mark.parametrize("has_rows", [False, True]), pytest.mark.parametrize("name", ["status", "status_open"])
+)
 def test_a_table_cannot_take_the_keys_of_another_tables_index(db, declare, name, has_rows):
     course = declare("course", index=["status"])
     course.put(db, Row(1, "open"))

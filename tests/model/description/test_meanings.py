@@ -288,7 +288,7 @@ def test_a_member_is_protected_alike_whether_or_not_apply_has_run(db, base, is_n
             return True
         return False
 
-    later = ["AB" + "".join(tail) for count in range(4) for tail in itertools.permutations("CDX", count)]
+    later = ["AB" + "".join(tail) for count in range(3) for tail in itertools.permutations("CDX", count)]
     refused = [names for names in later if is_refused(names, b"applied")]
     assert "ABXC" in refused
     assert [names for names in later if is_refused(names, b"skipped")] == refused

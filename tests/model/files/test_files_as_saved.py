@@ -343,8 +343,10 @@ def test_missing_cells_are_empty_cells(db, tmp_path, row):
     assert rows == [cls(1, None, None)]
 
 
-@pytest.mark.parametrize(("kind", "default"), [(str, "DE"), (bytes, b"x"), (int, 5)])
-@pytest.mark.parametrize(("cell", "null"), [(r"\N", None), (r"\N", r"\N"), ("NULL", "NULL"), ("9999", "9999")])
+@each_value(
+    pytest.mark.parametrize(("kind", "default"), [(str, "DE"), (bytes, b"x"), (int, 5)]),
+    pytest.mark.parametrize(("cell", "null"), [(r"\N", None), (r"\N", r"\N"), ("NULL", "NULL"), ("9999", "9999")]),
+)
 def test_the_null_of_a_dump_or_an_option_is_never_a_value(db, tmp_path, kind, default, cell, null):
     cls = dataclasses.make_dataclass("Row", [("id", int), ("needed", kind), ("other", kind, default)])
     text = f"id\tneeded\tother\n1\t1234\t{cell}\n2\t{cell}\t1234\n"

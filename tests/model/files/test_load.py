@@ -18,7 +18,7 @@ from pytikv.model import Sequence, Table
 from pytikv.model.bulk import LoadReport, load
 from pytikv.proto import metapb_pb2 as metapb
 from tests.support.bulk_tables import Flight, flights, made, sharded
-from tests.support.cases import each_value
+from tests.support.cases import each_value, only
 from tests.support.table_fixtures import every_driver
 
 HEADER = "carrier,number,day,origin,ticket,delay,unknown\n"
@@ -48,6 +48,7 @@ def test_records_are_loaded_with_their_indexes(driver: Any) -> None:
     assert driver.do(flights.check(driver.db)).entries == 600
 
 
+@only("driver", "blocking")
 def test_existing_rows_are_replaced_and_the_last_duplicate_is_kept(driver: Any) -> None:
     driver.do(load(driver.db, flights, made(60)))
     changed = [dataclasses.replace(row, origin="LHR") for row in made(60)]
@@ -82,6 +83,7 @@ def test_mappings_are_converted_by_the_class(db: Any) -> None:
     assert "number" in report.errors[0].reason
 
 
+@only("driver", "asyncio")
 def test_csv_and_json_lines(driver: Any, tmp_path: Path) -> None:
     csv = tmp_path / "rows.csv.gz"
     csv.write_bytes(gzip.compress((HEADER + "A,1,2013-01-01,JFK,T1,NA,x\nA,2,2013-01-02,EWR,T2,-1.5,y\n").encode()))

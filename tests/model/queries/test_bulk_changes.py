@@ -8,7 +8,8 @@ from pytikv.client.txn.access import core_of
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import WrongType
 from pytikv.model import Desc, Index, RowError, Table, UniqueViolation
-from tests.support.cases import each_pair
+from tests.support.cases import each_pair, each_value
+from tests.support.table_fixtures import every_driver
 
 
 @dataclasses.dataclass
@@ -108,7 +109,9 @@ async def is_old(job):
     return False
 
 
-@pytest.mark.parametrize("where", [is_old, lambda job: is_old(job)], ids=["async def", "lambda"])
+@each_value(
+    pytest.mark.parametrize("where", [is_old, lambda job: is_old(job)], ids=["async def", "lambda"]), every_driver
+)
 def test_a_function_that_must_be_awaited_is_no_condition(driver, where):
     table, db, do = Table("awaited", Job, key="id"), driver.db, driver.do
     do(table.put(db, Job(1)))

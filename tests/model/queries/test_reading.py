@@ -20,6 +20,7 @@ from pytikv.embedded.txn import EmbeddedTxn
 from pytikv.errors import WrongType
 from pytikv.model import Desc, Index, Table
 from pytikv.model.table import Page
+from tests.support.cases import each_value
 
 
 @dataclasses.dataclass
@@ -93,8 +94,10 @@ def test_covering_indexes_serve_queries_without_reading_rows(store: Any) -> None
     store.run(run(), node)
 
 
-@pytest.mark.parametrize("unique", [False, True])
-@pytest.mark.parametrize("options", [{}, {"shards": 3}, {"keys": "text"}], ids=str)
+@each_value(
+    pytest.mark.parametrize("unique", [False, True]),
+    pytest.mark.parametrize("options", [{}, {"shards": 3}, {"keys": "text"}], ids=str),
+)
 def test_entries_give_exactly_the_requested_fields(store: Any, options: dict[str, Any], unique: bool) -> None:
     node, items = store.node(), ITEMS[:4]
     table = Table("requested", Item, key="id", index=[Index("kind", "name", unique=unique)], **options)

@@ -258,7 +258,8 @@ def test_kept_by_put_update_and_files(db, tmp_path, codec, record):
     table = Table("kept", type(record), key="id", codec=codec)
     db.run(table.put, record)
     assert db.run(lambda txn: table.update(txn, 1, id=1)) == record
-    for name in ("rows.jsonl", "rows.csv"):
+    # Each codec and each format occurs with every record. `test_round_trip` draws from all four pairs.
+    for name in ("rows.jsonl", "rows.csv") if codec == "json" else ("rows.jsonl",):
         export(db, table, tmp_path / name)
         db.run(table.delete, 1)
         assert load(db, table, tmp_path / name).errors == []

@@ -61,8 +61,11 @@ def test_check_accepts_covering_entries_that_lack_a_member_like_their_rows(db, a
     assert new.check(db).problems == []
 
 
-@each_value(every_place, pytest.mark.parametrize("wider", [int, float, decimal.Decimal]))
-@pytest.mark.parametrize("codec", ["json", "msgpack"])
+@each_value(
+    every_place,
+    pytest.mark.parametrize("wider", [int, float, decimal.Decimal]),
+    pytest.mark.parametrize("codec", ["json", "msgpack"]),
+)
 def test_apply_stores_a_default_in_a_record_that_is_read_with_other_bytes(db, around, value_of, codec, wider):
     line, old = release(around, ("amount", int), codec=codec)
     # Only their first fields tell the elements of a set apart.

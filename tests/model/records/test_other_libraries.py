@@ -11,6 +11,7 @@ from sqlmodel import Field, Relationship, Session, SQLModel, create_engine
 
 from pytikv._interrupts import is_interrupt
 from pytikv.model import RowError, Sequence, Table, bulk
+from tests.support.cases import each_value
 
 BORN = datetime(1990, 5, 17, tzinfo=UTC)
 
@@ -42,8 +43,10 @@ class Item(SQLModel, table=True):
     hero_id: int | None = Field(default=None, foreign_key="hero.id")
 
 
-@pytest.mark.parametrize("cls", [PlainHero, Hero])
-@pytest.mark.parametrize("options", [{}, {"codec": "msgpack"}, {"groups": {"private": ["real_name"]}}], ids=str)
+@each_value(
+    pytest.mark.parametrize("cls", [PlainHero, Hero]),
+    pytest.mark.parametrize("options", [{}, {"codec": "msgpack"}, {"groups": {"private": ["real_name"]}}], ids=str),
+)
 def test_sqlmodel_classes(db, cls, options, tmp_path):
     heroes = Table("hero", cls, key="id", unique=["name"], ids=Sequence("hero"), revision="rev", **options)
     given = cls(name="Ann", realName="Ann Lee", side=Side.BAD, born=BORN)

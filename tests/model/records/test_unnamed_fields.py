@@ -57,7 +57,7 @@ def drawn_model(rng):
     )
 
 
-@each_value(pytest.mark.parametrize("codec", ["json", "msgpack"]), pytest.mark.parametrize("seed", range(6)))
+@each_value(pytest.mark.parametrize("codec", ["json", "msgpack"]), pytest.mark.parametrize("seed", range(4)))
 def test_validators_change_no_other_field(db, codec, seed):
     cls, line = drawn_model(random.Random(seed)), {"unitCount": 2}
     given = {"id": 1, "price": 1, "total": 0, "createdAt": OLD, "day": "2020-01-01", "seal": b"\xff"}

@@ -13,6 +13,7 @@ from pytikv.model import RowError, Table, apply
 from pytikv.model.export import export
 from tests.model.catalog.test_memory import NAME, edit_catalog, filled, release
 from tests.model.test_plan_changes import message
+from tests.support.cases import each_value
 
 UNTIL = ("until", datetime.datetime | None, None)
 PAST = datetime.datetime(2000, 1, 1, tzinfo=datetime.UTC)
@@ -27,8 +28,9 @@ def exported(db, path):
     return str(list(csv.DictReader(lines))[20] if path.suffix == ".csv" else json.loads(lines[20]))
 
 
-@pytest.mark.parametrize("suffix", ["csv", "parquet", "jsonl"])
-@pytest.mark.parametrize("is_retired", [False, True])
+@each_value(
+    pytest.mark.parametrize("suffix", ["csv", "parquet", "jsonl"]), pytest.mark.parametrize("is_retired", [False, True])
+)
 def test_an_export_keeps_a_field_that_the_description_lacks(db, tmp_path, suffix, is_retired):
     old, new = filled(db, release()), release(NAME)
     new.put(db, new.cls(20, "Ann"))

@@ -44,6 +44,7 @@ def stored(db, table):
     return list(table.query(db.snapshot()))
 
 
+@pytest.mark.parametrize(("server", "remote_driver"), [("1", "blocking"), ("2", "asyncio")], indirect=True)
 def test_every_write_fills_the_key(remote_driver, orders):
     db, do, given = remote_driver.db, remote_driver.do, Order()
     do(orders.truncate(db))

@@ -50,8 +50,10 @@ def rewrite(db, table, read, pessimistic=False):
         table.put(txn, dataclasses.replace(read(table, txn), note="seen"))
 
 
-@pytest.mark.parametrize("options", OPTIONS.values(), ids=OPTIONS)
-@pytest.mark.parametrize("read", READS.values(), ids=READS)
+@each_value(
+    pytest.mark.parametrize("options", OPTIONS.values(), ids=OPTIONS),
+    pytest.mark.parametrize("read", READS.values(), ids=READS),
+)
 def test_an_old_release_does_not_undo_an_upgrade(db, read, options):
     old, new = declared(db, Item, **options), declared(db, LaterItem, version=1, upgrade={0: to_cents}, **options)
     db.run(old.put, Item(1, "tea", 3))

@@ -73,8 +73,9 @@ CHANGES = {
 OPTIONS = [{}, {"index": ["rev", "title"], "expires": "until"}]
 
 
-@pytest.mark.parametrize("options", OPTIONS, ids=["plain", "indexed"])
-@pytest.mark.parametrize("change", CHANGES)
+@each_value(
+    pytest.mark.parametrize("options", OPTIONS, ids=["plain", "indexed"]), pytest.mark.parametrize("change", CHANGES)
+)
 def test_every_write_makes_older_records_stale(db, change, options):
     pages = Table("page", Page, key="id", revision="rev", **options)
     form = pages.insert(db, Page(1, "first"))

@@ -52,8 +52,9 @@ def notes(db):
     return len(list(db.snapshot().scan(*prefix_range(encode(("shop", 3))))))
 
 
-def test_a_single_changed_row_among_thousands_is_found(db):
-    db.run(OLD.put_many, [*(Shop(key, "Rome") for key in range(30, 2000)), Shop(2000, "Christiania")])
+def test_a_single_changed_row_among_a_thousand_is_found(db, monkeypatch):
+    monkeypatch.setattr(upgrade_proofs, "_PAGE", 256)
+    db.run(OLD.put_many, [*(Shop(key, "Rome") for key in range(30, 1100)), Shop(1100, "Christiania")])
     with pytest.raises(SchemaError, match="an upgrade changes its values"):
         upgraded(Renaming()).count(db.snapshot(), city="Oslo")
 

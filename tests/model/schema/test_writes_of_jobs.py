@@ -11,6 +11,7 @@ from pytikv.model.dispatch import in_client
 from pytikv.model.schema.maintenance import Maintenance
 from pytikv.model.storage.jobs import Pace
 from tests.model.catalog.test_memory import CENTS, NAME, edit_catalog, filled, release
+from tests.support.cases import each_value
 from tests.support.direct_writes import entry_of, write_pairs, write_row_only
 
 
@@ -30,8 +31,10 @@ def needs_migration(db, table):
     return in_client(db, lambda core: Maintenance(core, table.rows, Pace(), None).needs_migration())
 
 
-@pytest.mark.parametrize("field", ["id", "name"])
-@pytest.mark.parametrize("options", [{}, {"version": 2, "upgrade": {1: dict}}], ids=["", "upgrade"])
+@each_value(
+    pytest.mark.parametrize("field", ["id", "name"]),
+    pytest.mark.parametrize("options", [{}, {"version": 2, "upgrade": {1: dict}}], ids=["", "upgrade"]),
+)
 def test_a_build_rewrites_no_row_that_stores_its_values(db, field, options):
     before = values(db, filled(db, release(NAME), 2))
     new = release(NAME, CENTS, index=[field], **options)

@@ -14,7 +14,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from pytikv.model import Desc, Index, Prefix, RowError, SchemaError, Table, UniqueViolation
-from tests.support.cases import each_value
+from tests.support.cases import each_value, only
 from tests.support.model_drivers import Blocking
 from tests.support.table_fixtures import every_driver
 
@@ -68,6 +68,7 @@ def save(driver: Any, table: Table[Any], *records: Any) -> None:
     driver.do(txn.commit())
 
 
+@only("driver", "blocking")
 def test_rows_and_entries_are_texts(driver: Any) -> None:
     save(driver, users(), User(1001, "a_b@x.org", 30, "Rome", datetime.date(1990, 5, 4)), User(-7))
     assert stored(driver) == {
@@ -81,6 +82,7 @@ def test_rows_and_entries_are_texts(driver: Any) -> None:
 
 
 @pytest.mark.filterwarnings("ignore:.*a range and not two values")
+@only("driver", "asyncio")
 def test_keys_of_several_parts(driver: Any) -> None:
     at = datetime.datetime(2026, 1, 31, 13, tzinfo=datetime.timezone(datetime.timedelta(hours=1)))
     token = uuid.UUID(int=5)
@@ -112,6 +114,7 @@ def test_keys_of_several_parts(driver: Any) -> None:
     driver.do(txn.rollback())
 
 
+@only("driver", "blocking")
 def test_rows_of_another_program_can_be_read_changed_and_deleted(driver: Any) -> None:
     txn = driver.begin()
     value = json.dumps({"id": 5, "email": "e@f", "age": 41, "city": "Oslo", "shoe": 44}).encode()
@@ -175,6 +178,7 @@ def test_indexes_of_two_tables_need_two_names() -> None:
     assert (first.name, apart.name, named.name) == ("user", "member", "member")
 
 
+@only("driver", "asyncio")
 def test_ambiguous_records(driver: Any) -> None:
     table = users()
     with pytest.raises(RowError, match=r"'New_York' in index 'city_born'.*'_'") as caught:
@@ -186,6 +190,7 @@ def test_ambiguous_records(driver: Any) -> None:
     assert stored(driver) == {}
 
 
+@only("driver", "blocking")
 def test_ranges_that_text_keys_do_not_support(driver: Any) -> None:
     table = users()
     save(driver, table, *(User(number, age=number, city="Rome") for number in (9, 10, 100)))
