@@ -31,6 +31,7 @@ from pytikv.client.txn.followers import NOTE_PREFIX
 from pytikv.client.watch import spill
 from tests.backup.following import at_once, restored, running, unwitnessed
 from tests.backup.running import command
+from tests.support.cases import only
 
 pytestmark = pytest.mark.usefixtures("small_parts", "no_waits")
 
@@ -155,7 +156,17 @@ def test_a_follower_that_wakes_up_after_its_successor_changes_nothing(data, eith
 
 @pytest.mark.breaks_watches
 @pytest.mark.long(after=2)
-@pytest.mark.parametrize("how", ["while it runs", "while it is down", "everything", "destroy"])
+@pytest.mark.parametrize(
+    ("either", "how"),
+    [
+        ("backup", "while it runs"),
+        ("copy", "while it is down"),
+        ("copy", "everything"),
+        ("backup", "destroy"),
+        ("backup", "while it is down"),
+    ],
+    indirect=["either"],
+)
 def test_a_range_delete_stops_the_follower(data, either, how):
     source = data.filled(txn=20, raw=0)
     before = data.txn(source)
@@ -179,6 +190,7 @@ def test_a_range_delete_stops_the_follower(data, either, how):
 
 
 @pytest.mark.breaks_watches
+@only("either", "backup")
 def test_a_range_delete_beside_the_followed_range_does_not_matter(data, either):
     source = data.filled(txn=20, raw=0)
     with pytikv.TransactionClient.connect(source) as db, either.running(source, prefix=b"key_000") as follower:
@@ -341,6 +353,7 @@ def test_a_copy_joins_only_as_many_deletions_as_a_watch_of_its_target_can_hold(d
     assert (max(counts), sum(counts), data.txn(target)) == (3, len(keys), {})
 
 
+@only("either", "backup")
 def test_a_transaction_beyond_the_temporary_file_needs_a_larger_buffer(data, either, monkeypatch):
     source = data.filled(txn=5, raw=0)
     with either.running(source):

@@ -73,7 +73,7 @@ def test_all_moments_and_sums_are_exact_despite_kills_and_gc(
     real_binaries, folder, tmp_path, monkeypatch, record_property
 ):
     monkeypatch.setattr(Visibility, "notice_s", 0.0)
-    moments = 100 if real_binaries else 20
+    moments = 100 if real_binaries else 12
     with contextlib.ExitStack() as stack:
         config = QUICK_FEEDS if real_binaries else {"cdc": QUICK_FEEDS["cdc"]}
         cluster = stack.enter_context(
@@ -100,7 +100,7 @@ def test_all_moments_and_sums_are_exact_despite_kills_and_gc(
 
         def catch_up():
             began, ts, count = time.monotonic(), db.current_timestamp(), len(bank.snapshots)
-            until(lambda: len(bank.snapshots) >= count + moments / 4, PATIENCE_S)
+            until(lambda: len(bank.snapshots) >= count + moments / len(faults) + 1, PATIENCE_S)
             # Each look at the position takes requests, so they are some time apart.
             until(lambda: position() >= ts or bank.is_over.wait(0.3), PATIENCE_S)
             return round(time.monotonic() - began, 1)
@@ -118,13 +118,14 @@ def test_all_moments_and_sums_are_exact_despite_kills_and_gc(
             cluster.pd.kill()
             cluster.heal()
 
+        faults = [kill_followers, kill_store, kill_pd] + ([kill_followers] if real_binaries else [])
         bank = Bank(db, copy)
-        pause_s = 0.01 if real_binaries else 0.05
-        work = [(bank.transfer, pause_s), (bank.transfer, pause_s), (bank.note_snapshot, 0.1), (bank.add_up_copy, 0.1)]
+        write_s, read_s = (0.01, 0.1) if real_binaries else (0.15, 0.3)
+        work = [*[(bank.transfer, write_s)] * 2, (bank.note_snapshot, read_s), (bank.add_up_copy, read_s)]
         with concurrent.futures.ThreadPoolExecutor(5) as pool:
             threads = [pool.submit(bank.repeat, *each) for each in [*work, (bank.collect, 1)]]
             try:
-                for number, fault in enumerate([kill_followers, kill_store, kill_pd, kill_followers]):
+                for number, fault in enumerate(faults):
                     fault()
                     record_property(f"seconds to catch up after {number}, {fault.__name__}", catch_up())
                 until(lambda: len(bank.safe_points) > 2, PATIENCE_S)

@@ -4,13 +4,13 @@ from __future__ import annotations
 
 import concurrent.futures
 import json
-import time
+import math
 
 import pytest
 
 import pytikv
 from pytikv.backup import RangeChanged, TakenOver, backup, copy, restore, unfinished
-from pytikv.backup.store import marking
+from pytikv.backup.store import marking, writer
 from pytikv.backup.store.marking import Markers
 from tests.support.older_tikv import OWN_REGIONS
 
@@ -126,25 +126,26 @@ def test_a_run_that_wakes_up_after_its_successor_writes_nothing(data, run, kind)
 
 
 @pytest.mark.process
-def test_raw_writes_end_with_their_lease_and_a_successor_outwaits_it(data, keyspaces, folder, monkeypatch):
-    target, batch_put, took = keyspaces(), pytikv.RawClient.batch_put, []
+def test_raw_writes_end_with_their_lease_and_a_successor_outwaits_it(data, keyspaces, folder, monkeypatch, clock):
+    target, batch_put = keyspaces(), pytikv.RawClient.batch_put
     backup(data.filled(txn=0, raw=5), folder)
-    monkeypatch.setattr(marking, "RAW_LEASE_S", 1.5)
+    monkeypatch.setattr(marking, "RAW_LEASE_S", 1000)
+    clock.install(writer)
 
     def suspend(kv, pairs):
         monkeypatch.setattr(pytikv.RawClient, "batch_put", batch_put)
-        began = time.monotonic()
         # A thread of its own, because the deadline of the first run must not apply.
         with concurrent.futures.ThreadPoolExecutor(1) as pool:
             pool.submit(restore, folder, target).result()
-            took.append(time.monotonic() - began)
             pool.submit(write, data, target, "raw", b"key_0000", b"later").result()
-        batch_put(kv, pairs)
+        # The first run's deadline, if it has one, comes closer by the time that the successor has waited.
+        with pytikv.deadline(math.inf, reserve=clock.now):
+            batch_put(kv, pairs)
 
     monkeypatch.setattr(pytikv.RawClient, "batch_put", suspend)
     with pytest.raises(TakenOver):
         restore(folder, target, jobs=1)
-    assert took[0] >= 1.5
+    assert clock.now >= 1000
     assert data.raw(target)[b"key_0000"] == b"later"
 
 

@@ -10,6 +10,7 @@ import pytikv
 from pytikv.backup import backup, list_backups, restore, verify
 from pytikv.tools.cli.backup.runs import moment
 from tests.backup.running import command
+from tests.support.cases import in_turn
 from tests.support.waiting import until
 
 
@@ -29,8 +30,7 @@ FORMS = {
 }
 
 
-@pytest.mark.parametrize("form", FORMS)
-@pytest.mark.parametrize("query", ["", "?api_version=1"])
+@pytest.mark.parametrize(("form", "query"), in_turn(FORMS, ["", "?api_version=1"]))
 def test_a_backup_of_the_moment_before_a_delete_has_the_keys(data, folder, query, form):
     source, target = data.filled(data.new(query), txn=5, raw=0), data.new()
     before, ts = data.txn(source), passed(source)

@@ -17,8 +17,10 @@ from tests.backup.running import cron_job_commands
 
 pytestmark = pytest.mark.process
 
+# The libraries create many lasting objects, so these short processes run without the cycle collector.
 SERVER = """
-import logging, sys
+import gc, logging, sys
+gc.disable()
 from moto.server import ThreadedMotoServer
 logging.getLogger("werkzeug").setLevel(logging.ERROR)
 server = ThreadedMotoServer("127.0.0.1", 0, verbose=False)
@@ -26,12 +28,15 @@ server.start()
 print(server.get_host_and_port()[1], flush=True)
 sys.stdin.read()
 """
-# Importing the libraries takes longer than a command, so one process runs many. Each gets a new file system.
+# Importing the libraries takes longer than a command, so one process runs many. Each gets a new file system,
+# but they share the parsed descriptions of the services.
 COMMANDS = """
-import json, sys
-import s3fs
+import functools, gc, json, sys
+gc.disable()
+import botocore.session, s3fs
 from typer.testing import CliRunner
 from pytikv.tools.cli.commands import make_app
+botocore.session.create_loader = functools.cache(botocore.session.create_loader)
 for words, variables in map(json.loads, sys.stdin):
     s3fs.S3FileSystem.clear_instance_cache()
     done = CliRunner().invoke(make_app(words[0]), words, env=variables, catch_exceptions=False)
@@ -115,7 +120,8 @@ def test_the_cron_job_runs_as_written(s3, data, keyspaces):
 @pytest.mark.long
 def test_credentials_as_storage_options(s3, keyspaces):
     program = """
-import os, sys
+import gc, os, sys
+gc.disable()
 from pytikv.backup import backup, list_backups
 options = {"key": os.environ.pop("AWS_ACCESS_KEY_ID"), "secret": os.environ.pop("AWS_SECRET_ACCESS_KEY")}
 backup(sys.argv[1], "s3://backups/options/night", storage_options=options)
