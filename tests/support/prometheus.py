@@ -46,7 +46,7 @@ class Prometheus:
 
     def get(self, path: str) -> bytes:
         try:
-            with urllib.request.urlopen(f"http://{self.address}{path}", timeout=10) as answer:
+            with urllib.request.urlopen(f"http://{self.address}{path}", timeout=60) as answer:
                 body: bytes = answer.read()
         except urllib.error.HTTPError as error:
             error.close()
@@ -71,7 +71,7 @@ class Prometheus:
             except (urllib.error.URLError, ConnectionError):
                 assert self._process.poll() is None, self.log()
             assert time.monotonic() < end, what()
-            time.sleep(0.1)  # no event to wait for in another process
+            time.sleep(0.5)  # no event to wait for, and the answers change only with a scrape
 
     def log(self) -> str:
         self._log.flush()

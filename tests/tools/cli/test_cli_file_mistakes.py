@@ -12,6 +12,7 @@ import pytikv
 from pytikv.model import Table
 from pytikv.model.bulk import load
 from pytikv.model.export import export
+from tests.support.cases import in_turn
 
 
 @dataclasses.dataclass
@@ -45,8 +46,13 @@ def saved(folder, text, name="in.csv"):
     return str(folder / name)
 
 
-@pytest.mark.parametrize("command", [LOAD, ["import", "--key", "card", "--value", "name"]])
-@pytest.mark.parametrize("header", ["card,name", "\ufeffcard,name", '\ufeff"card","name"', "name,card"])
+@pytest.mark.parametrize(
+    ("header", "command"),
+    in_turn(
+        ["card,name", "\ufeffcard,name", '\ufeff"card","name"', "name,card"],
+        [["import", "--key", "card", "--value", "name"], LOAD],
+    ),
+)
 def test_a_repeated_header_is_reported(run, folder, command, header):
     done = run(*command, saved(folder, f"card,name\n2,Bo\n{header}\n3,Cy\n"))
     assert "line 3 repeats the header" in done.err

@@ -298,7 +298,7 @@ points = Table("point", Point, key="id")
 def test_an_interrupted_load_says_how_to_resume(run: Run, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(tmp_path)
     Path("stopping.py").write_text(STOPPING)
-    Path("points.csv").write_text("id\n" + "".join(f"{number}\n" for number in range(20_000)))
+    Path("points.csv").write_text("id\n" + "".join(f"{number}\n" for number in range(15_010)))
     words = ("table", "load", "point", "points.csv", "--tables", "stopping.py", "--resume", "state", "--json")
     done = run(*words)
     assert done.code == 130

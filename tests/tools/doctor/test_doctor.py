@@ -29,6 +29,7 @@ from pytikv.testing.sim import Link
 from pytikv.tools.cli.app import app
 from pytikv.tools.cli.topology import find_stores
 from pytikv.tools.doctor import gather, judges
+from pytikv.tools.doctor.evidence import StoreLatency
 from pytikv.tools.doctor.examine import CHECKS, examine
 from pytikv.tools.doctor.site import open_site
 from pytikv.tools.simulation.fleet import PD, URL
@@ -83,6 +84,23 @@ def calm_process(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch
     """How late this process wakes up depends on the machine, so only the test about that measures it."""
     if request.function is not test_busy_threads_are_found:
         monkeypatch.setattr(gather, "_wake_delays", lambda: ([0.0001] * 100, 0.01))
+
+
+@pytest.fixture(autouse=True)
+def fast_store(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> None:
+    """The probes are real, but their times depend on the machine, so only the test about those judges them."""
+
+    def shortened(one: StoreLatency) -> StoreLatency:
+        names = ("totals_s", "server_s", "queued_s")
+        return one._replace(**{name: tuple(min(took, 0.001) for took in getattr(one, name)) for name in names})
+
+    def judge(found: list[StoreLatency]) -> Any:
+        return judges.latencies([shortened(one) for one in found])
+
+    monkeypatch.setattr(gather, "_PROBES", 5)
+    if request.function is not test_a_distant_store:
+        checks = [check._replace(judge=judge) if check.name == "latency" else check for check in CHECKS]
+        monkeypatch.setattr("pytikv.tools.doctor.examine.CHECKS", checks)
 
 
 def test_stores_that_a_watch_can_crash_are_named() -> None:
@@ -178,8 +196,7 @@ def test_a_safe_point_that_has_never_moved(
 
 
 @pytest.mark.long
-def test_a_distant_store(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(gather, "_PROBES", 5)
+def test_a_distant_store() -> None:
     with ServerProcess(None, *behind_a_proxy()) as server:
         pd_port = int(server.url.rpartition(":")[2])
         with FaultProxy("127.0.0.2", pd_port, listen_port=pd_port):
@@ -338,7 +355,7 @@ def test_a_port_without_tls_has_no_certificate(server: ServerProcess, tmp_path: 
 @pytest.mark.long
 def test_a_certificate_for_another_name(tmp_path: Path) -> None:
     cert, key = certificate(tmp_path, 90)
-    with ServerProcess(None, "--cert", str(cert), "--key", str(key)) as server:
+    with Serving(tls=pytikv.TLS(cert=str(cert), key=str(key))) as server:
         seen = Seen(f"{server.url}?ca={cert}&tls_server_name=tikv.example")
         assert Seen(f"{server.url}?ca={cert}&tls_server_name=127.0.0.1").code == 0
     assert seen.severity("tls") == "critical"

@@ -1,6 +1,6 @@
 """A real Prometheus scrapes the demonstration and its servers: every panel's query and every rule has data.
 
-The demonstration runs as users run it, with all features enabled, against `pytikv serve` on RocksDB. Data for the
+The demonstration runs as a command, with all features enabled, against `pytikv serve` on RocksDB. Data for the
 panels about problems comes from real problems: buyers with conflicts and lock waits, a server that is suspended until
 the breaker opens, and an invalid request.
 """
@@ -49,12 +49,21 @@ class Prometheus(Protocol):
 StartPrometheus = Callable[[Path], Prometheus]
 
 OPTIONS = "rpc_timeout=0.5&breaker.min_calls=3&breaker.window_s=3&retry_budget=on&adaptive_limit=on&hedge_after_ms=20"
+# The same kinds of calls, but fewer, so that the process has time to answer scrapes.
+LIGHT_DEMO = """
+import functools
+from pytikv.tools.cli import main
+from pytikv.tools.demo import run, traffic
+run.Plan = functools.partial(run.Plan, questions=20)
+traffic.Traffic.__init__ = functools.partialmethod(traffic.Traffic.__init__, per_second=60)
+main()
+"""
 
 
 @contextlib.contextmanager
 def demo(url: str) -> Iterator[str]:
     """Run the demonstration in the background, and yield the address of its metrics."""
-    command = [sys.executable, "-m", "pytikv", "demo", "--url", f"{url}?{OPTIONS}", "--rows", "200"]
+    command = [sys.executable, "-c", LIGHT_DEMO, "demo", "--url", f"{url}?{OPTIONS}", "--rows", "200"]
     command += ["--buyers", "8", "--seats", "24"]
     process = subprocess.Popen(
         [*command, "--serve-metrics", "0", "--keep", "300"],
@@ -159,7 +168,8 @@ def check_rules(prom: Prometheus) -> None:
 
 def check_figures(prom: Prometheus) -> None:
     """Check that some values are consistent with each other."""
-    assert len(prom.query('up{role="client"} == 1')) == 1
+    # On a busy machine a scrape may exceed its time limit. The target's series are then absent until the next one.
+    prom.wait_until(lambda: len(prom.query('up{role="client"} == 1')) == 1, 60, lambda: prom.api("targets"))
     for name in (
         "tikv_lock_wait_seconds_count",
         "tikv_retries_total",
@@ -168,7 +178,7 @@ def check_figures(prom: Prometheus) -> None:
         'tikv_request_duration_seconds_count{status!="ok"}',
     ):
         prom.wait_until(lambda name=name: bool(prom.query(f"sum({name}) > 0")), 60, lambda name=name: f"{name} is 0")
-    # The server may also have served requests that the client had given up. Scrapes are up to 0.5 s apart,
+    # The server may also have served requests that the client had given up. Scrapes are up to 2 s apart,
     # which matters less as the counts grow.
     sent = 'tikv_rpc_duration_seconds_count{rpc="RawGet"}'
     answered = 'tikv_rpc_duration_seconds_count{rpc="RawGet",status="ok"}'
@@ -176,7 +186,7 @@ def check_figures(prom: Prometheus) -> None:
     counts: list[float] = []
 
     def agree() -> bool:
-        counts[:] = [float(prom.query(f"sum({name})")[0]["value"][1]) for name in (answered, served, sent)]
-        return counts[0] < 1.2 * counts[1] and counts[1] < 1.2 * counts[2]
+        counts[:] = [float(one["value"][1]) for name in (answered, served, sent) for one in prom.query(f"sum({name})")]
+        return len(counts) == 3 and counts[0] < 1.2 * counts[1] and counts[1] < 1.2 * counts[2]
 
     prom.wait_until(agree, 60, lambda: f"answered, served, sent: {counts}")

@@ -78,40 +78,41 @@ class Case:
 
 JOB = 'job="shop",instance="a:1"'
 OK = f'{COUNT}{{{JOB},method="raw_get",status="ok"}}'
-CALM = {OK: "0+6000x400", f'pytikv_build_info{{{JOB},version="1"}}': "1x400"}
+CALM = {OK: "0+6000x70", f'pytikv_build_info{{{JOB},version="1"}}': "1x70"}
 JOB_ONLY = {"job": "shop"}
 
 
 def failing(each_minute: int) -> dict[str, str]:
-    return CALM | {f'{COUNT}{{{JOB},method="raw_get",status="ConnectionFailed"}}': f"0+{each_minute}x400"}
+    return CALM | {f'{COUNT}{{{JOB},method="raw_get",status="ConnectionFailed"}}': f"0+{each_minute}x70"}
 
 
 def histogram(name: str, labels: str, above: str) -> dict[str, str]:
     """Return a histogram with all observations above `above`."""
-    return {f'{name}_bucket{{{labels},le="{above}"}}': "0x400", f'{name}_bucket{{{labels},le="+Inf"}}': "0+600x400"}
+    return {f'{name}_bucket{{{labels},le="{above}"}}': "0x70", f'{name}_bucket{{{labels},le="+Inf"}}': "0+600x70"}
 
 
 LATE = {
-    f'tikv_request_duration_seconds_bucket{{{JOB},method="raw_get",status="ok",le="1"}}': "0x400",
-    f'tikv_request_duration_seconds_bucket{{{JOB},method="raw_get",status="ok",le="+Inf"}}': "0+6000x400",
+    f'tikv_request_duration_seconds_bucket{{{JOB},method="raw_get",status="ok",le="1"}}': "0x70",
+    f'tikv_request_duration_seconds_bucket{{{JOB},method="raw_get",status="ok",le="+Inf"}}': "0+6000x70",
 }
 
+# The slowest alert fires after its condition has held for an hour.
 CASES: dict[str, Case] = {
-    "calm": Case(CALM, 120, {}),
+    "calm": Case(CALM, 70, {}),
     "conflicts are no failures": Case(
-        CALM | {f'{COUNT}{{{JOB},method="txn_commit",status="WriteConflict"}}': "0+6000x400"}, 120, {}
+        CALM | {f'{COUNT}{{{JOB},method="txn_commit",status="WriteConflict"}}': "0+6000x70"}, 70, {}
     ),
     "2 % fail": Case(
         failing(120),
-        120,
+        70,
         {
             "TikvErrorBudgetBurnsFast": JOB_ONLY,
             "TikvErrorBudgetBurns": JOB_ONLY,
             "TikvErrorBudgetBurnsSlowly": JOB_ONLY,
         },
     ),
-    "one call of 5000 fails": Case(failing(1), 390, {}),
-    "1 % fail": Case(failing(60), 390, {"TikvErrorBudgetBurns": JOB_ONLY, "TikvErrorBudgetBurnsSlowly": JOB_ONLY}),
+    "one call of 5000 fails": Case(failing(1), 70, {}),
+    "1 % fail": Case(failing(60), 70, {"TikvErrorBudgetBurns": JOB_ONLY, "TikvErrorBudgetBurnsSlowly": JOB_ONLY}),
     "failures that are over": Case(
         CALM | {f'{COUNT}{{{JOB},method="raw_get",status="ConnectionFailed"}}': "0+120x20 2400x100"},
         50,
@@ -196,7 +197,7 @@ CASES: dict[str, Case] = {
         {"TikvClientDown": {"job": "pytikv", "instance": "a:1", "role": "client"}},
     ),
     "silent": Case(
-        {OK: "0+60x30 1800x100", f'pytikv_build_info{{{JOB},version="1"}}': "1x400"}, 55, {"TikvClientSilent": JOB_ONLY}
+        {OK: "0+60x30 1800x100", f'pytikv_build_info{{{JOB},version="1"}}': "1x70"}, 55, {"TikvClientSilent": JOB_ONLY}
     ),
     "nobody there": Case({}, 30, {"TikvClientGone": {}}),
     "follower behind": Case(
@@ -250,9 +251,9 @@ def run_unit_tests(rules: Path, tests: list[dict[str, object]]) -> None:
 
 @pytest.mark.long
 @needs_promtool
-@pytest.mark.parametrize("name", CASES)
-def test_alerts_fire_only_when_they_should(rules: Path, name: str) -> None:
-    run_unit_tests(rules, [unit_test(name, CASES[name])])
+def test_alerts_fire_only_when_they_should(rules: Path) -> None:
+    """promtool runs each case on its own series, and names those that fail."""
+    run_unit_tests(rules, [unit_test(name, case) for name, case in CASES.items()])
 
 
 def test_every_alert_has_a_case_in_which_it_fires() -> None:

@@ -109,15 +109,15 @@ def test_chart_in_a_file(tmp_path: pathlib.Path) -> None:
 
 
 @pytest.mark.long
-def test_command(capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch) -> None:
+def test_command(capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch, options: OverloadOptions) -> None:
     monkeypatch.setattr(overload_report, "LOADS", (1.0, 2.0))
-    monkeypatch.setattr(overload_report, "OverloadOptions", lambda: OverloadOptions(seconds=4))
+    monkeypatch.setattr(overload_report, "OverloadOptions", lambda: replace(options, seconds=4))
     assert simulate.main(["--kind", "overload", "--seed", "3", "--json"]) == 0
     record = json.loads(capsys.readouterr().out)
-    assert (record["seed"], record["capacity"]) == (3, 600)
+    assert (record["seed"], record["capacity"]) == (3, 200)
     guarded, plain = record["curves"]
     assert [point["load"] for point in guarded["points"]] == [1.0, 2.0]
-    assert guarded["points"][1]["goodput"] > 500 > 60 > plain["points"][1]["goodput"]
+    assert guarded["points"][1]["goodput"] > 170 > 20 > plain["points"][1]["goodput"]
 
 
 def test_command_fails_if_protection_does_not_help(
