@@ -6,6 +6,8 @@ VENV   := .venv
 BIN    := $(VENV)/bin
 HAS    := $(VENV)/.has
 ARGS   ?=
+# What other targets pass to `make test`. ARGS reaches it by itself, and so keeps its quotes.
+PRESET  =
 BINARIES ?= $(TIKV_BINARIES)
 # Processes for `make test`: one more than there are cores, because some tests wait. With ARGS, it uses one.
 WORKERS ?= $(if $(strip $(ARGS)),0,$(shell echo $$(($$(getconf _NPROCESSORS_ONLN) + 1))))
@@ -78,7 +80,7 @@ demo: $(HAS)-demo ## Load real flights into the embedded store, query them and s
 	$(BIN)/pytikv demo $(ARGS)
 
 test: $(HAS)-test ## Run the quick tests on all cores (ARGS="-k raw" selects some and runs them in one process; WORKERS=2)
-	$(BIN)/python -m pytest -n $(WORKERS) --dist worksteal $(ARGS)
+	$(BIN)/python -m pytest -n $(WORKERS) --dist worksteal $(PRESET) $(ARGS)
 
 test-long: $(HAS)-test ## Run the long tests: fault runs, simulations, large inputs and others that take seconds
 	$(BIN)/python -m pytest -n $(WORKERS) --dist worksteal --long -m long $(ARGS)
@@ -96,14 +98,14 @@ newest: ## Run the tests that depend on Python's version with the newest one, fr
 	    micromamba create -y -q -p $(CURDIR)/.cache/python$(NEWEST) -c conda-forge python=$(NEWEST) >/dev/null; \
 	fi; \
 	if [ -x "$$python" ]; then $(MAKE) test PYTHON="$$python" VENV=.cache/venv$(NEWEST) WORKERS=$(WORKERS) \
-	  ARGS="$(if $(strip $(ARGS)),$(ARGS),$(PYTHON_TESTS))"; \
+	  PRESET="$(or $(PRESET),$(if $(strip $(ARGS)),,$(PYTHON_TESTS)))"; \
 	else echo "not installed: python$(NEWEST); its tests are skipped"; fi
 
 pure-protobuf: ## Run the tests that depend on protobuf with its pure Python runtime, which free-threaded Python gets
-	PROTOCOL_BUFFERS_PYTHON_IMPLEMENTATION=python $(MAKE) test WORKERS=$(WORKERS) ARGS="$(if $(strip $(ARGS)),$(ARGS),$(PROTOBUF_TESTS))"
+	PROTOCOL_BUFFERS_PYTHON_IMPLEMENTATION=python $(MAKE) test WORKERS=$(WORKERS) PRESET="$(if $(strip $(ARGS)),,$(PROTOBUF_TESTS))"
 
 coverage: ## Measure the line and branch coverage of all tests, on the newest Python, where it costs little time
-	$(MAKE) newest WORKERS=$(WORKERS) ARGS="--long --cov $(ARGS)"
+	$(MAKE) newest WORKERS=$(WORKERS) PRESET="--cov --long"
 
 lint: $(HAS)-lint ## Check style, import rules and generated files
 	$(BIN)/ruff check .

@@ -49,5 +49,5 @@ def test_only_one_commit_has_the_number_of_a_release(git):
 
 def test_the_docs_pin_the_newest_release():
     pages = [ROOT / "README.md", *(ROOT / "docs").rglob("*.md")]
-    pins = {pin for page in pages for pin in re.findall(r"git\+URL@([\w.]+)", page.read_text())}
+    pins = {pin for page in pages for pin in re.findall(r"git\+URL@?([\w.]*)", page.read_text())}
     assert pins == {RELEASES[0][1]}

@@ -173,6 +173,11 @@ def test_demo_names_its_extra_before_it_begins(run: Run, tmp_path: Path, monkeyp
     assert not (tmp_path / "demo").exists()
 
 
+def test_the_demo_on_a_cluster_names_its_extra_too(run: Run, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setitem(sys.modules, "rocksdict", None)
+    assert 'the demo needs rocksdict: run pip install "pytikv[demo]"' in run("demo", "--cluster").err
+
+
 @needs_data
 def test_demo_prints_the_queries_before_it_sells_seats(run: Run, monkeypatch: pytest.MonkeyPatch) -> None:
     def fail(*_: object) -> None:
