@@ -145,7 +145,7 @@ def test_a_missing_bucket_is_not_created(s3, keyspaces):
 
 @pytest.mark.long
 def test_a_password_in_the_url_is_not_shown(s3):
-    done = s3.run("verify", "s3://me:hunter2@backups/night")
+    done = s3.run_alone("verify", "s3://me:hunter2@backups/night")
     assert done.returncode == 1
     assert "s3://***@backups/night" in done.stderr
     assert "hunter2" not in done.stderr
@@ -156,7 +156,7 @@ def test_wrong_credentials(s3, keyspaces):
     # From now on the server checks credentials, and knows none.
     s3.request("POST", "/moto-api/reset-auth", b"0")
     try:
-        done = s3.run("backup", "s3://backups/other", "--url", keyspaces())
+        done = s3.run_alone("backup", "s3://backups/other", "--url", keyspaces())
     finally:
         s3.request("POST", "/moto-api/reset-auth", b"inf")
     assert done.returncode == 1

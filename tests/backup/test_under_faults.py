@@ -36,7 +36,7 @@ accounts = Table("account", Account, key="id", index=["balance"])
 
 def transfer(txn, rng):
     payer, payee = (accounts.get(txn, number) for number in rng.sample(range(ACCOUNTS), 2))
-    amount = rng.randint(4, 12)
+    amount = rng.randint(1, 20)
     accounts.put(txn, Account(payer.id, payer.balance - amount))
     accounts.put(txn, Account(payee.id, payee.balance + amount))
 

@@ -1,9 +1,9 @@
 """NOT_APPLIED means that nothing was written: the rule, for every public call that writes.
 
 Each call runs against a real server with three regions, in virtual time. A call runs with a fault at each of its
-requests, and the outcome that it reports is compared with what the store and PD have afterwards. Its first write of
-each type, and each write of a commit, meets every kind of fault. At the other writes, the kinds take turns. A
-read after a read is left out unless its type is new, because the call has written nothing between the two.
+requests, and the outcome that it reports is compared with what the store and PD have afterwards. Each write meets
+every kind of fault. A read after a read is left out unless its type is new, because the call has written nothing
+between the two.
 
 Calls that exist only in blocking form, or have blocking code of their own, run against a server process instead.
 
@@ -492,12 +492,10 @@ def test_not_applied_means_that_nothing_was_written(name: str, write: Write) -> 
     complete = run(name, write, NO_FAULT)
     assert not complete.has_failed, complete
     assert complete.changed
-    turns = itertools.cycle(OF_ALL_REQUESTS + OF_WRITES)
     for number, request in enumerate(complete.names):
         kinds = OF_ALL_REQUESTS
         if rpcs.is_write_name(request):
-            is_first = request not in complete.names[:number]
-            kinds = kinds + OF_WRITES if is_first or name == "Transaction.commit" else [next(turns)]
+            kinds = kinds + OF_WRITES
         elif request in complete.names[:number] and not rpcs.is_write_name(complete.names[number - 1]):
             continue
         for kind in kinds:

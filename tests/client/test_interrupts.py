@@ -177,7 +177,7 @@ def test_at_every_point_of_an_increment(clients, monkeypatch):
 def test_no_slot_of_a_bulkhead_is_lost(name, new_place, monkeypatch):
     place, one = new_place("served v2"), pytikv.BulkheadPolicy(max_in_flight=1, max_queue_s=20)
     with place.connect_raw(bulkhead=one) as kv, place.connect(bulkhead=one) as db:
-        check(Clients(kv, db), [name], [RuntimeError], 1, monkeypatch, reconnects=name == "RawClient.get")
+        check(Clients(kv, db), [name], [RuntimeError], 1, monkeypatch)
 
 
 @interrupts_calls

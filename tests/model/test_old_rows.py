@@ -95,8 +95,7 @@ def test_every_write_maintains_or_marks_undeclared_indexes(driver, way):
 
 @pytest.mark.parametrize(("server", "remote_driver"), [("1", "blocking"), ("2", "asyncio")], indirect=True)
 def test_undeclared_indexes_on_a_server(remote_driver, monkeypatch):
-    # Nobody else uses the store, so a writer need not wait for other programs.
-    monkeypatch.setattr("pytikv.model.catalog.leases.is_alone", lambda backend: True)
+    monkeypatch.setattr("pytikv.model.catalog.leases.LEASE_S", 0.01)
     every_way(remote_driver, ["update", "load"])
 
 

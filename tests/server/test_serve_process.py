@@ -56,7 +56,7 @@ async def timestamps(rt, channel, header, count: int):
 
 
 @pytest.mark.long(after=1)
-@pytest.mark.parametrize(("number", "on_disk"), [(signal.SIGINT, False), (signal.SIGTERM, True)])
+@pytest.mark.parametrize(("number", "on_disk"), [(signal.SIGINT, False), (signal.SIGINT, True), (signal.SIGTERM, True)])
 def test_one_line_and_a_clean_end(start_server, tmp_path, number, on_disk):
     server = start_server(path=str(tmp_path / "data") if on_disk else None)
     assert server.url == f"tikv://127.0.0.1:{server.pd_port}"

@@ -128,18 +128,18 @@ def test_early_resets_are_limited(attack: Callable[[int], bytes], make_endpoint:
 
 
 def test_allowed_rates_are_accepted(make_endpoint: Any) -> None:
-    endpoint = make_endpoint(client=False, config=Http2Config(cheap_frames_burst=1000, resets_burst=200))
+    endpoint = make_endpoint(client=False)
     endpoint.feed(HELLO)
-    for n in range(1, 801, 2):
+    for n in range(1, 8001, 2):
         endpoint.feed(headers(n) + frame(3, 0, n, bytes(4)), now=n / 800)
-    for n in range(6000):
+    for n in range(60_000):
         endpoint.feed(frame(6, 0, 0, bytes(8)), now=10 + n / 500)
         endpoint.engine.data_to_send()
     assert not endpoint.engine.closed
 
 
 def test_a_ping_for_every_data_frame_is_accepted(make_endpoint: Any) -> None:
-    endpoint = make_endpoint(client=False, config=Http2Config(cheap_frames_burst=1000, resets_burst=200))
+    endpoint = make_endpoint(client=False)
     endpoint.feed(HELLO + headers(1, 4))
     for _ in range(30_000):
         endpoint.feed(frame(0, 0, 1, b"x") + frame(6, 0, 0, bytes(8)))

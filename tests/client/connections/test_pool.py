@@ -492,6 +492,7 @@ def test_a_silent_address_ends_with_the_deadline(with_pool, monkeypatch) -> None
         with pytest.raises(ConnectionFailed, match="timed out"):
             await pool.channel(address, end)
         assert deadlines == [end]
+        assert rt.now() - end < 2.7
 
     try:
         with_pool(main)

@@ -200,6 +200,24 @@ def test_a_leader_that_hangs_is_replaced(fakes, with_pd) -> None:
     with_pd(cluster.endpoints, main, timeout_s=0.2)
 
 
+@pytest.mark.parametrize("fault", ["dead", "hung"])
+def test_a_lost_leader_is_replaced_on_real_sockets(fakes, with_pd, fault) -> None:
+    cluster = fakes.cluster(3)
+    cluster.regions = [fakes.region(1, b"", b"")]
+
+    async def main(pd, rt):
+        if fault == "dead":
+            cluster.members[0].stop()
+        else:
+            cluster.members[0].hangs = True
+        cluster.leader = 1
+        assert (await pd.get_region(b"k", rt.now() + 20)).id == 1
+        assert pd.endpoints[0] == cluster.members[1].address
+
+    # A dead leader must be noticed without a timeout.
+    with_pd(cluster.endpoints, main, timeout_s=3600 if fault == "dead" else 0.2)
+
+
 @in_virtual_time
 @pytest.mark.long
 def test_an_election_is_waited_out(fakes, with_pd) -> None:

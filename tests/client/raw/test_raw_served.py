@@ -253,17 +253,23 @@ def test_a_cut_connection_is_replaced(proxied) -> None:
 
 
 @pytest.mark.long
-def test_a_lost_response_is_undetermined_where_that_is_wanted(proxied) -> None:
+@pytest.mark.parametrize("fault", ["reset", "silence"])
+def test_a_lost_response_is_undetermined_where_that_is_wanted(proxied, fault) -> None:
     kv, proxy = proxied
-    careful = kv.with_options(retry_lost_writes=False)
+    rpc_timeout = 0.5 if fault == "silence" else 20
+    careful = kv.with_options(retry_lost_writes=False, rpc_timeout=rpc_timeout)
+    hasty = kv.with_options(timeout=rpc_timeout)
     for operation in (
         lambda: careful.put(b"k", b"v"),
         lambda: careful.delete(b"k"),
         lambda: careful.batch_put({b"k": b"v"}),
-        lambda: kv.compare_and_swap(b"k", None, b"v"),
-        lambda: kv.put_if_absent(b"k", b"v"),
+        lambda: hasty.compare_and_swap(b"k", None, b"v"),
+        lambda: hasty.put_if_absent(b"k", b"v"),
     ):
-        proxy.reset_after(1)
+        if fault == "silence":
+            proxy.drop("down")
+        else:
+            proxy.reset_after(1)
         with pytest.raises((ConnectionFailed, DeadlineExceeded, pytikv.BatchError)) as caught:
             operation()
         assert caught.value.outcome is Outcome.UNDETERMINED

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import asyncio
 import socket
+import time
 from typing import Any
 
 import pytest
 
 import pytikv
-from pytikv.client.connections.backoff import Backoffer
 from pytikv.errors import ConfigError, ConnectionFailed, UnsupportedByServer
 from pytikv.types import Store
 from pytikv.wire.errors import ConnectFailed, RpcError, Status
@@ -25,31 +25,23 @@ def outdate(core: Any) -> None:
         store.resolved_at -= 1.0
 
 
-@pytest.fixture
-def backoffers(monkeypatch) -> set[Backoffer]:
-    """Those that have waited. They know how long they meant to, however slow the machine is."""
-    backoff, found = Backoffer.backoff, set()
-    monkeypatch.setattr(
-        Backoffer, "backoff", lambda self, *args, **more: found.add(self) or backoff(self, *args, **more)
-    )
-    return found
-
-
-def test_blocking(serving, backoffers) -> None:
+def test_blocking(serving) -> None:
     with serving() as server, server.connect() as kv:
         kv.put(b"a", b"1")
         outdate(kv._core)
+        began = time.monotonic()
         assert kv.get(b"a") == b"1"
-        assert sum(one.total_slept_s for one in backoffers) < 2
+        assert time.monotonic() - began < 2
 
 
-def test_asyncio(serving, backoffers) -> None:
+def test_asyncio(serving) -> None:
     async def main(url: str) -> None:
         async with await pytikv.AsyncRawClient.connect(url) as kv:
             await kv.put(b"a", b"1")
             outdate(kv)
+            began = time.monotonic()
             assert await kv.get(b"a") == b"1"
-            assert sum(one.total_slept_s for one in backoffers) < 2
+            assert time.monotonic() - began < 2
 
     with serving() as server:
         asyncio.run(main(server.url))

@@ -11,6 +11,7 @@ import pytest
 import pytikv
 from pytikv import BreakerPolicy, BulkheadPolicy, CircuitOpen, Overloaded
 from pytikv.client.connections.backoff import Backoffer
+from pytikv.client.resilience.breaker import Breaker
 from pytikv.testing.proxy import FaultProxy
 from pytikv.wire.channel import ClientChannel
 from tests.support.serving import Serving
@@ -84,11 +85,11 @@ def test_a_breaker_opens_and_closes_for_a_blocking_client(server, proxy, monkeyp
     monkeypatch.setattr(Backoffer, "backoff", lambda *args, **more: waits.append("pause") or backoff(*args, **more))
     monkeypatch.setattr(ClientChannel, "batch", lambda *args: waits.append("request") or batch(*args))
 
-    def is_refused_at_once():
+    def is_refused():
         waits.clear()
         with pytest.raises(pytikv.TikvError) as failed:
             kv.with_options(timeout=0.6, rpc_timeout=0.2).get(b"k")
-        return failed.type is CircuitOpen and not waits
+        return failed.type is CircuitOpen
 
     def is_served():
         with contextlib.suppress(pytikv.TikvError):
@@ -99,7 +100,13 @@ def test_a_breaker_opens_and_closes_for_a_blocking_client(server, proxy, monkeyp
         through(kv._core, proxy)
         kv.put(b"k", b"v")
         proxy.stall()
-        assert any(is_refused_at_once() for _ in range(20))
+        with monkeypatch.context() as patch:
+            # The clock of the open breaker stands still, so that no probe is due on a slow machine.
+            is_due = Breaker.is_due
+            patch.setattr(Breaker, "is_due", lambda self, now: is_due(self, self._opened_at))
+            assert any(is_refused() for _ in range(20))
+            assert is_refused()
+            assert not waits
         proxy.heal()
         until(is_served)
         assert kv.get(b"k") == b"v"

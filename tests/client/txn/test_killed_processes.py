@@ -123,21 +123,29 @@ def keys_of(victim: int) -> list[bytes]:
     return [key + b"%02d" % victim for key in KEYS]
 
 
-def check_all_or_nothing(db: pytikv.TransactionClient, keys: list[bytes], *, must_be_new: bool) -> None:
-    found = db.snapshot().batch_get(keys)
-    assert set(found) == set(keys)
-    values = set(found.values())
-    assert values == {b"new"} or (values == {b"old"} and not must_be_new), values
-    assert dict(pair for key in keys for pair in db.snapshot().scan_prefix(key)) == found
-    # No lock blocks a writer.
-    with db.begin() as txn:
-        txn.batch_put(dict.fromkeys(keys, b"later"))
+def check_all_or_nothing(url: str, codes: dict[int, str], stored: dict[bytes, bytes]) -> None:
+    """Check the keys of the victims with these exit codes, and keep `stored` equal to the whole store."""
+    with pytikv.TransactionClient.connect(url) as db:
+        for victim, code in codes.items():
+            with pytikv.deadline(8):
+                found = db.snapshot().batch_get(keys_of(victim))
+            assert set(found) == set(keys_of(victim))
+            values = set(found.values())
+            assert values == {b"new"} or (values == {b"old"} and code != "0"), values
+            stored.update(found)
+        later = {key: b"later" for victim in codes for key in keys_of(victim)}
+        with pytikv.deadline(8):
+            assert dict(db.snapshot().scan()) == stored
+            # No lock blocks a writer.
+            with db.begin() as txn:
+                txn.batch_put(later)
+        stored.update(later)
 
 
 @pytest.mark.long
 @pytest.mark.parametrize(
     ("kinds", "server_dies"),
-    [(["pessimistic", "pipelined"], False), (["2PC", "async commit"], True)],
+    [(list(KINDS), False), (["2PC", "async commit"], True)],
     ids=["alone", "with the server"],
 )
 def test_a_client_killed_at_each_request(
@@ -151,23 +159,25 @@ def test_a_client_killed_at_each_request(
     path = str(tmp_path / "data")
     server, forker = start_server(path=path), start_child(DYING)
     codes: list[str] = []
+    stored = {key: b"old" for victim in range(21 * len(kinds)) for key in keys_of(victim)}
     with pytikv.TransactionClient.connect(server.url) as db:
         db.split(BORDERS)
-        db.run(lambda txn: txn.batch_put({key: b"old" for victim in range(21 * len(kinds)) for key in keys_of(victim)}))
+        db.run(lambda txn: txn.batch_put(stored))
     for kind in kinds:
         options = {"lock_ttl_ms": TTL_MS, **KINDS[kind]}
         for at, served in [(0, False), *((at, True) for at in range(20))]:
             keys = [key.decode() for key in keys_of(len(codes))]
             codes.append(forker.ask([server.url, at, served, options, "new", keys]))
+            if not server_dies:
+                # At once, so that the reader meets locks that have not expired.
+                check_all_or_nothing(server.url, {len(codes) - 1: codes[-1]}, stored)
             if codes[-1] != "-9":
                 break
         assert codes[-6:] == [*["-9"] * 5, "0"], kind
     if server_dies:
         server.kill()
         server = start_server(path=path)
-    with pytikv.TransactionClient.connect(server.url) as db:
-        for victim, code in enumerate(codes):
-            check_all_or_nothing(db, keys_of(victim), must_be_new=code == "0")
+        check_all_or_nothing(server.url, dict(enumerate(codes)), stored)
     server.send(signal.SIGTERM)
     assert server.wait() == 0
     with pytikv.TransactionClient.connect(f"embedded://{path}") as db:
@@ -265,24 +275,8 @@ def test_outcomes_hold_when_the_server_is_killed(start_server: Callable[..., Any
 TIMEOUT_S = 1.0
 
 
-@pytest.fixture
-def awake_s() -> Iterator[Callable[[], float]]:
-    """A clock that counts short sleeps, so it leaves out the time in which the machine keeps threads from running."""
-    ticks, is_over = [], threading.Event()
-
-    def tick() -> None:
-        while not is_over.wait(0.01):
-            ticks.append(0.01)
-
-    thread = threading.Thread(target=tick)
-    thread.start()
-    yield lambda: sum(ticks)
-    is_over.set()
-    thread.join()
-
-
 @pytest.mark.long
-def test_nothing_outlasts_its_time(start_server: Callable[..., Any], awake_s: Callable[[], float]) -> None:
+def test_nothing_outlasts_its_time(start_server: Callable[..., Any]) -> None:
     server = start_server(api_version="2")
     url = server.url
     with pytikv.TransactionClient.connect(url, api_version=2) as made, made.begin() as txn:
@@ -331,13 +325,13 @@ def test_nothing_outlasts_its_time(start_server: Callable[..., Any], awake_s: Ca
     errors: dict[str, BaseException | None] = {}
 
     def measure(name: str, what: Callable[[], object]) -> None:
-        began = awake_s()
+        began = time.monotonic()
         try:
             what()
             errors[name] = None
         except BaseException as error:
             errors[name] = error
-        took[name] = awake_s() - began
+        took[name] = time.monotonic() - began
 
     server.send(signal.SIGSTOP)
     threads = [threading.Thread(target=measure, args=(name, what)) for name, (_, what) in waits.items()]
@@ -387,14 +381,14 @@ def test_ctrl_c_while_waiting_for_a_lock(start_child: Callable[..., Child]) -> N
         child = start_child(INTERRUPTED, server.url, {"pessimistic": True}, "held")
         assert child.line() == "working"
         # The process holds its first lock, so it is waiting for the second lock.
-        with pytest.raises(pytikv.KeyLocked):
+        with pytest.raises(pytikv.KeyLocked), pytikv.deadline(5):
             db.begin(pessimistic=True).lock_keys([b"own"], wait=0)
         child.process.send_signal(signal.SIGINT)
         assert child.line() == "interrupted NOT_APPLIED False"
-        assert child.process.wait() == 0
+        assert child.process.wait(10) == 0
         holder.rollback()
         # The process has released its locks.
-        with db.begin(pessimistic=True) as txn:
+        with pytikv.deadline(2), db.begin(pessimistic=True) as txn:
             txn.lock_keys([b"own", b"held"], wait=0)
 
 
@@ -413,8 +407,9 @@ def test_ctrl_c_in_a_commit_without_a_response(
         child.process.send_signal(signal.SIGINT)
         assert child.line() == "interrupted UNDETERMINED False"
         server.send(signal.SIGCONT)
-        assert child.process.wait() == 0
-        found = db.snapshot().batch_get([b"own", b"key"])
+        assert child.process.wait(20) == 0
+        with pytikv.deadline(8):
+            found = db.snapshot().batch_get([b"own", b"key"])
         assert found in ({}, {b"own": b"1", b"key": b"1"})
 
 
@@ -465,6 +460,6 @@ def test_a_clock_that_is_wrong_by_an_hour(start_child: Callable[..., Child], ahe
         child = start_child(WRONG_CLOCK, server.url, ahead_s)
         assert child.line() == "kept out"
         assert child.line() == "True"
-        assert child.process.wait() == 0
+        assert child.process.wait(10) == 0
         holder.commit()
         assert db.snapshot().get(b"held") == b"1"

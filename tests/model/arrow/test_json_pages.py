@@ -101,7 +101,7 @@ def test_every_odd_member_in_every_type(kind):
 
 
 @pytest.mark.long
-@settings(max_examples=40, deadline=None, derandomize=True, suppress_health_check=list(HealthCheck))
+@settings(max_examples=40, deadline=None, suppress_health_check=list(HealthCheck))
 @given(data=st.data())
 def test_generated_classes_and_pages(data):
     fields, strategies = [], {}

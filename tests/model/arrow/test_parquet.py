@@ -36,7 +36,7 @@ def loosely(value):
 
 
 @pytest.mark.long
-@settings(max_examples=20, deadline=None, derandomize=True, suppress_health_check=list(HealthCheck))
+@settings(max_examples=20, deadline=None, suppress_health_check=list(HealthCheck))
 @given(data=st.data())
 def test_generated_records_come_back_equal(shared_db, tmp_path_factory, data):
     db, (cls, values, is_sure) = shared_db, data.draw(records(2))
@@ -46,7 +46,7 @@ def test_generated_records_come_back_equal(shared_db, tmp_path_factory, data):
         db.run(table.put, record)
     except RowError:
         return
-    file, types = tmp_path_factory.getbasetemp() / f"{table.name}.parquet", {}
+    file, types = tmp_path_factory.mktemp("parquet") / f"{table.name}.parquet", {}
     while not file.exists():
         try:
             export(db, table, file, types=types)

@@ -143,7 +143,8 @@ def named(*names, **options):
 LATER_NAMES = [names for count in (1, 2, 3) for names in itertools.permutations("abc", count) if names != ("c",)]
 
 
-@each_value(pytest.mark.parametrize("sample", [2, None]), pytest.mark.parametrize("writers", ["a", "ba", "b"]))
+@pytest.mark.parametrize("sample", [2, None])
+@pytest.mark.parametrize("writers", ["a", "ba", "b"])
 def test_any_later_list_of_names_is_unsafe_or_reads_the_same_values(db, writers, sample):
     releases = {"a": filled(db, named("a"), 5), "b": named("a", "b")}
     apply(db, [releases["b"]])
@@ -252,10 +253,8 @@ def test_a_row_is_refused_if_its_upgrade_is_gone(db, is_applied):
     assert third.check(db).is_sound
 
 
-@each_value(
-    pytest.mark.parametrize("upgrade", [TO_CENTS[1], TO_CENTS[1].function], ids=["declared", "bare"]),
-    pytest.mark.parametrize("past", [(1,), (2,), (1, 2), (1, 2, 1), (1, 3, 2)], ids=str),
-)
+@pytest.mark.parametrize("upgrade", [TO_CENTS[1], TO_CENTS[1].function], ids=["declared", "bare"])
+@pytest.mark.parametrize("past", [(1,), (2,), (1, 2), (1, 2, 1), (1, 3, 2)], ids=str)
 def test_a_new_upgrade_is_unsafe_unless_it_converts_the_rows(db, past, upgrade):
     filled(db, release(CREDIT, version=past[0]), 2, credit=1.0)
     for version in past:

@@ -65,9 +65,7 @@ def class_of(kind, **fields):
 
 @pytest.mark.long(on_tikv=True)
 @pytest.mark.parametrize("codec", ["json", "msgpack"])
-@settings(
-    max_examples=16, deadline=None, derandomize=True, suppress_health_check=list(HealthCheck), phases=[Phase.generate]
-)
+@settings(max_examples=16, deadline=None, suppress_health_check=list(HealthCheck), phases=[Phase.generate])
 @given(data=st.data())
 def test_generated_records_load_back_unless_the_export_is_refused(db, tmp_path_factory, codec, data):
     cls, values, is_sure = data.draw(records(1))

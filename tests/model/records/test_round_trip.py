@@ -27,7 +27,7 @@ def db(new_module_place):
 
 @pytest.mark.long(after=1)
 @pytest.mark.parametrize("codec", ["json", "msgpack"])
-@settings(max_examples=25, deadline=None, derandomize=True, suppress_health_check=list(HealthCheck))
+@settings(max_examples=25, deadline=None, suppress_health_check=list(HealthCheck))
 @given(data=st.data())
 def test_a_record_comes_back_equal_or_is_refused(db, tmp_path_factory, codec, data):
     cls, values, is_sure = data.draw(records(2))

@@ -251,19 +251,16 @@ def test_the_live_view_ends_with_the_advice_and_the_page(new_place, tmp_path, en
 @pytest.mark.own_server("the regions exist only in PD")
 @pytest.mark.skipif(sys.platform != "linux", reason="reads the peak memory from /proc")
 def test_a_hundred_thousand_regions_take_less_than_200_mb(monkeypatch):
-    """A quarter of the regions may take a quarter of the memory that the imports leave."""
     codec = api.v2(0, is_raw=True)
-    borders = [b"", *(codec.region_key(codec.encode_key(b"session/%032d" % n)) for n in range(24_999)), b""]
+    borders = [b"", *(codec.region_key(codec.encode_key(b"session/%032d" % n)) for n in range(99_999)), b""]
     program = (
-        "import atexit, sys, pytikv.tools.cli.heat, pytikv.tools.heat.sampling; "
-        "from pytikv import RawClient, TransactionClient; from pytikv.tools.cli import main; "
-        "show = lambda: print(open('/proc/self/status').read(), file=sys.stderr); "
-        "show(); atexit.register(show); main()"
+        "import atexit, sys; from pytikv.tools.cli import main; "
+        "atexit.register(lambda: print(open('/proc/self/status').read(), file=sys.stderr)); main()"
     )
     peers, tree = [metapb.Peer(id=n, store_id=n) for n in (1, 2, 3)], RegionTree()
     for n, (start, end) in enumerate(itertools.pairwise(borders)):
         region = metapb.Region(id=n + 1, start_key=start, end_key=end, peers=peers)
-        traffic = Traffic(read_bytes=n % 997, written_bytes=1 << 20 if n == 17_777 else 0)
+        traffic = Traffic(read_bytes=n % 997, written_bytes=1 << 20 if n == 77_777 else 0)
         tree.put(RegionInfo(region, peers[0], traffic=traffic))
     # Only the pages of a sample have these regions, so that clients still find the store.
     scan = RegionMap.scan
@@ -274,9 +271,8 @@ def test_a_hundred_thousand_regions_take_less_than_200_mb(monkeypatch):
         command = [sys.executable, "-c", program, "heat", "--url", server.url, "--json"]
         done = subprocess.run(command, capture_output=True, text=True, check=True)
     result = json.loads(done.stdout)
-    assert (result["regions"], hot(result, "written")["region_id"]) == (25_000, 17_778)
-    before, after = map(int, re.findall(r"VmHWM:\s+(\d+) kB", done.stderr))
-    assert before + 4 * (after - before) < 200_000
+    assert (result["regions"], hot(result, "written")["region_id"]) == (100_000, 77_778)
+    assert int(re.search(r"VmHWM:\s+(\d+) kB", done.stderr)[1]) < 200_000
 
 
 @OWN

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import time
 from typing import Any
 
 import pytest
@@ -61,13 +62,12 @@ def test_raw_data_beside_a_key(answering: Any) -> None:
 
 
 @only("place", "served v2")
-def test_a_region_that_was_merged_away_is_not_scattered(place: Any, db: pytikv.TransactionClient, monkeypatch) -> None:
-    if not place.is_real:
-        monkeypatch.setattr("pytikv.client.txn.admin.split.UNREPORTED_S", 0.05)
+def test_a_region_that_was_merged_away_is_not_scattered(place: Any, db: pytikv.TransactionClient) -> None:
     made = db.split([b"m"])
-    # The call must not keep asking until its timeout, which the test would not outlast.
+    began = time.monotonic()
     with pytest.raises(pytikv.ServerError, match=r"refused to scatter 1 of 2 regions.*region 987654321: .*not found"):
-        db.with_options(timeout=3600).scatter([987654321, *made], wait=True)
+        db.scatter([987654321, *made], wait=True)
+    assert time.monotonic() - began < 5
 
 
 def test_pd_may_not_know_a_new_region_yet(place: Any, db: pytikv.TransactionClient) -> None:

@@ -385,12 +385,12 @@ def _listed(name: str) -> Any:
 
 
 LISTED = [_listed(name) for name in CASES]
+# Each round shifts the ways by one, so each state of the locks meets each way. One round uses API v1.
+READS = [case for n in range(len(WAYS)) for case in in_turn(["2" if n else "1"], LISTED, WAYS[n:] + WAYS[:n])]
 
 
 @pytest.mark.long(after=9)
-@pytest.mark.parametrize(
-    ("db", "name", "way"), [*in_turn(["2"], LISTED, WAYS[::-1]), *in_turn(["1"], LISTED, WAYS[:4])], indirect=["db"]
-)
+@pytest.mark.parametrize(("db", "name", "way"), READS, indirect=["db"])
 def test_readers_see_all_or_nothing(db: Db, name: str, way: str) -> None:
     case = CASES[name]
     db.split(b"g", b"n")

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import time
 from collections.abc import Iterator
 from typing import Any
 
@@ -196,6 +197,25 @@ def test_writing_in_a_snapshot(db: pytikv.TransactionClient, name: str) -> None:
 
 
 # --- waiting ----------------------------------------------------------------------------------------------------------
+
+
+@pytest.mark.real_server
+@only("target", "server v1", "server v2")
+def test_none_waits_as_long_as_a_call_may_take_on_tikv(db: pytikv.TransactionClient) -> None:
+    holder = db.begin(pessimistic=True)
+    holder.lock_keys([b"k"])
+    waiting = db.with_options(timeout=0.3).begin(pessimistic=True)
+    began = time.monotonic()
+    with pytest.raises(pytikv.LockTimeout):
+        waiting.lock_keys([b"k"])
+    assert time.monotonic() - began < 5
+    began = time.monotonic()
+    with pytest.raises(pytikv.LockTimeout):
+        # An explicit wait may exceed the timeout.
+        waiting.lock_keys([b"k"], wait=0.6)
+    assert 0.55 < time.monotonic() - began < 5
+    waiting.rollback()
+    holder.rollback()
 
 
 @simulated

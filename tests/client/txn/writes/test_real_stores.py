@@ -386,6 +386,7 @@ DEATHS = [
     *in_turn(["memory", "disk"], [kind for kind in KINDS if kind != "1PC"], [True, True, False]),  # 1PC sends nothing
     *in_turn(["server v1"], ["2PC", "pipelined"], [True]),
     *in_turn(["server v2"], ["async commit", "1PC", "pessimistic async commit"], [True, True, False]),
+    *((place, "2PC", served) for place in ("disk", "server v2") for served in (False, True)),
 ]
 
 
