@@ -295,10 +295,10 @@ def small_steps(monkeypatch):
     monkeypatch.setattr(steps, "WHOLE_BYTES", 2500)
 
 
-def write_much(db, *, pipelined):
+def write_much(db, *, pipelined, keys=300):
     options = {"pipelined": True, "flush_keys": 100, "flush_bytes": 1000} if pipelined else {}
     with db.begin(**options) as txn:
-        txn.batch_put({b"large_%04d" % n: b"%d" % n * (n % 5 + pipelined) for n in range(300)})
+        txn.batch_put({b"large_%04d" % n: b"%d" % n * (n % 5 + pipelined) for n in range(keys)})
         txn.delete(b"key_0001")
     return txn.commit_ts
 
@@ -379,7 +379,8 @@ def test_a_target_without_pipelined_transactions_gets_a_large_one_in_parts(data,
     monkeypatch.setattr(mirror, "flush_portion", refuse)
     source, target = data.filled(txn=5, raw=0), data.new()
     with pytikv.TransactionClient.connect(source) as db, running(copy, source, target) as follower:
-        write_much(db, pipelined=False)
+        # A follower must not get them all from one call of its watch.
+        write_much(db, pipelined=False, keys=1200)
         follower.stop()
     assert data.txn(target) == data.txn(source)
     assert "applied in parts" in caplog.text

@@ -10,7 +10,6 @@ import asyncio
 import selectors
 import time
 from collections.abc import Coroutine
-from types import SimpleNamespace
 from typing import Any, TypeVar
 
 import pytest
@@ -66,5 +65,6 @@ def run(main: Coroutine[Any, Any, T]) -> T:
     with pytest.MonkeyPatch.context() as patch, asyncio.Runner(loop_factory=_Loop) as runner:
         now = runner.get_loop().time
         epoch = time.time() - now()
-        patch.setattr("pytikv.rt.aio.time", SimpleNamespace(monotonic=now, time=lambda: epoch + now()))
+        patch.setattr("pytikv.rt.aio.monotonic", now)
+        patch.setattr("pytikv.rt.aio.wall_time", lambda: epoch + now())
         return runner.run(main)

@@ -230,7 +230,8 @@ WORKS = [Counting, Numbering, Updating, Versioned, Leased]
 def test_guarantees_hold_under_faults(work: type[Work]) -> None:
     faults: dict[str, int] = {}
     achieved = 0
-    for seed in range(3):
+    # With many seeds, the faults let no holder of a lease write anything.
+    for seed in range(6 if work is Leased else 3):
         done = work()
         for name, count in run(seed, done).items():
             faults[name] = faults.get(name, 0) + count
