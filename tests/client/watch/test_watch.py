@@ -78,7 +78,6 @@ def test_transactions_are_whole_and_marks_come_while_nothing_changes(db, watcher
     assert [txn.resume_ts for txn in found] == sorted(txn.resume_ts for txn in found)
 
 
-@each_once_crosswise
 def test_an_unordered_watch_does_not_wait_for_a_lock_and_lag_names_the_lock(db, watcher):
     with watcher.watch(ordered=False) as at_once, watcher.watch() as ordered:
         locked = _leave_locks(db, [b"held"])

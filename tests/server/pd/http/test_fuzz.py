@@ -132,6 +132,16 @@ def refuse_constant(text: str) -> None:
     )
 )
 def test_random_requests(loop, requests):
+    check_responses(loop, requests)
+
+
+@pytest.mark.parametrize("body", [b"", b"{}"])
+def test_every_route_with_a_known_id_and_no_arguments(loop, body):
+    for route in ALL:
+        check_responses(loop, [(route, ["1", "1"], b"", body)])
+
+
+def check_responses(loop, requests):
     async def send(api, route, parts, query, body):
         (pattern, method), texts = route, iter(parts)
         path = tuple(next(texts).encode("utf-8", "replace") if part is None else part for part in pattern)
