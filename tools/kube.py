@@ -23,6 +23,7 @@ from pathlib import Path
 
 ROOT = Path(__file__).resolve().parent.parent
 HOME = ROOT / ".cache" / "kube"
+WHEELS = HOME / f"wheels-{sys.implementation.cache_tag}"
 PROGRAMS = ("kube-apiserver", "etcd", "kubectl")
 PACKAGES = ("kubernetes-server=1.34", "kubernetes-client=1.34", "etcd")
 CONTROLLER_GEN = "sigs.k8s.io/controller-tools/cmd/controller-gen@v0.16.5"
@@ -79,8 +80,8 @@ def download_wheels() -> str:
         download = [f"{folder}/venv/bin/pip", "download", "--quiet", "--dest", f"{folder}/wheels"]
         if subprocess.run([*download, *shlex.split(installed), *builders], check=False).returncode:
             return "pip could not download the packages of the Dockerfile"
-        shutil.rmtree(HOME / "wheels", ignore_errors=True)
-        shutil.move(f"{folder}/wheels", HOME / "wheels")
+        shutil.rmtree(WHEELS, ignore_errors=True)
+        shutil.move(f"{folder}/wheels", WHEELS)
     return ""
 
 

@@ -114,7 +114,10 @@ class ApiServer:
 
     def _is_ready(self) -> bool:
         with contextlib.suppress(urllib.error.URLError, ConnectionError):
-            return self.request("GET", "/readyz") == b"ok"
+            try:
+                return self.request("GET", "/readyz") == b"ok"
+            except urllib.error.HTTPError as response:
+                response.close()
         return False
 
     def request(self, method: str, path: str, body: bytes | None = None, kind: str = "application/json") -> bytes:

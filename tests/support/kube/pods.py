@@ -16,7 +16,7 @@ import yaml
 from tests.support.paths import ROOT
 
 EXAMPLES = ROOT / "docs" / "examples" / "k8s"
-WHEELS = ROOT / ".cache" / "kube" / "wheels"
+WHEELS = ROOT / ".cache" / "kube" / f"wheels-{sys.implementation.cache_tag}"
 POD_EXAMPLES = ("apply", "backup", "deployment", "follow", "gc", "job")
 
 
