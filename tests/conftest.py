@@ -39,10 +39,6 @@ __all__ = [
 # Containers often set this. It would hide output that a command does not flush.
 os.environ.pop("PYTHONUNBUFFERED", None)
 
-# Options in the developer's environment must not change what the tests see.
-for variable in [name for name in os.environ if name.startswith("PYTIKV_")]:
-    del os.environ[variable]
-
 # A shell ignores Ctrl-C in the commands that a script runs in the background, and so would every process of a test.
 if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
     signal.signal(signal.SIGINT, signal.default_int_handler)
@@ -94,6 +90,12 @@ def pytest_collection(session: pytest.Session) -> Generator[None, object, object
         gc.enable()
         # With the default of 700, most objects of a test would be searched several times before it ends.
         gc.set_threshold(10_000)
+
+
+def pytest_collection_finish() -> None:
+    """Hide the developer's options from the tests. Test modules have read their own switches by now."""
+    for name in [name for name in os.environ if name.startswith("PYTIKV_")]:
+        del os.environ[name]
 
 
 def _import_own_share(config: pytest.Config) -> None:
