@@ -35,6 +35,7 @@ def test_the_timeout_ends_a_checksum(tmp_path: Path, monkeypatch: pytest.MonkeyP
 
     def slow_crc64(data: bytes) -> int:
         summed.append(data)
+        # This stands for slow work, so that the timeout passes on any machine.
         time.sleep(0.02)
         return 0
 

@@ -56,7 +56,7 @@ _FAULTS: Final = {
 
 
 class UpgradeTrial:
-    """Tries upgrades beside the release that has the description `before`. None: the store has none."""
+    """Tries a table's upgrades. `before` describes the previous release, or is None if the store does not know it."""
 
     def __init__(self, table: Table[Any], before: Description | None) -> None:
         self._table = table

@@ -66,7 +66,7 @@ class LockPlaces:
                 self._waiters_at.setdefault(key, set()).add(holder)
 
     def step_aside(self, holder: object, wanted: Iterable[bytes], held: KeysView[bytes]) -> Place:
-        """Return the place of a request that finds no room within the limits. `held`: its transaction's locks."""
+        """Return where a request waits if the limits are reached. Its transaction has locked the keys in `held`."""
         self.pool.leave(holder)
         with self._lock:
             contended = self._waiters_at.keys()
