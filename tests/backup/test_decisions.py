@@ -22,7 +22,7 @@ from pytikv.backup.plan.routes import PartIndex
 from pytikv.backup.spans import Span, joined
 from pytikv.client.txn.followers import Note
 from pytikv.errors import WrongType
-from pytikv.model.schema.footprint import Place
+from pytikv.model.upkeep.footprint import Place
 from tests.backup.test_plans import ALL, END, LOG, MANIFEST, MARKER, MIDDLE, ORIGIN, START
 
 PLAN = MANIFEST.plan

@@ -26,7 +26,7 @@ from pytikv.backup.plan.moment_plan import LogFacts, choose_moment, moment_in
 from pytikv.backup.plan.requests import RestoreRequest, Scope
 from pytikv.backup.plan.restore_plan import BackupFacts, plan_restore, select
 from pytikv.backup.spans import Span, joined, pieces
-from pytikv.model.schema.footprint import Place, footprint
+from pytikv.model.upkeep.footprint import Place, footprint
 from tests.support.paths import ROOT
 
 START = int(Timestamp.compose(1_800_000_000_700, 3))

@@ -14,7 +14,7 @@ from pytikv.backup.plan.table_search import all_tables, essentials, lost_sequenc
 from pytikv.backup.spans import Span, meet
 from pytikv.model import Table
 from pytikv.model.patterns import Sequence
-from pytikv.model.schema.footprint import ROWS, Place, footprint, sequence_key
+from pytikv.model.upkeep.footprint import ROWS, Place, footprint, sequence_key
 
 ALL = Span("txn", b"", b"")
 PLAIN, INDEXED = b'{"indexes": {}}', b'{"indexes": {"age": "ready"}}'

@@ -25,10 +25,10 @@ from pytikv.model.table import Page, ReflectedTable, Table
 
 if TYPE_CHECKING:
     from pytikv.model.arrow.rows import ArrowRows, AsyncArrowRows
-    from pytikv.model.deployment import Step, apply, plan
+    from pytikv.model.changes.deployment import Step, apply, plan
     from pytikv.model.patterns.sequence import Sequence
-    from pytikv.model.schema.checks import CheckReport, Problem
     from pytikv.model.sweeper import Sweeper
+    from pytikv.model.upkeep.checks import CheckReport, Problem
     from pytikv.model.watch.changes import RecordChange
 
 __all__ = [
@@ -68,14 +68,14 @@ __all__ = [
 _LAZY = {
     "ArrowRows": "pytikv.model.arrow.rows",
     "AsyncArrowRows": "pytikv.model.arrow.rows",
-    "CheckReport": "pytikv.model.schema.checks",
-    "Problem": "pytikv.model.schema.checks",
+    "CheckReport": "pytikv.model.upkeep.checks",
+    "Problem": "pytikv.model.upkeep.checks",
     "RecordChange": "pytikv.model.watch.changes",
     "Sequence": "pytikv.model.patterns.sequence",
-    "Step": "pytikv.model.deployment",
+    "Step": "pytikv.model.changes.deployment",
     "Sweeper": "pytikv.model.sweeper",
-    "apply": "pytikv.model.deployment",
-    "plan": "pytikv.model.deployment",
+    "apply": "pytikv.model.changes.deployment",
+    "plan": "pytikv.model.changes.deployment",
 }
 """Names that few programs need. They are imported when they are first used."""
 _MODULES = frozenset({"batch", "bulk", "deployment", "export", "maintain", "patterns", "regions"})

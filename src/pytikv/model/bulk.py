@@ -43,7 +43,7 @@ from pytikv.errors import InvalidArgument, TikvError, WrongType  # noqa: F401 (f
 from pytikv.model.errors import read_only
 from pytikv.model.files.releases import Release
 from pytikv.model.files.row_source import Reading, row_source
-from pytikv.model.loader import Loader, LoadReport, OnLoad, Refused, warn_of
+from pytikv.model.loading.loader import Loader, LoadReport, OnLoad, Refused, warn_of
 from pytikv.model.table import ReflectedTable, Table
 
 __all__ = ["LoadReport", "Refused", "load"]

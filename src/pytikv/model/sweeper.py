@@ -22,11 +22,11 @@ from pytikv.client.txn.access import backend_of, core_of, runtime_of
 from pytikv.client.txn.blocking import TransactionClient
 from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.errors import ClientClosed, InvalidArgument, TikvError, WrongType
-from pytikv.model.deployment import checked_tables
+from pytikv.model.changes.deployment import checked_tables
 from pytikv.model.patterns.lease import Lease, LeaseLost
-from pytikv.model.schema.sweep import Sweep, expiry_index
 from pytikv.model.storage.walk import BATCH, Pace, Progress
 from pytikv.model.table import Table
+from pytikv.model.upkeep.sweep import Sweep, expiry_index
 from pytikv.observe.telemetry import forget_record
 from pytikv.rt.interface import Task
 

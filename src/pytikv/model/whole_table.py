@@ -21,8 +21,8 @@ from pytikv.model.storage.walk import BATCH, OnProgress, Pace, Progress
 if TYPE_CHECKING:
     from pytikv.client.watch.blocking import Watch
     from pytikv.client.watch.watch import AsyncWatch
-    from pytikv.model.schema.checks import CheckReport
-    from pytikv.model.schema.maintenance import Maintenance
+    from pytikv.model.upkeep.checks import CheckReport
+    from pytikv.model.upkeep.maintenance import Maintenance
     from pytikv.model.watch.changes import RecordChange, WatchOptions
 
 R = TypeVar("R")
@@ -38,7 +38,7 @@ class TableUpkeep(Generic[R]):
         return on_whole_table(self.rows.schema, operation, db, work)
 
     def _maintain(self, operation: str, db: object, pace: Pace, on_progress: OnProgress | None, work: _Task) -> Any:
-        from pytikv.model.schema.maintenance import Maintenance
+        from pytikv.model.upkeep.maintenance import Maintenance
 
         return self._run_job(operation, db, lambda core: work(Maintenance(core, self.rows, pace, on_progress)))
 
@@ -135,7 +135,7 @@ class TableUpkeep(Generic[R]):
         To continue an interrupted check, pass the last `position` that `on_progress` got as `after`. That position
         stays before the first problem that was not repaired. The report then counts from there.
         """
-        from pytikv.model.schema.checks import Check
+        from pytikv.model.upkeep.checks import Check
 
         pace = Pace(batch, jobs, rate)
         return self._run_job("check", db, lambda core: Check(core, self.rows, pace, on_progress, repair).run(after))
@@ -220,7 +220,7 @@ class TableUpkeep(Generic[R]):
 
         Raises InvalidArgument if the table has no `expires`, and SchemaError if that index is not built.
         """
-        from pytikv.model.schema.sweep import Sweep, expiry_index
+        from pytikv.model.upkeep.sweep import Sweep, expiry_index
 
         pace = Pace(batch)
         expiry_index(self.rows)  # raises at the call, since a sweep in a task of its own may never be awaited

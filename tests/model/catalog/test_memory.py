@@ -10,10 +10,10 @@ import pydantic
 import pytest
 
 from pytikv.model import Index, RowError, SchemaError, Table, Upgrade, apply, plan
+from pytikv.model.changes.trial import Trial
 from pytikv.model.description.changes import Change
 from pytikv.model.description.differences import differences
 from pytikv.model.storage import registry
-from pytikv.model.trial import Trial
 from tests.support.cases import each_value
 
 OF_THE_PAST = {Change.NAME_REUSED, Change.VALUES_FOUND, Change.RENAME_NEEDED, Change.UPGRADE_NEEDED}

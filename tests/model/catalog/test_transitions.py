@@ -16,8 +16,8 @@ from pytikv.model.catalog.followed import is_followed
 from pytikv.model.catalog.leases import Leases
 from pytikv.model.catalog.transitions import Transitions
 from pytikv.model.dispatch import in_client
-from pytikv.model.schema.dropping import drop_table
-from pytikv.model.schema.table_job import note_position, require, revise
+from pytikv.model.upkeep.dropping import drop_table
+from pytikv.model.upkeep.table_job import note_position, require, revise
 from tests.model.catalog.test_memory import CENTS, NAME, edit_catalog, filled, release
 from tests.support.direct_writes import write_pairs, write_row_only
 from tests.support.expiry import Clock

@@ -16,10 +16,10 @@ from pytikv.model import RowError, RowExists, SchemaError, Sequence, Table, bulk
 from pytikv.model.dispatch import in_client
 from pytikv.model.export import export
 from pytikv.model.rows.load_keys import LoadKeys
-from pytikv.model.schema.footprint import sequence_key
 from pytikv.model.storage.tuples import encode
+from pytikv.model.upkeep.footprint import sequence_key
 from tests.model.catalog.test_memory import release
-from tests.model.test_plan_changes import message
+from tests.model.changes.test_plan_changes import message
 from tests.support.cases import each_value
 from tests.support.direct_writes import write_pairs
 

@@ -129,7 +129,7 @@ def test_keyspaces_indexes_raw_keys_and_other_keys_are_named(run, new_place):
 
 @OWN
 def test_tables_behind_many_other_keys_are_found_by_their_borders(run, new_place, monkeypatch):
-    monkeypatch.setattr("pytikv.model.schema.discovery.MAX_OTHER_KEYS", 2)
+    monkeypatch.setattr("pytikv.model.upkeep.discovery.MAX_OTHER_KEYS", 2)
     place, orders = new_place("served v2"), Table("order", Order, key="id", prefix=b"z")
     with place.connect() as db:
         db.run(lambda txn: [txn.put(b"a%d" % n, b"v") for n in range(5)])

@@ -11,8 +11,8 @@ from pytikv.client.txn.access import core_of
 from pytikv.model import SchemaError, Table
 from pytikv.model.catalog import leases
 from pytikv.model.dispatch import in_client
-from pytikv.model.schema import sizes
-from pytikv.model.schema.dropping import drop_table
+from pytikv.model.upkeep import sizes
+from pytikv.model.upkeep.dropping import drop_table
 from pytikv.tools.cli import output
 
 MODULE = """

@@ -5,7 +5,7 @@ import sys
 
 import pytikv
 from pytikv import model
-from pytikv.model.schema.checks import Check
+from pytikv.model.upkeep.checks import Check
 from pytikv.tools.cli import progress_lines
 from tests.tools.cli.test_cli_table_changes import MODULE, shop
 

@@ -7,8 +7,8 @@ import bisect
 from urllib.parse import parse_qs, urlsplit
 
 from pytikv.codec import memcomparable
-from pytikv.model.schema.footprint import Place
 from pytikv.model.storage.tuples import encode
+from pytikv.model.upkeep.footprint import Place
 from pytikv.tools.heat import sampling
 from pytikv.tools.heat.atlas import Atlas
 from pytikv.tools.heat.parts import END, table_parts

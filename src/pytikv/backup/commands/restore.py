@@ -25,7 +25,7 @@ from pytikv.backup.store.stores import Store, open_store
 from pytikv.backup.store.tables import raise_sequences, write_catalogs
 from pytikv.backup.store.writer import FOR_DAMAGE, LARGE_AT_ONCE, Writer
 from pytikv.client.base import ConnectTarget
-from pytikv.model.schema.footprint import Footprint
+from pytikv.model.upkeep.footprint import Footprint
 
 _FOR_CUT_TABLE: Final = (
     "restore it with --table {name}, or add --allow-partial and then run `pytikv table check --tables MODULE --repair`"

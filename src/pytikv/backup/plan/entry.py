@@ -10,7 +10,7 @@ from pytikv.backup.format.manifests import Origin
 from pytikv.backup.markers import State, Unfinished, state_of
 from pytikv.backup.spans import Kind, Span
 from pytikv.errors import InvalidArgument, format_key
-from pytikv.model.schema.footprint import Footprint
+from pytikv.model.upkeep.footprint import Footprint
 from pytikv.types import Timestamp
 
 OLD_COPY_S: Final = 3600

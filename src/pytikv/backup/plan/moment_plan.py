@@ -11,7 +11,7 @@ from pytikv.backup.markers import Unfinished
 from pytikv.backup.moments import LogMoment, show, to_timestamp
 from pytikv.backup.plan.requests import RestoreRequest
 from pytikv.client.arguments import prefix_end
-from pytikv.model.schema.footprint import Place
+from pytikv.model.upkeep.footprint import Place
 from pytikv.types import KeyRange, Timestamp
 
 

@@ -19,7 +19,7 @@ from pytikv.backup.plan.requests import RestoreRequest, Scope
 from pytikv.backup.plan.routes import PartIndex, Route, Task
 from pytikv.backup.plan.tables import Move, extras_of, plan_moves, table_clears
 from pytikv.backup.spans import Span
-from pytikv.model.schema.footprint import Footprint
+from pytikv.model.upkeep.footprint import Footprint
 
 T = TypeVar("T")
 

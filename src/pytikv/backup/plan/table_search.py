@@ -11,8 +11,8 @@ from pytikv.backup.errors import BackupDamaged, BackupError
 from pytikv.backup.spans import Span, meet
 from pytikv.client.pages import Pair
 from pytikv.errors import format_key
-from pytikv.model.schema.discovery import MAX_OTHER_KEYS
-from pytikv.model.schema.footprint import (
+from pytikv.model.upkeep.discovery import MAX_OTHER_KEYS
+from pytikv.model.upkeep.footprint import (
     ROWS,
     TEXT_CATALOGS,
     Footprint,

@@ -12,7 +12,7 @@ from pytikv.backup.plan.routes import Route
 from pytikv.backup.plan.table_search import Scan, all_tables, essentials, label, point, spans_of, table_at
 from pytikv.backup.spans import Span, joined, meet
 from pytikv.errors import InvalidArgument
-from pytikv.model.schema.footprint import Footprint, Place, footprint, place_of, renamed
+from pytikv.model.upkeep.footprint import Footprint, Place, footprint, place_of, renamed
 
 _NAMES_SHOWN: Final = 20
 

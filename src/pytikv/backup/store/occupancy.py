@@ -24,7 +24,7 @@ from pytikv.client.raw.blocking import RawClient
 from pytikv.client.txn.blocking import Snapshot, Transaction
 from pytikv.client.txn.range_deletes import delete_first
 from pytikv.errors import format_key
-from pytikv.model.schema.footprint import Footprint, Place, footprint, is_catalog
+from pytikv.model.upkeep.footprint import Footprint, Place, footprint, is_catalog
 
 _DIGEST_RANGE: Final = 1 << 63
 EXPIRY_SLACK_S: Final = 30

@@ -15,7 +15,7 @@ from pytikv.backup.store.writer import Writer
 from pytikv.client.pages import Pair
 from pytikv.client.txn.blocking import Transaction
 from pytikv.model.catalog import leases
-from pytikv.model.schema.footprint import later_sequence
+from pytikv.model.upkeep.footprint import later_sequence
 
 
 def raise_sequences(writer: Writer, moves: Sequence[Move], scan: Scan) -> None:

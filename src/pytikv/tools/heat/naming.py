@@ -19,8 +19,8 @@ from pytikv.client.txn.snapshot import AsyncSnapshot
 from pytikv.codec import api, memcomparable
 from pytikv.errors import TikvError
 from pytikv.model.catalog.row import CatalogRow, marked_version
-from pytikv.model.schema.discovery import stored_tables
-from pytikv.model.schema.footprint import Place, footprint, place_of
+from pytikv.model.upkeep.discovery import stored_tables
+from pytikv.model.upkeep.footprint import Place, footprint, place_of
 from pytikv.tools.heat.atlas import Atlas, printable
 from pytikv.tools.heat.parts import END, Part, table_parts
 from pytikv.tools.heat.spans import Span

@@ -18,8 +18,8 @@ if TYPE_CHECKING:
     from pytikv import TransactionClient
     from pytikv.model import Table
     from pytikv.model.description.value import IndexDescription
-    from pytikv.model.schema.footprint import Place
-    from pytikv.model.schema.sizes import Size, TableSizes
+    from pytikv.model.upkeep.footprint import Place
+    from pytikv.model.upkeep.sizes import Size, TableSizes
 
 
 _LOOK_S: Final = 10.0
@@ -47,7 +47,7 @@ def ls(
 
 def _list_declared(flags: TableFlags, tables: Sequence[Table[Any]], *, sizes: bool) -> None:
     if sizes:
-        from pytikv.model.schema.footprint import Place
+        from pytikv.model.upkeep.footprint import Place
 
         with flags.connect() as db:
             places = [Place(table.name, table.schema.prefix, table.schema.is_text) for table in tables]
@@ -60,7 +60,7 @@ def _list_declared(flags: TableFlags, tables: Sequence[Table[Any]], *, sizes: bo
 
 def _list_stored(flags: TableFlags, prefix: bytes, *, sizes: bool) -> None:
     from pytikv.model.dispatch import in_client
-    from pytikv.model.schema.discovery import MAX_OTHER_KEYS, stored_tables
+    from pytikv.model.upkeep.discovery import MAX_OTHER_KEYS, stored_tables
 
     with flags.connect() as db:
         found, is_complete = in_client(db, stored_tables, prefix)
@@ -88,7 +88,7 @@ def _keyspaces_with_tables(db: TransactionClient, url: str, prefix: bytes) -> li
     """Return the other keyspaces in which tables are found within `_LOOK_S`."""
     import pytikv
     from pytikv.model.dispatch import in_client
-    from pytikv.model.schema.discovery import stored_tables
+    from pytikv.model.upkeep.discovery import stored_tables
     from pytikv.tools.cli.keyspace import find_keyspaces
 
     names: list[str] = []
@@ -112,7 +112,7 @@ def _states(indexes: dict[str, str]) -> str:
 
 def _measure(db: TransactionClient, place: Place, declared: Iterable[str]) -> TableSizes:
     from pytikv.model.dispatch import in_client
-    from pytikv.model.schema.sizes import measure
+    from pytikv.model.upkeep.sizes import measure
 
     with output.task(f"measure {place.name}") as update:
 

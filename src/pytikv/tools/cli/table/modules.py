@@ -100,7 +100,7 @@ def reflected_tables(db: TransactionClient) -> dict[str, Table[Any]]:
     """Return the tables that the store describes, like `_by_name`. Standard error says what is left out."""
     from pytikv.model import SchemaError, Table
     from pytikv.model.dispatch import in_client
-    from pytikv.model.schema.discovery import stored_tables
+    from pytikv.model.upkeep.discovery import stored_tables
 
     stored, is_complete = in_client(db, stored_tables)
     if not is_complete:
@@ -140,7 +140,7 @@ def _searched(db: TransactionClient, name: str) -> ReflectedTable:
     """Return the table of this name that has no prefix, or else the only one that has any."""
     from pytikv.model import SchemaError, Table
     from pytikv.model.dispatch import in_client
-    from pytikv.model.schema.discovery import stored_tables
+    from pytikv.model.upkeep.discovery import stored_tables
 
     try:
         return Table.reflect(db, name)

@@ -16,13 +16,13 @@ from pytikv.model import Index, SchemaError, Sweeper, apply, plan
 from pytikv.model.dispatch import in_client
 from pytikv.model.patterns import Lease
 from pytikv.model.rows.expiring import ExpiringRows
-from pytikv.model.schema.sweep import Position, Sweep
 from pytikv.model.storage.jobs import Pace
+from pytikv.model.upkeep.sweep import Position, Sweep
 from pytikv.server.config import ServeConfig
 from pytikv.server.serve import Server
 from pytikv.testing.sim import World
 from pytikv.types import Timestamp
-from tests.model.schema.test_leases import simulated
+from tests.model.upkeep.test_leases import simulated
 from tests.support.cases import each_value
 from tests.support.direct_writes import entry_of, write_pairs
 from tests.support.expiry import Login, at, logins, stored_ids, sweep_keys

@@ -24,9 +24,9 @@ from pytikv.model.catalog.shared_indexes import sharers
 from pytikv.model.catalog.transitions import is_empty
 from pytikv.model.errors import SchemaError
 from pytikv.model.rows.by_key import Rows
-from pytikv.model.schema.footprint import Footprint, footprint
-from pytikv.model.schema.table_job import TableJob
 from pytikv.model.storage.walk import Found, OnProgress, Pace, Walk, repeatable
+from pytikv.model.upkeep.footprint import Footprint, footprint
+from pytikv.model.upkeep.table_job import TableJob
 
 
 async def drop_table(db: AsyncTransactionClient, rows: Rows[Any], on_progress: OnProgress | None = None) -> int | None:

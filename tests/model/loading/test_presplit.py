@@ -2,7 +2,8 @@
 
 import dataclasses
 
-from pytikv.model import Table, presplit
+from pytikv.model import Table
+from pytikv.model.loading import presplit
 
 Row = dataclasses.make_dataclass("Row", [("id", int), ("rank", int)])
 

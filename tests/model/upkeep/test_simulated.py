@@ -19,9 +19,9 @@ from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import TikvError
 from pytikv.model import Desc, Index, Table, UniqueViolation
 from pytikv.model.rows.expiry import time_of
-from pytikv.model.schema.maintenance import CheckReport
 from pytikv.model.storage import walk
 from pytikv.model.storage.tuples import encode
+from pytikv.model.upkeep.maintenance import CheckReport
 from pytikv.testing.sim import SimRuntime
 from pytikv.types import Timestamp
 from tests.support.expiry import Login
@@ -342,7 +342,7 @@ def builder_that_reads_the_past(patch: pytest.MonkeyPatch) -> None:
 
 def writers_that_take_others_entries(patch: pytest.MonkeyPatch) -> None:
     from pytikv.model.rows.writes import Write
-    from pytikv.model.schema.builds import Build
+    from pytikv.model.upkeep.builds import Build
 
     async def ignore(self: Any, planned: Any) -> None:
         pass

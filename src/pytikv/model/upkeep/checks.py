@@ -34,12 +34,12 @@ from pytikv.model.errors import RowError, UniqueViolation, shown
 from pytikv.model.rows.by_key import Reader, Rows
 from pytikv.model.rows.expiry import late_notes
 from pytikv.model.rows.writes import read_to_write
-from pytikv.model.schema.claims import Claims
-from pytikv.model.schema.table_job import TableJob
 from pytikv.model.storage.jobs import Spans, behind
 from pytikv.model.storage.layout import Entry, given_key
 from pytikv.model.storage.stored_rows import StoredRow
 from pytikv.model.storage.walk import Found, OnProgress, Pace, Progress, Walk, repeatable
+from pytikv.model.upkeep.claims import Claims
+from pytikv.model.upkeep.table_job import TableJob
 
 logger: Final = logging.getLogger("pytikv")
 

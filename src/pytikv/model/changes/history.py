@@ -8,17 +8,17 @@ from typing import Any, Final
 
 from pytikv.client.txn.snapshot import AsyncSnapshot
 from pytikv.errors import InvalidArgument
+from pytikv.model.changes.samples import Tally
+from pytikv.model.changes.trial import Upgraded, row_text
 from pytikv.model.description.evidence import records_within
 from pytikv.model.description.matching import TOP, Matching
 from pytikv.model.description.memory import Memory
 from pytikv.model.description.value import Description
 from pytikv.model.errors import RowError
 from pytikv.model.records.renames import names_for
-from pytikv.model.samples import Tally
 from pytikv.model.storage.stored_rows import StoredRow
 from pytikv.model.storage.upgrades import library_of, plain_fields
 from pytikv.model.table import Table
-from pytikv.model.trial import Upgraded, row_text
 
 _GROUP_VALUES: Final = 64
 

@@ -14,6 +14,10 @@ from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.model.catalog.descriptions import read_stored
 from pytikv.model.catalog.duties import IndexStatus
 from pytikv.model.catalog.row import READY, CatalogRow
+from pytikv.model.changes.history import History
+from pytikv.model.changes.samples import Sample
+from pytikv.model.changes.trial import Trial
+from pytikv.model.changes.upgrade_trial import UpgradeTrial
 from pytikv.model.description.changes import AFTER, BEFORE, LATER, STOPPED, TIMES, Change, Difference
 from pytikv.model.description.differences import GROUP_MOVE, differences, stopped_queries
 from pytikv.model.description.evidence import Evidence
@@ -21,15 +25,11 @@ from pytikv.model.description.matching import Matching
 from pytikv.model.description.misreads import misreads
 from pytikv.model.description.stored_form import Stored, digest_of
 from pytikv.model.errors import SchemaError
-from pytikv.model.history import History
 from pytikv.model.records.fields import is_flat
 from pytikv.model.rows.expiry import time_at
-from pytikv.model.samples import Sample
-from pytikv.model.schema.maintenance import Maintenance
 from pytikv.model.storage.jobs import Pace
 from pytikv.model.table import Table
-from pytikv.model.trial import Trial
-from pytikv.model.upgrade_trial import UpgradeTrial
+from pytikv.model.upkeep.maintenance import Maintenance
 from pytikv.types import MAX_TIMESTAMP
 
 logger: Final = logging.getLogger("pytikv")

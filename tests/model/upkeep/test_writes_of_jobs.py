@@ -8,8 +8,8 @@ from pytikv.errors import InvalidArgument
 from pytikv.model import Index, RowError, plan
 from pytikv.model.catalog.row import CatalogRow
 from pytikv.model.dispatch import in_client
-from pytikv.model.schema.maintenance import Maintenance
 from pytikv.model.storage.jobs import Pace
+from pytikv.model.upkeep.maintenance import Maintenance
 from tests.model.catalog.test_memory import CENTS, NAME, edit_catalog, filled, release
 from tests.support.cases import each_value
 from tests.support.direct_writes import entry_of, write_pairs, write_row_only

@@ -29,11 +29,11 @@ from pytikv.model.rows.by_key import Rows
 from pytikv.model.rows.expiry import time_of
 from pytikv.model.rows.new_rows import MAX_KEY
 from pytikv.model.rows.writes import read_to_write, violation
-from pytikv.model.schema.claims import Claims
-from pytikv.model.schema.table_job import TableJob, note_position, require, revise
 from pytikv.model.storage.layout import Entry
 from pytikv.model.storage.stored_rows import Read, StoredRow
 from pytikv.model.storage.walk import Found, OnProgress, Pace, Progress, Walk
+from pytikv.model.upkeep.claims import Claims
+from pytikv.model.upkeep.table_job import TableJob, note_position, require, revise
 
 _FAILURES: Final = (InvalidArgument, UniqueViolation, TransactionTooLarge)
 """The errors of a row that does not fit the index (RowError is an InvalidArgument), or the limits of the store."""

@@ -17,6 +17,8 @@ from typing import Any, Final
 
 from google.protobuf.unknown_fields import UnknownFieldSet
 
+from pytikv.model.changes.samples import Tally
+from pytikv.model.changes.trial import Upgraded, row_text
 from pytikv.model.description.changes import Change, Difference
 from pytikv.model.description.evidence import records_within
 from pytikv.model.description.field_types import scalar_in
@@ -26,11 +28,9 @@ from pytikv.model.description.value import Description, FieldDescription
 from pytikv.model.errors import RowError
 from pytikv.model.records.renames import resolved
 from pytikv.model.records.scalars import bytes_of_text
-from pytikv.model.samples import Tally
 from pytikv.model.storage.stored_rows import StoredRow
 from pytikv.model.storage.upgrades import Upgrade, UpgradeFunction, library_of, plain_fields
 from pytikv.model.table import Table
-from pytikv.model.trial import Upgraded, row_text
 
 _Members = dict[str, Any]
 """The values of a row as the codec has them, by the `identity` of their fields."""

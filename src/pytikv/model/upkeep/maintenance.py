@@ -31,13 +31,13 @@ from pytikv.model.description.memory import Names
 from pytikv.model.errors import RowError, SchemaError, shown
 from pytikv.model.records.renames import resolved
 from pytikv.model.rows.writes import read_to_write
-from pytikv.model.schema.builds import Build
-from pytikv.model.schema.checks import CheckReport, Problem
-from pytikv.model.schema.claims import Claims
-from pytikv.model.schema.table_job import TableJob, note_position, revise
 from pytikv.model.storage.stored_rows import StoredRow
 from pytikv.model.storage.upgrades import plain_fields
 from pytikv.model.storage.walk import Found, Pace, Progress, Walk, repeatable
+from pytikv.model.upkeep.builds import Build
+from pytikv.model.upkeep.checks import CheckReport, Problem
+from pytikv.model.upkeep.claims import Claims
+from pytikv.model.upkeep.table_job import TableJob, note_position, revise
 
 __all__ = ["CheckReport", "Maintenance", "Problem"]
 

@@ -10,13 +10,13 @@ import msgspec
 import pytest
 
 from pytikv.model import Index, apply, plan
+from pytikv.model.changes.history import History
+from pytikv.model.changes.planning import plan_of
+from pytikv.model.changes.samples import Sample
+from pytikv.model.changes.trial import Trial
 from pytikv.model.description.memory import Memory
 from pytikv.model.dispatch import in_client
-from pytikv.model.history import History
-from pytikv.model.planning import plan_of
-from pytikv.model.samples import Sample
 from pytikv.model.storage.place import Place
-from pytikv.model.trial import Trial
 from tests.model.catalog.test_memory import CENTS, CREDIT, NAME, edit_catalog, filled, release
 from tests.support.direct_writes import entry_of, write_pairs, write_row_only
 from tests.support.expiry import Login, logins
@@ -78,7 +78,7 @@ def test_duplicates_count_among_a_limited_number_of_live_values(db, monkeypatch)
     logins(unique=[]).put_many(db, [Login(0, "a"), Login(1, "a", past), Login(2, "b"), Login(3, "b")])
     ((_, reason),) = tried(db, logins())[0].misfits.found(4)
     assert reason == "1 of 4 rows read repeat a value of this unique index, for example: the rows 2 and 3 have 'b'"
-    monkeypatch.setattr("pytikv.model.trial._MAX_UNIQUE_VALUES", 1)
+    monkeypatch.setattr("pytikv.model.changes.trial._MAX_UNIQUE_VALUES", 1)
     assert tried(db, logins())[0].misfits.found(4) == []
 
 

@@ -20,7 +20,7 @@ from pytikv.errors import InvalidArgument, KeyExists, Outcome, TikvError, Transa
 from pytikv.model.batch import AsyncBatchWriter
 from pytikv.model.dispatch import recorded_in_client
 from pytikv.model.files.row_source import Numbered, OpenedRows, RowStream
-from pytikv.model.presplit import borders_of, sample_of
+from pytikv.model.loading.presplit import borders_of, sample_of
 from pytikv.model.rows.load_keys import LoadKeys
 from pytikv.model.table import Table
 from pytikv.transfer.checkpoint import Checkpoint

@@ -32,10 +32,10 @@ from pytikv.model.catalog.row import READY
 from pytikv.model.rows.by_key import Rows
 from pytikv.model.rows.expiry import LATE_S, late_notes, noted_entries, time_at
 from pytikv.model.rows.writes import read_to_write
-from pytikv.model.schema.claims import Claims
-from pytikv.model.schema.table_job import TableJob
 from pytikv.model.storage.layout import Span
 from pytikv.model.storage.walk import OnProgress, Pace, Progress, Steps, batches, repeatable
+from pytikv.model.upkeep.claims import Claims
+from pytikv.model.upkeep.table_job import TableJob
 from pytikv.types import Timestamp
 
 _HOUR: Final = Timestamp.compose(3_600_000)

@@ -5,9 +5,9 @@ import pytest
 from pytikv.errors import InvalidArgument
 from pytikv.model.catalog.row import CatalogRow
 from pytikv.model.dispatch import in_client
-from pytikv.model.schema import sizes
-from pytikv.model.schema.footprint import Place, footprint, later_sequence, renamed, sequence_name
 from pytikv.model.storage.tuples import encode
+from pytikv.model.upkeep import sizes
+from pytikv.model.upkeep.footprint import Place, footprint, later_sequence, renamed, sequence_name
 from tests.model.catalog.test_memory import NAME, filled, release
 
 TUPLES, TEXTS = Place("user", b"", is_text=False), Place("user", b"", is_text=True)

@@ -102,7 +102,7 @@ def test_the_error_says_if_the_index_could_not_be_taken_out_of_use(db, monkeypat
 
 @pytest.mark.parametrize(("kept", "state"), [(1, "changed"), (2, "ready")])
 def test_the_trial_before_a_replacement_keeps_a_limited_number_of_values(db, monkeypatch, kept, state):
-    monkeypatch.setattr("pytikv.model.schema.builds._MAX_TRIED_VALUES", kept)
+    monkeypatch.setattr("pytikv.model.upkeep.builds._MAX_TRIED_VALUES", kept)
     old = release(NAME, index=["name"])
     old.put_many(db, [old.cls(*pair) for pair in enumerate("abb")])
     with pytest.raises(UniqueViolation):

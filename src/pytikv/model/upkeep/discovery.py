@@ -13,8 +13,8 @@ from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.client.txn.snapshot import AsyncSnapshot
 from pytikv.model.catalog.row import CatalogRow
 from pytikv.model.catalog.transitions import is_empty
-from pytikv.model.schema.footprint import Place, place_of
 from pytikv.model.storage.tuples import prefix_range
+from pytikv.model.upkeep.footprint import Place, place_of
 
 MAX_OTHER_KEYS: Final = 100_000
 """The search ends after this many keys that belong to no table."""

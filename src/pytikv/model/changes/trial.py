@@ -8,14 +8,14 @@ from collections.abc import Collection, Iterator, Sequence
 from typing import Any, Final
 
 from pytikv.client.txn.snapshot import AsyncSnapshot
+from pytikv.model.changes.samples import Tally, shown_key
 from pytikv.model.errors import RowError
 from pytikv.model.rows.expiry import is_expired
-from pytikv.model.samples import Tally, shown_key
-from pytikv.model.schema.claims import Claims
 from pytikv.model.storage.layout import Entry
 from pytikv.model.storage.stored_rows import StoredRow
 from pytikv.model.storage.upgrades import plain_fields
 from pytikv.model.table import Table
+from pytikv.model.upkeep.claims import Claims
 
 _MAX_UNIQUE_VALUES: Final = 1_000_000
 

@@ -13,7 +13,7 @@ from pytikv.errors import InvalidArgument, WrongType
 from pytikv.model import Progress, SchemaError, Table, UniqueViolation, apply
 from pytikv.model.catalog.leases import LEASE_S
 from pytikv.model.catalog.row import CatalogRow
-from tests.model.schema.test_leases import simulated
+from tests.model.upkeep.test_leases import simulated
 from tests.support.cases import each_value
 
 _prefixes = itertools.count()

@@ -6,8 +6,8 @@ import pytest
 
 from pytikv.errors import InvalidArgument, WrongType
 from pytikv.model import Index, Table
-from pytikv.model.schema import checks
-from pytikv.model.schema.claims import Claims
+from pytikv.model.upkeep import checks
+from pytikv.model.upkeep.claims import Claims
 
 
 @dataclasses.dataclass

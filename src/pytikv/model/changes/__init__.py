@@ -1,0 +1,1 @@
+"""Changes of a declaration: `plan` finds the steps, and `apply` carries them out."""

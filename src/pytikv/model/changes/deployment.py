@@ -1,0 +1,175 @@
+# `make generate` writes the blocking overloads in this file, each from the asyncio overload below it.
+"""Compare declared tables with the store before a deployment (`plan`), and do what is due (`apply`)."""
+
+from __future__ import annotations
+
+import dataclasses
+import functools
+import logging
+from collections.abc import Callable, Coroutine, Iterable
+from typing import Any, Final, overload
+
+from pytikv.client.arguments import check_count
+from pytikv.client.txn.access import backend_of
+from pytikv.client.txn.blocking import TransactionClient
+from pytikv.client.txn.client import AsyncTransactionClient
+from pytikv.errors import WrongType
+from pytikv.model.catalog.descriptions import note_repair, save_description
+from pytikv.model.catalog.leases import Leases
+from pytikv.model.catalog.transitions import Transitions
+from pytikv.model.changes.planning import Plan, Step, plan_of
+from pytikv.model.dispatch import in_client
+from pytikv.model.errors import SchemaError, read_only, shown
+from pytikv.model.storage.walk import BATCH, OnProgress, Pace, Progress
+from pytikv.model.table import ReflectedTable, Table
+from pytikv.model.upkeep.maintenance import Maintenance
+
+__all__ = ["SAMPLE", "Step", "apply", "checked_tables", "plan"]
+
+SAMPLE: Final = 10_000
+
+logger: Final = logging.getLogger("pytikv")
+
+OnStep = Callable[[Step, Progress], None]
+Tables = Iterable[Table[Any]]
+
+
+@overload  # generated
+def plan(db: TransactionClient, tables: Tables, *, sample: int | None = SAMPLE) -> list[Step]: ...
+@overload
+def plan(
+    db: AsyncTransactionClient, tables: Tables, *, sample: int | None = SAMPLE
+) -> Coroutine[Any, Any, list[Step]]: ...
+def plan(db: Any, tables: Tables, *, sample: int | None = SAMPLE) -> Any:
+    """Return what is due and what is unsafe if these declarations are deployed. Writes nothing.
+
+    Due are storing the description, a migration, the build or repair of an index, and the drop of an index that the
+    table does not declare. Unsafe are stored rows that do not fit the declaration, and each difference from the stored
+    description that is not known to be safe while two releases run. A note points to what may be a mistake.
+
+    About `sample` rows of each table are read, from all its regions, however large it is. None reads all rows.
+    """
+    return in_client(db, _plan, _checked(tables, sample), sample)
+
+
+@overload  # generated
+def apply(
+    db: TransactionClient,
+    tables: Tables,
+    *,
+    sample: int | None = SAMPLE,
+    batch: int = BATCH,
+    on_progress: OnStep | None = None,
+    jobs: int = 1,
+    rate: float | None = None,
+) -> list[Step]: ...
+@overload
+def apply(
+    db: AsyncTransactionClient,
+    tables: Tables,
+    *,
+    sample: int | None = SAMPLE,
+    batch: int = BATCH,
+    on_progress: OnStep | None = None,
+    jobs: int = 1,
+    rate: float | None = None,
+) -> Coroutine[Any, Any, list[Step]]: ...
+def apply(
+    db: Any,
+    tables: Tables,
+    *,
+    sample: int | None = SAMPLE,
+    batch: int = BATCH,
+    on_progress: OnStep | None = None,
+    jobs: int = 1,
+    rate: float | None = None,
+) -> Any:
+    """Store the descriptions, and do the migrations, builds and repairs that `plan` lists. Return the steps done.
+
+    The tables may be in use. After an interruption, call it again. Nothing is dropped: undeclared indexes stay, and so
+    do stored fields that the class no longer has. `on_progress` is called after each transaction of `batch` rows.
+    `jobs` ranges of a table are worked on at once, with at most `rate` rows per second in all.
+
+    Raises SchemaError if the stored rows do not fit a declaration. That table is left as it is, and the others are done
+    first. A change that is unsafe only for the release before is logged and applied, so stop that release first.
+    """
+    return in_client(db, _apply, _checked(tables, sample), sample, Pace(batch, jobs, rate), on_progress)
+
+
+def _checked(tables: Any, sample: int | None) -> list[Table[Any]]:
+    if sample is not None:
+        check_count("sample", sample, low=1, high=1 << 40)
+    return checked_tables(tables)
+
+
+def checked_tables(tables: Any) -> list[Table[Any]]:
+    """Return the argument `tables` as a list without repetitions. Raises WrongType."""
+    listed: list[Any] = list(tables) if isinstance(tables, Iterable) else [None]
+    if not all(isinstance(table, Table) for table in listed):
+        raise WrongType(f"tables must be a list of tables, such as [users, orders], not {shown(tables)}")
+    for table in listed:
+        if isinstance(table, ReflectedTable):
+            raise read_only(table.name)
+    return list(dict.fromkeys(listed))
+
+
+async def _plan(db: AsyncTransactionClient, tables: list[Table[Any]], sample: int | None) -> list[Step]:
+    plans = [await plan_of(db, table, sample, None) for table in tables]
+    return [step for one in plans for step in (*one.misfits, *one.warnings, *one.due)]
+
+
+async def _apply(
+    db: AsyncTransactionClient, tables: list[Table[Any]], sample: int | None, pace: Pace, on_progress: OnStep | None
+) -> list[Step]:
+    done: list[Step] = []
+    unsafe: list[Step] = []
+    for table in tables:
+        planned = await plan_of(db, table, sample, pace)
+        unsafe += planned.misfits
+        if not planned.misfits:
+            done += await _carry_out(db, table, planned, pace, on_progress)
+    if unsafe:
+        raise SchemaError(f"a table with an unsafe change is left as it is: {'; '.join(map(str, unsafe))}")
+    return done
+
+
+async def _carry_out(
+    db: AsyncTransactionClient, table: Table[Any], planned: Plan, pace: Pace, on_progress: OnStep | None
+) -> list[Step]:
+    for step in planned.warnings:
+        logger.warning("applying a change that plan reports: %s", step)
+    # This makes the indexes of an empty table ready, before an older release writes the first row.
+    await Transitions(table.rows.catalog.declaration, backend_of(db)).introduce()
+    await save_description(backend_of(db), table.description)
+    steps = [step for step in planned.due if step.action != "drop"]
+    repaired: Progress | None = None
+    for step in steps:
+        report = None if on_progress is None else functools.partial(on_progress, step)
+        if step.action == "migrate":
+            await Maintenance(db, table.rows, pace, report).migrate(keeps_unknown=True)
+        elif step.action == "build":
+            await table.build_index(db, step.name, on_progress=report, **dataclasses.asdict(pace))
+        elif step.action == "repair":
+            # One check repairs all indexes and keys.
+            repaired = repaired or await _repair(db, table, pace, report)
+            if report is not None:
+                report(repaired)
+    if planned.lacks_mark:
+        await Maintenance(db, table.rows, pace, None).migrate(keeps_unknown=True)
+    if planned.recoded:
+        await note_repair(backend_of(db), table.description, planned.recoded)
+    return steps
+
+
+async def _repair(
+    db: AsyncTransactionClient, table: Table[Any], pace: Pace, on_progress: OnProgress | None
+) -> Progress:
+    # A program with other code notes its writes in the catalog only once it has seen the new description.
+    await Leases.of(backend_of(db), table.rows.catalog.key).outwait(backend_of(db))
+    report = await table.check(db, repair=True, on_progress=on_progress, **dataclasses.asdict(pace))
+    if not report.is_sound:
+        raise SchemaError(
+            f"table {table.name!r}: {report.found - report.repaired:,} rows cannot be repaired, because they repeat a "
+            "unique value or do not fit the class. Correct those that table.check(db) lists, and apply again"
+        )
+    return Progress(report.rows, report.repaired, None)

@@ -1,0 +1,1 @@
+"""Loads and exports of many rows."""
