@@ -424,7 +424,7 @@ def test_a_tuple_of_fields_is_several_indexes_with_a_warning(option):
     [
         ("city", "give User a property"),
         ("is_", "c.email == None"),
-        ("between", r"\(c.email >= low\) & \(c.email <= high\)"),
+        ("is_between", r"c.email.between\(low, high\)"),
         ("like", r"c.email.startswith\(text\)"),
         ("desc", r"order_by=Desc\(c.email\)"),
     ],

@@ -4,12 +4,22 @@ from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterable, Iterator
 from enum import Enum
-from typing import TYPE_CHECKING, Any, Final, Generic, NoReturn, TypeVar
+from typing import Any, Final, Generic, NoReturn, TypeVar
 
 from pytikv.errors import WrongType
 from pytikv.model.errors import RowError, shown
 from pytikv.model.queries.conditions import Condition
-from pytikv.model.queries.leaves import Contains, HasElement, StartsWith, between, one_of
+from pytikv.model.queries.leaves import (
+    Contains,
+    EndsWith,
+    FoldedContains,
+    FoldedStartsWith,
+    HasElement,
+    StartsWith,
+    between,
+    one_of,
+)
+from pytikv.model.queries.nested import Nested, Path, hint_of
 from pytikv.model.records.classes import Records
 from pytikv.model.records.values import Subject, ValueType, names_of
 from pytikv.model.storage.table_schema import TableSchema
@@ -22,10 +32,11 @@ _INSTEAD: Final = {
     for names, advice in {
         "is_ is_null isnull is_none isna": "{0} == None, or {0} == True",
         "is_not isnot is_not_null notnull notna": "{0} != None",
-        "between is_between": "({0} >= low) & ({0} <= high)",
-        "like ilike match regexp_match endswith icontains": (
-            "{0}.startswith(text) or {0}.contains(text). For other patterns, pass where=lambda row: ..."
+        "is_between": "{0}.between(low, high)",
+        "like match regexp_match": (
+            "{0}.startswith(text), endswith or contains. For other patterns, give the class a property and compare that"
         ),
+        "ilike": "{0}.istartswith(text) or {0}.icontains(text)",
         "desc": "order_by=Desc({0})",
         "asc": "order_by={0}",
         "isin is_in": "{0}.in_(values)",
@@ -45,14 +56,23 @@ class Column:
     """A field or property of a table. Its operators and methods return a `Condition`.
 
     They raise RowError at once if a value does not have the field's type.
+
+    `c.address.city` is a field of a nested record, and `c.settings["theme"]` an item of a dict. Such a value is None in
+    a row that lacks it. Brackets also reach a nested field whose name a column uses itself: `c.author["name"]`.
     """
 
-    __slots__ = ("_element", "_type")
+    __slots__ = ("_element", "_path", "_type")
 
-    def __init__(self, of_field: ValueType, of_element: ValueType | None) -> None:
+    def __init__(self, of_field: ValueType, of_element: ValueType | None, path: Path | None = None) -> None:
         """Use `Table.c` instead: this is for the library itself."""
         self._type = of_field
         self._element = of_element
+        self._path = path or Path(of_field.subject, None)
+
+    def __setstate__(self, state: tuple[None, dict[str, Any]]) -> None:
+        # A pickle of version 0.2 has no path.
+        _, slots = state
+        Column.__init__(self, slots["_type"], slots["_element"], slots.get("_path"))
 
     @property
     def name(self) -> str:
@@ -63,7 +83,7 @@ class Column:
         return f"c.{self.name}"
 
     def __eq__(self, value: object) -> Condition:  # type: ignore[override]  # `==` builds a condition
-        return one_of(self._type.subject, (_member(self._type, value),))
+        return self._on_row(one_of(self._type.subject, (_member(self._type, value),)))
 
     def __ne__(self, value: object) -> Condition:  # type: ignore[override]  # `!=` builds a condition
         return ~(self == value)
@@ -72,16 +92,20 @@ class Column:
         return hash(self._type.subject)
 
     def __lt__(self, value: object) -> Condition:
-        return between(self._type.subject, None, self._bound(value))
+        return self._on_row(between(self._type.subject, None, self._bound(value)))
 
     def __le__(self, value: object) -> Condition:
-        return between(self._type.subject, None, self._bound(value), includes_high=True)
+        return self._on_row(between(self._type.subject, None, self._bound(value), includes_high=True))
 
     def __gt__(self, value: object) -> Condition:
-        return between(self._type.subject, self._bound(value), None, includes_low=False)
+        return self._on_row(between(self._type.subject, self._bound(value), None, includes_low=False))
 
     def __ge__(self, value: object) -> Condition:
-        return between(self._type.subject, self._bound(value), None)
+        return self._on_row(between(self._type.subject, self._bound(value), None))
+
+    def between(self, low: object, high: object) -> Condition:
+        """Return the condition `low <= field <= high`. As in SQL, it includes both ends."""
+        return (self >= low) & (self <= high)
 
     def _bound(self, value: object) -> object:
         if value is None:
@@ -92,46 +116,78 @@ class Column:
         """Return the condition that the field equals one of some values. No row meets it if there are none."""
         if isinstance(values, (str, bytes)) or not isinstance(values, Iterable):
             raise WrongType(f"{self!r}.in_ takes a list of values, not {shown(values)}")
-        return one_of(self._type.subject, [_member(self._type, value) for value in values])
+        return self._on_row(one_of(self._type.subject, [_member(self._type, value) for value in values]))
 
     def startswith(self, text: str | bytes) -> Condition:
         """Return the condition that a str or bytes field begins with `text`."""
-        return StartsWith(self._type.subject, checked_text(self._type, text))
+        return self._on_row(StartsWith(self._type.subject, checked_text(self._type, text)))
+
+    def endswith(self, text: str | bytes) -> Condition:
+        """Return the condition that a str or bytes field ends with `text`. No index can search it."""
+        return self._on_row(EndsWith(self._type.subject, checked_text(self._type, text)))
+
+    def istartswith(self, text: str) -> Condition:
+        """Like `startswith` for a str field, but ignore case as `str.casefold` does. No index can search it."""
+        return self._on_row(FoldedStartsWith(self._type.subject, self._folded(text)))
+
+    def icontains(self, text: str) -> Condition:
+        """Like `contains` for a str field, but ignore case as `str.casefold` does. No index can search it."""
+        return self._on_row(FoldedContains(self._type.subject, self._folded(text)))
+
+    def _folded(self, text: object) -> str:
+        checked = checked_text(self._type, text)
+        if isinstance(checked, bytes):
+            raise self._type.subject.error(f"can ignore case only in a str, not in {shown(text)}")
+        return checked.casefold()
 
     def contains(self, part: object) -> Condition:
         """Return the condition `part in field`: an element of a list or set, a key of a dict, or a part of a text."""
         of_field, subject = self._type, self._type.subject
         if self._element is not None:
-            return HasElement(subject, one_of(subject, (_member(self._element, part),)))
+            return self._on_row(HasElement(subject, one_of(subject, (_member(self._element, part),))))
         # Without a type, each row's value decides whether this is an element or a part of a text.
         if of_field.classes is None:
-            return Contains(subject, converted(of_field, part))
-        return Contains(subject, checked_text(of_field, part))
+            return self._on_row(Contains(subject, converted(of_field, part)))
+        return self._on_row(Contains(subject, checked_text(of_field, part)))
 
-    # Type checkers must go on reporting unknown attributes.
-    if not TYPE_CHECKING:
+    def _on_row(self, of_value: Condition) -> Condition:
+        """Turn a condition on the value of this column into one on a row."""
+        if self._path.members:
+            return Nested(self._path, of_value)
+        return of_value
 
-        def __getattr__(self, name: str) -> NoReturn:
-            if name.startswith("_"):
-                raise AttributeError(name)
+    def __getattr__(self, name: str) -> Column:
+        if name.startswith("_"):
+            raise AttributeError(name)
+        path = self._path.attribute(name)
+        if path is None:
             raise self._no_member(name)
+        return _nested_column(path, f"{self.name}.{name}")
 
-        def __getitem__(self, name: object) -> NoReturn:
-            raise WrongType(f"{self!r} has no items: {self._advice_for_member()}")
+    def __getitem__(self, name: str) -> Column:
+        if not isinstance(name, str):
+            raise WrongType(f"{self!r} has no items by {type(name).__name__}: {self._advice_for_member()}")
+        path = self._path.attribute(name) or self._path.item(name)
+        if path is None:
+            raise WrongType(f"{self!r} has no item {name!r}: {self._advice_for_member()}")
+        return _nested_column(path, f"{self.name}[{name!r}]")
 
     def _no_member(self, name: str) -> _NoSuchField:
-        table, field = self._type.subject.table, self.name
-        if name in _INSTEAD and not self._type.has_member(name):
+        if name in _INSTEAD:
             advice = "write " + _INSTEAD[name].format(self)
+        elif self._path.item(name) is not None:
+            advice = f"for an item of a dict, write {self!r}[{name!r}]"
         else:
             advice = self._advice_for_member()
-        return _NoSuchField(f"{self!r} has no attribute {name!r}: {advice}", table=table, field=field)
+        table = self._type.subject.table
+        return _NoSuchField(f"{self!r} has no attribute {name!r}: {advice}", table=table, field=self.name)
 
     def _advice_for_member(self) -> str:
+        if names := self._path.member_names():
+            return f"its fields are {', '.join(names)}"
         return (
-            "a condition compares a whole field, or calls in_, startswith or contains. For a part of the value or a "
-            f"result of it, give {self._type.subject.cls.__name__} a property and compare that, or pass "
-            "where=lambda row: ..."
+            "a condition compares a field, or calls a method such as in_, startswith or contains. For a value that is "
+            f"computed from it, give {self._type.subject.cls.__name__} a property and compare that"
         )
 
     def _no_condition(self, *_: object) -> NoReturn:
@@ -141,6 +197,18 @@ class Column:
         )
 
     __bool__ = __contains__ = __invert__ = __and__ = __rand__ = __or__ = __ror__ = _no_condition
+
+
+def _nested_column(path: Path, name: str) -> Column:
+    kind = path.value_type(name)
+    if _has_elements(kind):
+        return Column(kind, kind.element(is_computed=False), path)
+    return Column(kind, None, path)
+
+
+def _has_elements(kind: ValueType) -> bool:
+    # Texts and flags are collections too, but `contains` does not mean their elements.
+    return kind.classes is not None and kind.may_be(Collection) and not kind.may_be(str, bytes, Enum)
 
 
 def converted(kind: ValueType, value: object) -> object:
@@ -208,12 +276,12 @@ class FieldTypes(Generic[R]):
 
     def column(self, name: str) -> Column:
         """Return the column of a field. Raises RowError."""
-        kind = self.of(name)
-        # Texts and flags are collections too, but `contains` does not mean their elements.
-        is_collection = kind.classes is not None and kind.may_be(Collection) and not kind.may_be(str, bytes, Enum)
-        if is_collection or name in self.by_element:
-            return Column(kind, self.of_element(name))
-        return Column(kind, None)
+        kind, field = self.of(name), self.records.part(name)
+        assert field is not None
+        path = Path(kind.subject, hint_of(self.records.cls, field))
+        if _has_elements(kind) or name in self.by_element:
+            return Column(kind, self.of_element(name), path)
+        return Column(kind, None, path)
 
 
 class Columns:

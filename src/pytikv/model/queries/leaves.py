@@ -189,6 +189,50 @@ class StartsWith(Leaf):
 
 
 @dataclasses.dataclass(frozen=True, slots=True, eq=False, repr=False)
+class EndsWith(Leaf):
+    """The value is a str or bytes that ends with `text`."""
+
+    text: str | bytes
+
+    def accepts(self, value: object) -> bool:
+        """See `Leaf`."""
+        if isinstance(self.text, str):
+            return isinstance(value, str) and value.endswith(self.text)
+        return isinstance(value, bytes) and value.endswith(self.text)
+
+    def __repr__(self) -> str:
+        return f"c.{self.subject.field}.endswith({self.text!r})"
+
+
+@dataclasses.dataclass(frozen=True, slots=True, eq=False, repr=False)
+class FoldedStartsWith(Leaf):
+    """The value is a str whose `casefold()` begins with `text`."""
+
+    text: str
+
+    def accepts(self, value: object) -> bool:
+        """See `Leaf`."""
+        return isinstance(value, str) and value.casefold().startswith(self.text)
+
+    def __repr__(self) -> str:
+        return f"c.{self.subject.field}.istartswith({self.text!r})"
+
+
+@dataclasses.dataclass(frozen=True, slots=True, eq=False, repr=False)
+class FoldedContains(Leaf):
+    """The value is a str whose `casefold()` contains `text`."""
+
+    text: str
+
+    def accepts(self, value: object) -> bool:
+        """See `Leaf`."""
+        return isinstance(value, str) and self.text in value.casefold()
+
+    def __repr__(self) -> str:
+        return f"c.{self.subject.field}.icontains({self.text!r})"
+
+
+@dataclasses.dataclass(frozen=True, slots=True, eq=False, repr=False)
 class Contains(Leaf):
     """`part in value`, for a text or a field of unknown type."""
 

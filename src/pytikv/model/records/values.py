@@ -115,10 +115,6 @@ class ValueType:
         """Tell whether a value may be an instance of one of some classes."""
         return self.classes is None or any(issubclass(one, classes) for one in self.classes)
 
-    def has_member(self, name: str) -> bool:
-        """Tell whether a value may be a record with a field of this name."""
-        return any(name in member_hints(arm) for arm in self._arms)
-
     def element(self, *, is_computed: bool) -> ValueType:
         """Return the type of the elements of a collection. `is_computed`: a property returns it."""
         hints = [hint for arm in self._arms if arm is not _NONE for hint in _element_hints(arm)]
