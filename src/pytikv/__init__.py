@@ -16,6 +16,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from pytikv._lazy import LazyNames
+from pytikv._moved import keep_former_paths
 from pytikv._version import __version__
 from pytikv.calls.current import context, deadline
 from pytikv.calls.interceptors import Interceptor, Proceed, RpcInfo
@@ -189,6 +190,8 @@ _MODULES = frozenset({"backup", "cluster", "k8s", "logging", "metrics", "model",
 """Only `logging` is in `__all__`, because others need packages that may not be installed."""
 
 __getattr__ = LazyNames(globals(), _LAZY, _MODULES).get
+
+keep_former_paths()
 
 
 def __dir__() -> list[str]:

@@ -27,7 +27,7 @@ if TYPE_CHECKING:
     from pytikv.model.arrow.rows import ArrowRows, AsyncArrowRows
     from pytikv.model.changes.deployment import Step, apply, plan
     from pytikv.model.patterns.sequence import Sequence
-    from pytikv.model.sweeper import Sweeper
+    from pytikv.model.patterns.sweeper import Sweeper
     from pytikv.model.upkeep.checks import CheckReport, Problem
     from pytikv.model.watch.changes import RecordChange
 
@@ -73,7 +73,7 @@ _LAZY = {
     "RecordChange": "pytikv.model.watch.changes",
     "Sequence": "pytikv.model.patterns.sequence",
     "Step": "pytikv.model.changes.deployment",
-    "Sweeper": "pytikv.model.sweeper",
+    "Sweeper": "pytikv.model.patterns.sweeper",
     "apply": "pytikv.model.changes.deployment",
     "plan": "pytikv.model.changes.deployment",
 }

@@ -22,7 +22,7 @@ from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.client.txn.record_batches import AsyncBatchWriter, BatchWriter, Item
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import WrongType
-from pytikv.model.dispatch import AsyncReadable, AsyncReader, Readable, in_transaction, listed, recorded
+from pytikv.model.storage.dispatch import AsyncReadable, AsyncReader, Readable, in_transaction, listed, recorded
 from pytikv.model.table import Table
 
 __all__ = ["AsyncBatchWriter", "BatchWriter", "Item", "batch", "multi_get"]

@@ -24,10 +24,10 @@ from pytikv.client.txn.blocking import TransactionClient
 from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.errors import InvalidArgument
 from pytikv.model.arrow.rows import ArrowRows, AsyncArrowRows, arrow_rows
-from pytikv.model.dispatch import in_client
 from pytikv.model.queries.pages import RowPages
 from pytikv.model.queries.plans import Plan
 from pytikv.model.queries.query import Query
+from pytikv.model.storage.dispatch import in_client
 from pytikv.model.storage.layout import Span
 from pytikv.model.table import Table
 from pytikv.model.table_queries import iterate_async, iterate_blocking

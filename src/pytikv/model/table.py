@@ -36,7 +36,16 @@ from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import WrongType
 from pytikv.model.description.declared import describer
 from pytikv.model.description.value import Description
-from pytikv.model.dispatch import (
+from pytikv.model.errors import read_only
+from pytikv.model.queries.per_table import Page, Queries
+from pytikv.model.records.classes import require_msgspec
+from pytikv.model.records.codecs import RowCodec
+from pytikv.model.records.hints import class_of, reachable
+from pytikv.model.records.kinds import records_of
+from pytikv.model.rows.former_keys import rows_class
+from pytikv.model.rows.ids import Ids, IdSequence
+from pytikv.model.rows.revisions import Revisions
+from pytikv.model.storage.dispatch import (
     AsyncReadable,
     AsyncReader,
     AsyncWritable,
@@ -49,22 +58,13 @@ from pytikv.model.dispatch import (
     reading,
     writing,
 )
-from pytikv.model.errors import read_only
-from pytikv.model.queries.per_table import Page, Queries
-from pytikv.model.records.classes import require_msgspec
-from pytikv.model.records.codecs import RowCodec
-from pytikv.model.records.hints import class_of, reachable
-from pytikv.model.records.kinds import records_of
-from pytikv.model.rows.former_keys import rows_class
-from pytikv.model.rows.ids import Ids, IdSequence
-from pytikv.model.rows.revisions import Revisions
 from pytikv.model.storage.layout import Layout
 from pytikv.model.storage.registry import register
 from pytikv.model.storage.table_schema import Index, KeySpec, TableSchema, index_list, table_schema, warn_of_tuple
 from pytikv.model.storage.text_layout import TextLayout, check_text
 from pytikv.model.storage.upgrades import UpgradeFunction, Upgrades
 from pytikv.model.table_queries import TableQueries
-from pytikv.model.whole_table import TableUpkeep
+from pytikv.model.upkeep.whole_table import TableUpkeep
 
 if TYPE_CHECKING:
     from pytikv.model.reflection.rows import Reflection

@@ -17,7 +17,6 @@ from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.client.txn.snapshot import AsyncSnapshot
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import WrongType
-from pytikv.model.dispatch import AsyncReadable, Readable, Work, locking, on_whole_table, reader_of, reading
 from pytikv.model.errors import shown
 from pytikv.model.queries.columns import Columns
 from pytikv.model.queries.conditions import Condition
@@ -28,6 +27,7 @@ from pytikv.model.queries.per_table import Page, Queries
 from pytikv.model.queries.query import Query
 from pytikv.model.queries.unique import row_by, row_by_for_update
 from pytikv.model.rows.by_key import Rows
+from pytikv.model.storage.dispatch import AsyncReadable, Readable, Work, locking, on_whole_table, reader_of, reading
 from pytikv.model.storage.walk import BATCH, OnProgress, Progress
 
 if TYPE_CHECKING:

@@ -1,4 +1,4 @@
-"""The records of table operations, as the sinks see them. `model.dispatch` creates them.
+"""The records of table operations, as the sinks see them. `model.storage.dispatch` creates them.
 
 An operation is a call named ``table_`` and its method, such as ``table_get``, around the calls of its transaction.
 Like a scan, `query` has a record for each page. The facts of a record:

@@ -13,9 +13,9 @@ from pytikv.model.catalog.descriptions import note_repair, save_description
 from pytikv.model.catalog.row import CatalogRow
 from pytikv.model.description.misreads import Misread
 from pytikv.model.description.stored_form import decode, digest_of, encode
-from pytikv.model.dispatch import in_client
 from pytikv.model.export import export
 from pytikv.model.storage import registry
+from pytikv.model.storage.dispatch import in_client
 from pytikv.model.storage.place import Place
 from tests.model.catalog.test_memory import edit_catalog
 from tests.support.direct_writes import write_pairs

@@ -15,7 +15,7 @@ from pytikv.model import SchemaError
 from pytikv.model.catalog.followed import is_followed
 from pytikv.model.catalog.leases import Leases
 from pytikv.model.catalog.transitions import Transitions
-from pytikv.model.dispatch import in_client
+from pytikv.model.storage.dispatch import in_client
 from pytikv.model.upkeep.dropping import drop_table
 from pytikv.model.upkeep.table_job import note_position, require, revise
 from tests.model.catalog.test_memory import CENTS, NAME, edit_catalog, filled, release

@@ -14,8 +14,8 @@ import pytikv
 from pytikv.errors import InvalidArgument, WrongType
 from pytikv.model import Index, RowError, SchemaError, Table, apply, plan
 from pytikv.model.changes import samples
-from pytikv.model.dispatch import in_client
 from pytikv.model.patterns import Counter
+from pytikv.model.storage.dispatch import in_client
 from pytikv.model.storage.tuples import encode
 from pytikv.model.upkeep import discovery
 from tests.model.catalog.test_memory import edit_catalog

@@ -15,7 +15,7 @@ from pytikv.model.changes.planning import plan_of
 from pytikv.model.changes.samples import Sample
 from pytikv.model.changes.trial import Trial
 from pytikv.model.description.memory import Memory
-from pytikv.model.dispatch import in_client
+from pytikv.model.storage.dispatch import in_client
 from pytikv.model.storage.place import Place
 from tests.model.catalog.test_memory import CENTS, CREDIT, NAME, edit_catalog, filled, release
 from tests.support.direct_writes import entry_of, write_pairs, write_row_only

@@ -18,9 +18,9 @@ import pytest
 import pytikv
 from pytikv.errors import InvalidArgument
 from pytikv.model import Table
-from pytikv.model import export as exports
 from pytikv.model.bulk import load
 from pytikv.model.export import export
+from pytikv.model.loading.exporter import FileExport
 from pytikv.model.regions import TablePart, regions, scan_part
 from tests.support.bulk_tables import flights, made, sharded
 from tests.support.model_drivers import DRIVERS
@@ -113,14 +113,14 @@ def test_a_killed_export_is_resumed(remote: Any, tmp_path: Path) -> None:
         export(remote, sharded, target)
     with contextlib.ExitStack() as stack:
         read = []
-        original = exports._FileExport._write_part
-        stack.callback(setattr, exports._FileExport, "_write_part", original)
+        original = FileExport._write_part
+        stack.callback(setattr, FileExport, "_write_part", original)
 
         async def noted(self: Any, db: Any, part: Any, path: Path, report: Any) -> int:
             read.append(int(path.stem))
             return await original(self, db, part, path, report)
 
-        exports._FileExport._write_part = noted
+        FileExport._write_part = noted
         report = export(remote, flights, target)
     assert min(read) >= 2
     assert report.rows == 200

@@ -6,9 +6,9 @@ import pytest
 
 from pytikv.client.txn.access import ParallelReads
 from pytikv.model import Table
-from pytikv.model.dispatch import in_transaction
 from pytikv.model.queries import ranges
 from pytikv.model.queries.pages import RowPages
+from pytikv.model.storage.dispatch import in_transaction
 
 Row = dataclasses.make_dataclass("Row", [("id", int), ("kind", int)])
 NO_ROWS = list(range(1000, 1030))

@@ -13,9 +13,9 @@ import pytikv
 from pytikv.client.txn.access import backend_of
 from pytikv.errors import StorageError
 from pytikv.model import RowError, RowExists, SchemaError, Sequence, Table, bulk
-from pytikv.model.dispatch import in_client
 from pytikv.model.export import export
 from pytikv.model.rows.load_keys import LoadKeys
+from pytikv.model.storage.dispatch import in_client
 from pytikv.model.storage.tuples import encode
 from pytikv.model.upkeep.footprint import sequence_key
 from tests.model.catalog.test_memory import release

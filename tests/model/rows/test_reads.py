@@ -1,6 +1,6 @@
 """A read of some fields asks only for the values that hold them."""
 
-from pytikv.model.dispatch import in_client
+from pytikv.model.storage.dispatch import in_client
 from tests.model.catalog.test_memory import CENTS, NAME, filled, release
 from tests.support.direct_writes import write_pairs
 

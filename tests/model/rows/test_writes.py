@@ -4,9 +4,9 @@ import pytest
 
 from pytikv.client.txn.access import core_of, has_written
 from pytikv.model import Index, RowError, RowExists, Sequence, UniqueViolation
-from pytikv.model.dispatch import in_client
 from pytikv.model.rows.changes import replacing
 from pytikv.model.rows.writes import SURELY_STORABLE
+from pytikv.model.storage.dispatch import in_client
 from tests.model.catalog.test_memory import CENTS, NAME, filled, release
 from tests.support.direct_writes import entry_of, write_pairs
 from tests.support.expiry import Login, logins

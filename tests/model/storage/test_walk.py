@@ -7,7 +7,7 @@ import pytest
 
 from pytikv.client.txn.step_size import STEP_BYTES, StepTooLarge
 from pytikv.errors import CommitUndetermined, InvalidArgument, TransactionTooLarge, WriteConflict, WrongType
-from pytikv.model.dispatch import in_client
+from pytikv.model.storage.dispatch import in_client
 from pytikv.model.storage.jobs import Jobs, Pace, Stepped, behind, up_to
 from pytikv.model.storage.walk import Progress, Steps, Walk, batches, until_determined
 

@@ -13,9 +13,9 @@ import pytikv
 from pytikv.client.txn.snapshot import AsyncSnapshot
 from pytikv.errors import InvalidArgument, WriteConflict, WrongType
 from pytikv.model import Index, SchemaError, Sweeper, apply, plan
-from pytikv.model.dispatch import in_client
 from pytikv.model.patterns import Lease
 from pytikv.model.rows.expiring import ExpiringRows
+from pytikv.model.storage.dispatch import in_client
 from pytikv.model.storage.jobs import Pace
 from pytikv.model.upkeep.sweep import Position, Sweep
 from pytikv.server.config import ServeConfig
@@ -388,7 +388,7 @@ def test_a_sweeper_goes_on_each_minute_and_logs_a_traceback_only_for_a_bug(caplo
 
 
 def test_a_long_sweep_renews_its_lease(monkeypatch):
-    monkeypatch.setattr("pytikv.model.sweeper._POLL_S", 6)
+    monkeypatch.setattr("pytikv.model.patterns.sweeper._POLL_S", 6)
     table, past = logins(), datetime.datetime(1970, 1, 1, tzinfo=datetime.UTC)
 
     async def main(rt, one, other):
@@ -402,7 +402,7 @@ def test_a_long_sweep_renews_its_lease(monkeypatch):
 
 
 def test_a_sweeper_stops_without_a_warning_if_another_program_has_its_lease(monkeypatch, caplog):
-    monkeypatch.setattr("pytikv.model.sweeper._POLL_S", 32)
+    monkeypatch.setattr("pytikv.model.patterns.sweeper._POLL_S", 32)
     table, past = logins(), datetime.datetime(1970, 1, 1, tzinfo=datetime.UTC)
 
     async def main(rt, one, other):

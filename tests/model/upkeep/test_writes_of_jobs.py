@@ -7,7 +7,7 @@ import pytest
 from pytikv.errors import InvalidArgument
 from pytikv.model import Index, RowError, plan
 from pytikv.model.catalog.row import CatalogRow
-from pytikv.model.dispatch import in_client
+from pytikv.model.storage.dispatch import in_client
 from pytikv.model.storage.jobs import Pace
 from pytikv.model.upkeep.maintenance import Maintenance
 from tests.model.catalog.test_memory import CENTS, NAME, edit_catalog, filled, release

@@ -10,7 +10,7 @@ import pytikv
 from pytikv.client.txn.access import core_of
 from pytikv.model import SchemaError, Table
 from pytikv.model.catalog import leases
-from pytikv.model.dispatch import in_client
+from pytikv.model.storage.dispatch import in_client
 from pytikv.model.upkeep import sizes
 from pytikv.model.upkeep.dropping import drop_table
 from pytikv.tools.cli import output

@@ -25,7 +25,7 @@ _GROUP_BYTES: Final = 16 << 20
 
 
 class ParquetFiles:
-    """The Parquet files of one table. Implements `export.Files`."""
+    """The Parquet files of one table. Implements `loading.export_formats.Files`."""
 
     suffix = "parquet"
 

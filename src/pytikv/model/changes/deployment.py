@@ -18,8 +18,8 @@ from pytikv.model.catalog.descriptions import note_repair, save_description
 from pytikv.model.catalog.leases import Leases
 from pytikv.model.catalog.transitions import Transitions
 from pytikv.model.changes.planning import Plan, Step, plan_of
-from pytikv.model.dispatch import in_client
 from pytikv.model.errors import SchemaError, read_only, shown
+from pytikv.model.storage.dispatch import in_client
 from pytikv.model.storage.walk import BATCH, OnProgress, Pace, Progress
 from pytikv.model.table import ReflectedTable, Table
 from pytikv.model.upkeep.maintenance import Maintenance

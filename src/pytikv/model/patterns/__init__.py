@@ -5,6 +5,7 @@ versions     compare-and-set by a version field, across requests
 counter      a counter that many writers can change at once
 sequence     unique ids, reserved in blocks
 lease        a lock with an expiry time and a fencing token
+sweeper      deletes expired rows in the background, in the process that holds a lease
 """
 
 from __future__ import annotations

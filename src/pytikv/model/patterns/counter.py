@@ -22,7 +22,8 @@ from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.client.txn.sharing.tracker import ADDS
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import WrongType
-from pytikv.model.dispatch import (
+from pytikv.model.patterns.names import name_key
+from pytikv.model.storage.dispatch import (
     AsyncReadable,
     AsyncWritable,
     Readable,
@@ -31,7 +32,6 @@ from pytikv.model.dispatch import (
     in_transaction,
     refuse_snapshot,
 )
-from pytikv.model.patterns.names import name_key
 from pytikv.model.storage.tuples import decode, encode
 
 _MAX_SHARDS: Final = 1024

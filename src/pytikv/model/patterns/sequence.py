@@ -17,9 +17,9 @@ from pytikv.client.arguments import check_count
 from pytikv.client.txn.access import backend_of
 from pytikv.client.txn.blocking import TransactionClient
 from pytikv.client.txn.client import AsyncTransactionClient
-from pytikv.model.dispatch import in_client
 from pytikv.model.patterns.names import name_key
 from pytikv.model.rows.id_blocks import IdBlocks
+from pytikv.model.storage.dispatch import in_client
 
 _MAX_BLOCK: Final = 1 << 31
 _MAX_FIRST: Final = 1 << 62

@@ -18,9 +18,9 @@ from collections.abc import Coroutine
 from typing import Any, TypeVar, overload
 
 from pytikv.client.txn.transaction import AsyncTransaction
-from pytikv.model.dispatch import AsyncWritable, Writable, writing
 from pytikv.model.rows.revisions import Revisions
 from pytikv.model.rows.writes import read_to_write
+from pytikv.model.storage.dispatch import AsyncWritable, Writable, writing
 from pytikv.model.table import Table
 
 R = TypeVar("R")

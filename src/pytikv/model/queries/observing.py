@@ -7,8 +7,8 @@ from collections.abc import Callable, Coroutine
 from typing import TypeVar
 
 from pytikv.client.txn.access import is_observed
-from pytikv.model.dispatch import recorded
 from pytikv.model.queries.pages import RowPages
+from pytikv.model.storage.dispatch import recorded
 from pytikv.observe.tables import table_of
 from pytikv.observe.telemetry import current_record
 

@@ -1,1 +1,1 @@
-"""Work on whole tables: building and dropping indexes, migrations and checks."""
+"""Work on whole tables: building and dropping indexes, migrations, checks and sweeps."""

@@ -190,7 +190,7 @@ def drop(
 
     If its class is gone, leave out --tables and PYTIKV_TABLES.
     """
-    from pytikv.model.dispatch import on_whole_table
+    from pytikv.model.storage.dispatch import on_whole_table
     from pytikv.model.upkeep.dropping import drop_table
 
     table = _table_to_drop(flags.tables, name, flags.url, prefix)

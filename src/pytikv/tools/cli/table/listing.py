@@ -59,7 +59,7 @@ def _list_declared(flags: TableFlags, tables: Sequence[Table[Any]], *, sizes: bo
 
 
 def _list_stored(flags: TableFlags, prefix: bytes, *, sizes: bool) -> None:
-    from pytikv.model.dispatch import in_client
+    from pytikv.model.storage.dispatch import in_client
     from pytikv.model.upkeep.discovery import MAX_OTHER_KEYS, stored_tables
 
     with flags.connect() as db:
@@ -87,7 +87,7 @@ def _list_stored(flags: TableFlags, prefix: bytes, *, sizes: bool) -> None:
 def _keyspaces_with_tables(db: TransactionClient, url: str, prefix: bytes) -> list[str]:
     """Return the other keyspaces in which tables are found within `_LOOK_S`."""
     import pytikv
-    from pytikv.model.dispatch import in_client
+    from pytikv.model.storage.dispatch import in_client
     from pytikv.model.upkeep.discovery import stored_tables
     from pytikv.tools.cli.keyspace import find_keyspaces
 
@@ -111,7 +111,7 @@ def _states(indexes: dict[str, str]) -> str:
 
 
 def _measure(db: TransactionClient, place: Place, declared: Iterable[str]) -> TableSizes:
-    from pytikv.model.dispatch import in_client
+    from pytikv.model.storage.dispatch import in_client
     from pytikv.model.upkeep.sizes import measure
 
     with output.task(f"measure {place.name}") as update:

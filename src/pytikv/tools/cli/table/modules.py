@@ -99,7 +99,7 @@ def find_table(spec: str | None, name: str) -> Table[Any]:
 def reflected_tables(db: TransactionClient) -> dict[str, Table[Any]]:
     """Return the tables that the store describes, like `_by_name`. Standard error says what is left out."""
     from pytikv.model import SchemaError, Table
-    from pytikv.model.dispatch import in_client
+    from pytikv.model.storage.dispatch import in_client
     from pytikv.model.upkeep.discovery import stored_tables
 
     stored, is_complete = in_client(db, stored_tables)
@@ -139,7 +139,7 @@ def readable_table(spec: str | None, name: str, url: str, prefix: str | None) ->
 def _searched(db: TransactionClient, name: str) -> ReflectedTable:
     """Return the table of this name that has no prefix, or else the only one that has any."""
     from pytikv.model import SchemaError, Table
-    from pytikv.model.dispatch import in_client
+    from pytikv.model.storage.dispatch import in_client
     from pytikv.model.upkeep.discovery import stored_tables
 
     try:

@@ -14,8 +14,8 @@ from pytikv.client.txn.access import backend_of
 from pytikv.client.txn.blocking import TransactionClient
 from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.model.catalog.duties import IndexStatus
-from pytikv.model.dispatch import Work, on_whole_table
 from pytikv.model.rows.by_key import Rows
+from pytikv.model.storage.dispatch import Work, on_whole_table
 from pytikv.model.storage.walk import BATCH, OnProgress, Pace, Progress
 
 if TYPE_CHECKING:

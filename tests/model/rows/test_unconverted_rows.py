@@ -9,7 +9,7 @@ from uuid import UUID
 import pytest
 
 from pytikv.model import RowError, RowExists, Table, apply, plan
-from pytikv.model.dispatch import in_client
+from pytikv.model.storage.dispatch import in_client
 from tests.support.direct_writes import write_pairs
 from tests.support.unconverted_rows import HOST, OPENED, SAMPLES, TABLES, Account, Tile, accounts, halves, hosts, tiles
 

@@ -1,0 +1,66 @@
+"""The report of an export: its progress, and its notes for the user."""
+
+from __future__ import annotations
+
+import dataclasses
+import logging
+from collections.abc import Callable
+from pathlib import Path
+from typing import Any, Final
+
+from pytikv._pickles import loads_older_pickles
+from pytikv.model.table import Table
+from pytikv.transfer.csv_writer import formulas_note
+
+logger: Final = logging.getLogger("pytikv.export")
+
+_CONTINUED: Final = (
+    "this run continued an unfinished export, so the rows are as they were when that one began: "
+    "export again for the present rows"
+)
+
+
+@loads_older_pickles
+@dataclasses.dataclass(slots=True)
+class ExportReport:
+    """The result of an export. It is updated during the export.
+
+    Attributes:
+        ts: Timestamp of the rows.
+        parts: Number of parts.
+        done_parts: Number of finished parts, those of an earlier run included.
+        rows: Number of exported rows.
+        files: The files that were written. Empty for standard output.
+        formulas: Number of cells of CSV that a spreadsheet would run as formulas. After an interruption, some may
+            be counted twice.
+        notes: What a user of the files should know, such as that the rows are old. Each is logged as a warning.
+    """
+
+    ts: int
+    parts: int
+    done_parts: int = 0
+    rows: int = 0
+    files: list[Path] = dataclasses.field(default_factory=list)
+    formulas: int = 0
+    notes: list[str] = dataclasses.field(default_factory=list)
+
+
+OnExport = Callable[[ExportReport], None]
+
+
+def count_rows(report: ExportReport, on_progress: OnExport | None, count: int) -> None:
+    """Add exported rows to the report, and pass it to the caller's function."""
+    report.rows += count
+    if on_progress is not None:
+        on_progress(report)
+
+
+def with_notes(report: ExportReport, table: Table[Any], *, has_old_rows: bool) -> ExportReport:
+    """Add the notes to the report of a finished export, and log them."""
+    if has_old_rows:
+        report.notes.append(_CONTINUED)
+    if report.formulas:
+        report.notes.append(formulas_note(report.formulas))
+    for note in report.notes:
+        logger.warning("the export of table %r: %s", table.name, note)
+    return report
