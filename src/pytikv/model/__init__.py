@@ -12,11 +12,20 @@ from typing import TYPE_CHECKING
 
 from pytikv._lazy import LazyNames
 from pytikv.model.catalog.duties import IndexStatus
-from pytikv.model.errors import CursorError, RowError, RowExists, SchemaError, StaleRow, UniqueViolation
+from pytikv.model.errors import (
+    CursorError,
+    ReferenceViolation,
+    RowError,
+    RowExists,
+    SchemaError,
+    StaleRow,
+    UniqueViolation,
+)
 from pytikv.model.queries.columns import Column, Columns
 from pytikv.model.queries.conditions import Condition
 from pytikv.model.queries.explaining import Explanation
 from pytikv.model.queries.keywords import Not, Prefix, QueryWarning
+from pytikv.model.references.declaration import Ref
 from pytikv.model.storage.table_schema import Index
 from pytikv.model.storage.tuples import Desc
 from pytikv.model.storage.upgrades import Upgrade
@@ -50,6 +59,8 @@ __all__ = [
     "Progress",
     "QueryWarning",
     "RecordChange",
+    "Ref",
+    "ReferenceViolation",
     "ReflectedTable",
     "RowError",
     "RowExists",

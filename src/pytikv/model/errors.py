@@ -62,6 +62,20 @@ class StaleRow(RowError):
         self.stored = stored
 
 
+class ReferenceViolation(RowError):
+    """A row's parent is missing, or a row to delete has children. Nothing was written. The transaction can continue.
+
+    `table` is the name of the child table, and `field` its field that refers; several are joined by ", ". `parent` is
+    the name of the parent table, and `key` the key of the parent row.
+    """
+
+    def __init__(
+        self, message: str = "", *, table: str = "", field: str = "", parent: str = "", key: Any = None
+    ) -> None:
+        super().__init__(message, table=table, field=field, key=key)
+        self.parent = parent
+
+
 class CursorError(InvalidArgument):
     """A cursor was changed, cut off, or belongs to another query."""
 

@@ -42,6 +42,8 @@ from pytikv.model.records.classes import require_msgspec
 from pytikv.model.records.codecs import RowCodec
 from pytikv.model.records.hints import class_of, reachable
 from pytikv.model.records.kinds import records_of
+from pytikv.model.references.declaration import Refs, checked_refs
+from pytikv.model.references.relations import Relations
 from pytikv.model.rows.former_keys import rows_class
 from pytikv.model.rows.ids import Ids, IdSequence
 from pytikv.model.rows.revisions import Revisions
@@ -74,7 +76,7 @@ __all__ = ["AsyncReader", "BlockingReader", "Page", "ReflectedTable", "Table"]
 R = TypeVar("R")
 F = TypeVar("F")
 
-_DERIVED: Final = ("schema", "upgrades", "rows", "queries", "_registration")
+_DERIVED: Final = ("schema", "upgrades", "rows", "queries", "references", "_registration")
 """The attributes that an unpickled table makes anew from its declaration."""
 
 
@@ -115,6 +117,8 @@ class Table(TableQueries[R], TableUpkeep[R], TakesFields):
         secret: Signs the cursors of pages. Without it, only accidental changes are detected; see `cursors`.
         ids: A `Sequence` that fills the last field of the key, an int, if it is None or has its default.
         revision: An int field that every write of a row raises. `put` then refuses a record that is out of date.
+        refs: Maps a field, or a tuple of fields, to a `Ref` to the key of another table. The key or an index must
+            begin with these fields. A write that would leave a row without its parent raises ReferenceViolation.
 
     Raises:
         SchemaError: The declaration contradicts itself or another table of this name.
@@ -142,6 +146,7 @@ class Table(TableQueries[R], TableUpkeep[R], TakesFields):
         secret: bytes = b"",
         ids: IdSequence | None = None,
         revision: str | None = None,
+        refs: Refs | None = None,
     ) -> None:
         if not isinstance(secret, (bytes, bytearray, memoryview)):
             raise WrongType(f"the secret of a table must be bytes, not {type(secret).__name__}")
@@ -174,6 +179,8 @@ class Table(TableQueries[R], TableUpkeep[R], TakesFields):
         # A pickle needs all arguments, and copies of those that the caller may change later.
         self._options.update(groups=self.schema.groups, renamed=row_codec.renamed, upgrade=dict(upgrade or {}))
         self._options.update(codec=codec, compress=compress, secret=secret, ids=ids, revision=revision)
+        self._options["refs"] = {} if refs is None else checked_refs(refs, self.rows)
+        self.references = Relations(self, self._options["refs"])
         self.rows.catalog.comparisons.describe = describer(self.schema, records, row_codec, self._options)
 
     def __getstate__(self) -> dict[str, Any]:

@@ -14,12 +14,14 @@ from typing import Any, NamedTuple
 
 from pytikv.model.catalog import groups
 from pytikv.model.catalog.index_forms import Form, described_index, difference, index_form, names_of, row_form, widened
+from pytikv.model.catalog.links import Link
 from pytikv.model.catalog.row import BUILDING, MISSING, READY, CatalogRow, marked_version, version_mark
 from pytikv.model.errors import SchemaError
 from pytikv.model.records.classes import Records
 from pytikv.model.records.codecs import RowCodec
 from pytikv.model.records.renames import stored_renames, to_fields
 from pytikv.model.storage.layout import Layout
+from pytikv.model.storage.place import Place
 from pytikv.model.storage.table_schema import IndexSchema
 from pytikv.model.storage.upgrades import Upgrades
 
@@ -76,7 +78,7 @@ class Duty(NamedTuple):
 
 
 class Declaration:
-    """The forms of one declared table. Immutable."""
+    """The forms of one declared table. Only its relatives change, when the program declares further tables."""
 
     def __init__(self, layout: Layout, records: Records[Any], codec: RowCodec[Any], upgrades_to: int) -> None:
         self.layout = layout
@@ -93,6 +95,10 @@ class Declaration:
         }
         self.stored_names = {records.wire_names.get(name, name) for name in records.fields}
         self.renamed = stored_renames(codec.renamed, records.wire_names)
+        self.parents: dict[Link, Declaration] = {}
+        """The declared references, each with its parent."""
+        self.children: frozenset[Place] = frozenset()
+        """The tables that declare a reference to this one."""
         self._records = records
         self._codec = codec
 

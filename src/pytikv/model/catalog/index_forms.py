@@ -54,7 +54,7 @@ def index_form(schema: TableSchema, index: IndexSchema, records: Records[Any], r
             "each": index.each is not None,
             "partial": index.where is not None,
             "elements": index.each is not None and index.fields.index(index.each) + 1,
-            "element_types": "|".join(_types(elements)),
+            "element_types": "|".join(key_types(elements)),
             "computed": is_computed,
             "names": not is_computed and [names_of(field, records, renamed) for field in index.fields],
         }
@@ -121,22 +121,22 @@ def _elements_fit(stored: str, classes: Sequence[type]) -> bool:
     """Tell whether elements may have the stored types. Those of a class that no key can hold do not."""
     if not stored or object in classes:
         return True
-    return not set(stored.split("|")).isdisjoint(_types(classes))
+    return not set(stored.split("|")).isdisjoint(key_types(classes))
 
 
 def _parts(schema: TableSchema, parts: Sequence[Part], records: Records[Any]) -> dict[str, Any]:
     fields = part_texts(parts)
     if schema.is_text:
         return {"fields": fields}  # in text keys, values of all types are text
-    return {"fields": fields, "types": ["|".join(_types(records.classes_of(part.field))) for part in parts]}
+    return {"fields": fields, "types": ["|".join(key_types(records.classes_of(part.field))) for part in parts]}
 
 
-def _types(classes: Iterable[type] | None) -> list[str]:
+def key_types(classes: Iterable[type] | None) -> list[str]:
     """Return the types that values of these classes have in keys. Empty: unknown."""
     found: set[str] = set()
     for cls in classes or ():
         if issubclass(cls, enum.Enum):
-            found.update(_types({type(member.value) for member in cls}))
+            found.update(key_types({type(member.value) for member in cls}))
         elif cls is not type(None):
             found.add(next((name for kind, name in _TYPES.items() if issubclass(cls, kind)), ""))
     if "float" in found:

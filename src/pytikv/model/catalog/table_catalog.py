@@ -38,6 +38,7 @@ from pytikv.model.catalog.comparisons import Comparisons
 from pytikv.model.catalog.duties import Declaration, Duty, IndexStatus
 from pytikv.model.catalog.followed import is_followed
 from pytikv.model.catalog.leases import LeasedCondition, Leases, View
+from pytikv.model.catalog.links import Link
 from pytikv.model.catalog.row import MISSING, CatalogRow
 from pytikv.model.catalog.transitions import Transitions, is_empty
 from pytikv.model.catalog.upgrade_proofs import UpgradeProofs
@@ -69,6 +70,18 @@ class Catalog:
             (declaration.rows, declaration.forms, declaration.version, declaration.upgrades_to, names)
         )
         self._last: tuple[bytes | None, Duty] = (None, declaration.duty(CatalogRow({}, {})))
+
+    def add_link(self, link: Link, parent: Catalog) -> None:
+        """Add a reference to the declarations of this table and its parent."""
+        others = {one: its for one, its in self.declaration.parents.items() if one.fields != link.fields}
+        self.declaration.parents = others | {link: parent.declaration}
+        parent.declaration.children |= {self._schema.place}
+        self.forget_duty()
+        parent.forget_duty()
+
+    def forget_duty(self) -> None:
+        """Compute the duty again at the next write."""
+        self._last = (None, self.declaration.duty(CatalogRow({}, {})))
 
     def duty_of(self, view: View) -> Duty:
         """Return what writers must maintain according to a view."""

@@ -1,0 +1,130 @@
+"""The references between the tables that this program declares. No I/O.
+
+A child keeps its parents alive, and a parent knows its children only while the program holds them.
+"""
+
+# ruff: noqa: SLF001 (the objects of this one class connect each other)
+
+from __future__ import annotations
+
+import gc
+import itertools
+import weakref
+from collections.abc import Mapping
+from typing import Final
+
+from pytikv.model.errors import SchemaError
+from pytikv.model.references.declaration import AnyTable, Ref, Reference, parent_name, refusal_of
+from pytikv.model.storage.place import Place
+
+_numbers: Final = itertools.count()
+_declared: Final[weakref.WeakValueDictionary[int, Relations]] = weakref.WeakValueDictionary()
+"""The relations of all tables, in the order of their declaration."""
+
+
+class Relations:
+    """The references from and to one table: `table.references`."""
+
+    def __init__(self, table: AnyTable, refs: Mapping[tuple[str, ...], Ref]) -> None:
+        """Connect a table with its parents, and with the children that have named it. Raises SchemaError."""
+        self.rows = table.rows
+        self._table = weakref.ref(table)
+        self._refs = refs
+        self._resolved: dict[tuple[str, ...], Reference] = {}
+        self._children: weakref.WeakValueDictionary[Place, Relations] = weakref.WeakValueDictionary()
+        self._awaited = {ref.parent for ref in refs.values() if isinstance(ref.parent, str)} - {table.schema.name}
+        """The names of parents that were not declared after this table. An earlier namesake may stand in."""
+
+        if self._refusal() is not None:
+            # A table that is found by its name may be unused, and not collected yet.
+            gc.collect()
+            if (error := self._refusal()) is not None:
+                raise error
+        for child, reference, parent in self._connections():
+            child._connect(reference, parent)
+            if parent is self:
+                child._awaited.discard(table.schema.name)
+        _declared[next(_numbers)] = self
+
+    @property
+    def outgoing(self) -> list[Reference]:
+        """The references that the table declares. Raises SchemaError if a parent was named and never declared."""
+        for fields, ref in self._refs.items():
+            if fields not in self._resolved:
+                raise SchemaError(
+                    f"table {self.rows.schema.name!r} refers to table {parent_name(ref)!r}, which this program has "
+                    "not declared with the same prefix: import it, or correct the name"
+                )
+        return [self._resolved[fields] for fields in self._refs]
+
+    @property
+    def has_outgoing(self) -> bool:
+        """Whether the table declares a reference."""
+        return bool(self._refs)
+
+    def declared_child(self, place: Place) -> Relations | None:
+        """Return the table at a place that declares a reference to this one."""
+        if place == self.rows.schema.place:
+            return self
+        return self._children.get(place)
+
+    def ancestors(self) -> set[Place]:
+        """Return the tables that this one refers to, directly or not."""
+        found: set[Place] = set()
+        waiting = list(self._resolved.values())
+        while waiting:
+            parent = _relations_of(waiting.pop().parent)
+            if parent.rows.schema.place not in found:
+                found.add(parent.rows.schema.place)
+                waiting += parent._resolved.values()
+        return found
+
+    def _refusal(self) -> SchemaError | None:
+        return next(filter(None, [refusal_of(reference) for _, reference, _ in self._connections()]), None)
+
+    def _connections(self) -> list[tuple[Relations, Reference, Relations]]:
+        """Return the references that this declaration completes, each between its child and its parent."""
+        schema = self.rows.schema
+        ends = [(self, fields, self._parent_of(ref)) for fields, ref in self._refs.items()]
+        for other in _all():
+            if schema.name in other._awaited and other.rows.schema.prefix == schema.prefix:
+                ends += [(other, fields, self) for fields, ref in other._refs.items() if ref.parent == schema.name]
+        found = []
+        for child, fields, parent in ends:
+            if parent and (child_table := child._table()) and (parent_table := parent._table()):
+                reference = Reference(child_table, fields, parent_table, child._refs[fields].on_delete)
+                found.append((child, reference, parent))
+        return found
+
+    def _parent_of(self, ref: Ref) -> Relations | None:
+        if not isinstance(ref.parent, str):
+            return _relations_of(ref.parent)
+        if ref.parent == self.rows.schema.name:
+            return self
+        return declared_at(self.rows.schema.place._replace(name=ref.parent))
+
+    def _connect(self, reference: Reference, parent: Relations) -> None:
+        self._resolved[reference.fields] = reference
+        parent._children[self.rows.schema.place] = self
+        self.rows.catalog.add_link(reference.link, parent.rows.catalog)
+
+
+def declared_at(place: Place) -> Relations | None:
+    """Return the latest declaration of a stored table in this program."""
+    for one in reversed(_all()):
+        if (one.rows.schema.name, one.rows.schema.prefix) == (place.name, place.prefix):
+            return one
+    return None
+
+
+def _all() -> list[Relations]:
+    # `valuerefs` copies, so another thread may declare a table meanwhile.
+    found = [reference() for reference in _declared.valuerefs()]
+    return [one for one in found if one is not None and one._table() is not None]
+
+
+def _relations_of(table: AnyTable) -> Relations:
+    found = getattr(table, "references", None)
+    if not isinstance(found, Relations):
+        raise SchemaError(f"the reflected table {table.schema.name!r} cannot be a parent: declare it with its class")
+    return found
