@@ -1,21 +1,33 @@
 """Results and errors that a released version pickled, for example into a job queue, still load."""
 
 import base64
+import copy
+import importlib
 import json
+import os
 import pickle
+import pkgutil
+import subprocess
+import sys
 import typing
 from pathlib import Path
 
 import pytest
 
 import pytikv
+from pytikv._moved import MOVED, MOVED_NAMES
 from pytikv.client.txn.backend import GcState
-from pytikv.model import CheckReport, Problem
+from pytikv.model import CheckReport, Problem, RowExists, Step, Table
 from pytikv.model.bulk import LoadReport, Refused
+from pytikv.model.export import ExportReport
 from pytikv.model.regions import TablePart
+from tests.pickle_samples import USERS, User, results
+from tests.support.paths import ROOT
 
 # Each commit pickled the list that the first test unpacks.
 PICKLES = json.loads(Path(__file__).with_name("released_pickles.json").read_text())
+# The release 0.2.0 pickled the values of `pickle_samples`.
+SAMPLES = json.loads(Path(__file__).with_name("released_samples.json").read_text())
 
 
 @pytest.mark.parametrize("commit", PICKLES)
@@ -29,7 +41,12 @@ def test_pickles_of_a_release_load(commit):
 
 
 @pytest.mark.parametrize(
-    "value", [LoadReport(notes=["cp1252"], duplicates=2), Problem("unreadable", "", b"k", None, 1, "no age")]
+    "value",
+    [
+        ExportReport(1, 2, notes=["old"]),
+        LoadReport(notes=["cp1252"], duplicates=2),
+        Problem("unreadable", "", b"k", None, 1, "no age"),
+    ],
 )
 def test_newer_fields_keep_their_values(value):
     assert pickle.loads(pickle.dumps(value)) == value
@@ -40,3 +57,74 @@ def test_the_report_of_a_load_is_pickled_by_the_names_that_releases_know():
     assert b"pytikv.model.bulk\nLoadReport" in pickled
     assert b"pytikv.model.bulk\nRefused" in pickled
     assert typing.get_type_hints(LoadReport)["error"] == pytikv.TikvError | None
+
+
+def sample(name):
+    return pickle.loads(base64.b64decode(SAMPLES[name]))
+
+
+@pytest.fixture
+def store():
+    with pytikv.TransactionClient.connect("embedded://:memory:") as db:
+        yield db
+
+
+@pytest.fixture
+def made(store, tmp_path):
+    return results(store, Table("user", User, key="id", index=["age"]), tmp_path / "users.csv")
+
+
+@pytest.mark.parametrize("name", SAMPLES)
+def test_a_sample_of_the_release_has_all_its_fields(name):
+    assert repr(pickle.loads(pickle.dumps(sample(name)))) == repr(sample(name))
+
+
+def test_results_of_the_release_keep_their_values():
+    assert sample("check").rows == sample("load").rows == sample("export").rows == 3
+    assert ("build", "name") in [(step.action, step.name) for step in sample("plan")]
+    assert sample("page").rows == USERS[:2]
+    assert type(sample("error")) is RowExists
+
+
+def test_tables_and_conditions_of_the_release_find_rows(store):
+    users = sample("table")
+    users.put_many(store, USERS)
+    assert list(users.query(store, sample("condition"))) == [USERS[2]]
+    assert list(users.query(store, sample("column") < 40)) == [USERS[0]]
+    assert list(users.query(store, **sample("keywords"))) == [USERS[1]]
+    assert sample("reflected").get(store, 1) == vars(USERS[0])
+
+
+def test_the_release_loads_our_results(made, tmp_path):
+    archive = tmp_path / "release.zip"
+    if subprocess.run(["git", "archive", "-0", "-o", archive, "ff8a47f2:src"], cwd=ROOT, check=False).returncode:
+        pytest.skip("this copy lacks the repository's history")
+    made["check"].problems.append(Problem("missing", "age", b"k", b"v"))
+    program = "import pickle, sys, pytikv; print(pytikv.__version__, pickle.load(sys.stdin.buffer))"
+    env = os.environ | {"PYTHONPATH": str(archive)}
+    output = subprocess.check_output([sys.executable, "-c", program], input=pickle.dumps(made), cwd=ROOT, env=env)
+    assert output.startswith(b"0.2.0 {'load': LoadReport(rows=3")
+
+
+def test_a_result_without_changes_stays_false(made):
+    assert not pickle.loads(pickle.dumps(made["update_where"]))
+    assert not copy.deepcopy(made["update_where"])
+
+
+@pytest.mark.parametrize("cls", [CheckReport, ExportReport, Problem, Step])
+def test_a_class_under_a_former_path_keeps_its_type_hints(cls):
+    assert typing.get_type_hints(cls).keys() == cls.__annotations__.keys()
+
+
+@pytest.mark.parametrize("former", MOVED)
+def test_a_former_path_has_the_names_of_the_present_one(former):
+    module = importlib.import_module(former)
+    for name, value in vars(importlib.import_module(MOVED[former])).items():
+        assert name.startswith("_") or getattr(module, name) is value
+    assert not hasattr(module, "no_such_name")
+
+
+@pytest.mark.parametrize("former", MOVED_NAMES)
+def test_a_module_keeps_the_classes_that_left_it(former):
+    for name in MOVED_NAMES[former]:
+        assert pkgutil.resolve_name(f"{former}:{name}").__name__ == name

@@ -8,9 +8,14 @@ from __future__ import annotations
 
 import importlib
 import sys
+from collections.abc import Callable
 from importlib.machinery import ModuleSpec
 from types import ModuleType
-from typing import Any, Final
+from typing import Any, Final, TypeVar
+
+from pytikv._lazy import LazyNames
+
+T = TypeVar("T")
 
 MOVED: Final = {
     "pytikv.call_context": "pytikv.calls.context",
@@ -27,8 +32,24 @@ MOVED: Final = {
     "pytikv.model.tuples": "pytikv.model.storage.tuples",
     "pytikv.model.walk": "pytikv.model.storage.walk",
     "pytikv.policies": "pytikv.settings.policies",
+    "pytikv.service_classes": "pytikv.calls.service_classes",
 }
 """Each former path, and the module that has its names now."""
+
+MOVED_NAMES: Final = {
+    "pytikv.model.patterns.versions": {"StaleRow": "pytikv.model.errors"},
+    "pytikv.model.queries.conditions": {
+        "Between": "pytikv.model.queries.leaves",
+        "Contains": "pytikv.model.queries.leaves",
+        "HasElement": "pytikv.model.queries.leaves",
+        "Not": "pytikv.model.queries.keywords",
+        "OneOf": "pytikv.model.queries.leaves",
+        "Prefix": "pytikv.model.queries.keywords",
+        "StartsWith": "pytikv.model.queries.leaves",
+    },
+    "pytikv.model.queries.values": {"Subject": "pytikv.model.records.values"},
+}
+"""Modules that still exist, and where their former classes are now. See `keep_former_names`."""
 
 
 class _FormerPaths:
@@ -58,3 +79,22 @@ class _FormerPaths:
 def keep_former_paths() -> None:
     """Make the paths in `MOVED` importable."""
     sys.meta_path.append(_FormerPaths())
+
+
+def keep_former_names(*modules: str) -> None:
+    """Let some modules of `MOVED_NAMES` find their former classes. A package above them must call this."""
+    for module in modules:
+        namespace = vars(importlib.import_module(module))
+        namespace["__getattr__"] = LazyNames(namespace, MOVED_NAMES[module]).get
+
+
+def pickled_in(former: str) -> Callable[[type[T]], type[T]]:
+    """Decorate a class so that its pickles name a path of `MOVED`, at which the last release finds it too."""
+
+    def rename(cls: type[T]) -> type[T]:
+        # `typing` and `inspect` look for the globals and the source of a class under this name.
+        sys.modules[former] = sys.modules[cls.__module__]
+        cls.__module__ = former
+        return cls
+
+    return rename

@@ -11,6 +11,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from pytikv._lazy import LazyNames
+from pytikv._moved import keep_former_names
 from pytikv.model.catalog.duties import IndexStatus
 from pytikv.model.errors import (
     CursorError,
@@ -92,6 +93,8 @@ _LAZY = {
 _MODULES = frozenset({"batch", "bulk", "deployment", "export", "maintain", "patterns", "regions"})
 
 __getattr__ = LazyNames(globals(), _LAZY, _MODULES).get
+
+keep_former_names("pytikv.model.queries.conditions", "pytikv.model.queries.values")
 
 
 def __dir__() -> list[str]:

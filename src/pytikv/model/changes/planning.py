@@ -8,6 +8,7 @@ import math
 from collections.abc import Iterator
 from typing import Any, Final
 
+from pytikv._moved import pickled_in
 from pytikv._pickles import loads_older_pickles
 from pytikv.client.txn.access import backend_of, now_ts, snapshot_at
 from pytikv.client.txn.client import AsyncTransactionClient
@@ -35,6 +36,7 @@ from pytikv.types import MAX_TIMESTAMP
 logger: Final = logging.getLogger("pytikv")
 
 
+@pickled_in("pytikv.model.planning")
 @loads_older_pickles
 @dataclasses.dataclass(frozen=True, slots=True)
 class Step:

@@ -8,7 +8,7 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any, Final
 
-from pytikv._pickles import loads_older_pickles
+from pytikv._pickles import loads_older_pickles, state_with_new_fields
 from pytikv.model.table import Table
 from pytikv.transfer.csv_writer import formulas_note
 
@@ -43,6 +43,9 @@ class ExportReport:
     files: list[Path] = dataclasses.field(default_factory=list)
     formulas: int = 0
     notes: list[str] = dataclasses.field(default_factory=list)
+
+    def __getstate__(self) -> object:
+        return state_with_new_fields(self, "notes")
 
 
 OnExport = Callable[[ExportReport], None]

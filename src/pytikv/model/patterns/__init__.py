@@ -10,6 +10,7 @@ sweeper      deletes expired rows in the background, in the process that holds a
 
 from __future__ import annotations
 
+from pytikv._moved import keep_former_names
 from pytikv.model.errors import StaleRow
 from pytikv.model.patterns.counter import Counter
 from pytikv.model.patterns.lease import Lease, LeaseLost
@@ -28,3 +29,5 @@ __all__ = [
     "pessimistic",
     "put_version",
 ]
+
+keep_former_names("pytikv.model.patterns.versions")

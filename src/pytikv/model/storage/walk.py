@@ -16,6 +16,7 @@ import functools
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from typing import Any, Final, TypeVar, TypeVarTuple
 
+from pytikv._pickles import ClassOrBase
 from pytikv.client.arguments import check_count
 from pytikv.client.txn.access import Reader, backend_of
 from pytikv.client.txn.client import AsyncTransactionClient
@@ -49,6 +50,13 @@ class Progress:
     """Rows or entries written. If a step was repeated after an undetermined commit, only its last run counts."""
     position: bytes | None
     """The stored key up to which all rows are processed, or None at the end."""
+
+    def __reduce__(self) -> tuple[object, ...]:
+        values = dataclasses.astuple(self)
+        if type(self) is Progress:
+            return Progress, values
+        # `update_where` returns a subclass that 0.2.0 does not have.
+        return ClassOrBase(type(self)), values
 
 
 OnProgress = Callable[[Progress], None]

@@ -22,6 +22,7 @@ from collections import defaultdict
 from collections.abc import Iterable, Sequence
 from typing import Any, Final
 
+from pytikv._moved import pickled_in
 from pytikv._pickles import loads_older_pickles
 from pytikv.client.txn.access import write_all
 from pytikv.client.txn.client import AsyncTransactionClient
@@ -48,6 +49,7 @@ _ATTEMPTS: Final = 20
 _BUCKETS: Final = 1 << 14
 
 
+@pickled_in("pytikv.model.schema.checks")
 @loads_older_pickles
 @dataclasses.dataclass(frozen=True, slots=True)
 class Problem:
@@ -71,6 +73,7 @@ class Problem:
     """Why the row cannot be read."""
 
 
+@pickled_in("pytikv.model.schema.checks")
 @dataclasses.dataclass(slots=True)
 class CheckReport:
     """The result of a check. `problems` holds the first 100, `skipped` the indexes that are not built."""
