@@ -13,8 +13,9 @@ Its design follows from these properties (measured in benchmarks/probes/rocks_gr
 * rocksdict's iterators end silently at a damaged block, so `status` is checked at every end.
 * Recovery may drop writes that a power failure has torn, but never durable writes (`rocks_open`).
 
-The directory (mode 0700) contains RocksDB's files, `pytikv.lock` with the id of the process that uses the store, and
-`pytikv.durable` (`durable_mark`). RocksDB's own LOCK protects against processes that do not know ours.
+The directory (mode 0700) contains RocksDB's files, `pytikv.lock` with the id of the process that uses the store,
+`pytikv.durable` (`durable_mark`) and `pytikv.manifest` (`manifest_seal`). RocksDB's own LOCK protects against processes
+that do not know ours.
 
 A forked child must not use the engine, because two writers would destroy the log. Its RocksDB is never freed, because
 that would wait for background threads that do not exist in the child. All stores of a process share these threads, and
@@ -42,6 +43,7 @@ from pytikv.server.engine.durable_mark import DurableMark
 from pytikv.server.engine.group_commit import GroupCommit
 from pytikv.server.engine.interface import CF_LOCK, CFS, DELETE, DELETE_RANGE, PUT, Buffers, Snapshot, WriteBatch
 from pytikv.server.engine.lock_keys import LockKeys
+from pytikv.server.engine.manifest_seal import ManifestSeal, check_manifest
 from pytikv.server.engine.path_lock import PathLock
 from pytikv.server.engine.rocks_errors import is_foreign, mapped
 from pytikv.server.engine.rocks_open import open_rocks
@@ -76,9 +78,11 @@ class RocksEngine:
             opened.callback(self._path_lock.release)
             _claim_threads(path)
             try:
+                check_manifest(path)
                 self._mark = DurableMark(path)
                 opened.callback(self._mark.close)
                 self._db = open_rocks(path, self._mark, buffers or Buffers(), sync=sync)
+                self._seal = ManifestSeal(path)
                 self._cfs = {cf: self._db.get_column_family(cf) for cf in CFS}
                 self._handles: dict[str, Any] = {cf: self._db.get_column_family_handle(cf) for cf in CFS}
             except Exception as error:
@@ -289,6 +293,7 @@ class RocksEngine:
             self._failure = self._failure or reason
             raise StorageError(f"the flush failed: {reason}", outcome=Outcome.UNDETERMINED) from error
         self._mark.move(reached)
+        self._seal.renew()
 
     def _write_failed(self, cf: str, error: BaseException) -> StorageError:
         """Return the error to raise, or raise that of a signal handler, after which the engine remains usable."""
@@ -358,6 +363,7 @@ class RocksEngine:
         # RocksDB closes when the last reference is gone. Existing cursors and snapshots hold some.
         del cfs
         gc.collect(0)
+        self._seal.renew()
         self._mark.close()
         self._path_lock.release()
 
