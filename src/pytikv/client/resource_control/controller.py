@@ -3,7 +3,8 @@ PD.
 
 Before a request is sent, its known cost is taken from the group's bucket. If there are too few tokens, the request
 waits, at most three quarters of its time and `_MAX_WAIT_S`, and then fails with Overloaded; nothing was sent. Further
-cost that only the response shows is taken afterwards without waiting, so later requests wait longer.
+cost that only the response shows is taken afterwards without waiting, so later requests wait longer. So is the
+whole cost of a request on which the waiters for a lock depend (`owners`).
 
 Requests also tell their store the group's priority, and what the group consumed at other stores since the last request
 to this store (`penalty`).
@@ -33,6 +34,7 @@ from pytikv.client.pd.client import PdClient
 from pytikv.client.pd.stream import PdStream
 from pytikv.client.resource_control.costs import Consumption, cost_after, cost_before, read_of_answer, write_bytes
 from pytikv.client.resource_control.group import Group
+from pytikv.client.resource_control.owners import LockOwners
 from pytikv.codec.api import NULL_KEYSPACE_ID
 from pytikv.codec.envelope import varint
 from pytikv.codec.hot_raw import context_field, read_length
@@ -70,6 +72,7 @@ class ResourceControl:
         self._stream = PdStream(rt, pool, source, _SERVICE + b"AcquireTokenBuckets", is_forwarded=False)
         self._lock = mutex()
         self._groups: dict[str, Group] = {}
+        self._owners = LockOwners()
         self._unknown_until: dict[str, float] = {}
         self._granted: SharedFuture[None] = SharedFuture()
         self._wake_up: SharedFuture[None] = SharedFuture()
@@ -93,8 +96,10 @@ class ResourceControl:
             return await proceed(rpc)
         written = write_bytes(rpc.name, rpc.request) if rpc.is_write else None
         cost = cost_before(written, self._replicas_of(rpc.region_id))
-        await self._admit(name, group, cost, rpc)
-        answer = await proceed(rpc.with_request(self._add_control(group, rpc.address, context, body)))
+        with self._owners.running(rpc) as ticket:
+            await self._admit(name, group, cost, rpc)
+            answer = await proceed(rpc.with_request(self._add_control(group, rpc.address, context, body)))
+            self._owners.note_answer(ticket, answer)
         read, cpu_ms = read_of_answer(rpc.name, answer)
         beyond = cost_after(read, cpu_ms, is_write=rpc.is_write)
         with self._lock:
@@ -114,7 +119,7 @@ class ResourceControl:
         while True:
             now = rt.now()
             with self._lock:
-                wait_s = group.bucket.reserve(now, cost.total, min(_MAX_WAIT_S, latest - now))
+                wait_s = self._reserve(group, cost.total, rpc, now, min(_MAX_WAIT_S, latest - now))
                 if wait_s is not None:
                     group.consumed.add(cost)
                 granted = self._granted
@@ -137,6 +142,14 @@ class ResourceControl:
         record = current_record()
         if record is not None and rt.now() > began:
             record.step("queue", "resource_group", began, rt.now(), detail=name)
+
+    def _reserve(self, group: Group, units: float, rpc: RpcInfo, now: float, wait_at_most_s: float) -> float | None:
+        """Like `Bucket.reserve`, but a request that goes first takes its units on credit."""
+        is_short = not group.is_unlimited and group.bucket.tokens(now) < units
+        if is_short and self._owners.goes_first(rpc):
+            group.bucket.spend(now, units)
+            return 0.0
+        return group.bucket.reserve(now, units, wait_at_most_s)
 
     def _add_control(self, group: Group, address: str, context: bytes, body: bytes) -> bytes:
         """Add the group's priority and the penalty for the store to the request's context."""
