@@ -13,11 +13,13 @@ from typing import TYPE_CHECKING
 from pytikv._lazy import LazyNames
 from pytikv._moved import keep_former_names
 from pytikv.model.catalog.duties import IndexStatus
+from pytikv.model.earlier_queries.keywords import Not, Prefix
 from pytikv.model.errors import (
     CursorError,
     ReferenceViolation,
     RowError,
     RowExists,
+    RowMissing,
     SchemaError,
     StaleRow,
     UniqueViolation,
@@ -25,8 +27,9 @@ from pytikv.model.errors import (
 from pytikv.model.queries.columns import Column, Columns
 from pytikv.model.queries.conditions import Condition
 from pytikv.model.queries.explaining import Explanation
-from pytikv.model.queries.keywords import Not, Prefix, QueryWarning
+from pytikv.model.queries.query import QueryWarning
 from pytikv.model.references.declaration import Ref
+from pytikv.model.select import Select
 from pytikv.model.storage.table_schema import Index
 from pytikv.model.storage.tuples import Desc
 from pytikv.model.storage.upgrades import Upgrade
@@ -65,7 +68,9 @@ __all__ = [
     "ReflectedTable",
     "RowError",
     "RowExists",
+    "RowMissing",
     "SchemaError",
+    "Select",
     "Sequence",
     "StaleRow",
     "Step",

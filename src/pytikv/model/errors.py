@@ -52,6 +52,10 @@ class RowError(InvalidArgument):
         self.key = key
 
 
+class RowMissing(RowError):
+    """A call needs a row, and there is none."""
+
+
 class StaleRow(RowError):
     """The row was changed or deleted since it was read. `stored` is its current revision, or None if it is gone."""
 

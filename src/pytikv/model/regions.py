@@ -24,13 +24,13 @@ from pytikv.client.txn.blocking import TransactionClient
 from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.errors import InvalidArgument
 from pytikv.model.arrow.rows import ArrowRows, AsyncArrowRows, arrow_rows
+from pytikv.model.queries.arguments import checked_fields, checked_function
 from pytikv.model.queries.pages import RowPages
 from pytikv.model.queries.plans import Plan
 from pytikv.model.queries.query import Query
-from pytikv.model.storage.dispatch import in_client
+from pytikv.model.storage.dispatch import in_client, iterate_async, iterate_blocking
 from pytikv.model.storage.layout import Span
 from pytikv.model.table import Table
-from pytikv.model.table_queries import iterate_async, iterate_blocking
 
 __all__ = ["TablePart", "arrow_part", "part_pages", "part_plan", "regions", "scan_part", "table_parts"]
 
@@ -129,7 +129,7 @@ def arrow_part(
     where: Callable[[R], bool] | None = None,
 ) -> Any:
     """Return the rows of a part as an Arrow stream, as `Table.arrow` does. Raises what `scan_part` raises."""
-    query = table.queries.parser.of_all_rows(where, fields)
+    query = Query(where=checked_function(where), fields=checked_fields(table.rows.records, fields))
     return arrow_rows(db.snapshot(part.ts), table.rows, part_plan(table, part), query, types)
 
 
@@ -137,7 +137,7 @@ def part_pages(
     db: AsyncTransactionClient, table: Table[R], part: TablePart, where: Callable[[R], bool] | None = None
 ) -> RowPages[R]:
     """Return the pages of a part's rows. Raises InvalidArgument."""
-    return RowPages(db.snapshot(part.ts), table.rows, part_plan(table, part), table.queries.parser.of_all_rows(where))
+    return RowPages(db.snapshot(part.ts), table.rows, part_plan(table, part), Query(where=checked_function(where)))
 
 
 def part_plan(table: Table[Any], part: TablePart) -> Plan:

@@ -26,7 +26,7 @@ from __future__ import annotations
 
 import contextlib
 import inspect
-from collections.abc import Collection, Coroutine, Iterable, Mapping, Sequence
+from collections.abc import Callable, Collection, Coroutine, Iterable, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, Final, TypeVar, overload
 
 from pytikv.client.txn.access import TakesFields
@@ -36,8 +36,12 @@ from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import WrongType
 from pytikv.model.description.declared import describer
 from pytikv.model.description.value import Description
+from pytikv.model.earlier_queries.methods import EarlierQueries
 from pytikv.model.errors import read_only
+from pytikv.model.queries.columns import Columns
+from pytikv.model.queries.conditions import Condition
 from pytikv.model.queries.per_table import Page, Queries
+from pytikv.model.queries.unique import row_by, row_by_for_update
 from pytikv.model.records.classes import require_msgspec
 from pytikv.model.records.codecs import RowCodec
 from pytikv.model.records.hints import class_of, reachable
@@ -47,6 +51,7 @@ from pytikv.model.references.relations import Relations
 from pytikv.model.rows.former_keys import rows_class
 from pytikv.model.rows.ids import Ids, IdSequence
 from pytikv.model.rows.revisions import Revisions
+from pytikv.model.select import Select
 from pytikv.model.storage.dispatch import (
     AsyncReadable,
     AsyncReader,
@@ -65,7 +70,6 @@ from pytikv.model.storage.registry import register
 from pytikv.model.storage.table_schema import Index, KeySpec, TableSchema, index_list, table_schema, warn_of_tuple
 from pytikv.model.storage.text_layout import TextLayout, check_text
 from pytikv.model.storage.upgrades import UpgradeFunction, Upgrades
-from pytikv.model.table_queries import TableQueries
 from pytikv.model.upkeep.whole_table import TableUpkeep
 
 if TYPE_CHECKING:
@@ -76,7 +80,7 @@ __all__ = ["AsyncReader", "BlockingReader", "Page", "ReflectedTable", "Table"]
 R = TypeVar("R")
 F = TypeVar("F")
 
-_DERIVED: Final = ("schema", "upgrades", "rows", "queries", "references", "_registration")
+_DERIVED: Final = ("schema", "upgrades", "rows", "queries", "references", "_parser", "_registration")
 """The attributes that an unpickled table makes anew from its declaration."""
 
 
@@ -87,7 +91,7 @@ def _also_by_name(update: F) -> F:
     return update
 
 
-class Table(TableQueries[R], TableUpkeep[R], TakesFields):
+class Table(EarlierQueries[R], TableUpkeep[R], TakesFields):
     """A table of records of one class. It is immutable, and any number of threads and tasks may share it.
 
     A table can be pickled for other processes if its class and functions can. The pickle contains `secret`.
@@ -222,6 +226,11 @@ class Table(TableQueries[R], TableUpkeep[R], TakesFields):
         """The declaration as data, in the form that the store keeps it."""
         return self.rows.catalog.comparisons.declared
 
+    @property
+    def c(self) -> Columns:
+        """The fields and properties, for conditions: `users.c.age >= 18` or `users.c["age"] >= 18`."""
+        return self.queries.columns
+
     def _field_names(self) -> Collection[str]:
         return self.rows.records.fields
 
@@ -229,6 +238,14 @@ class Table(TableQueries[R], TableUpkeep[R], TakesFields):
         return f"Table({self.name!r}, {self.cls.__name__}, {self.schema.summary})"
 
     # --- reading ------------------------------------------------------------------------------------------------------
+
+    def select(self, /, *conditions: Condition | Callable[[R], object], **fields: object) -> Select[R]:
+        """Return a query for the rows that meet all conditions: `users.select(users.c.age >= 18, city="Oslo")`.
+
+        It takes the arguments of `Select.where`. Nothing is read until an ending such as `all` runs the query.
+        """
+        everything: Select[R] = Select(self)
+        return everything.where(*conditions, **fields)
 
     @overload  # generated
     def get(self, txn: Readable, key: object) -> R | None: ...
@@ -316,6 +333,35 @@ class Table(TableQueries[R], TableUpkeep[R], TakesFields):
     def exists(self, txn: object, key: object) -> object:
         """Return whether there is a row with this key."""
         return reading(self.schema, "exists", txn, self.rows.exists, key)
+
+    @overload  # generated
+    def by(self, txn: Readable, **fields: object) -> R | None: ...
+    @overload
+    def by(self, txn: AsyncReadable, **fields: object) -> Coroutine[Any, Any, R | None]: ...
+    def by(self, txn: object, **fields: object) -> object:
+        """Return the row with these values in a unique index, or None: `users.by(txn, email="a@b")`.
+
+        The fields of the key work too. For an index over elements, pass one element. Raises RowError if no unique
+        index has exactly these fields. A partial index is used only if no full one over these fields is built.
+        """
+        self._parser.check_unique_values(fields)
+        return reading(self.rows.schema, "by", txn, row_by, self.rows, self.queries.types, fields)
+
+    @overload  # generated
+    def by_for_update(self, txn: Transaction, /, **fields: object) -> R | None: ...
+    @overload
+    def by_for_update(self, txn: AsyncTransaction, /, **fields: object) -> Coroutine[Any, Any, R | None]: ...
+    def by_for_update(self, txn: object, /, **fields: object) -> object:
+        """Like `by`, for a row that this transaction will change or insert.
+
+            user = users.by_for_update(txn, email=email) or users.insert(txn, User(email=email))
+
+        A pessimistic transaction locks the unique value whether a row has it or not, and the row if there is one. It
+        reads the newest data. An optimistic transaction fails to commit (WriteConflict) if somebody else takes the
+        value or changes the row meanwhile.
+        """
+        self._parser.check_unique_values(fields)
+        return locking(self.rows.schema, "by_for_update", txn, row_by_for_update, self.rows, self.queries.types, fields)
 
     # --- writing ------------------------------------------------------------------------------------------------------
 
@@ -448,7 +494,7 @@ def _refuse(table: ReflectedTable, /, *args: object, **options: object) -> None:
 _READS: Final = frozenset(
     {
         *("get", "get_many", "exists", "query", "first", "count", "page", "by", "explain", "arrow", "watch"),
-        *("index_states", "reflect"),
+        *("index_states", "reflect", "select"),
     }
 )
 """The methods that a reflected table has too."""

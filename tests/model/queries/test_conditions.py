@@ -15,8 +15,8 @@ import pytest
 
 from pytikv.errors import InvalidArgument, WrongType
 from pytikv.model import Index, Not, QueryWarning, RowError, Table
+from pytikv.model.earlier_queries.keywords import keyword_condition
 from pytikv.model.queries.conditions import MAX_DEPTH, RowValues
-from pytikv.model.queries.keywords import keyword_condition
 from pytikv.model.queries.values import equal_numbers, wider_bounds
 
 Size = enum.Enum("Size", ["S", "L"])

@@ -169,8 +169,8 @@ def test_cursors_round_trip(key: bytes, query: str, position: bytes) -> None:
 def test_the_identity_of_a_query_does_not_depend_on_earlier_queries_of_other_tables() -> None:
     """Their declarations may be equal and yet print differently, and another process may ask in another order."""
     for year in ("year", enum.StrEnum("Field", ["year"])["year"]):
-        queries = Table("book", Book, key="id", index=[year]).queries
-        plan = queries.planner.plan(queries.parser.parse("query", (), {"year": 1990}))
+        table = Table("book", Book, key="id", index=[year])
+        plan = table.queries.planner.plan(table._parser.parse("query", (), {"year": 1990}))
         assert f"(field={year!r}," in plan.identity()
 
 
@@ -281,7 +281,6 @@ def test_fields_that_are_called_like_an_argument(db: pytikv.TransactionClient, n
         ({"words": (1, "x")}, "contains str, so it cannot be 1", "words"),
         ({"printed": NOON}, "contains date, so it cannot be datetime.datetime", "printed"),
         ({"printed": (NOON, None)}, "contains date, so it cannot be datetime.datetime", "printed"),
-        ({"year": list(range(2000))}, "more than 1024 ranges", ""),
     ],
 )
 def test_bad_queries(

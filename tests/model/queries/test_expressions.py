@@ -148,19 +148,16 @@ def test_too_many_values_for_an_index_become_a_filter_if_the_query_allows_that(f
     many = c.age.in_(range(18, 5000))
     assert ids(users.query(filled, many, c.city == "Rome")) == [2]
     assert ids(users.query(filled, many, scan=True)) == [2, 3]
-    with pytest.raises(RowError, match="more than 1024 ranges"):
-        users.count(filled, many)
+    assert users.explain(many).startswith("4982 ranges")
 
 
 @pytest.mark.parametrize(("shards", "count"), [(0, 1025), (32, 129)])
-def test_the_advice_for_too_many_values_in_an_order_works(shards, count):
+def test_many_values_in_an_order_are_merged_only_if_they_cannot_be_a_filter(shards, count):
     def explain(index):
         table = Table(f"feed{shards}", User, key="id", index=index, shards=shards)
         return table.explain(table.c.age.in_(range(count)), order_by=Desc("seen"), scan=True)
 
-    with pytest.raises(RowError, match=r"pass fewer values.*declare") as raised:
-        explain([("age", "seen")])
-    assert "or scan=True" not in str(raised.value)
+    assert "index 'age_seen', merged" in explain([("age", "seen")])
     assert "index 'seen'" in str(explain([("age", "seen"), "seen"]))
 
 

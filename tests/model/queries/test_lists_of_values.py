@@ -8,8 +8,8 @@ import random
 import pytest
 
 from pytikv.errors import InvalidArgument
-from pytikv.model import Desc, Index, RowError, Table
-from pytikv.model.queries import planner, ranges
+from pytikv.model import Desc, Index, Table
+from pytikv.model.queries import ranges
 from pytikv.model.queries.planner import Planner
 
 
@@ -76,7 +76,7 @@ def test_every_way_to_read_gives_the_same_rows(db, items, monkeypatch, is_small)
     if is_small:
         for name in ("FIRST_PAGE", "_FIRST_KEYS", "_MAX_KEYS", "_MAX_SCANS", "_EARLY_PAIRS"):
             monkeypatch.setattr(ranges, name, 3)
-        monkeypatch.setattr("pytikv.model.queries.pages.FIRST_PAGE", 2)
+        monkeypatch.setattr("pytikv.model.queries.page_sizes.FIRST_PAGE", 2)
     rng, txn = random.Random(is_small), db.begin()
     added = Item(3, 5, 150, 7)
     items.insert(txn, added)
@@ -128,8 +128,7 @@ def test_rows_of_a_long_list_are_changed_in_steps(db, new_prefix):
 
 def test_too_many_combinations_of_lists_become_a_filter(items):
     assert items.explain(shop=list(range(300)), id=list(range(300))).endswith("of the key, filtered by id")
-    with pytest.raises(RowError, match=f"more than {planner.MAX_COMBINATIONS} keys"):
-        items.explain(shop=list(range(2000)), id=list(range(2000)))
+    assert items.explain(shop=list(range(2000)), id=list(range(2000))).endswith("of the key, filtered by id")
 
 
 def test_cursors_pass_between_this_version_and_those_that_scanned_single_keys(db, items, monkeypatch):

@@ -187,7 +187,7 @@ def test_the_index_for_an_order(query, plan):
         ({"order_by": "tags"}, "field 'tags' of table 'order' cannot be a part of an index"),
         ({"order_by": "colour"}, "has no field 'colour'"),
         ({"order_by": ("id", Desc("id"))}, "is in order_by twice"),
-        ({"order_by": 5}, "order_by must be a field, Desc(field) or a tuple of these, not 5"),
+        ({"order_by": 5}, "order_by must be a field, Desc(field) or several of these, not 5"),
         ({"shop": Not("a")}, "an index over elements): add another condition, or pass scan=True"),
         ({"shop": Not(5)}, "cannot be 5"),
         ({"shop": [Not("a")]}, "needs Not around the whole condition"),

@@ -86,12 +86,14 @@ def test_the_limits_of_a_plan_are_inclusive(monkeypatch):
     for name, limit in {"MAX_RANGES": 4, "MAX_COMBINATIONS": 6, "MAX_SHARDS": 6}.items():
         monkeypatch.setattr(planner, name, limit)
     table = table_of(index=["name"], unique=[("a", "b")], shards=2)
-    assert table.explain(name=list("abcd")).startswith("8 ranges")
-    with pytest.raises(RowError, match="more than 4 ranges"):
-        table.explain(name=list("abcde"))
-    assert table.explain(name=list("abc"), order_by="id").startswith("6 ranges")
-    with pytest.raises(RowError, match="merge more than 6 ranges"):
-        table.explain(name=list("abcd"), order_by="id")
+    assert table.explain(name=list("abcd"), scan=True).startswith("8 ranges")
+    assert table.explain(name=list("abcde"), scan=True).endswith("filtered by name")
+    assert table.explain(name=list("abcdefg")).startswith("14 ranges")
+    assert table.explain(name=list("abc"), order_by="id", scan=True).startswith("6 ranges")
+    assert table.explain(name=list("abcd"), order_by="id", scan=True).endswith("filtered by name")
+    assert table.explain(~table.c.name.in_(list("abcde"))).startswith("12 ranges")
+    with pytest.raises(RowError, match=r"more than 6 ranges.*pass fewer values.*scan=True"):
+        table.explain(~table.c.name.in_(list("abcdef")))
     assert table.explain(a=[1, 2], b=[1, 2, 3]).startswith("6 ranges of index 'a_b';")
     assert table.explain(a=[1, 2], b=[1, 2, 3, 4]).startswith("4 ranges of index 'a_b', filtered by b")
     # Single keys do not count as ranges, but None does.
@@ -109,7 +111,7 @@ def test_ranges_that_touch_are_joined_and_empty_ones_left_out():
 def test_a_plan_holds_the_keys_of_its_half_open_ranges():
     table = table_of()
     id, queries, layout = table.c.id, table.queries, table.rows.layout
-    plan = queries.planner.plan(queries.parser.parse("query", [((id >= 2) & (id < 4)) | (id > 6)], {}))
+    plan = queries.planner.plan(table._parser.parse("query", [((id >= 2) & (id < 4)) | (id > 6)], {}))
     assert [at for at in range(9) if plan.holds(layout.row_key(layout.encoded(at)))] == [2, 3, 7, 8]
     assert not plan.holds(b"x" + layout.row_key(layout.encoded(2))[1:])
 
@@ -211,7 +213,7 @@ def test_no_range_is_left_after_the_last_position():
         ({"id": (1, 4), "reverse": True}, 1, 0),
         ({"id": (1, 4)}, 4, 0),
     ]:
-        plan = queries.planner.plan(queries.parser.parse("query", (), keywords))
+        plan = queries.planner.plan(table._parser.parse("query", (), keywords))
         assert len(plan.following(position(after))) == left, (keywords, after)
 
 
@@ -227,4 +229,4 @@ def test_a_page_reads_one_row_more_than_it_returns(db, new_prefix):
 def test_the_defaults_in_the_signature_of_query_are_those_that_it_uses():
     table, parameters = table_of(), inspect.signature(Table.query).parameters.values()
     defaults = {one.name: one.default for one in parameters if one.kind is one.KEYWORD_ONLY}
-    assert table.queries.parser.parse("query", (), defaults) == table.queries.parser.parse("query", (), {})
+    assert table._parser.parse("query", (), defaults) == table._parser.parse("query", (), {})

@@ -76,11 +76,11 @@ def test_first_pages_are_shared_with_room_for_an_uneven_spread(db, table, monkey
 )
 def test_later_ranges_fetch_along_until_they_hold_enough(db, table, monkeypatch, bounds, together):
     """Each of the three ranges has 50 entries, and a first page of 32."""
-    monkeypatch.setattr("pytikv.model.queries.pages.FIRST_PAGE", 16)
+    monkeypatch.setattr("pytikv.model.queries.page_sizes.FIRST_PAGE", 16)
     for name, value in bounds.items():
         monkeypatch.setattr(ranges, name, value)
     requests = sizes_of(monkeypatch, "run")
-    assert table.count(db, kind=[0, 1, 2]) == 150
+    assert len(list(table.query(db, kind=[0, 1, 2], fields=["id"]))) == 150
     assert requests[:2] == [3, together]
 
 
@@ -109,7 +109,7 @@ def test_a_first_wave_has_fewer_scans_if_they_return_rows(db, table, monkeypatch
 
 def test_the_rows_of_entries_are_fetched_in_pages_that_double(db, table):
     async def sizes(snapshot, keywords):
-        query = table.queries.parser.parse("query", (), keywords)
+        query = table._parser.parse("query", (), keywords)
         pages, found = RowPages(snapshot, table.rows, table.queries.planner.plan(query), query), []
         while not pages.is_done:
             found.append(len(await pages.next_page()))

@@ -35,12 +35,12 @@ c = rows.c
 
 
 def search(*expressions, **keywords):
-    conditions = rows.queries.parser.parse("query", expressions, keywords).conditions
+    conditions = rows._parser.parse("query", expressions, keywords).conditions
     return next(iter(searches_of(conditions, rows.queries.types, trusts_types=False).values()))
 
 
 def planned(table, **keywords):
-    query = table.queries.parser.parse("query", (), keywords)
+    query = table._parser.parse("query", (), keywords)
     return table.rows, table.queries.planner.plan(query), query
 
 
@@ -96,13 +96,15 @@ def test_what_a_query_reads_of_each_row():
         ({"fields": ["id"], "age": 1, "code": 1}, (("id", "code"), True, False)),
         ({"fields": ["name"], "age": 1}, (("name", "age"), False, False)),
         *(({"fields": [name], name: 1}, ((name,), False, False)) for name in ("price", "ratio", "any")),
-        ({"fields": [], "tags": 1}, (None, False, False)),
+        ({"fields": [], "tags": 1}, ((), True, True)),
+        ({"fields": [], "tags": [1, 2]}, (None, False, False)),
+        ({"fields": ["tags"], "tags": 1}, (None, False, False)),
         ({"fields": ["age"], "twice": 2}, (None, False, False)),
         ({"fields": ["age"], "index": "name"}, (None, False, False)),
     ]:
         assert needs_of(*planned(table, **query)) == needs, query
     assert needs_of(*planned(table, fields=[], age=1), trusts_entries=False) == Needs(("age",))
-    queries = [{}, {"age": 1}, {"tags": 1}, {"where": bool}, {"age": 1, "code": 1}]
+    queries = [{}, {"age": 1}, {"tags": [1, 2]}, {"where": bool}, {"age": 1, "code": 1}]
     assert [may_drop_rows(*planned(table, **query)) for query in queries] == [False, False, True, True, True]
 
 
@@ -121,13 +123,13 @@ def test_only_the_groups_of_the_needed_fields_are_read():
 
 def test_only_calls_that_return_rows_keep_an_order():
     for method, keeps in {"query": True, "page": True, "count": False, "delete_where": False}.items():
-        assert bool(rows.queries.parser.parse(method, (), {"id": 1, "order_by": "age"}).order) == keeps
-    assert rows.queries.parser.parse("query", (), {"order_by": None}).order == ()
+        assert bool(rows._parser.parse(method, (), {"id": 1, "order_by": "age"}).order) == keeps
+    assert rows._parser.parse("query", (), {"order_by": None}).order == ()
 
 
 def test_a_keyword_that_can_have_only_one_meaning_gives_no_warning():
     cls = dataclasses.make_dataclass("Row", [("id", int), ("limit", int), ("order_by", str), ("scan", str)])
-    parse = Table("row", cls, key="id").queries.parser.parse
+    parse = Table("row", cls, key="id")._parser.parse
     for keywords, conditions in [
         ({"limit": None, "scan": 1}, []),
         ({"limit": 1, "where": {"limit": 2}}, ["c.limit == 2"]),

@@ -126,7 +126,10 @@ def test_all_that_writes_or_needs_the_class_is_refused(db, users):
     methods = {name for name, _ in inspect.getmembers(Table, inspect.isfunction) if name[0] != "_"}
     reads = {"get", "get_many", "exists", "query", "first", "count", "page", "by", "explain", "arrow", "watch"}
     calls = [
-        *(lambda name=name: getattr(reflected, name)(db, 1) for name in methods - reads - {"index_states", "reflect"}),
+        *(
+            lambda name=name: getattr(reflected, name)(db, 1)
+            for name in methods - reads - {"index_states", "reflect", "select"}
+        ),
         lambda: plan(db, [reflected]),
         lambda: apply(db, [reflected]),
         lambda: load(db, reflected, [ROWS[0]]),

@@ -188,7 +188,7 @@ def test_the_trips_of_everyday_calls(kind):
 def test_ranges_fetch_their_further_pages_together(kind):
     async def work(db, rt):
         users = await filled(db, kind, rows=600, cities=3)
-        return await trips_of(rt, users.count(db, users.c.city.in_(range(3))))
+        return await trips_of(rt, rows_of(users.query(db, users.c.city.in_(range(3)), fields=["id"]), 600))
 
     assert simulate(work) <= 4
 

@@ -129,7 +129,7 @@ class BulkChange(Generic[R]):
     def _matches(self, plan: Plan, record: R) -> bool:
         layout, query = self._rows.layout, self._query
         read = functools.partial(self._rows.records.get, record)
-        if not all(condition.matches(read) for condition in query.conditions):
+        if not all(condition.matches(read) for condition in plan.conditions):
             return False
         if query.where is not None and not query.where(record):
             return False

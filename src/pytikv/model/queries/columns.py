@@ -20,6 +20,7 @@ from pytikv.model.queries.leaves import (
     one_of,
 )
 from pytikv.model.queries.nested import Nested, Path, hint_of
+from pytikv.model.queries.subqueries import InQuery, Subquery
 from pytikv.model.records.classes import Records
 from pytikv.model.records.values import Subject, ValueType, names_of
 from pytikv.model.storage.table_schema import TableSchema
@@ -112,8 +113,13 @@ class Column:
             raise self._type.subject.error("is neither less nor greater than None: use == None or != None")
         return converted(self._type, value)
 
-    def in_(self, values: Iterable[object]) -> Condition:
-        """Return the condition that the field equals one of some values. No row meets it if there are none."""
+    def in_(self, values: Iterable[object] | Subquery) -> Condition:
+        """Return the condition that the field equals one of some values. No row meets it if there are none.
+
+        The values may be those of another query, `table.select(...).values("field")`. It is read at the same snapshot.
+        """
+        if isinstance(values, Subquery):
+            return self._on_row(InQuery(self._type.subject, self._type, values))
         if isinstance(values, (str, bytes)) or not isinstance(values, Iterable):
             raise WrongType(f"{self!r}.in_ takes a list of values, not {shown(values)}")
         return self._on_row(one_of(self._type.subject, [_member(self._type, value) for value in values]))
@@ -201,12 +207,13 @@ class Column:
 
 def _nested_column(path: Path, name: str) -> Column:
     kind = path.value_type(name)
-    if _has_elements(kind):
+    if has_elements(kind):
         return Column(kind, kind.element(is_computed=False), path)
     return Column(kind, None, path)
 
 
-def _has_elements(kind: ValueType) -> bool:
+def has_elements(kind: ValueType) -> bool:
+    """Tell whether a type is a collection."""
     # Texts and flags are collections too, but `contains` does not mean their elements.
     return kind.classes is not None and kind.may_be(Collection) and not kind.may_be(str, bytes, Enum)
 
@@ -279,7 +286,7 @@ class FieldTypes(Generic[R]):
         kind, field = self.of(name), self.records.part(name)
         assert field is not None
         path = Path(kind.subject, hint_of(self.records.cls, field))
-        if _has_elements(kind) or name in self.by_element:
+        if has_elements(kind) or name in self.by_element:
             return Column(kind, self.of_element(name), path)
         return Column(kind, None, path)
 

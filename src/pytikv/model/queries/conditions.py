@@ -49,6 +49,10 @@ class Condition:
         """Return the form that the planner works on, in which each chain of `&` or `|` is one condition."""
         return self
 
+    def searchable(self) -> Condition | None:
+        """Return the form that an index may search, or None if the condition must stay a filter."""
+        return self
+
     def list_subject(self) -> Subject | None:
         """Return the field if `|` makes one list of this condition and others of its class on that field."""
         return None

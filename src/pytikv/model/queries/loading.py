@@ -20,7 +20,7 @@ from pytikv.client.txn.access import Reader, batch_get_as_of, reads_newest
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.model.errors import RowError
 from pytikv.model.queries.plans import Plan
-from pytikv.model.queries.ranges import StoredPages
+from pytikv.model.queries.ranges import Reads
 from pytikv.model.queries.shortcuts import Needs, needed_groups
 from pytikv.model.rows.by_key import Rows
 from pytikv.model.rows.expiry import is_expired, time_of
@@ -57,21 +57,21 @@ def rereads_rows(txn: Reader, rows: Rows[R], needs: Needs) -> bool:
 
 
 class Loader(Generic[R]):
-    """Loads the rows of one query, whose pairs come from `stored`."""
+    """Loads the rows of one query."""
 
     __slots__ = ("_at_hand", "_firsts", "_needs", "_own", "_plan", "_read", "_rows", "_txn")
 
-    def __init__(self, txn: Reader, rows: Rows[R], plan: Plan, needs: Needs, stored: StoredPages) -> None:
-        self._at_hand = stored.read_along
+    def __init__(self, txn: Reader, rows: Rows[R], plan: Plan, needs: Needs, reads: Reads) -> None:
+        self._at_hand = reads.along
         """The groups that were read together with their main values."""
         self._txn = txn
         self._rows = rows
         self._plan = plan
         self._needs = needs
-        self._own = stored.own
+        self._own = reads.own
         self._read: Read = txn.batch_get
-        if stored.own is not None and isinstance(txn, AsyncTransaction):
-            self._read = functools.partial(batch_get_as_of, txn, stored.own)
+        if reads.own is not None and isinstance(txn, AsyncTransaction):
+            self._read = functools.partial(batch_get_as_of, txn, reads.own)
         self._firsts: dict[bytes, bytes] = {}
         """For an index over elements: the first entry of each row that has several, by the row's encoded key."""
 
@@ -85,7 +85,7 @@ class Loader(Generic[R]):
                 return await self._records(pairs)
             return await self._fields(pairs, fields)
         entries = EntryPage(self._rows.layout, index, pairs, self._plan.head_size)
-        if index.each is not None:
+        if index.each is not None and not self._needs.from_entries:
             return await self._rows_of_elements(entries)
         if fields is None or not self._needs.from_entries:
             return await self._rows_of_entries(entries)
@@ -96,6 +96,12 @@ class Loader(Generic[R]):
             return Loaded(pairs, dicts)
         now = await time_of(self._txn)
         return Loaded(pairs, dicts).only(not is_expired(row[expires], now) for row in dicts)
+
+    def encoded_keys(self, pairs: Sequence[Found]) -> Sequence[bytes]:
+        """Return the keys of the rows of some pairs."""
+        if self._plan.index is None or not pairs:
+            return list(map(self._encoded_key, pairs))
+        return EntryPage(self._rows.layout, self._plan.index, pairs, self._plan.head_size).encoded_keys
 
     # --- by the key ---------------------------------------------------------------------------------------------------
 

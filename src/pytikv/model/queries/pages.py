@@ -4,8 +4,10 @@ Each page goes through four steps:
 
 1. `ranges` reads the next stored pairs: rows, or entries of an index.
 2. `loading` turns them into rows, and reads only what `shortcuts` asks for.
-3. The filters drop the rows that the ranges could not exclude.
-4. The rows get the form that the caller wants, and are counted against the limit.
+3. `filtering` drops the rows that the ranges could not exclude. If no index gives the order, `sorting` collects them.
+4. The rows are counted against the offset and the limit, and get the form that the caller wants.
+
+If each pair is known to be a row of the result, an offset and a count need only the first step.
 
 Every step works on a whole page, because a Python call for each row would cost more than decoding the row.
 """
@@ -13,26 +15,26 @@ Every step works on a whole page, because a Python call for each row would cost 
 from __future__ import annotations
 
 import functools
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from typing import Final, Generic, TypeVar, cast
 
-from pytikv.client.pages import Paging
 from pytikv.client.txn.access import Reader, has_writes, reads_newest
 from pytikv.client.txn.transaction import AsyncTransaction
-from pytikv.model.errors import SchemaError
-from pytikv.model.queries.conditions import AllOf, RowValues
+from pytikv.model.queries.filtering import Filter
 from pytikv.model.queries.loading import Loaded, Loader, rereads_rows
+from pytikv.model.queries.page_sizes import MAX_FETCHED, paging_for
 from pytikv.model.queries.plans import Plan
 from pytikv.model.queries.query import Query
-from pytikv.model.queries.ranges import FIRST_PAGE, KeysAlong, StoredPages
+from pytikv.model.queries.ranges import KeysAlong, Reads, StoredPages
+from pytikv.model.queries.settling import settled
 from pytikv.model.queries.shortcuts import Needs, may_drop_rows, needed_groups, needs_of
+from pytikv.model.queries.sorting import SortedRow, Sorter
+from pytikv.model.queries.ties import TiesByKey
 from pytikv.model.rows.by_key import Rows
 from pytikv.model.storage.walk import Found
 
 R = TypeVar("R")
 
-_MAX_FETCHED: Final = 512
-"""The most rows that are fetched by key or decoded at once. Their size is not known before."""
 _ALL_ROWS: Final = Query()
 _END: Final = Loaded((), ())
 
@@ -44,22 +46,32 @@ class RowPages(Generic[R]):
         txn: What the rows are read from.
         rows: The table's rows.
         plan: The ranges and filters.
-        query: Gives `limit`, `where` and `fields`. Its other parts are in the plan.
-        after: The position of the last row of an earlier page; see `take`.
+        query: Gives `offset`, `limit`, `where` and `fields`. Its other parts are in the plan.
+        after: The position of the last row of an earlier page; see `take`. The offset lies before it.
+        reads_all: Whether the caller will take all rows of the query.
     """
 
     needs: Needs
     """What is read of each row. It is known after the first read."""
     _loader: Loader[R]
+    _filter: Filter
     _may_drop_rows: bool
+    _size: int
 
     def __init__(
-        self, txn: Reader, rows: Rows[R], plan: Plan, query: Query = _ALL_ROWS, *, after: bytes | None = None
+        self,
+        txn: Reader,
+        rows: Rows[R],
+        plan: Plan,
+        query: Query = _ALL_ROWS,
+        *,
+        after: bytes | None = None,
+        reads_all: bool = False,
     ) -> None:
         self.txn = txn
         self.schema = rows.schema
         self.plan = plan
-        """After the first read, this is another plan if the index of the given one is not built."""
+        """After the first read, this is another plan if the given one has subqueries or an unbuilt index."""
         self.rows_read = 0
         """The number of stored rows or index entries that were looked at."""
         self.rows_returned = 0
@@ -67,9 +79,10 @@ class RowPages(Generic[R]):
         self._query = query
         self._after = after
         self._left = query.limit
-        # Pages begin small, for a caller that stops early, and then double.
-        self._size = FIRST_PAGE if query.limit is None else max(1, min(FIRST_PAGE, query.limit))
-        self._stored: StoredPages | None = None
+        self._to_skip = query.offset if after is None else 0
+        self._reads_all = reads_all
+        self._stored: StoredPages | TiesByKey | None = None
+        self._sorted: list[SortedRow] = []
 
     @property
     def is_done(self) -> bool:
@@ -86,11 +99,18 @@ class RowPages(Generic[R]):
         """Like `next_page`, for a query without `fields`."""
         return list(cast("Sequence[R]", await self.next_page()))
 
+    async def rest(self) -> list[object]:
+        """Return all rows that are left."""
+        rows: list[object] = []
+        while not self.is_done and (page := await self.next_page()):
+            rows += page
+        return rows
+
     async def take(self, count: int) -> tuple[list[Found], list[object], bytes | None]:
         """Return the first `count` rows with their pairs, and the position of the last one if more rows follow."""
         # One more row shows whether there is a next page.
         self._left = count + 1
-        self._size = min(count + 1, _MAX_FETCHED)
+        self._reads_all = True
         pairs: list[Found] = []
         rows: list[object] = []
         while self._left:
@@ -103,11 +123,16 @@ class RowPages(Generic[R]):
         has_more = len(rows) > count
         del pairs[count:], rows[count:]
         self.rows_returned += len(rows)
-        last_position = pairs[-1][0][self.plan.head_size :] if has_more else None
-        return pairs, rows, last_position
+        return pairs, rows, self._position_of(pairs[-1]) if has_more else None
+
+    def _position_of(self, pair: Found) -> bytes:
+        if self.plan.sort is None:
+            return pair[0][self.plan.head_size :]
+        return next(one.position for one in reversed(self._sorted) if one.pair is pair)
 
     async def count(self) -> int:
         """Return the number of rows. The query must have `fields=()`."""
+        self._reads_all = True
         await self._begin(is_counting=True)
         if self.needs.keys_only:
             while pairs := await self.next_stored():
@@ -122,7 +147,10 @@ class RowPages(Generic[R]):
     @property
     def is_direct(self) -> bool:
         """Whether each pair of `next_stored` is the main value of a row of the result, unless that has expired."""
-        return self.plan.index is None and not self.plan.filters and self._query.where is None
+        plan, query = self.plan, self._query
+        if plan.has_subqueries or plan.sort is not None or query.offset:
+            return False
+        return plan.index is None and not plan.filters and query.where is None
 
     def accept(self, count: int) -> int:
         """Count rows that the caller has made of `next_stored` as returned. Return how many are within the limit."""
@@ -135,22 +163,47 @@ class RowPages(Generic[R]):
     async def decoded(self, pairs: Sequence[Found]) -> Sequence[object]:
         """Return the rows of some pairs of `next_stored` that meet all conditions."""
         page = await self._loader.load(pairs)
-        return self._in_form(self._filtered(page).rows)
+        return self._filter.in_form(self._filter.matching(page).rows)
 
     # --- the four steps -----------------------------------------------------------------------------------------------
 
     async def _next_rows(self) -> Loaded:
+        while (page := await self._next_in_order()).rows:
+            page = self._within_slice(page)
+            if page.rows:
+                return page if self._query.fields is None else Loaded(page.pairs, self._filter.in_form(page.rows))
+        return _END
+
+    def _within_slice(self, page: Loaded) -> Loaded:
+        """Count a page against the offset and the limit, and return its rows between them."""
+        start, end = min(self._to_skip, len(page.rows)), len(page.rows)
+        self._to_skip -= start
+        if self._left is not None:
+            end = min(end, start + self._left)
+            self._left -= end - start
+        if end - start == len(page.rows):
+            return page
+        return Loaded(page.pairs[start:end], page.rows[start:end])
+
+    async def _next_in_order(self) -> Loaded:
+        page = await self._next_matching()
+        if self.plan.sort is None or not page.rows:
+            return page
+        sorter = Sorter(self._rows.records, self._query, self._filter.read, self._after, self._rows_wanted())
+        while page.rows:
+            sorter.add(page.pairs, page.rows, self._loader.encoded_keys(page.pairs))
+            page = await self._next_matching()
+        self._sorted = sorter.result()
+        return Loaded([one.pair for one in self._sorted], [one.row for one in self._sorted])
+
+    async def _next_matching(self) -> Loaded:
         # The filters may drop a whole page, but an empty result means the end.
-        while pairs := list(await self.next_stored(_MAX_FETCHED)):
+        while pairs := list(await self.next_stored(MAX_FETCHED)):
             page = await self._loader.load(pairs)
             if self._may_drop_rows:
-                page = self._filtered(page)
-            if self._left is not None:
-                if len(page.rows) > self._left:
-                    page = Loaded(page.pairs[: self._left], page.rows[: self._left])
-                self._left -= len(page.rows)
+                page = self._filter.matching(page)
             if page.rows:
-                return page if self._query.fields is None else Loaded(page.pairs, self._in_form(page.rows))
+                return page
         return _END
 
     async def next_stored(self, most: int | None = None) -> Sequence[Found]:
@@ -162,7 +215,7 @@ class RowPages(Generic[R]):
             return []
         stored = self._stored or await self._begin()
         pairs = await stored.next_page(self._pairs_wanted() or most)
-        self._size = min(_MAX_FETCHED, 2 * self._size)
+        self._size = min(MAX_FETCHED, 2 * self._size)
 
         # Without a fixed timestamp, the page may come from an index that was dropped meanwhile.
         if self.plan.index is not None and reads_newest(self.txn):
@@ -170,31 +223,69 @@ class RowPages(Generic[R]):
         self.rows_read += len(pairs)
         return pairs
 
-    async def _begin(self, *, is_counting: bool = False) -> StoredPages:
-        """Settle on a plan, decide what to read of each row, and prepare the scans."""
-        txn, rows = self.txn, self._rows
-        index = self.plan.index
-        if index is None:
-            await rows.catalog.require_table(txn)
-        elif self._after is None:
-            self.plan = await _usable_plan(txn, rows, self.plan)
-        else:
-            # The position belongs to this index, so no other one will do.
-            await rows.catalog.require(txn, index.name)
+    def _rows_wanted(self) -> int | None:
+        return None if self._left is None else self._to_skip + self._left
 
-        # A pessimistic transaction may scan entries that its own version of a row does not have; see `Loader`.
-        has_locked_writes = isinstance(txn, AsyncTransaction) and txn.is_pessimistic and has_writes(txn)
-        self.needs = needs_of(rows, self.plan, self._query, trusts_entries=not has_locked_writes)
-        self._may_drop_rows = may_drop_rows(rows, self.plan, self._query)
+    def _pairs_wanted(self) -> int | None:
+        """Return how many stored pairs to work on next. None: all that the scan has."""
+        wanted = self._rows_wanted()
+        if wanted is not None and self.plan.sort is None:
+            # Without filters, each pair is a row, so the limit says how many are needed.
+            return self._size if self._may_drop_rows else min(wanted, MAX_FETCHED)
+        if self.needs.keys_only or self.needs.from_entries:
+            return None
+        # Fetching rows or groups takes a request, which is wasted if the caller stops early.
+        fetches = self.plan.index is not None or bool(self.schema.groups)
+        return self._size if fetches else None
+
+    # --- the beginning ------------------------------------------------------------------------------------------------
+
+    async def _begin(self, *, is_counting: bool = False) -> StoredPages | TiesByKey:
+        """Settle on a plan, decide what to read of each row, and prepare the scans."""
+        txn, rows, query = self.txn, self._rows, self._query
+        plan = self.plan = await settled(txn, rows, self.plan, is_resumed=self._after is not None)
+        reads = Reads(txn)
+        self.needs = needs_of(rows, plan, query, trusts_entries=trusts_entries(txn))
+        self._may_drop_rows = may_drop_rows(rows, plan, query)
+        self._loader = Loader(txn, rows, plan, self.needs, reads)
+        self._filter = Filter(rows.records, plan, query, self.needs)
+
         keys_only = is_counting and self.needs.keys_only
-        # Each range has a first page, and the rows of all these are fetched together.
-        ranges = len(self.plan.ignored or self.plan.spans)
-        self._size = max(self._size, min(FIRST_PAGE * ranges, _MAX_FETCHED, self._left or _MAX_FETCHED))
-        along = None if keys_only else self._groups_along()
-        stored = StoredPages(txn, self.plan, self._after, self._paging(), keys_only=keys_only, along=along)
-        self._loader = Loader(txn, rows, self.plan, self.needs, stored)
-        self._stored = stored
+        if plan.sort is not None:
+            self._reads_all = True
+            self._stored = self._open(reads, None, None, keys_only=False)
+        elif self._to_skip and pairs_are_rows(txn, rows, plan, query):
+            self._stored = await self._open_after_offset(reads, keys_only=keys_only)
+        else:
+            self._stored = self._open(reads, self._after, self._rows_wanted(), keys_only=keys_only)
+        return self._stored
+
+    async def _open_after_offset(self, reads: Reads, *, keys_only: bool) -> StoredPages | TiesByKey:
+        """Skip the pairs of the offset without reading their rows."""
+        # By the key the pairs are the rows, so a scan of keys alone first finds the place.
+        is_separate = self.plan.index is None and not keys_only
+        wanted = self._to_skip if is_separate else self._rows_wanted()
+        stored = self._open(reads, None, wanted, keys_only=keys_only or is_separate)
+        position = None
+        while self._to_skip and (pairs := await stored.next_page(min(self._to_skip, MAX_FETCHED))):
+            self._to_skip -= len(pairs)
+            self.rows_read += len(pairs)
+            position = self._position_of(pairs[-1])
+        if is_separate and not stored.is_done:
+            return self._open(reads, position, self._left, keys_only=False)
         return stored
+
+    def _open(
+        self, reads: Reads, after: bytes | None, wanted: int | None, *, keys_only: bool
+    ) -> StoredPages | TiesByKey:
+        plan = self.plan
+        paging = paging_for(plan, wanted, reads_all=self._reads_all or self._to_skip > 0, keys_only=keys_only)
+        self._size = min(paging.first, MAX_FETCHED)
+        along = None if keys_only else self._groups_along()
+        open_pages = functools.partial(StoredPages, reads, keys_only=keys_only, along=along)
+        if plan.ties is None:
+            return open_pages(plan, after, paging)
+        return TiesByKey(open_pages, plan, plan.ties, after, paging)
 
     def _groups_along(self) -> KeysAlong | None:
         """Return the function that gives the keys of the groups that are needed with a row's main value, if any."""
@@ -203,71 +294,12 @@ class RowPages(Generic[R]):
         layout, groups = self._rows.layout, needed_groups(self._rows, self.needs)
         return lambda row_key: [layout.group_key(layout.encoded_of_row(row_key), group) for group in groups]
 
-    def _paging(self) -> Paging:
-        if self._left is None:
-            return Paging(self._size)
-        return Paging(self._size, growth=max(1, _MAX_FETCHED // self._size), wanted=self._left)
 
-    def _pairs_wanted(self) -> int | None:
-        """Return how many stored pairs to work on next. None: all that the scan has."""
-        if self._left is not None:
-            # Without filters, each pair is a row, so the limit says how many are needed.
-            return self._size if self._may_drop_rows else min(self._left, _MAX_FETCHED)
-        if self.needs.keys_only or self.needs.from_entries:
-            return None
-        # Fetching rows or groups takes a request, which is wasted if the caller stops early.
-        fetches = self.plan.index is not None or bool(self.schema.groups)
-        return self._size if fetches else None
-
-    def _filtered(self, page: Loaded) -> Loaded:
-        """Return the rows that meet the conditions that the ranges do not."""
-        read = self._field_reader()
-        filters = self.plan.filters
-        if self.plan.has_many_terms():
-            # A row's values are prepared once for all conditions, since there may be thousands of both.
-            everything = AllOf(tuple(filters))
-            page = page.only([everything.matches(RowValues(functools.partial(read, row))) for row in page.rows])
-        else:
-            for condition in filters:
-                page = page.only([condition.matches(functools.partial(read, row)) for row in page.rows])
-        if self._query.where is not None:
-            page = page.only(map(self._query.where, page.rows))
-        return page
-
-    def _in_form(self, rows: Sequence[object]) -> Sequence[object]:
-        """Return records as they are, and otherwise dicts of exactly the fields that the caller wants."""
-        wanted = self._query.fields
-        if wanted is None or wanted == self.needs.fields:
-            return rows
-        read = self._field_reader()
-        return [{field: read(row, field) for field in wanted} for row in rows]
-
-    def _field_reader(self) -> Callable[[object, str], object]:
-        """Return the function that takes a field from a loaded row."""
-        read = self._rows.records.get if self.needs.fields is None else dict.__getitem__
-        return cast("Callable[[object, str], object]", read)
+def trusts_entries(txn: Reader) -> bool:
+    """Tell whether each entry stands for a row. A pessimistic transaction may see outdated ones; see `Loader`."""
+    return not (isinstance(txn, AsyncTransaction) and txn.is_pessimistic and has_writes(txn))
 
 
-async def _usable_plan(txn: Reader, rows: Rows[R], plan: Plan) -> Plan:
-    """Return a plan, or the best other one if its index is not built. Raises SchemaError if there is no other."""
-    try:
-        return await _usable(txn, rows, plan, asks_again=False)
-    except SchemaError:
-        # The index may have been built since the connection last read the catalog.
-        return await _usable(txn, rows, plan, asks_again=True)
-
-
-async def _usable(txn: Reader, rows: Rows[R], plan: Plan, *, asks_again: bool) -> Plan:
-    errors: list[SchemaError] = []
-    while plan.index is not None:
-        try:
-            await rows.catalog.require(txn, plan.index.name, asks_again=asks_again)
-            return plan
-        except SchemaError as error:
-            errors.append(error)
-        other = plan.fallback()
-        if other is None:
-            raise errors[0]
-        plan = other
-    await rows.catalog.require_table(txn)
-    return plan
+def pairs_are_rows(txn: Reader, rows: Rows[R], plan: Plan, query: Query) -> bool:
+    """Tell whether it is known without reading the rows that each stored pair of a plan is one of the result."""
+    return needs_of(rows, plan, query._replace(fields=()), trusts_entries=trusts_entries(txn)).keys_only

@@ -3,20 +3,33 @@
 from __future__ import annotations
 
 import functools
-from typing import TYPE_CHECKING, Generic, NamedTuple, TypeVar
+from collections.abc import Awaitable, Callable, Sequence
+from typing import TYPE_CHECKING, Any, Generic, NamedTuple, TypeVar
 
-from pytikv.client.txn.access import Reader
+from pytikv.client.txn.access import Reader, core_of
+from pytikv.client.txn.blocking import Snapshot, Transaction
 from pytikv.model.queries.columns import Columns, FieldTypes
-from pytikv.model.queries.observing import noted
+from pytikv.model.queries.explaining import explain_plan, explain_run
+from pytikv.model.queries.observing import noted, page_source
 from pytikv.model.queries.pages import RowPages
 from pytikv.model.queries.planner import Planner
-from pytikv.model.queries.query import Parser, Query
+from pytikv.model.queries.query import Query
+from pytikv.model.queries.settling import with_subqueries
 from pytikv.model.rows.by_key import Rows
+from pytikv.model.storage.dispatch import iterate_async, iterate_blocking, reader_of, reading
 
 if TYPE_CHECKING:
     from pytikv.model.queries.cursors import Cursors
 
 R = TypeVar("R")
+
+Finish = Callable[[Reader, Sequence[Any]], Awaitable[Sequence[Any]]]
+"""Turns some rows into as many results. It may read more from the same transaction or snapshot."""
+
+
+async def as_they_are(_: Reader, rows: Sequence[Any]) -> Sequence[Any]:
+    """The `Finish` that changes nothing."""
+    return rows
 
 
 class Page(NamedTuple, Generic[R]):
@@ -27,14 +40,13 @@ class Page(NamedTuple, Generic[R]):
 
 
 class Queries(Generic[R]):
-    """Parses, plans and runs the queries of one table. Threads may share it. `secret` signs its cursors."""
+    """Plans and runs the queries of one table. Threads may share it. `secret` signs its cursors."""
 
     def __init__(self, rows: Rows[R], secret: bytes) -> None:
         self.types = FieldTypes(rows.schema, rows.records)
         self.columns = Columns(self.types.column, rows.records.fields)
-        self.parser = Parser(rows.schema, self.types)
         self.planner = Planner(rows.layout, self.types)
-        self._rows = rows
+        self.rows = rows
         self._secret = secret
 
     @functools.cached_property
@@ -42,25 +54,68 @@ class Queries(Generic[R]):
         # The import is here because it loads OpenSSL, and most programs ask for no pages.
         from pytikv.model.queries.cursors import Cursors
 
-        return Cursors(self._rows.schema, self._secret)
+        return Cursors(self.rows.schema, self._secret)
 
-    async def first(self, txn: Reader, query: Query) -> object:
-        """Return the first row, or None."""
-        pages = RowPages(txn, self._rows, self.planner.plan(query), query._replace(limit=1))
-        found = await noted(pages, pages.next_page())
+    # --- for a client, snapshot or transaction of either kind ---------------------------------------------------------
+
+    def iterate(self, txn: object, query: Query, finish: Finish = as_they_are) -> object:
+        """Return an iterator or an asynchronous iterator over the results."""
+        plan, reader = self.planner.plan(query), reader_of(txn)
+        pages = RowPages(core_of(reader), self.rows, plan, query)
+
+        async def next_results() -> Sequence[object]:
+            rows = await pages.next_page()
+            return rows and await finish(pages.txn, rows)
+
+        source = page_source(pages, "query", next_results)
+        if isinstance(reader, (Transaction, Snapshot)):
+            return iterate_blocking(reader, source)
+        return iterate_async(reader, source)
+
+    def explain(self, txn: object, query: Query) -> object:
+        """Describe a query, and run it unless `txn` is None."""
+        plan = self.planner.plan(query)
+        if txn is None:
+            return explain_plan(self.rows, plan, query)
+        return reading(self.rows.schema, "explain", txn, explain_run, self.rows, plan, query)
+
+    # --- the work of `dispatch.reading` -------------------------------------------------------------------------------
+
+    async def all(self, txn: Reader, query: Query, finish: Finish = as_they_are) -> list[object]:
+        """Return all results."""
+        pages = RowPages(txn, self.rows, self.planner.plan(query), query, reads_all=True)
+        rows = await noted(pages, pages.rest())
+        return rows and list(await finish(txn, rows))
+
+    async def first(self, txn: Reader, query: Query, finish: Finish = as_they_are) -> object:
+        """Return the first result, or None."""
+        found = await self.all(txn, query.at_most(1), finish)
         return found[0] if found else None
 
     async def count(self, txn: Reader, query: Query) -> int:
         """Return the number of rows."""
-        pages = RowPages(txn, self._rows, self.planner.plan(query), query._replace(fields=()))
+        pages = RowPages(txn, self.rows, self.planner.plan(query), query._replace(fields=()))
         return await noted(pages, pages.count())
 
-    async def page(self, txn: Reader, query: Query, limit: int, cursor: str | None) -> Page[object]:
+    async def exists(self, txn: Reader, query: Query) -> bool:
+        """Tell whether there is a row."""
+        return await self.count(txn, query.at_most(1)) > 0
+
+    async def count_by(self, txn: Reader, query: Query, field: str) -> dict[Any, int]:
+        """Return the number of rows for each value of a field."""
+        from pytikv.model.queries.grouping import Grouping
+
+        return await Grouping(self.rows, self.types, self.planner, field).count(txn, query)
+
+    async def page(
+        self, txn: Reader, query: Query, limit: int, cursor: str | None, finish: Finish = as_they_are
+    ) -> Page[object]:
         """Return the page that follows a cursor."""
-        plan, after = self.planner.plan(query), None
+        plan, after = await with_subqueries(txn, self.planner.plan(query)), None
         # A form or a URL has an empty text where there is no cursor yet.
         if cursor is not None and cursor != "":
             plan, after = self._cursors.open(self.planner.plans_for_cursor(query, plan), cursor)
-        pages = RowPages(txn, self._rows, plan, query, after=after)
+        pages = RowPages(txn, self.rows, plan, query, after=after)
         _, rows, position = await noted(pages, pages.take(limit))
-        return Page(rows, None if position is None else self._cursors.seal(pages.plan, position))
+        results = rows and list(await finish(txn, rows))
+        return Page(results, None if position is None else self._cursors.seal(pages.plan, position))

@@ -15,16 +15,17 @@ import itertools
 import math
 import warnings
 from collections.abc import Iterator, Mapping, Sequence
-from typing import Final, Generic, TypeVar
+from typing import Final, Generic, NamedTuple, TypeVar
 
 from pytikv.model.errors import RowError
 from pytikv.model.queries.columns import FieldTypes
 from pytikv.model.queries.key_ranges import PartRanges
-from pytikv.model.queries.keywords import QueryWarning
-from pytikv.model.queries.paths import AccessPath, PathChoice, Shape
-from pytikv.model.queries.plans import IndexFacts, Plan
-from pytikv.model.queries.query import Query
+from pytikv.model.queries.paths import PathChoice
+from pytikv.model.queries.plans import IndexFacts, Pending, Plan
+from pytikv.model.queries.query import Query, QueryWarning
 from pytikv.model.queries.searches import FILTER, Kind, Search, searches_of
+from pytikv.model.queries.shapes import AccessPath, Shape
+from pytikv.model.queries.subqueries import Results, bound, subqueries_of
 from pytikv.model.records.fields import has_records
 from pytikv.model.records.scalars import SCALARS
 from pytikv.model.storage.layout import Layout, Range, Span
@@ -33,17 +34,26 @@ from pytikv.model.storage.table_schema import MAX_SHARDS, IndexSchema
 R = TypeVar("R")
 
 MAX_RANGES: Final = 1024
-"""The most ranges that a query scans. Single keys do not count."""
+"""Beyond so many ranges, a field becomes a filter if it can. Single keys do not count."""
 MAX_COMBINATIONS: Final = 65_536
-"""The most single keys that several lists of values may give together. One list may have any length."""
+"""The most keys or ranges that several lists of values may give together. One list may have any length."""
 MAX_SHAPES: Final = 256
 """The number of shapes of queries whose paths a table remembers."""
-_KEPT_BY_KEYS: Final = frozenset({type(None), *(scalar.cls for scalar in SCALARS if scalar.is_kept_by_keys)})
+KEPT_BY_KEYS: Final = frozenset({type(None), *(scalar.cls for scalar in SCALARS if scalar.is_kept_by_keys)})
 _NOTHING: Final = frozenset[str]()
 
 
 class _TooManyRanges(RowError):
     """`field` is the last one that the path searches."""
+
+
+class _Request(NamedTuple):
+    """A query that is being planned. `is_wide`: it has no plan with few ranges, so it may have many."""
+
+    query: Query
+    searches: Mapping[str, Search]
+    has_subqueries: bool = False
+    is_wide: bool = False
 
 
 class Planner(Generic[R]):
@@ -62,34 +72,56 @@ class Planner(Generic[R]):
 
     def _held_by(self, index: IndexSchema) -> frozenset[str]:
         """Return the fields whose values the entries of an index have exactly as the row has them."""
-        if index.each is not None:
-            return _NOTHING
         keyed = [self._types.of(field) for field in (*index.fields, *self._layout.schema.key_fields)]
-        kept = [one for one in keyed if _KEPT_BY_KEYS.issuperset(one.classes or (object,)) and not one.is_rounded]
+        kept = [one for one in keyed if KEPT_BY_KEYS.issuperset(one.classes or (object,)) and not one.is_rounded]
         # A release with another nested class writes entries without the members that its update keeps in the row.
         fields = self._records.fields
         covered = [name for name in index.covering if name in fields and not has_records(fields[name].hint)]
-        return frozenset({*covered, *(one.subject.field for one in kept)})
+        return frozenset({*covered, *(one.subject.field for one in kept)}).difference([index.each])
 
     def plan(self, query: Query) -> Plan:
         """Plan a query. Raises RowError: unknown index, no suitable index, or too many ranges."""
+        subqueries = subqueries_of(query.conditions)
+        if not subqueries:
+            return self._best(query)
+        # The path does not depend on the values, so a query that has none is refused before anything is read.
+        plan = self._with_results(query, dict.fromkeys(subqueries, ()))
+        plan.pending = Pending(subqueries, functools.partial(self._with_results, query))
+        return plan
+
+    def _with_results(self, query: Query, results: Results) -> Plan:
+        conditions = tuple([bound(condition, results) for condition in query.conditions])
+        return self._best(query._replace(conditions=conditions), has_subqueries=True)
+
+    def _best(self, query: Query, *, has_subqueries: bool = False) -> Plan:
         # With text keys, each field of a key has a single class.
         searches = searches_of(query.conditions, self._types, trusts_types=self._is_text)
-        return self._within_limit(query, searches)
-
-    def _within_limit(self, query: Query, searches: Mapping[str, Search]) -> Plan:
+        request = _Request(query, searches, has_subqueries)
         try:
-            return self._plan(query, self._shape(query, searches), searches)
+            return self._within_limit(request)
+        except _TooManyRanges:
+            pass
+        try:
+            return self._within_limit(request._replace(is_wide=True))
+        except _TooManyRanges as error:
+            raise RowError(str(error), table=error.table) from None
+
+    def _within_limit(self, request: _Request) -> Plan:
+        try:
+            return self._plan(request, self._shape(request.query, request.searches))
         except _TooManyRanges as error:
             # An index must not make a query fail that works without it, so the field becomes a filter.
             try:
-                return self._within_limit(query, {**searches, error.field: FILTER})
+                return self._within_limit(request._replace(searches={**request.searches, error.field: FILTER}))
             except RowError as as_filter:
-                raise RowError(f"{error}: pass fewer values. As a filter: {as_filter}", table=error.table) from None
+                text = f"{error}: pass fewer values. As a filter: {as_filter}"
+                raise _TooManyRanges(text, table=error.table) from None
 
     def plans_for_cursor(self, query: Query, best: Plan) -> Iterator[Plan]:
         """Yield the plans that the first page of a query may have had, the most likely one first."""
         yield from _with_fewer_indexes(best)
+        if query.is_select or best.has_subqueries:
+            return
         if self._has_points:
             # Earlier versions turned a long list of keys into a filter, and preferred an index with more conditions.
             earlier_planner = Planner(self._layout, self._types, has_points=False)
@@ -99,13 +131,26 @@ class Planner(Generic[R]):
         searches = searches_of(query.conditions, self._types, trusts_types=True)
         shape = self._shape(query, searches)
         with contextlib.suppress(RowError):
-            earlier = self._plan(query, shape if query.order else shape._replace(may_be_none=_NOTHING), searches)
+            earlier = self._plan(
+                _Request(query, searches), shape if query.order else shape._replace(may_be_none=_NOTHING)
+            )
             yield from _with_fewer_indexes(earlier)
 
     def _shape(self, query: Query, searches: Mapping[str, Search]) -> Shape:
         kinds: list[tuple[str, Kind]] = [(field, search.kind) for field, search in searches.items()]
         may_be_none = self._may_be_none(searches) if self._is_text else _NOTHING
-        return Shape(tuple(kinds), query.order, query.named, query.scan, _NOTHING, may_be_none)
+        return Shape(
+            tuple(kinds),
+            query.order,
+            query.named,
+            query.scan,
+            _NOTHING,
+            may_be_none,
+            query.is_select,
+            query.breaks_ties,
+            query.max_sorted is not None,
+            query.is_select and query.where is not None,
+        )
 
     def _may_be_none(self, searches: Mapping[str, Search]) -> frozenset[str]:
         types = self._types
@@ -115,33 +160,45 @@ class Planner(Generic[R]):
         optional -= types.by_element
         return frozenset(field for field in optional if field not in searches or searches[field].finds_none())
 
-    def _plan(self, query: Query, shape: Shape, searches: Mapping[str, Search]) -> Plan:
+    def _plan(self, request: _Request, shape: Shape) -> Plan:
+        query = request.query
         path = self._paths.get(shape) or self._choose(shape)
         name = None if path.index is None else path.index.name
         served: list[Search] = []
         filters = dict.fromkeys(query.conditions)
         for part in path.parts[: path.served]:
-            served.append(search := searches[part.field])
+            served.append(search := request.searches[part.field])
             for condition in search.replaces:
                 filters.pop(condition, None)
 
-        ranges, points = self._ranges(path, served)
+        ranges, points = self._ranges(request, path, served)
         is_reversed = query.reverse != path.is_backward
         spans = [self._spans(name, one, points) for one in sorted(ranges, reverse=is_reversed)]
-        ignored = {}
-        if path.merged and len(ranges) > 1:
-            if len(points) < len(ranges) and sum(map(len, spans)) > MAX_SHARDS:
-                raise self._too_many(path, f"would merge more than {MAX_SHARDS} ranges of shards for order_by")
-            spans = [list(itertools.chain(*spans))]
-            ignored = {low: ranges[low, high] for low, high in sorted(ranges)}
-
-        plan = Plan(path.index, spans, list(filters), is_reversed, self._facts[name], ignored, query.conditions)
-        plan.points = points
+        plan = Plan(
+            self._layout, path.index, spans, list(filters), is_reversed, self._facts[name], {}, query.conditions, points
+        )
+        plan.merged, plan.ties, plan.has_subqueries = path.merged, path.ties, request.has_subqueries
+        plan.has_repeats = _has_repeats(path, served)
+        if path.merged and ranges:
+            self._merge(request, path, plan, ranges)
+        if path.needs_sort:
+            plan.sort = query.order
         if len(ranges) <= MAX_RANGES:
             plan.point_shards = self._layout.schema.shards or 1
         if shape.named is None and name is not None:
-            plan.fallback = functools.partial(self._without, query, shape, searches, name)
+            plan.fallback = functools.partial(self._without, request, shape, name)
         return plan
+
+    def _merge(self, request: _Request, path: AccessPath, plan: Plan, ranges: Mapping[Range, int]) -> None:
+        """Make one group of the ranges of a plan."""
+        # With a subquery, a cursor may stand in another range even if only one is left.
+        if len(ranges) == 1 and not request.has_subqueries:
+            return
+        is_limited = not request.is_wide and not request.query.is_select
+        if is_limited and len(plan.points) < len(ranges) and sum(map(len, plan.spans)) > MAX_SHARDS:
+            raise self._too_many(path, f"would merge more than {MAX_SHARDS} ranges of shards for order_by")
+        plan.spans = [list(itertools.chain(*plan.spans))]
+        plan.ignored = {low: ranges[low, high] for low, high in sorted(ranges)}
 
     def _spans(self, index: str | None, one: Range, points: frozenset[bytes]) -> list[Span]:
         return [self._layout.point(index, *one)] if one[0] in points else self._layout.spans(index, *one)
@@ -153,33 +210,36 @@ class Planner(Generic[R]):
         self._paths[shape] = path
         return path
 
-    def _without(self, query: Query, shape: Shape, searches: Mapping[str, Search], name: str) -> Plan | None:
+    def _without(self, request: _Request, shape: Shape, name: str) -> Plan | None:
         try:
-            return self._plan(query, shape._replace(left_out=shape.left_out | {name}), searches)
+            return self._plan(request, shape._replace(left_out=shape.left_out | {name}))
         except RowError:
             return None
 
-    def _ranges(self, path: AccessPath, served: list[Search]) -> tuple[dict[Range, int], frozenset[bytes]]:
+    def _ranges(
+        self, request: _Request, path: AccessPath, served: list[Search]
+    ) -> tuple[dict[Range, int], frozenset[bytes]]:
         """Return the ranges of some searches, each with the length of its merged values, and `Plan.points`."""
         layout, index = self._layout, path.index
         lists = [search.values for search in (served[:-1] if path.ends_in_range else served)]
         has_points = self._has_points and path.finds_single_keys
         if has_points and len(lists) > 1:
             self._limit_combinations(path, lists)
+        most = _most_ranges(request, lists)
         ranges: dict[Range, int] = {}
         points: set[bytes] = set()
         for count, values in enumerate(itertools.product(*lists)):
             if self._is_text and None in values:
                 continue  # None has no text, so no key has it
             if path.ends_in_range:
-                found = self._last_ranges(path, values, served[-1])
+                found = self._last_ranges(request.query, path, values, served[-1])
             else:
                 found = [layout.equals(index, values)]
             # Any number of rows may have None in a unique index.
             if has_points and (index is None or None not in values):
                 points.add(found[0][0])
-            elif (count >= MAX_RANGES and not has_points) or len(ranges) - len(points) + len(found) > MAX_RANGES:
-                raise self._too_many(path, f"would need more than {MAX_RANGES} ranges for this query")
+            elif (count >= most and not has_points) or len(ranges) - len(points) + len(found) > most:
+                raise self._too_many(path, f"would need more than {most} ranges for this query")
             merged = values[: path.merged]
             ignored = len(layout.equals(index, merged)[0]) if merged else 0
             for one in found:
@@ -195,14 +255,33 @@ class Planner(Generic[R]):
         error = self._records.error(text)
         return _TooManyRanges(str(error), table=error.table, field=path.parts[path.served - 1].field)
 
-    def _last_ranges(self, path: AccessPath, before: tuple[object, ...], search: Search) -> list[Range]:
+    def _last_ranges(self, query: Query, path: AccessPath, before: tuple[object, ...], search: Search) -> list[Range]:
         assert search.within is not None
         loose = self._types.searched(path.parts[len(before)].field) if search.is_loose else None
         # The range has no entries of other classes, so no row would show that a bound has the wrong class.
         if loose is not None and loose.subject.is_untyped and search.kind == "range":
             text = "is a property without a return type: add one, so that the bounds of a range can be checked"
+            if query.is_select:
+                raise loose.subject.error(text)
             warnings.warn(str(loose.subject.error(text)), QueryWarning, stacklevel=1)
         return PartRanges(self._layout, path.index, before, loose).of(search.within)
+
+
+def _most_ranges(request: _Request, lists: Sequence[Sequence[object]]) -> int:
+    longest = max(map(len, lists), default=0)
+    if request.is_wide:
+        return max(MAX_COMBINATIONS, longest)
+    if request.query.is_select:
+        return max(MAX_RANGES, longest)
+    # The earlier calls prefer a filter even for one long list, which keeps their order and their cursors.
+    return MAX_RANGES
+
+
+def _has_repeats(path: AccessPath, served: Sequence[Search]) -> bool:
+    if path.index is None or path.index.each is None:
+        return False
+    at = path.index.fields.index(path.index.each)
+    return at >= len(served) or served[at].kind != "value"
 
 
 def _with_fewer_indexes(plan: Plan | None) -> Iterator[Plan]:

@@ -9,8 +9,10 @@ from collections.abc import Callable, Mapping, Sequence
 from typing import Final, NamedTuple
 
 from pytikv.model.queries.conditions import Condition
-from pytikv.model.storage.layout import Range, Span, path_name
-from pytikv.model.storage.table_schema import IndexSchema
+from pytikv.model.queries.shapes import Ties
+from pytikv.model.queries.subqueries import InQuery, Results
+from pytikv.model.storage.layout import Layout, Range, Span, path_name
+from pytikv.model.storage.table_schema import IndexSchema, Part
 
 _MANY_TERMS: Final = 8
 
@@ -24,10 +26,18 @@ class IndexFacts(NamedTuple):
     """Its part of `Plan.identity`."""
 
 
+class Pending(NamedTuple):
+    """The subqueries that a plan waits for, and the function that plans again with their results."""
+
+    subqueries: Sequence[InQuery]
+    plan_with: Callable[[Results], Plan]
+
+
 @dataclasses.dataclass(slots=True)
 class Plan:
     """How to run a query. A *position* is a stored key of its ranges, without the head."""
 
+    layout: Layout
     index: IndexSchema | None
     """The index to use, or None for the key."""
     spans: list[list[Span]]
@@ -44,6 +54,16 @@ class Plan:
     """The starts of the ranges that hold no other key than their start. Each has a single span, even with shards."""
     point_shards: int = 1
     """How often `identity` has the range of a point. The cursors of earlier versions have it for each shard."""
+    merged: int = 0
+    """The number of leading parts that the order ignores."""
+    ties: Ties | None = None
+    sort: tuple[Part, ...] | None = None
+    """The order in which the rows are sorted in memory. Positions are then those of `sorting`."""
+    has_repeats: bool = False
+    """Whether the ranges may hold several entries of one row."""
+    has_subqueries: bool = False
+    pending: Pending | None = None
+    """If this is set, the plan only shows the path. Its ranges and filters lack the values of the subqueries."""
     fallback: Callable[[], Plan | None] = dataclasses.field(default=lambda: None, compare=False)
     """Returns the next best plan, for when the index is not built. None if there is no other plan."""
     _ranges: list[Range] | None = dataclasses.field(default=None, compare=False)
@@ -71,10 +91,27 @@ class Plan:
         merged = ", merged" if self.ignored else ""
         turned = ", from the end" if self.reverse else ""
         rest = f", filtered by {' and '.join(self.filtered_fields())}" if self.filters else ""
-        return f"{count} range{'' if count == 1 else 's'} of {path_name(self.index)}{merged}{turned}{rest}"
+        ranges = f"{count} range{'' if count == 1 else 's'}"
+        if self.pending is not None:
+            ranges = "after a subquery, ranges"
+        if self.sort is not None:
+            rest += ", sorted in memory"
+        return f"{ranges} of {path_name(self.index)}{merged}{turned}{rest}"
 
     def identity(self, *, by_name: bool = False) -> str:
         """Return a text that identifies the query in every process, for cursors. `by_name`: as version 0.1 did."""
+        if self.has_subqueries:
+            # The ranges change with the results of the subqueries, and a cursor must outlast that.
+            text = repr((self.facts.identity, sorted(map(repr, self.conditions)), self.reverse, self.merged))
+        else:
+            text = self._identity_of_ranges(by_name=by_name)
+        if self.ties is not None:
+            text += f" ties {tuple(self.ties)}"
+        if self.sort is not None:
+            text += f" sorted {[(str(part.field), part.is_descending) for part in self.sort]}"
+        return text
+
+    def _identity_of_ranges(self, *, by_name: bool) -> str:
         ranges = [
             [(start, end) for _, start, end in group for _ in range(self.point_shards if start in self.points else 1)]
             for group in self.spans
@@ -112,7 +149,28 @@ class Plan:
 
     def ignored_at(self, position: bytes) -> int:
         """Return the number of bytes of a position that the order ignores."""
-        return self.ignored.get(self._start_of(position) or b"", 0) if self.ignored else 0
+        if not self.ignored:
+            return 0
+        start = self._start_of(position)
+        if start is None:
+            # A subquery no longer gives the value at which a cursor stands.
+            return self.layout.leading_size(self.index, position, self.merged)
+        return self.ignored[start]
+
+    def within(self, low: bytes, high: bytes) -> Plan:
+        """Return the plan for those positions in which the bytes that the order uses are in a half-open range."""
+        groups, ignored = [], {}
+        for group in self.spans:
+            kept = []
+            for head, start, end in group:
+                own = start[: self.ignored.get(start, 0)]
+                span = Span(head, max(start, own + low), min(end, own + high))
+                if span.start < span.end:
+                    kept.append(span)
+                    ignored[span.start] = len(own)
+            if kept:
+                groups.append(kept)
+        return dataclasses.replace(self, spans=groups, ignored=ignored if self.ignored else {}, _ranges=None)
 
     def following(self, position: bytes | None) -> list[list[Span]]:
         """Return the groups of ranges that follow a position, in the order of the query. None is the beginning."""

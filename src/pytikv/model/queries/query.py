@@ -1,25 +1,16 @@
-"""Parse the arguments of a query method into one immutable `Query`. No I/O.
-
-Nothing else looks at these arguments. Keywords name both options and fields, so a keyword can be unclear. A read then
-keeps the meaning that it always had, and warns. A call that changes rows refuses it.
-"""
+"""A query as one immutable value. `Select` and the earlier calls make it, and the planner reads it. No I/O."""
 
 from __future__ import annotations
 
-import functools
-import warnings
-from collections.abc import Callable, Iterable, Mapping, Sequence
-from typing import Final, Generic, NamedTuple, TypeVar, cast
+from collections.abc import Callable
+from typing import NamedTuple
 
-from pytikv.errors import InvalidArgument, WrongType
-from pytikv.model.errors import RowError, shown
-from pytikv.model.queries.columns import Column, FieldTypes
-from pytikv.model.queries.conditions import AllOf, Condition
-from pytikv.model.queries.keywords import QueryWarning, doubt_about, keyword_condition
-from pytikv.model.storage.table_schema import Part, TableSchema, verdict
-from pytikv.model.storage.tuples import Desc
+from pytikv.model.queries.conditions import Condition
+from pytikv.model.storage.table_schema import Part
 
-R = TypeVar("R")
+
+class QueryWarning(UserWarning):
+    """A condition of a query may not mean what its author thinks. The message says what to write instead."""
 
 
 class Query(NamedTuple):
@@ -38,241 +29,39 @@ class Query(NamedTuple):
     """A further condition, as a function of a record."""
     fields: tuple[str, ...] | None = None
     """The fields to return in a dict. None: whole records."""
+    offset: int = 0
+    max_sorted: int | None = None
+    """The most rows that may be sorted in memory. None: the key or an index must give the order."""
+    is_select: bool = False
+    """Whether the rules of `Select` apply, and not those of the earlier calls."""
+    takes_any_rows: bool = False
+    """Whether it does not matter which rows `limit` and `offset` leave, as in a count."""
 
+    @property
+    def is_sliced(self) -> bool:
+        """Whether the query has a limit or an offset."""
+        return self.limit is not None or self.offset > 0
 
-class _Method(NamedTuple):
-    options: frozenset[str]
-    """The keywords that are not conditions."""
-    is_ordered: bool = True
-    changes_rows: bool = False
+    @property
+    def breaks_ties(self) -> bool:
+        """Whether rows that are equal in `order` must come in the order of their keys, whichever index is used."""
+        if not self.is_select or self.takes_any_rows:
+            return False
+        # Whoever names an index has chosen its order.
+        return bool(self.order) or (self.is_sliced and self.named is None)
 
+    def at_most(self, rows: int) -> Query:
+        """Return the query with a limit of `rows`, unless its own is lower."""
+        if self.limit is not None and self.limit <= rows:
+            return self
+        return self._replace(limit=rows)
 
-_COMMON: Final = frozenset({"order_by", "index", "reverse", "scan", "where"})
-_ROWS: Final = _COMMON | {"limit", "fields"}
-_BULK: Final = _Method(_COMMON | {"batch", "on_progress"}, is_ordered=False, changes_rows=True)
-METHODS: Final = {
-    "query": _Method(_ROWS),
-    "explain": _Method(_ROWS),
-    "arrow": _Method(_ROWS | {"types"}),
-    "first": _Method(_COMMON | {"fields"}),
-    "page": _Method(_COMMON | {"fields", "cursor"}),
-    "count": _Method(_COMMON | {"limit"}, is_ordered=False),
-    "delete_where": _BULK,
-    "update_where": _BULK._replace(options=_BULK.options | {"limit", "fields"}),
-}
-_CLEAR: Final = (int, str)
-"""The most common values of keywords, which need no further look unless their field lists its values."""
-_USER_FRAME: Final = 4
-"""The frames from a warning to the program: `_unclear`, `parse`, the method of the table."""
+    def in_any_order(self) -> Query:
+        """Return a query for the same rows, which has an order only if that chooses them."""
+        if self.is_sliced:
+            return self
+        return self._replace(order=(), takes_any_rows=True)
 
-
-class Parser(Generic[R]):
-    """Parses the queries of one table. Threads may share it."""
-
-    def __init__(self, schema: TableSchema, types: FieldTypes[R]) -> None:
-        self._types = types
-        self._records = types.records
-        self._is_text = schema.is_text
-        self._partial = {name for name, index in schema.indexes.items() if index.where is not None}
-        options = {name for method in METHODS.values() for name in method.options}
-        self._like_options = frozenset(name for name in options if types.records.part(name) is not None)
-
-    def parse(self, name: str, expressions: Sequence[object], keywords: Mapping[str, object]) -> Query:
-        """Parse the arguments of the method `name`. Raises WrongType, InvalidArgument and RowError."""
-        method = METHODS[name]
-        options, by_field = self._split(method, keywords)
-        if isinstance(options.get("where"), Condition):
-            expressions = (*expressions, options.pop("where"))
-        elif "where" in options and isinstance(more := options["where"], Mapping):
-            by_field = self._joined(by_field, more)
-            del options["where"]
-
-        conditions: list[Condition] = []
-        for given in expressions:
-            conditions += self._expression(given)
-        for field, given in by_field.items():
-            conditions.append(keyword_condition(self._types, field, given))
-            if type(given) not in _CLEAR or self._types.searched(field).is_enumerated:
-                text, refuses = doubt_about(self._types, field, given)
-                if text:
-                    self._unclear(name, field, text, refuses=refuses)
-        if self._like_options:
-            for field, text in self._doubts(method, keywords, by_field, expressions):
-                self._unclear(name, field, text)
-
-        query = self._with_options(method, tuple(conditions), options) if options else Query(tuple(conditions))
-        if method.changes_rows:
-            self._check_change(name, query)
-        return query
-
-    def of_all_rows(self, where: object = None, fields: object = None) -> Query:
-        """Return a query with these two options and no conditions. Raises WrongType and RowError."""
-        return Query(where=_function(where), fields=self._fields(fields))
-
-    def check_unique_values(self, fields: Mapping[str, object]) -> None:
-        """Warn of an impossible value in a call of `by` or `by_for_update`."""
-        for field, given in fields.items():
-            if self._records.part(field) is not None and (text := self._types.searched(field).objection(given)):
-                self._unclear("by", field, text, refuses=False)
-
-    def _split(self, method: _Method, keywords: Mapping[str, object]) -> tuple[dict[str, object], dict[str, object]]:
-        """Return the keywords that are options, and those that are conditions."""
-        options: dict[str, object] = {}
-        by_field: dict[str, object] = {}
-        for name, given in keywords.items():
-            is_option = name in method.options
-            if name == "order_by" and name in self._like_options:
-                is_option = any(isinstance(one, (Desc, Column)) for one in _listed(given))
-            (options if is_option else by_field)[name] = given
-        return options, by_field
-
-    def _joined(self, by_field: dict[str, object], more: Mapping[str, object]) -> dict[str, object]:
-        if twice := more.keys() & by_field.keys():
-            raise self._records.error("has two conditions in this query: one in where=, one as an argument", min(twice))
-        return {**by_field, **more}
-
-    # --- conditions ---------------------------------------------------------------------------------------------------
-
-    def _expression(self, given: object) -> tuple[Condition, ...]:
-        """Check a positional argument, and return the conditions that it joins with `&`."""
-        if not isinstance(given, Condition):
-            raise WrongType(
-                f"a condition must compare a field of table.c, as in table.c.age >= 18 or table.c.note == None, but "
-                f"this is {shown(given)}. Options are passed by keyword"
-            )
-        given = given.resolved()
-        for table, cls, field, _ in given.subjects():
-            if table != self._records.table or cls is not self._records.cls:
-                text = f"cannot use a condition on field {field!r} of table {table!r} ({cls.__name__}): use its own `c`"
-                raise self._records.error(text)
-        return given.parts if isinstance(given, AllOf) else (given,)
-
-    def _check_change(self, name: str, query: Query) -> None:
-        if query.limit is not None or query.fields is not None:
-            raise self._records.error(f"takes neither limit= nor fields= in {name}: it changes all rows that match")
-        is_partial = query.named in self._partial
-        if query.where is None and not is_partial and all(condition.constant() for condition in query.conditions):
-            everything = "use truncate" if name == "delete_where" else "pass where=lambda row: True"
-            raise self._records.error(
-                f"needs conditions for {name}, and this call has none that could exclude a row: for all rows, "
-                f"{everything}"
-            )
-
-    # --- unclear keywords ---------------------------------------------------------------------------------------------
-
-    def _doubts(
-        self,
-        method: _Method,
-        keywords: Mapping[str, object],
-        by_field: Mapping[str, object],
-        expressions: Sequence[object],
-    ) -> list[tuple[str, str]]:
-        """Return the keywords that could mean both a field and an option, each with an explanation."""
-        doubts = []
-        # A call that has a condition on the field in another way shows that its author knows both meanings.
-        known = {one.field for given in expressions for one in cast("Condition", given).subjects()}
-        if isinstance(where := keywords.get("where"), Mapping):
-            known |= where.keys()
-        for field in sorted((self._like_options & method.options & keywords.keys()) - known):
-            meaning = self._as_condition(field, keywords[field])
-            if meaning is None:
-                if method.changes_rows and _may_be_mistyped(field, keywords[field]):
-                    text = f"has the name of an option, and cannot be {shown(keywords[field])}"
-                    doubts.append((field, f"{text}: for the option, also pass an expression on c.{field}"))
-            elif field not in by_field:
-                advice = f"for a condition, write {meaning}"
-                doubts.append((field, f"has the name of an option, and {field}= is the option: {advice}"))
-            elif self._could_be_order(keywords[field]):
-                advice = f"write {meaning}, or for an order pass fields of c, as in order_by=c.id"
-                doubts.append((field, f"has the name of an option, but {field}= is a condition: {advice}"))
-        return doubts
-
-    def _as_condition(self, field: str, given: object) -> str | None:
-        """Return the expression that a keyword would be as a condition. None if the field cannot have such a value."""
-        kind = self._types.searched(field)
-        if given is None and not kind.allows_none:
-            return None
-        try:
-            return shown(keyword_condition(self._types, field, given))
-        except RowError:
-            return None
-
-    def _could_be_order(self, given: object) -> bool:
-        return all(isinstance(one, str) and self._records.part(one) is not None for one in _listed(given))
-
-    def _unclear(self, name: str, field: str, text: str, *, refuses: bool = True) -> None:
-        """Warn, or raise RowError in a call that changes rows."""
-        if refuses and METHODS[name].changes_rows:
-            raise self._records.error(f"{text}. {name} does not guess, so nothing was changed", field)
-        warnings.warn(str(self._records.error(text, field)), QueryWarning, stacklevel=_USER_FRAME)
-
-    # --- options ------------------------------------------------------------------------------------------------------
-
-    def _with_options(self, method: _Method, conditions: tuple[Condition, ...], options: Mapping[str, object]) -> Query:
-        order = self._order(options["order_by"]) if "order_by" in options else ()
-        return Query(
-            conditions,
-            # An order that nobody sees must not need an index. With text keys it stays, as it did in every version.
-            order if method.is_ordered or self._is_text else (),
-            _index(options["index"]) if "index" in options else None,
-            bool(options.get("reverse")),
-            bool(options.get("scan")),
-            _limit(options["limit"]) if "limit" in options else None,
-            _function(options["where"]) if "where" in options else None,
-            self._fields(options["fields"]) if "fields" in options else None,
-        )
-
-    def _order(self, order_by: object) -> tuple[Part, ...]:
-        if order_by is None or order_by is ...:
-            return ()
-        parts: dict[str, Part] = {}
-        for one in _listed(order_by):
-            given = one.value if isinstance(one, Desc) else one
-            field = given.name if isinstance(given, Column) else given
-            if not isinstance(field, str):
-                raise WrongType(f"order_by must be a field, Desc(field) or a tuple of these, not {shown(order_by)}")
-            self._types.of(field)
-            if field in parts:
-                raise self._records.error("is in order_by twice", field)
-            parts[field] = Part(field, isinstance(one, Desc))
-        return tuple(parts.values())
-
-    def _fields(self, fields: object) -> tuple[str, ...] | None:
-        if fields is None:
-            return None
-        # Tuples and lists come first, because the check for an abstract class is slow.
-        if isinstance(fields, (str, bytes)) or not isinstance(fields, (tuple, list, Iterable)):
-            raise WrongType(f"fields must be a list of names, not {shown(fields)}")
-        names = tuple([one.name if isinstance(one, Column) else one for one in fields])
-        self._records.check_fields(names)
-        return names
-
-
-def _may_be_mistyped(option: str, given: object) -> bool:
-    """Tell whether the value of an option may be meant for the field of that name, although it has another type."""
-    is_flag = option in ("scan", "reverse")
-    return given is None or option == "batch" or (is_flag and not isinstance(given, bool))
-
-
-def _listed(given: object) -> Sequence[object]:
-    return given if isinstance(given, (tuple, list)) else (given,)
-
-
-def _index(name: object) -> str | None:
-    if name is not None and not isinstance(name, str):
-        raise WrongType(f"index must be the name of an index, not {type(name).__name__}")
-    return name
-
-
-def _limit(limit: object) -> int | None:
-    if limit is not None and (isinstance(limit, bool) or not isinstance(limit, int)):
-        raise WrongType(f"limit must be an int or None, not {type(limit).__name__}")
-    if limit is not None and limit < 0:
-        raise InvalidArgument(f"limit must be at least 0, not {limit}")
-    return limit
-
-
-def _function(where: object) -> Callable[[object], object] | None:
-    if where is not None and not callable(where):
-        raise WrongType(f"where must be a function of a record, not {type(where).__name__}")
-    return None if where is None else functools.partial(verdict, where)
+    def for_counting(self) -> Query:
+        """Return a query for the same number of rows, which wants nothing of them."""
+        return self._replace(order=(), fields=(), takes_any_rows=True)

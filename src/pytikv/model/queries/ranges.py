@@ -38,6 +38,21 @@ KeysAlong = Callable[[bytes], Sequence[bytes]]
 """Returns the other keys that will be needed if a key exists."""
 
 
+class Reads:
+    """What all reads of one query share."""
+
+    __slots__ = ("along", "has_points", "own", "parallel")
+
+    def __init__(self, txn: Reader) -> None:
+        self.parallel = ParallelReads(txn)
+        self.own = self.parallel.own
+        """The transaction's writes before the query. None for a snapshot."""
+        self.along: dict[bytes, bytes | None] = {}
+        """What the last wave has read for its `KeysAlong`. None: the key does not exist."""
+        # Such a snapshot has no fixed moment, so it refuses the scans of a query, whatever their ranges are.
+        self.has_points = not reads_single_keys(txn)
+
+
 class _Keys:
     """Single keys as a scan of one page. The values of the keys `along` them are put into `extra`."""
 
@@ -61,19 +76,15 @@ class StoredPages:
     """The rows or index entries of a plan that follow the position `after`, as they are stored."""
 
     def __init__(
-        self, txn: Reader, plan: Plan, after: bytes | None, paging: Paging, *, keys_only: bool, along: KeysAlong | None
+        self, reads: Reads, plan: Plan, after: bytes | None, paging: Paging, *, keys_only: bool, along: KeysAlong | None
     ) -> None:
-        self._reads = ParallelReads(txn)
-        self.own = self._reads.own
-        """The transaction's writes before the query. None for a snapshot."""
-        self.read_along: dict[bytes, bytes | None] = {}
-        """What the last wave has read for `along`. None: the key does not exist."""
+        self._reads = reads.parallel
+        self._read_along = reads.along
         self._plan = plan
         self._paging = paging
         self._keys_only = keys_only
         self._along = along
-        # Such a snapshot has no fixed moment, so it refuses the scans of a query, whatever their ranges are.
-        self._points = frozenset[bytes]() if reads_single_keys(txn) else plan.points
+        self._points = plan.points if reads.has_points else frozenset[bytes]()
         self._waiting = plan.following(after)[::-1]
         self._open: collections.deque[OpenGroup] = collections.deque()
 
@@ -120,19 +131,19 @@ class StoredPages:
 
     async def _open_wave(self) -> None:
         """Open the next ranges, and fetch their first pages."""
-        self.read_along.clear()
+        self._read_along.clear()
         wave = self._next_wave()
         for are_keys, run in itertools.groupby(wave, self._is_key):
             if are_keys:
                 keys = [span.head + span.start for (span,) in run]
-                self._open.append(OpenGroup([OpenRange(_Keys(self._reads, keys, self._along, self.read_along))]))
+                self._open.append(OpenGroup([OpenRange(_Keys(self._reads, keys, self._along, self._read_along))]))
             else:
                 self._open += [self._scans(group, len(wave), is_first=group is wave[0]) for group in run]
 
         ranges = [one for group in self._open for one in group.ranges]
         await self._reads.run([one.fetch for one in ranges])
         if self._waiting:
-            size = sum(one.held_bytes() for one in ranges) + sum(map(len, filter(None, self.read_along.values())))
+            size = sum(one.held_bytes() for one in ranges) + sum(map(len, filter(None, self._read_along.values())))
             growth = min(_GROWTH, LARGE_PAGE_BYTES / max(1, size))
             self._most_keys = max(1, min(_MAX_KEYS, int(self._most_keys * growth)))
             self._most_scans = max(1, min(_MAX_SCANS, int(self._most_scans * growth)))

@@ -7,8 +7,8 @@ from typing import Final, Literal, NamedTuple, TypeVar
 
 from pytikv.model.queries.columns import FieldTypes
 from pytikv.model.queries.conditions import AllOf, AnyOf, Condition, Negation
-from pytikv.model.queries.keywords import Keyword, Not
 from pytikv.model.queries.leaves import Between, HasElement, OneOf, StartsWith, one_of
+from pytikv.model.queries.subqueries import Bound
 from pytikv.model.queries.values import equal_numbers
 from pytikv.model.records.values import ValueType
 
@@ -72,12 +72,11 @@ def searches_of(conditions: Sequence[Condition], types: FieldTypes[R], *, trusts
     return found
 
 
-def _searched(condition: Condition, by_element: bool) -> Condition | None:
+def _searched(given: Condition, by_element: bool) -> Condition | None:
     """Return what a condition says about the value in an index entry. None if that is nothing that can be searched."""
-    if isinstance(condition, Keyword):
-        if isinstance(condition.given, Not):
-            return None
-        condition = condition.meaning
+    condition = given.searchable()
+    if condition is None:
+        return None
     if by_element:
         # The entries hold elements, so they say nothing about the field as a whole.
         if isinstance(condition, HasElement):
@@ -138,7 +137,8 @@ def _allowed(listed: OneOf, others: Sequence[Condition]) -> list[object]:
 def _equality(listed: OneOf, usable: list[tuple[Condition, Condition]], kind: ValueType, *, is_loose: bool) -> Search:
     values = _allowed(listed, [inner for _, inner in usable if inner is not listed])
     form: Kind = "list"
-    if len(values) == 1:
+    # The path of a query must not depend on how many values a subquery happens to give.
+    if len(values) == 1 and not _is_from_subquery(usable):
         form = "none" if values[0] is None else "value"
     replaces = [condition for condition, _ in usable]
     if not is_loose:
@@ -147,6 +147,10 @@ def _equality(listed: OneOf, usable: list[tuple[Condition, Condition]], kind: Va
     if len(keys) != len(values):
         form = "number" if form == "value" and keys else "list"
     return Search(form, keys, None, () if kind.is_rounded else replaces)
+
+
+def _is_from_subquery(usable: list[tuple[Condition, Condition]]) -> bool:
+    return Bound in [type(inner) for _, inner in usable]
 
 
 def _range_kind(within: Condition) -> Kind:

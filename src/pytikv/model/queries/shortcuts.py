@@ -34,12 +34,13 @@ def needs_of(rows: Rows[R], plan: Plan, query: Query, *, trusts_entries: bool = 
     if query.fields is None:
         return _RECORDS
     index, declared = plan.index, rows.records.fields.keys()
-    wants_nothing = not query.fields and not may_drop_rows(rows, plan, query)
+    wants_nothing = not query.fields and plan.sort is None and not may_drop_rows(rows, plan, query)
     if index is None and wants_nothing:
         return Needs((), keys_only=True)
 
     # A validator may change any field, and a function or a property may read any.
-    filtered = plan.filtered_fields() if plan.filters else ()
+    filtered = plan.filtered_fields() if plan.filters else []
+    filtered += [part.field for part in plan.sort or ()]
     if not rows.has_exact_fields or query.where is not None or not declared >= set(filtered):
         return _RECORDS
     fields = (*query.fields, *filtered)
@@ -47,14 +48,14 @@ def needs_of(rows: Rows[R], plan: Plan, query: Query, *, trusts_entries: bool = 
         return Needs(_unique(fields))
 
     # Only the record tells which of its entries in an index over elements is the first.
-    if index.each is not None:
+    if plan.has_repeats:
         return _RECORDS
     with_expiry = fields if rows.schema.expires is None else (*fields, rows.schema.expires)
     if trusts_entries and plan.facts.held.issuperset(with_expiry):
         return Needs(_unique(with_expiry), from_entries=True, keys_only=wants_nothing)
 
     # Checking a row against its entry takes the fields of the index, and for a property or condition any field.
-    if index.where is not None or rows.layout.is_computed(index):
+    if index.where is not None or index.each is not None or rows.layout.is_computed(index):
         return _RECORDS
     return Needs(_unique(fields + index.fields))
 
@@ -69,8 +70,7 @@ def needed_groups(rows: Rows[R], needs: Needs) -> list[str]:
 def may_drop_rows(rows: Rows[R], plan: Plan, query: Query) -> bool:
     """Tell whether the ranges of a plan may hold rows or entries that are not part of the result."""
     has_conditions = bool(plan.filters) or query.where is not None
-    has_elements = plan.index is not None and plan.index.each is not None
-    return has_conditions or has_elements or rows.schema.expires is not None
+    return has_conditions or plan.has_repeats or rows.schema.expires is not None
 
 
 def _unique(fields: tuple[str, ...]) -> tuple[str, ...]:

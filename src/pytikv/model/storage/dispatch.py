@@ -16,7 +16,7 @@ The functions that take a table and the name of an operation also record it for 
 
 from __future__ import annotations
 
-from collections.abc import Callable, Coroutine, Iterable
+from collections.abc import AsyncIterator, Callable, Coroutine, Iterable, Iterator, Sequence
 from typing import Any, Final, TypeVar
 
 from pytikv.calls.outcome import counted
@@ -102,6 +102,20 @@ def in_client(db: object, work: Work[T], *args: object) -> Any:
     if isinstance(db, AsyncTransactionClient):
         return counted(work, db, *args)
     raise WrongType(f"the first argument must be a transaction client, not {type(db).__name__}")
+
+
+def iterate_blocking(owner: Readable, next_page: Work[Sequence[T]]) -> Iterator[T]:
+    """Iterate over the rows of pages that are read from `owner`. An empty page is the end."""
+    run = runtime_of(owner).run
+    while page := run(next_page()):
+        yield from page
+
+
+async def iterate_async(owner: AsyncReadable, next_page: Work[Sequence[T]]) -> AsyncIterator[T]:
+    """Like `iterate_blocking`. In a transaction, each page takes its turn among the calls of other tasks."""
+    while page := await (in_turn(owner, next_page) if isinstance(owner, AsyncTransaction) else next_page()):
+        for row in page:
+            yield row
 
 
 # --- operations of a table --------------------------------------------------------------------------------------------

@@ -34,7 +34,7 @@ from pytikv.model.records.codecs import RowCodec
 from pytikv.model.storage.loose import Loose
 from pytikv.model.storage.place import GROUPS, NOTES, SWEEPS
 from pytikv.model.storage.table_schema import IndexSchema, Part, TableSchema, verdict
-from pytikv.model.storage.tuples import Desc, decode, encode, encode_int, prefix_range
+from pytikv.model.storage.tuples import Desc, decode, encode, encode_int, part_ends, prefix_range
 
 FIRST_SHARD: Final = 256  # from here on all shards take the same number of bytes
 _INSTANT_BYTES: Final = 9
@@ -376,6 +376,13 @@ class Layout:
     def equals(self, index: IndexSchema | None, values: Sequence[Any]) -> Range:
         """Return the range of keys whose first parts have these values."""
         return prefix_range(self.encode_parts(index, values))
+
+    def leading_size(self, index: IndexSchema | None, key: bytes, count: int) -> int:
+        """Return the number of bytes that the first `count` parts take in a key without its head. Raises RowError."""
+        try:
+            return [0, *part_ends(key)][count]
+        except (InvalidArgument, IndexError) as error:
+            raise self._records.error(f"has an unreadable key in {path_name(index)}: {shown(key)}") from error
 
     def between(self, index: IndexSchema | None, before: Sequence[Any], low: Any, high: Any) -> Range:
         """Return the range of keys that begin with the values `before`, followed by a value from `low` to below `high`.

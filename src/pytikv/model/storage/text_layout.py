@@ -287,6 +287,12 @@ class TextLayout(Layout):
             return (text, text + b"\0")
         return (text + b"_", text + b"_" + _END)
 
+    def leading_size(self, index: IndexSchema | None, key: bytes, count: int) -> int:
+        """Implements `Layout.leading_size`."""
+        if count and self._is_last(index, self.parts_of(index)[count - 1]):
+            return len(key)
+        return len(key) - len(key.split(b"_", count)[-1])
+
     def between(self, index: IndexSchema | None, before: Sequence[Any], low: Any, high: Any) -> Range:
         """Implements `Layout.between`. Raises RowError for a bound that is an int."""
         # Only its bounds show that a range is one of ints, if a field does not declare the type of its elements.

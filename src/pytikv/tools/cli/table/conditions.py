@@ -9,7 +9,7 @@ from collections.abc import Iterator, Sequence
 from typing import Any, Final, NamedTuple
 
 from pytikv.model import Condition, Prefix, RowError, Table
-from pytikv.model.queries.keywords import keyword_condition
+from pytikv.model.earlier_queries.keywords import keyword_condition
 from pytikv.tools.cli import output
 from pytikv.tools.cli.failures import USAGE, Failure
 from pytikv.tools.cli.table.cells import texts_of

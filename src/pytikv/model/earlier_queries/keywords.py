@@ -25,11 +25,14 @@ import warnings
 from collections.abc import Collection, Iterable
 from typing import Final, TypeVar, cast
 
+from pytikv._moved import pickled_in
 from pytikv.errors import WrongType
 from pytikv.model.errors import RowError, shown
+from pytikv.model.queries.arguments import KeywordForm
 from pytikv.model.queries.columns import FieldTypes, checked_text, converted
 from pytikv.model.queries.conditions import AnyOf, Condition, Read, checked_depth
 from pytikv.model.queries.leaves import HasElement, Leaf, OneOf, StartsWith, between, one_of
+from pytikv.model.queries.query import QueryWarning
 from pytikv.model.records.values import Subject, ValueType, comparable
 
 R = TypeVar("R")
@@ -37,14 +40,12 @@ R = TypeVar("R")
 _LISTS: Final = (list, set, frozenset)
 
 
-class QueryWarning(UserWarning):
-    """A condition of a query may not mean what its author thinks. The message says what to write instead."""
-
-
-class Prefix:
+@pickled_in("pytikv.model.queries.keywords")
+class Prefix(KeywordForm):
     """The keyword form of `startswith`: `email=Prefix("a")` finds str or bytes that begin with this text."""
 
     __slots__ = ("text",)
+    instead = "write c.{}.startswith(text)"
 
     def __init__(self, text: str | bytes) -> None:
         if not isinstance(text, (str, bytes)):
@@ -55,13 +56,15 @@ class Prefix:
         return f"Prefix({self.text!r})"
 
 
-class Not:
+@pickled_in("pytikv.model.queries.keywords")
+class Not(KeywordForm):
     """The keyword form of `~`: `status=Not("paid")` or `Not(["a", "b"])`.
 
     `Not("paid")` also finds the rows where the field is None. It is only a filter, so excluded rows are read too.
     """
 
     __slots__ = ("_depth", "value")
+    instead = "write c.{} != value, or ~ before a condition"
 
     def __init__(self, value: object) -> None:
         self._depth: int = checked_depth(getattr(value, "_depth", 0) + 1)
@@ -93,6 +96,12 @@ class Keyword(Condition):
     def identity(self) -> object:
         """See `Condition`."""
         return _identity(self.given)
+
+    def searchable(self) -> Condition | None:
+        """See `Condition`."""
+        if isinstance(self.given, Not):
+            return None
+        return self.meaning
 
     def __repr__(self) -> str:
         return repr(self.meaning)

@@ -1,33 +1,34 @@
 # `make generate` writes the blocking overloads in this file, each from the asyncio overload below it.
-"""The methods of `Table` that take a query: conditions on fields, an order, and options.
+"""The methods of `Table` that take conditions and options as keywords of one call.
 
-The package `queries` does the work.
+Each parses its arguments, and the package `queries` does the work.
 """
 
 from __future__ import annotations
 
+import functools
 import inspect
 from collections.abc import AsyncIterator, Callable, Coroutine, Iterator, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, Generic, TypeVar, cast, overload
 
 from pytikv.client.arguments import check_count
-from pytikv.client.txn.access import core_of, in_turn, runtime_of
-from pytikv.client.txn.blocking import Snapshot, Transaction, TransactionClient
+from pytikv.client.txn.blocking import Snapshot, TransactionClient
 from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.client.txn.snapshot import AsyncSnapshot
-from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import WrongType
+from pytikv.model.earlier_queries.parser import Parser
 from pytikv.model.errors import shown
-from pytikv.model.queries.columns import Columns
 from pytikv.model.queries.conditions import Condition
-from pytikv.model.queries.explaining import Explanation, explain_plan, explain_run
-from pytikv.model.queries.observing import page_source
-from pytikv.model.queries.pages import RowPages
+from pytikv.model.queries.explaining import Explanation
 from pytikv.model.queries.per_table import Page, Queries
 from pytikv.model.queries.query import Query
-from pytikv.model.queries.unique import row_by, row_by_for_update
 from pytikv.model.rows.by_key import Rows
-from pytikv.model.storage.dispatch import AsyncReadable, Readable, Work, locking, on_whole_table, reader_of, reading
+from pytikv.model.storage.dispatch import (
+    AsyncReadable,
+    Readable,
+    on_whole_table,
+    reading,
+)
 from pytikv.model.storage.walk import BATCH, OnProgress, Progress
 
 if TYPE_CHECKING:
@@ -55,16 +56,15 @@ def _options(**defaults: object) -> Callable[[F], F]:
     return declare
 
 
-class TableQueries(Generic[R]):
-    """The part of `Table` that finds rows by conditions."""
+class EarlierQueries(Generic[R]):
+    """The part of `Table` that finds rows by keywords."""
 
     rows: Rows[R]
     queries: Queries[R]
 
-    @property
-    def c(self) -> Columns:
-        """The fields and properties, for conditions: `users.c.age >= 18` or `users.c["age"] >= 18`."""
-        return self.queries.columns
+    @functools.cached_property
+    def _parser(self) -> Parser[R]:
+        return Parser(self.rows.schema, self.queries.types)
 
     @overload  # generated
     def query(
@@ -131,11 +131,8 @@ class TableQueries(Generic[R]):
                 the message names the index to declare.
             SchemaError: The index is not built, and the query cannot use another one.
         """
-        query = self.queries.parser.parse("query", conditions, keywords)
-        plan, reader = self.queries.planner.plan(query), reader_of(txn)
-        if isinstance(reader, (Transaction, Snapshot)):
-            return iterate_blocking(reader, _observed(RowPages(core_of(reader), self.rows, plan, query)))
-        return iterate_async(reader, _observed(RowPages(reader, self.rows, plan, query)))
+        query = self._parser.parse("query", conditions, keywords)
+        return self.queries.iterate(txn, query)
 
     @overload
     def explain(self, /, *conditions: Condition, **keywords: object) -> Explanation: ...
@@ -154,11 +151,8 @@ class TableQueries(Generic[R]):
         """
         has_txn = bool(arguments) and not isinstance(arguments[0], Condition)
         txn, conditions = (arguments[0], arguments[1:]) if has_txn else (None, arguments)
-        query = self.queries.parser.parse("explain", conditions, keywords)
-        plan = self.queries.planner.plan(query)
-        if txn is None:
-            return explain_plan(self.rows, plan, query)
-        return reading(self.rows.schema, "explain", txn, explain_run, self.rows, plan, query)
+        query = self._parser.parse("explain", conditions, keywords)
+        return self.queries.explain(txn, query)
 
     @overload  # generated
     def first(
@@ -176,7 +170,7 @@ class TableQueries(Generic[R]):
     ) -> Coroutine[Any, Any, R | None]: ...
     def first(self, txn: object, *conditions: Condition, **keywords: object) -> object:
         """Return the first row of a query, or None. Takes the arguments of `query` except `limit`."""
-        query = self.queries.parser.parse("first", conditions, keywords)
+        query = self._parser.parse("first", conditions, keywords)
         return reading(self.rows.schema, "first", txn, self.queries.first, query)
 
     @overload  # generated
@@ -188,7 +182,7 @@ class TableQueries(Generic[R]):
 
         It reads the rows themselves only if a filter needs them, or if a validator may change the indexed values.
         """
-        query = self.queries.parser.parse("count", conditions, keywords)
+        query = self._parser.parse("count", conditions, keywords)
         return reading(self.rows.schema, "count", txn, self.queries.count, query)
 
     @overload  # generated
@@ -229,37 +223,8 @@ class TableQueries(Generic[R]):
         process. Rows that are written meanwhile may or may not appear.
         """
         check_count("limit", limit, low=1)
-        query = self.queries.parser.parse("page", conditions, keywords)
+        query = self._parser.parse("page", conditions, keywords)
         return reading(self.rows.schema, "page", txn, self.queries.page, query, limit, keywords.get("cursor"))
-
-    @overload  # generated
-    def by(self, txn: Readable, **fields: object) -> R | None: ...
-    @overload
-    def by(self, txn: AsyncReadable, **fields: object) -> Coroutine[Any, Any, R | None]: ...
-    def by(self, txn: object, **fields: object) -> object:
-        """Return the row with these values in a unique index, or None: `users.by(txn, email="a@b")`.
-
-        The fields of the key work too. For an index over elements, pass one element. Raises RowError if no unique
-        index has exactly these fields. A partial index is used only if no full one over these fields is built.
-        """
-        self.queries.parser.check_unique_values(fields)
-        return reading(self.rows.schema, "by", txn, row_by, self.rows, self.queries.types, fields)
-
-    @overload  # generated
-    def by_for_update(self, txn: Transaction, /, **fields: object) -> R | None: ...
-    @overload
-    def by_for_update(self, txn: AsyncTransaction, /, **fields: object) -> Coroutine[Any, Any, R | None]: ...
-    def by_for_update(self, txn: object, /, **fields: object) -> object:
-        """Like `by`, for a row that this transaction will change or insert.
-
-            user = users.by_for_update(txn, email=email) or users.insert(txn, User(email=email))
-
-        A pessimistic transaction locks the unique value whether a row has it or not, and the row if there is one. It
-        reads the newest data. An optimistic transaction fails to commit (WriteConflict) if somebody else takes the
-        value or changes the row meanwhile.
-        """
-        self.queries.parser.check_unique_values(fields)
-        return locking(self.rows.schema, "by_for_update", txn, row_by_for_update, self.rows, self.queries.types, fields)
 
     @overload  # generated
     def arrow(
@@ -297,7 +262,7 @@ class TableQueries(Generic[R]):
         """
         from pytikv.model.arrow.rows import arrow_rows
 
-        query = self.queries.parser.parse("arrow", conditions, keywords)
+        query = self._parser.parse("arrow", conditions, keywords)
         types = cast("Mapping[str, object] | None", keywords.get("types"))
         return arrow_rows(snapshot, self.rows, self.queries.planner.plan(query), query, types)
 
@@ -339,7 +304,7 @@ class TableQueries(Generic[R]):
         if not changes:
             raise self.rows.records.error("needs at least one change for update_where")
         self.rows.check_changes(changes)
-        query = self.queries.parser.parse("update_where", conditions, keywords)
+        query = self._parser.parse("update_where", conditions, keywords)
         return self._change("update_where", db, query, self.rows.records.reusable(changes), keywords)
 
     @overload  # generated
@@ -372,7 +337,7 @@ class TableQueries(Generic[R]):
         Raises RowError if there is no condition (to delete all rows, use `truncate`), or for most keywords for which
         `query` would give a `QueryWarning`.
         """
-        query = self.queries.parser.parse("delete_where", conditions, keywords)
+        query = self._parser.parse("delete_where", conditions, keywords)
         return self._change("delete_where", db, query, None, keywords)
 
     def _change(
@@ -385,21 +350,3 @@ class TableQueries(Generic[R]):
         if on_progress is not None and not callable(on_progress):
             raise WrongType(f"on_progress must be a function, not {type(on_progress).__name__}")
         return on_whole_table(self.rows.schema, name, db, change.run, batch, on_progress)
-
-
-def _observed(pages: RowPages[R]) -> Work[Sequence[object]]:
-    return page_source(pages, "query", pages.next_page)
-
-
-def iterate_blocking(owner: Readable, next_page: Work[Sequence[R]]) -> Iterator[R]:
-    """Iterate over the rows of pages that are read from `owner`. An empty page is the end."""
-    run = runtime_of(owner).run
-    while page := run(next_page()):
-        yield from page
-
-
-async def iterate_async(owner: AsyncReadable, next_page: Work[Sequence[R]]) -> AsyncIterator[R]:
-    """Like `iterate_blocking`. In a transaction, each page takes its turn among the calls of other tasks."""
-    while page := await (in_turn(owner, next_page) if isinstance(owner, AsyncTransaction) else next_page()):
-        for row in page:
-            yield row

@@ -1,0 +1,100 @@
+"""Check the arguments that become parts of a `Query`. The functions raise WrongType and RowError. No I/O."""
+
+from __future__ import annotations
+
+import functools
+from collections.abc import Callable, Iterable, Sequence
+from typing import ClassVar, TypeVar
+
+from pytikv.errors import WrongType
+from pytikv.model.errors import RowError, shown
+from pytikv.model.queries.columns import Column, FieldTypes, has_elements
+from pytikv.model.queries.conditions import AllOf, Condition
+from pytikv.model.queries.subqueries import Subquery
+from pytikv.model.records.classes import Records
+from pytikv.model.records.values import ValueType
+from pytikv.model.storage.table_schema import Part, verdict
+from pytikv.model.storage.tuples import Desc
+
+R = TypeVar("R")
+
+
+class KeywordForm:
+    """A value that gives a keyword of the earlier calls another meaning than `==`."""
+
+    __slots__ = ()
+    instead: ClassVar[str]
+    """What to write in a `Select`, with a place for the field."""
+
+
+def checked_conditions(records: Records[R], given: Condition) -> tuple[Condition, ...]:
+    """Check that an expression is about this table, and return the conditions that it joins with `&`."""
+    given = given.resolved()
+    for table, cls, field, _ in given.subjects():
+        if table != records.table or cls is not records.cls:
+            text = f"cannot use a condition on field {field!r} of table {table!r} ({cls.__name__}): use its own `c`"
+            raise records.error(text)
+    return given.parts if isinstance(given, AllOf) else (given,)
+
+
+def equality(types: FieldTypes[R], field: str, value: object) -> Condition:
+    """Return the condition of a keyword of `select`."""
+    kind = types.of(field)
+    # An untyped field could equal such an object, so its type would not refuse it.
+    if isinstance(value, KeywordForm):
+        raise kind.subject.error(f"cannot be {shown(value)}. A keyword means ==: {value.instead.format(field)}")
+    if isinstance(value, Subquery):
+        raise kind.subject.error(f"cannot be a query. A keyword means ==: write c.{field}.in_(query)")
+    try:
+        return types.column(field) == value
+    except RowError as error:
+        if advice := _instead_of_keyword(kind, value):
+            raise RowError(f"{error}. A keyword means ==: {advice}", table=error.table, field=field) from None
+        raise
+
+
+def _instead_of_keyword(kind: ValueType, value: object) -> str:
+    column = f"c.{kind.subject.field}"
+    if has_elements(kind):
+        return f"for an element, write {column}.contains(value)"
+    if isinstance(value, (tuple, list, set, frozenset, range)):
+        return f"write {column}.in_(values) for a choice, or {column}.between(low, high) for a range"
+    return ""
+
+
+def checked_order(types: FieldTypes[R], fields: Sequence[object]) -> tuple[Part, ...]:
+    """Return the parts of an order. Each field is a name or a column, perhaps in `Desc`."""
+    parts: dict[str, Part] = {}
+    for one in fields:
+        field = name_of(one.value if isinstance(one, Desc) else one)
+        if not isinstance(field, str):
+            raise WrongType(f"order_by must be a field, Desc(field) or several of these, not {shown(one)}")
+        types.of(field)
+        if field in parts:
+            raise types.records.error("is in order_by twice", field)
+        parts[field] = Part(field, isinstance(one, Desc))
+    return tuple(parts.values())
+
+
+def checked_fields(records: Records[R], fields: object) -> tuple[str, ...] | None:
+    """Return the names of some fields or columns. None stands for whole records."""
+    if fields is None:
+        return None
+    # Tuples and lists come first, because the check for an abstract class is slow.
+    if isinstance(fields, (str, bytes)) or not isinstance(fields, (tuple, list, Iterable)):
+        raise WrongType(f"fields must be a list of names, not {shown(fields)}")
+    names = tuple(map(name_of, fields))
+    records.check_fields(names)
+    return names
+
+
+def name_of(field: R | Column) -> R | str:
+    """Return the name of a column, and anything else as it is."""
+    return field.name if isinstance(field, Column) else field
+
+
+def checked_function(where: object) -> Callable[[object], object] | None:
+    """Return a function of a record as a filter."""
+    if where is not None and not callable(where):
+        raise WrongType(f"where must be a function of a record, not {type(where).__name__}")
+    return None if where is None else functools.partial(verdict, where)

@@ -1,0 +1,35 @@
+"""Write a query as the chain of calls that makes it, for the `repr` of a `Select`. No I/O."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+
+from pytikv.model.queries.query import Query
+from pytikv.model.storage.table_schema import Part
+
+
+def spelled_part(part: Part) -> str:
+    """Return a part of an order or an index as it is written."""
+    return f"Desc({part.field!r})" if part.is_descending else repr(part.field)
+
+
+def spelled_query(query: Query, functions: Sequence[Callable[..., object]], *, gives_values: bool) -> str:
+    """Return the calls from `select` on. The text is the same in every process, because cursors depend on it."""
+    names = [getattr(function, "__name__", type(function).__name__) for function in functions]
+    calls = [f"select({', '.join([*map(repr, query.conditions), *names])})"]
+    if query.named is not None:
+        calls.append(f"using({query.named!r})")
+    if query.order:
+        calls.append(f"order_by({', '.join(map(spelled_part, query.order))})")
+    if query.offset:
+        calls.append(f"offset({query.offset})")
+    if query.limit is not None:
+        calls.append(f"limit({query.limit})")
+    if query.scan:
+        calls.append("allow_scan()")
+    if query.max_sorted is not None:
+        calls.append(f"allow_sort(max_rows={query.max_sorted})")
+    if query.fields is not None:
+        method = "values" if gives_values else "only"
+        calls.append(f"{method}({', '.join(map(repr, query.fields))})")
+    return ".".join(calls)

@@ -1,0 +1,301 @@
+# `make generate` writes the blocking overloads in this file, each from the asyncio overload below it.
+"""`Select`: a query as an immutable value.
+
+    newest = posts.select(posts.c.created >= since, status="open").order_by(Desc("created")).limit(20)
+    newest.all(db)
+
+It checks its arguments and collects them in a `Query`. The package `queries` does the work.
+"""
+
+from __future__ import annotations
+
+import functools
+from collections.abc import AsyncIterator, Callable, Coroutine, Iterator, Mapping, Sequence
+from typing import TYPE_CHECKING, Any, Generic, NoReturn, Protocol, TypeVar, overload
+
+from pytikv.client.arguments import check_count
+from pytikv.client.txn.access import Reader
+from pytikv.client.txn.blocking import Snapshot, TransactionClient
+from pytikv.client.txn.client import AsyncTransactionClient
+from pytikv.client.txn.snapshot import AsyncSnapshot
+from pytikv.errors import InvalidArgument, WrongType
+from pytikv.model.errors import RowMissing, shown
+from pytikv.model.queries.arguments import checked_conditions, checked_fields, checked_order, equality, name_of
+from pytikv.model.queries.columns import Column
+from pytikv.model.queries.conditions import Condition
+from pytikv.model.queries.explaining import Explanation
+from pytikv.model.queries.per_table import Page, Queries
+from pytikv.model.queries.query import Query
+from pytikv.model.queries.spelling import spelled_query
+from pytikv.model.queries.subqueries import Subquery
+from pytikv.model.storage.dispatch import AsyncReadable, Readable, Work, reading
+from pytikv.model.storage.table_schema import verdict
+from pytikv.model.storage.tuples import Desc
+
+if TYPE_CHECKING:
+    from pytikv.model.arrow.rows import ArrowRows, AsyncArrowRows
+
+__all__ = ["Select"]
+
+T = TypeVar("T")
+
+_Function = Callable[[Any], object]
+
+
+class _Table(Protocol):
+    queries: Queries[Any]
+
+
+class Select(Subquery, Generic[T]):
+    """A query of one table, made by `Table.select`. It is immutable, so threads and tasks may share it.
+
+    Options such as `where` and `limit` return a new query, and may come in any order. Endings such as `all` and `count`
+    run it, with a client, a snapshot or a transaction. They raise RowError if it would read the whole table without
+    `allow_scan` or sort without `allow_sort`, and SchemaError if the only suitable index is not built.
+
+    No index changes the answer. With `order_by`, `limit`, `offset` or `first`, rows that are otherwise equal come in
+    the order of their keys. Without these, rows come in any order.
+    """
+
+    # The defaults select all rows. `_with` copies what an instance has set.
+    _query = Query(is_select=True)
+    _functions: tuple[_Function, ...] = ()
+    _value: str | None = None
+    """The field of `values`."""
+
+    def __init__(self, table: _Table) -> None:
+        """Use `Table.select` instead: this is for the library itself."""
+        self._table = table
+
+    @property
+    def _queries(self) -> Queries[Any]:
+        return self._table.queries
+
+    def _with(self, query: Query, **attributes: object) -> Select[Any]:
+        changed: Select[Any] = Select(self._table)
+        vars(changed).update(vars(self), _query=query, **attributes)
+        return changed
+
+    def __repr__(self) -> str:
+        calls = spelled_query(self._query, self._functions, gives_values=self._value is not None)
+        return f"{self._queries.rows.schema.name}.{calls}"
+
+    # Type checkers must go on reporting a loop over a query.
+    if not TYPE_CHECKING:
+
+        def __bool__(self) -> NoReturn:
+            raise WrongType("a query has no rows until it runs: call all(db), iter(db), exists(db) or another ending")
+
+        __iter__ = __aiter__ = __bool__
+
+    # --- options ------------------------------------------------------------------------------------------------------
+
+    def where(self, /, *conditions: Condition | Callable[[Any], object], **fields: object) -> Select[T]:
+        """Add conditions, which a row must all meet.
+
+        Args:
+            conditions: Expressions on the fields of `Table.c`, or functions of a record, which no index can search.
+            fields: The value that each of these fields must equal. A keyword has no other meaning.
+        """
+        types = self._queries.types
+        found, functions = list(self._query.conditions), self._functions
+        for given in conditions:
+            if isinstance(given, Condition):
+                found += checked_conditions(types.records, given)
+            elif callable(given):
+                functions += (given,)
+            else:
+                raise WrongType(
+                    f"a condition must compare a field of table.c, as in table.c.age >= 18, but this is {shown(given)}."
+                    " A client or transaction goes to the ending, as in select(...).all(db)"
+                )
+        found += [equality(types, field, value) for field, value in fields.items()]
+        where = functools.partial(_meets_all, functions) if functions else None
+        return self._with(self._query._replace(conditions=tuple(found), where=where), _functions=functions)
+
+    def order_by(self, *fields: str | Column | Desc) -> Select[T]:
+        """Replace the order. `Desc(field)` sorts downward. None is below all values, and ties go by the table's key.
+
+        The key or an index must give this order, unless the query has `allow_sort`.
+        """
+        return self._with(self._query._replace(order=checked_order(self._queries.types, fields)))
+
+    def limit(self, rows: int | None) -> Select[T]:
+        """Return at most so many rows. None removes the limit."""
+        if rows is not None:
+            check_count("limit", rows, low=0)
+        return self._with(self._query._replace(limit=rows))
+
+    def offset(self, rows: int) -> Select[T]:
+        """Skip so many rows first. Only their keys are read, unless a filter, expiry or a validator needs the rows."""
+        return self._with(self._query._replace(offset=check_count("offset", rows, low=0)))
+
+    def allow_scan(self) -> Select[T]:
+        """Allow reading the whole table if no key or index can search the conditions."""
+        return self._with(self._query._replace(scan=True))
+
+    def allow_sort(self, max_rows: int = 10_000) -> Select[T]:
+        """Allow sorting in memory if no key or index gives the order.
+
+        More than `max_rows` matching rows raise RowError, whatever the limit is. With a limit, only the best are kept.
+        """
+        return self._with(self._query._replace(max_sorted=check_count("max_rows", max_rows)))
+
+    def using(self, index: str) -> Select[T]:
+        """Read this index: only its rows if it is partial, and in its order if the query has none."""
+        if not isinstance(index, str):
+            raise WrongType(f"using takes the name of an index, not {type(index).__name__}")
+        return self._with(self._query._replace(named=index))
+
+    def only(self, *fields: str | Column) -> Select[dict[str, Any]]:
+        """Return dicts of these fields. If the index contains them and the class is plain, no rows are read."""
+        if not fields:
+            raise InvalidArgument("only needs at least one field")
+        names = checked_fields(self._queries.rows.records, fields)
+        return self._with(self._query._replace(fields=names), _value=None)
+
+    def values(self, field: str | Column) -> Select[Any]:
+        """Return the value of one field for each row. Such a query can be the argument of `in_`."""
+        names = checked_fields(self._queries.rows.records, (field,))
+        return self._with(self._query._replace(fields=names), _value=name_of(field))
+
+    # --- endings that read --------------------------------------------------------------------------------------------
+
+    @overload  # generated
+    def all(self, txn: Readable) -> list[T]: ...
+    @overload
+    def all(self, txn: AsyncReadable) -> Coroutine[Any, Any, list[T]]: ...
+    def all(self, txn: object) -> object:
+        """Return the rows as a list."""
+        return self._read("all", txn, self._queries.all, self._query, self._finish)
+
+    @overload  # generated
+    def iter(self, txn: Readable) -> Iterator[T]: ...
+    @overload
+    def iter(self, txn: AsyncReadable) -> AsyncIterator[T]: ...
+    def iter(self, txn: object) -> object:
+        """Iterate over the rows, which are fetched in pages. Writes during the loop do not change them."""
+        return self._queries.iterate(txn, self._query, self._finish)
+
+    @overload  # generated
+    def first(self, txn: Readable) -> T | None: ...
+    @overload
+    def first(self, txn: AsyncReadable) -> Coroutine[Any, Any, T | None]: ...
+    def first(self, txn: object) -> object:
+        """Return the first row, or None."""
+        return self._read("first", txn, self._queries.first, self._query, self._finish)
+
+    @overload  # generated
+    def one(self, txn: Readable) -> T: ...
+    @overload
+    def one(self, txn: AsyncReadable) -> Coroutine[Any, Any, T]: ...
+    def one(self, txn: object) -> object:
+        """Return the only row. Raises RowMissing if there is none, and RowError if there are several."""
+        return self._read("one", txn, self._one)
+
+    async def _one(self, txn: Reader) -> object:
+        records = self._queries.rows.records
+        found = await self._queries.all(txn, self._query.in_any_order().at_most(2), self._finish)
+        if not found:
+            raise RowMissing(f"table {records.table!r} has no row for {shown(self)}", table=records.table)
+        if len(found) > 1:
+            raise records.error(f"has more than one row for {shown(self)}")
+        return found[0]
+
+    @overload  # generated
+    def exists(self, txn: Readable) -> bool: ...
+    @overload
+    def exists(self, txn: AsyncReadable) -> Coroutine[Any, Any, bool]: ...
+    def exists(self, txn: object) -> object:
+        """Return whether there is a row."""
+        return self._read("exists", txn, self._queries.exists, self._query.for_counting())
+
+    @overload  # generated
+    def count(self, txn: Readable) -> int: ...
+    @overload
+    def count(self, txn: AsyncReadable) -> Coroutine[Any, Any, int]: ...
+    def count(self, txn: object) -> object:
+        """Return the number of rows that `all` would return, so `limit` and `offset` apply. It needs no order."""
+        return self._read("count", txn, self._queries.count, self._query.for_counting())
+
+    @overload  # generated
+    def count_by(self, txn: Readable, field: str | Column) -> dict[Any, int]: ...
+    @overload
+    def count_by(self, txn: AsyncReadable, field: str | Column) -> Coroutine[Any, Any, dict[Any, int]]: ...
+    def count_by(self, txn: object, field: str | Column) -> object:
+        """Return the number of rows for each value of a field or property, in any order: `{"open": 3}`.
+
+        If the field is a list or another collection, a row counts once for each distinct element.
+        """
+        name = self._queries.columns[name_of(field)].name
+        return self._read("count_by", txn, self._queries.count_by, self._query.in_any_order(), name)
+
+    @overload  # generated
+    def page(self, txn: Readable, cursor: str | None = None) -> Page[T]: ...
+    @overload
+    def page(self, txn: AsyncReadable, cursor: str | None = None) -> Coroutine[Any, Any, Page[T]]: ...
+    def page(self, txn: object, cursor: str | None = None) -> object:
+        """Return up to `limit` rows and a cursor for the next page, or None as the cursor of the last one.
+
+        Without a cursor, or with an empty one, this is the first page, which begins at the offset. A cursor is text
+        that can be sent to a browser. If it was changed, or belongs to other conditions or another order, it raises
+        CursorError. Each page may be read in another transaction or process.
+        """
+        if not self._query.limit:
+            raise InvalidArgument("page needs a size of at least 1: call limit(rows) first")
+        return self._read("page", txn, self._queries.page, self._query, self._query.limit, cursor, self._finish)
+
+    @overload
+    def explain(self, txn: None = None) -> Explanation: ...
+    @overload  # generated
+    def explain(self, txn: Readable) -> Explanation: ...
+    @overload
+    def explain(self, txn: AsyncReadable) -> Coroutine[Any, Any, Explanation]: ...
+    def explain(self, txn: object = None) -> object:
+        """Describe how the query runs, such as "1 range of index 'age', filtered by city".
+
+        Without an argument it reads nothing, and assumes that all indexes are built. With one it runs the query, and
+        also tells how many rows were read and returned.
+        """
+        return self._queries.explain(txn, self._query)
+
+    @overload  # generated
+    def arrow(
+        self, snapshot: Snapshot | TransactionClient, *, types: Mapping[str, object] | None = None
+    ) -> ArrowRows: ...
+    @overload
+    def arrow(
+        self, snapshot: AsyncSnapshot | AsyncTransactionClient, *, types: Mapping[str, object] | None = None
+    ) -> AsyncArrowRows: ...
+    def arrow(self, snapshot: object, *, types: Mapping[str, object] | None = None) -> object:
+        """Return the rows as an Arrow stream, for pandas, Polars or DuckDB. Needs the extra `arrow`.
+
+        A transaction is refused, because it may change between two readings. `types` gives some fields other Arrow
+        types, as in `Table.arrow`.
+        """
+        from pytikv.model.arrow.rows import arrow_rows
+
+        return arrow_rows(snapshot, self._queries.rows, self._queries.planner.plan(self._query), self._query, types)
+
+    def _read(self, operation: str, txn: object, work: Work[object], *args: object) -> object:
+        return reading(self._queries.rows.schema, operation, txn, work, *args)
+
+    async def _finish(self, txn: Reader, rows: Sequence[Any]) -> Sequence[Any]:
+        """Turn rows into results, in the transaction or snapshot that they come from."""
+        if self._value is None:
+            return rows
+        return [row[self._value] for row in rows]
+
+    # --- as the argument of `in_` -------------------------------------------------------------------------------------
+
+    def _check_as_subquery(self) -> None:
+        if self._value is None:
+            raise WrongType('a query in in_ must give one field: call values("field") on it')
+        self._queries.planner.plan(self._query.in_any_order())
+
+    async def _read_values(self, txn: Reader) -> Sequence[object]:
+        return await self._queries.all(txn, self._query.in_any_order(), self._finish)
+
+
+def _meets_all(functions: Sequence[_Function], record: object) -> bool:
+    return all(verdict(function, record) for function in functions)
