@@ -148,7 +148,7 @@ def in_family(url, cf):
 
 
 class Clock:
-    """Stands in for the module `time`. It moves only by `sleep`."""
+    """Stands in for the module `time` and for `monotonic`. It moves only by `sleep`."""
 
     def __init__(self, monkeypatch):
         self._monkeypatch = monkeypatch
@@ -157,12 +157,11 @@ class Clock:
     def install(self, *modules, at=0.0):
         self.now = at
         for module in modules:
-            self._monkeypatch.setattr(module, "time", self)
+            self._monkeypatch.setattr(module, "time", self, raising=False)
+            self._monkeypatch.setattr(module, "monotonic", self.time, raising=False)
 
     def time(self):
         return self.now
-
-    monotonic = time
 
     def sleep(self, seconds):
         self.now += seconds

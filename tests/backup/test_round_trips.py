@@ -276,7 +276,7 @@ def test_the_rate_is_kept_and_progress_tells_the_time_left(data, folder, monkeyp
             clock[0] += timeout
             return False
 
-    monkeypatch.setattr(job, "time", type("Time", (), {"monotonic": lambda: clock[0]}))
+    monkeypatch.setattr(job, "monotonic", lambda: clock[0])
     monkeypatch.setattr(job, "threading", type("Threading", (), {"Event": Waits, "Lock": threading.Lock}))
     source = data.new()
     data.put(source, {bytes([n]): b"x" * 99 for n in range(200)})

@@ -6,6 +6,7 @@ import asyncio
 import contextlib
 import dataclasses
 import datetime
+import re
 import subprocess
 import sys
 
@@ -14,8 +15,11 @@ import pytest
 import time_machine
 
 import pytikv
+from pytikv import backup
 from pytikv.model import Table
 from pytikv.model.patterns import Lease
+from pytikv.rt import aio_timers
+from tests.support.paths import ROOT
 from tests.support.places import EMBEDDED
 
 PAST = datetime.datetime(2024, 1, 1, tzinfo=datetime.UTC)
@@ -177,3 +181,33 @@ assert 0 <= time.monotonic() - during < 120
 
 def test_the_first_import_may_come_during_a_freeze():
     subprocess.run([sys.executable, "-c", FIRST_IMPORT], timeout=120, check=True)
+
+
+def test_the_library_waits_by_one_clock():
+    other_clocks = re.compile(
+        r"time\.monotonic\(|loop(\(\))?\.time\b|asyncio\.(sleep\((?!0\))|timeout\w*\(|wait_for\()"
+    )
+    package = ROOT / "src" / "pytikv"
+    users = [path.relative_to(package) for path in package.rglob("*.py") if other_clocks.search(path.read_text())]
+    assert [path.as_posix() for path in users if path.parts[0] != "tools"] == ["rt/aio_timers.py"]
+
+
+def test_a_pause_and_a_timeout_outside_a_client_end(freeze):
+    async def main():
+        with freeze(PAST):
+            async with aio_timers.timeout(60):
+                await aio_timers.sleep(0.001)
+            with pytest.raises(TimeoutError):
+                async with aio_timers.timeout(0.001):
+                    await aio_timers.sleep(60)
+
+    asyncio.run(main())
+
+
+def test_a_backup_is_made_and_restored(tmp_path, freeze):
+    connect = pytikv.TransactionClient.connect
+    with freeze(PAST), connect(f"embedded://{tmp_path}/a") as source, connect(f"embedded://{tmp_path}/b") as target:
+        source.run(lambda txn: txn.put(b"k", b"v"))
+        backup.backup(source, tmp_path / "saved")
+        backup.restore(tmp_path / "saved", target)
+        assert target.snapshot().get(b"k") == b"v"

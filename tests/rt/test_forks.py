@@ -42,6 +42,7 @@ def gate(tmp_path, monkeypatch):
 def on_waiting(monkeypatch, call):
     clock = types.SimpleNamespace(monotonic=lambda: 0.0, sleep=lambda _: call())
     monkeypatch.setattr(unfinished_imports, "time", clock)
+    monkeypatch.setattr(unfinished_imports, "monotonic", clock.monotonic)
 
 
 def test_this_python_shows_the_locks_of_its_imports(gate):

@@ -66,5 +66,6 @@ def run(main: Coroutine[Any, Any, T]) -> T:
         now = runner.get_loop().time
         epoch = time.time() - now()
         patch.setattr("pytikv.rt.aio.monotonic", now)
+        patch.setattr("pytikv.rt.fault_proxy.monotonic", now)
         patch.setattr("pytikv.rt.aio.wall_time", lambda: epoch + now())
         return runner.run(main)

@@ -11,6 +11,7 @@ from collections.abc import Iterator
 import pytest
 
 from pytikv.testing.proxy import Direction, FaultProxy
+from tests.client.test_frozen_time import PAST, with_freezegun
 from tests.support.waiting import until
 
 
@@ -157,3 +158,11 @@ def test_server_away_resets(echo_port: int) -> None:
         port = unused.getsockname()[1]
     with FaultProxy("127.0.0.1", port) as proxy, pytest.raises(ConnectionResetError), connect(proxy) as connection:
         connection.recv(1)
+
+
+def test_a_delay_ends_while_the_time_is_frozen(proxy: FaultProxy) -> None:
+    with connect(proxy) as connection, with_freezegun(PAST):
+        proxy.delay(0.01)
+        assert echo(connection) == b"hello"
+        connection.shutdown(socket.SHUT_WR)
+        assert connection.recv(1) == b""

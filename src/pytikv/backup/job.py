@@ -7,7 +7,6 @@ import dataclasses
 import logging
 import math
 import threading
-import time
 from collections.abc import Callable, Iterable, Sequence
 from concurrent.futures import FIRST_EXCEPTION, ThreadPoolExecutor, wait
 from typing import Final, NamedTuple, TypeVar
@@ -18,6 +17,7 @@ from pytikv.backup.format.parts import Part
 from pytikv.backup.spans import Kind, Span
 from pytikv.client.arguments import check_count
 from pytikv.errors import InvalidArgument, WrongType
+from pytikv.rt.clock import monotonic
 from pytikv.types import Timestamp
 
 T = TypeVar("T")
@@ -154,7 +154,7 @@ class Job:
         self._expected: tuple[Amount, Amount] | None = None
         self._lock = threading.Lock()
         self._stop = threading.Event()
-        self._began = self._expected_at = self._free_at = time.monotonic()
+        self._began = self._expected_at = self._free_at = monotonic()
         self._moved = Amount()
 
     def describe(self, ts: int | None, files: Sequence[Part | File]) -> None:
@@ -166,7 +166,7 @@ class Job:
         """Say which spans of which parts are about to be worked on, so that reports can tell the time left."""
         parts: dict[Part, bool] = {part: span == part.span and not part.expiring for part, span in tasks}
         self._expected = _amount([part for part, is_whole in parts.items() if is_whole]), _amount(list(parts))
-        self._expected_at = time.monotonic()
+        self._expected_at = monotonic()
 
     def run(self, work: Callable[[T], None], tasks: Sequence[T]) -> None:
         """Call `work` with each task. The first error stops the others and is raised."""
@@ -191,7 +191,7 @@ class Job:
 
     def step(self, name: str) -> Job:
         """Return a job for work that writes no pairs. It reports through this one, which must have no running tasks."""
-        due = time.monotonic() + STEP_EVERY_S
+        due = monotonic() + STEP_EVERY_S
 
         def show(done: Report) -> None:
             nonlocal due
@@ -228,7 +228,7 @@ class Job:
             self._on_progress(self.report)
 
     def _measure(self) -> float:
-        report, now = self.report, time.monotonic()
+        report, now = self.report, monotonic()
         report.seconds = now - self._began
         report.rate = self._moved.size / max(report.seconds, 1e-6)
         if self._expected is not None:

@@ -5,7 +5,6 @@ from __future__ import annotations
 import contextlib
 import logging
 import os
-import time
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any, Final, Literal, Self, TypeVar
 
@@ -34,6 +33,7 @@ from pytikv.k8s.resource import Resource, Service
 from pytikv.k8s.resources import ALL_NAMESPACES, AsyncResources, Selector
 from pytikv.k8s.state import ClusterState
 from pytikv.k8s.transport import AsyncHttp, Http, Request, read
+from pytikv.rt.clock import monotonic
 
 logger: Final = logging.getLogger("pytikv")
 
@@ -306,7 +306,7 @@ class AsyncOperatorClient:
         or is being deleted, and DeadlineExceeded, whose message says what is missing. Temporary failures of the API
         server do not end the wait.
         """
-        until = time.monotonic() + timeout
+        until = monotonic() + timeout
         seen: ClusterState | None = None
         behind: Resource | None = None
         while True:
@@ -317,7 +317,7 @@ class AsyncOperatorClient:
             except TikvError as error:
                 if not is_temporary(error):
                     raise
-                if time.monotonic() + _RETRY_S >= until:
+                if monotonic() + _RETRY_S >= until:
                     raise _late(name, timeout, str(error)) from error
                 behind = None
                 await self._http.sleep(_RETRY_S)
@@ -329,12 +329,12 @@ class AsyncOperatorClient:
                 return state
             if state.is_deleting:
                 raise NotFound(f"cluster {name!r} is being deleted", status=404, reason="NotFound")
-            if time.monotonic() >= until:
+            if monotonic() >= until:
                 raise _late(name, timeout, "; ".join(state.waits_for))
 
     async def _next_change(self, of: Resource, until: float) -> None:
         """Wait until an object changes, but not too long, because another object may have changed."""
-        left = min(_LOOK_AGAIN_S, until - time.monotonic())
+        left = min(_LOOK_AGAIN_S, until - monotonic())
         if left <= 0:
             return
         watched = self.resources(type(of), namespace=of.namespace).watch(

@@ -14,7 +14,6 @@ import inspect
 import logging
 import random
 import threading
-import time
 from collections.abc import Callable, Coroutine, Mapping, Sequence
 from typing import Any, Final, Generic, Self, TypeVar
 
@@ -24,6 +23,8 @@ from pytikv.k8s.errors import Expired, Forbidden
 from pytikv.k8s.loop_thread import LoopThread
 from pytikv.k8s.resource import Resource
 from pytikv.k8s.resources import AsyncResources, Selector
+from pytikv.rt import aio_timers
+from pytikv.rt.clock import monotonic
 
 logger: Final = logging.getLogger("pytikv")
 
@@ -96,7 +97,8 @@ class AsyncInformer(_Reading[R]):
     async def wait_synced(self, timeout: float = 30.0) -> None:
         """Wait until the copy is complete. Raises DeadlineExceeded, or immediately Forbidden or ConfigError."""
         with contextlib.suppress(TimeoutError):
-            await asyncio.wait_for(self._settled.wait(), timeout)
+            async with aio_timers.timeout(timeout):
+                await self._settled.wait()
         self._check(timeout)
 
     def _check(self, timeout: float) -> None:
@@ -139,12 +141,12 @@ class AsyncInformer(_Reading[R]):
 
     async def _follow(self) -> None:
         while True:
-            began = time.monotonic()
+            began = monotonic()
             try:
                 if not self._version:
                     await self._list()
                 await self._watch()
-                if time.monotonic() - began > _PAUSE_S:
+                if monotonic() - began > _PAUSE_S:
                     # The server ends each watch after the time that we asked for.
                     continue
             except Expired:
@@ -153,7 +155,7 @@ class AsyncInformer(_Reading[R]):
                 self._note(error)
             pause = min(_PAUSE_CAP_S, _PAUSE_S * 2.0 ** min(self._failures, 16))
             self._failures += 1
-            await asyncio.sleep(pause * random.uniform(0.5, 1.0))
+            await aio_timers.sleep(pause * random.uniform(0.5, 1.0))
 
     async def _list(self) -> None:
         keys: set[tuple[str, str]] = set()

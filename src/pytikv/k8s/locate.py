@@ -22,6 +22,7 @@ from pytikv.k8s.routed import Routed
 from pytikv.k8s.secret_tls import SecretNames, SecretTls
 from pytikv.k8s.v1 import TidbCluster
 from pytikv.k8s.v2 import Cluster
+from pytikv.rt.clock import monotonic
 from pytikv.rt.interface import Runtime
 from pytikv.rt.tls import TLS
 from pytikv.settings.url import DEFAULT_PD_PORT, full_endpoint
@@ -84,16 +85,16 @@ def reach(
     refusals of the API, and ConnectionFailed if the API keeps failing or the cluster has no PD yet.
     """
     access = find_access(context)
-    until, pause_s = time.monotonic() + timeout, _FIRST_PAUSE_S
+    until, pause_s = monotonic() + timeout, _FIRST_PAUSE_S
     while True:
-        client = OperatorClient(context, namespace, timeout=max(_FIRST_PAUSE_S, until - time.monotonic()))
+        client = OperatorClient(context, namespace, timeout=max(_FIRST_PAUSE_S, until - monotonic()))
         try:
             route = _route(client, access, name, port_forward, wants_tls, server_name)
             break
         except TikvError as error:
             if not is_temporary(error):
                 raise
-            if time.monotonic() + pause_s >= until:
+            if monotonic() + pause_s >= until:
                 raise ConnectionFailed(f"cannot look up cluster {name!r} in Kubernetes: {error}") from error
         time.sleep(pause_s)
         pause_s = min(2 * pause_s, _LONGEST_PAUSE_S)

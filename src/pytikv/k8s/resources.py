@@ -10,7 +10,6 @@ import builtins
 import contextlib
 import json
 import re
-import time
 from collections.abc import AsyncGenerator, Mapping
 from typing import Any, Final, Generic, NamedTuple, TypeVar
 from urllib.parse import quote
@@ -23,6 +22,7 @@ from pytikv.k8s.configs import has_config_objects, write_configs
 from pytikv.k8s.errors import Conflict, NotFound, NotInstalled, api_error
 from pytikv.k8s.resource import Resource
 from pytikv.k8s.transport import Http, Request, read
+from pytikv.rt.clock import monotonic
 
 ALL_NAMESPACES: Final = "*"
 FIELD_MANAGER: Final = "pytikv"
@@ -127,7 +127,7 @@ class AsyncResources(Generic[R]):
         self, labels: Selector, fields: Selector, resource_version: str | None, timeout: float
     ) -> AsyncGenerator[RawEvent, None]:
         """Like `watch`, but with bookmarks and undecoded objects."""
-        until = time.monotonic() + timeout
+        until = monotonic() + timeout
         params = {"watch": "true", "allowWatchBookmarks": "true", "timeoutSeconds": str(max(1, round(timeout)))}
         if resource_version is not None:
             params["resourceVersion"] = resource_version
@@ -140,7 +140,7 @@ class AsyncResources(Generic[R]):
                     status = msgspec.json.decode(event.object, type=dict[str, Any])
                     raise api_error(status, int(status.get("code") or 0), self.http.access.server)
                 yield event
-                if time.monotonic() > until:
+                if monotonic() > until:
                     return
 
     # --- writing ------------------------------------------------------------------------------------------------------

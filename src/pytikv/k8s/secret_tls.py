@@ -8,7 +8,6 @@ import logging
 import ssl
 import tempfile
 import threading
-import time
 from pathlib import Path
 from typing import Final, NamedTuple
 
@@ -16,6 +15,7 @@ from pytikv.errors import ConfigError, TikvError
 from pytikv.k8s.blocking import OperatorClient
 from pytikv.k8s.errors import NotFound
 from pytikv.k8s.resource import Secret
+from pytikv.rt.clock import monotonic
 from pytikv.rt.tls import TLS, load_client_tls
 
 logger: Final = logging.getLogger("pytikv")
@@ -41,12 +41,12 @@ class SecretTls:
         self._lock = threading.Lock()
         self._material = self._read()
         self._context = self._build(self._material)
-        self._looked_at = time.monotonic()
+        self._looked_at = monotonic()
 
     @property
     def is_old(self) -> bool:
         """Whether the last read was so long ago that the secret may have changed."""
-        return time.monotonic() - self._looked_at > _LOOK_AGAIN_S
+        return monotonic() - self._looked_at > _LOOK_AGAIN_S
 
     def context(self) -> ssl.SSLContext:
         """Return the context for a new connection."""
@@ -65,7 +65,7 @@ class SecretTls:
                     self._context, self._material = self._build(material), material
             except TikvError as error:
                 logger.warning("cannot read the TLS secret again, the old certificates stay in use: %s", error)
-            self._looked_at = time.monotonic()
+            self._looked_at = monotonic()
             return self._material is not before
 
     def write(self, folder: str) -> TLS:

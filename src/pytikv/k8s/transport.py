@@ -10,7 +10,6 @@ response to a write was lost, `outcome` is UNDETERMINED.
 
 from __future__ import annotations
 
-import asyncio
 import contextlib
 import time
 from abc import ABC, abstractmethod
@@ -25,6 +24,8 @@ from pytikv.errors import ConnectionFailed, DeadlineExceeded, Outcome, ServerErr
 from pytikv.k8s.connection import settings
 from pytikv.k8s.errors import api_error
 from pytikv.k8s.kubeconfig import Access
+from pytikv.rt import aio_timers
+from pytikv.rt.clock import monotonic
 
 T = TypeVar("T")
 Stream = tuple[httpx2.Response, AsyncIterator[bytes]]
@@ -75,7 +76,7 @@ class Http(ABC):
 
     async def _body(self, request: Request) -> AsyncGenerator[bytes, None]:
         """Send a request until it is accepted, and yield the body of the response as it arrives."""
-        until = time.monotonic() + request.timeout
+        until = monotonic() + request.timeout
         while True:
             with translated(self.access, request):
                 async with self._stream(arguments(self.access, request)) as (response, chunks):
@@ -91,7 +92,7 @@ class Http(ABC):
         after = response.headers.get("Retry-After", "")
         if response.status_code in (429, 503) and after.isdigit():
             pause = max(float(after), _RETRY_S)
-            if time.monotonic() + pause < until:
+            if monotonic() + pause < until:
                 await self.sleep(pause)
                 return
         raise refusal(self.access, response, body)
@@ -184,7 +185,7 @@ class AsyncHttp(Http):
             yield response, response.aiter_bytes()
 
     async def sleep(self, seconds: float) -> None:
-        await asyncio.sleep(seconds)
+        await aio_timers.sleep(seconds)
 
     async def close(self) -> None:
         await self.client.aclose()

@@ -11,6 +11,7 @@ from collections.abc import Callable
 from typing import Any, Final, cast
 
 from pytikv.codec.address import join_address
+from pytikv.rt import aio_timers
 from pytikv.rt.interface import Runtime, StreamProtocol
 from pytikv.rt.names import connect_to_name
 from pytikv.rt.sockets import reset_on_close
@@ -181,7 +182,7 @@ async def _accept_tls(
             except OSError as error:
                 # The process may be out of file descriptors, for example, so accepting is tried again later.
                 logger.warning("cannot accept a connection: %s", error)
-                await asyncio.sleep(_ACCEPT_PAUSE_S)
+                await aio_timers.sleep(_ACCEPT_PAUSE_S)
                 continue
             rt.spawn(_do_handshake(connection, factory, tls), name="TLS handshake")
 

@@ -8,8 +8,9 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import math
 import threading
-from collections.abc import Callable
+from collections.abc import AsyncIterator, Callable
 
 from pytikv.rt.clock import is_frozen, monotonic
 
@@ -88,3 +89,29 @@ class Alarms:
                 with contextlib.suppress(RuntimeError):
                     first.loop.call_soon_threadsafe(first.fire)
             self._thread = None
+
+
+@contextlib.asynccontextmanager
+async def timeout(seconds: float | None) -> AsyncIterator[None]:
+    """Like `asyncio.timeout`, for code that has no runtime."""
+    if seconds is None:
+        yield
+        return
+    loop = asyncio.get_running_loop()
+    async with asyncio.timeout(None) as limit:
+        # A limit that has passed takes effect without a timer of the loop.
+        timer = AioTimer(loop, Alarms(), seconds, lambda: limit.reschedule(-math.inf))
+        try:
+            yield
+        finally:
+            timer.cancel()
+
+
+async def sleep(seconds: float) -> None:
+    """Like `asyncio.sleep`, for code that has no runtime."""
+    over = asyncio.Event()
+    timer = AioTimer(asyncio.get_running_loop(), Alarms(), seconds, over.set)
+    try:
+        await over.wait()
+    finally:
+        timer.cancel()

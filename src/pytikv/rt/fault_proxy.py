@@ -23,6 +23,8 @@ from collections import deque
 from collections.abc import Callable, Iterable
 from typing import Literal
 
+from pytikv.rt import aio_timers
+from pytikv.rt.clock import monotonic
 from pytikv.rt.sockets import reset_on_close
 
 Direction = Literal["up", "down"]
@@ -244,25 +246,24 @@ class _DelayLine:
     def __init__(self, reader: asyncio.StreamReader, delay: Callable[[], float]) -> None:
         self._reader = reader
         self._delay = delay
-        self._now = asyncio.get_running_loop().time
         self._chunks: deque[tuple[float, bytes]] = deque()  # with the times when they are due
 
     async def read(self) -> bytes:
         if not self._chunks:
             await self._read_ahead()
         due = self._chunks[0][0]
-        while self._now() < due:
+        while (left_s := due - monotonic()) > 0:
             if len(self._chunks) >= _DELAYED_CHUNKS or not self._chunks[-1][1]:
-                await asyncio.sleep(due - self._now())
+                await aio_timers.sleep(left_s)
                 break
             with contextlib.suppress(TimeoutError):
-                async with asyncio.timeout_at(due):
+                async with aio_timers.timeout(left_s):
                     await self._read_ahead()
         return self._chunks.popleft()[1]
 
     async def _read_ahead(self) -> None:
         data = await self._reader.read(_CHUNK_BYTES)
-        self._chunks.append((self._now() + self._delay(), data))
+        self._chunks.append((monotonic() + self._delay(), data))
 
 
 class _Faults:

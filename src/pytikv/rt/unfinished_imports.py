@@ -20,6 +20,8 @@ import time
 from types import BuiltinFunctionType
 from typing import Any, Final
 
+from pytikv.rt.clock import monotonic
+
 _LIBRARIES: Final = frozenset(
     {
         "pytikv",
@@ -42,8 +44,8 @@ _locks: Final[Any] = getattr(sys.modules.get("_frozen_importlib"), "_module_lock
 
 def wait() -> None:
     """Wait a few seconds at most until no other thread imports. Call this before a fork."""
-    deadline = time.monotonic() + _LONGEST_WAIT_S
-    while _of_other_threads() and time.monotonic() < deadline:
+    deadline = monotonic() + _LONGEST_WAIT_S
+    while _of_other_threads() and monotonic() < deadline:
         time.sleep(_POLL_S)
 
 

@@ -12,11 +12,11 @@ from __future__ import annotations
 
 import json
 import os
-import time
 from collections.abc import Callable
 from pathlib import Path
 
 from pytikv.errors import InvalidArgument
+from pytikv.rt.clock import monotonic
 from pytikv.transfer.dumper import replace_atomically
 
 _INTERVAL_SECONDS = 0.5
@@ -56,12 +56,12 @@ class Checkpoint:
 
     def save(self, acknowledged: int, *, now: bool = False) -> None:
         """Store the number of acknowledged rows. Without `now`, do so at most every half second."""
-        if not now and time.monotonic() - self._written_at < _INTERVAL_SECONDS:
+        if not now and monotonic() - self._written_at < _INTERVAL_SECONDS:
             return
         state = {"source": self._source, "acknowledged": acknowledged, "stamp": self._stamp}
         with replace_atomically(self._path) as out:
             out.write(json.dumps(state).encode())
-        self._written_at = time.monotonic()
+        self._written_at = monotonic()
 
     def remove(self) -> None:
         """Remove the file, because the load is complete."""

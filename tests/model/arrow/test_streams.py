@@ -256,7 +256,8 @@ def test_the_exit_stops_unfinished_streams_also_within_a_batch(monkeypatch):
     pauses = []
     monkeypatch.setattr(exported, "_unfinished", weakref.WeakValueDictionary())
     monkeypatch.setattr(exported, "_STOP_S", 0)
-    monkeypatch.setattr(exported, "time", types.SimpleNamespace(monotonic=lambda: 0, sleep=pauses.append))
+    monkeypatch.setattr(exported, "time", types.SimpleNamespace(sleep=pauses.append))
+    monkeypatch.setattr(exported, "monotonic", lambda: 0)
     finished = exported.ExportedBatches(iter([1]))
     assert list(finished) == [1]
     exported._stop_streams()

@@ -36,6 +36,7 @@ from pytikv.errors import (
     format_key,
 )
 from pytikv.observe.followers import RUNNING
+from pytikv.rt.clock import monotonic
 from pytikv.types import KeyRange, Timestamp
 
 PATIENCE_S: Final = 600.0
@@ -102,13 +103,13 @@ class Follower:
         job.check = self._check_paused
         self._refuse_raw_data()
         with patiently(lambda: self._watch(None)) as probe:
-            self._clock = probe.start_ts.physical_ms / 1000 - time.monotonic()
-            """The source's time minus `time.monotonic()`."""
+            self._clock = probe.start_ts.physical_ms / 1000 - monotonic()
+            """The source's time minus `monotonic()`."""
 
     @property
     def lag(self) -> float:
         """The seconds by which the target is behind the source."""
-        return max(self._clock + time.monotonic() - Timestamp(self._position).physical_ms / 1000, 0.0)
+        return max(self._clock + monotonic() - Timestamp(self._position).physical_ms / 1000, 0.0)
 
     @property
     def changes(self) -> int:
@@ -201,7 +202,7 @@ class Follower:
 
     def _has_waited_enough(self) -> bool:
         """Return whether it is time to give up. The first call after any progress starts the clock."""
-        now = time.monotonic()
+        now = monotonic()
         self._give_up_at = min(self._give_up_at, now + PATIENCE_S)
         return now >= min(self._give_up_at, current_deadline() or math.inf)
 
@@ -225,8 +226,8 @@ class Follower:
                 raise DeadlineExceeded(f"the follower cannot catch up: {lag.detail or lag.reason}")
 
     def _observe(self, target: Target) -> None:
-        if is_due := time.monotonic() >= self._chores_at:
-            self._chores_at = time.monotonic() + CHORES_EVERY_S
+        if is_due := monotonic() >= self._chores_at:
+            self._chores_at = monotonic() + CHORES_EVERY_S
             # This comes before the requests to the source, which may hang.
             target.flush()
         if target.position > self._position:
@@ -236,7 +237,7 @@ class Follower:
                 self.note.hold(target.position)
             target.tidy()
             self._refuse_raw_data()
-            self._clock = self._source.txn.current_timestamp().physical_ms / 1000 - time.monotonic()
+            self._clock = self._source.txn.current_timestamp().physical_ms / 1000 - monotonic()
         self._job.follow(Timestamp(self._position), self.lag)
 
 

@@ -21,6 +21,7 @@ from pytikv.backup.format.parts import MAX_PAIR_BYTES, Cipher
 from pytikv.backup.moments import show
 from pytikv.backup.plan import log_layout
 from pytikv.errors import format_key
+from pytikv.rt.clock import monotonic
 from pytikv.types import Timestamp
 
 CHECK_EVERY_S: Final = 600.0
@@ -99,7 +100,7 @@ class LogWriter:
         self._size, self._reached, self._last_commit = 0, self.position, self.last_commit
         self._before_restore = self._head.before_restore
         self._is_fresh = True
-        self._looked_at = self._tidied_at = time.monotonic()
+        self._looked_at = self._tidied_at = monotonic()
         self._new_segments = 0
         if log is not None:
             # The merger does nothing before `tidy`, and `resume` has written a head by then.
@@ -139,20 +140,20 @@ class LogWriter:
 
     def tidy(self) -> None:
         """See `Target`. Now and then, this lists the folder: to notice lost files, and to find what to merge."""
-        now = time.monotonic()
+        now = monotonic()
         is_due = self._new_segments >= log_layout.FANOUT or now >= self._looked_at + CHECK_EVERY_S
         if is_due and not self._merger.is_busy and (log := self._look()) is not None:
             self._merger.begin(log, self._run)
         self._merger.work(min((now - self._tidied_at) * _MERGE_SHARE, _MERGE_MOST_S))
-        self._tidied_at = time.monotonic()
+        self._tidied_at = monotonic()
 
     def _look(self) -> Log | None:
         """List the folder, unless that has taken too much of the time lately. Raises BackupDamaged."""
-        began = time.monotonic()
+        began = monotonic()
         if began < self._rest_until:
             return None
         log = self._open(self._folder.files())
-        self._looked_at, self._new_segments = time.monotonic(), 0
+        self._looked_at, self._new_segments = monotonic(), 0
         # Without the right to delete, the folder keeps growing.
         if (seconds := self._looked_at - began) > _SLOW_LISTING_S:
             self._rest_until = self._looked_at + 100 * seconds
@@ -167,10 +168,10 @@ class LogWriter:
 
     def is_replaced_by(self, name: str) -> bool:
         """Wait for the log in the sibling folder `name` to pass this log's end. Return False if it does not."""
-        folder, limit = self._folder.sibling(name), time.monotonic() + SUCCESSOR_WAIT_S
+        folder, limit = self._folder.sibling(name), monotonic() + SUCCESSOR_WAIT_S
         with contextlib.suppress(BackupError):
             label = read_outline(folder).label
-            while time.monotonic() < limit:
+            while monotonic() < limit:
                 log = Log(folder, folder.files(), label.id, label.ts or 0)
                 behind_ms = Timestamp(self.position).physical_ms - Timestamp(log.end).physical_ms
                 if log.problem or log.head.is_stopped or behind_ms > _SUCCESSOR_LAG_MS:

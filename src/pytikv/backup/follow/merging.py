@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import time
 from collections.abc import Generator, Iterator, Sequence
 from itertools import groupby
 from typing import Final
@@ -15,6 +14,7 @@ from pytikv.backup.format.logs import Extent, Packed, Write
 from pytikv.backup.format.parts import MAX_PART_BYTES, Cipher, as_damage
 from pytikv.backup.job import logger
 from pytikv.backup.plan import log_layout
+from pytikv.rt.clock import monotonic
 
 _REMEMBERED_BYTES: Final = 64 << 10
 """Only smaller segments are packed again. For larger ones, separate compression and encryption cost little."""
@@ -56,10 +56,10 @@ class Merger:
 
     def work(self, seconds: float) -> None:
         """Make at least one request, and continue for about `seconds`."""
-        end = time.monotonic() + seconds
+        end = monotonic() + seconds
         try:
             for _ in self._requests or ():
-                if time.monotonic() >= end:
+                if monotonic() >= end:
                     return
         except BackupError as error:
             logger.warning("merging the log has failed, and will be tried again: %s", error)

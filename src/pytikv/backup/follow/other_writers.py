@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import contextlib
-import time
 from collections.abc import Iterator
 from typing import Final
 
@@ -14,6 +13,7 @@ from pytikv.client.bulk_access import next_changes, watch_log
 from pytikv.client.watch.blocking import Watch
 from pytikv.client.watch.changes import RESTORE_SOURCE, Change
 from pytikv.errors import InvalidArgument, SnapshotTooOld, UnsupportedByServer, WatchBroken, format_key
+from pytikv.rt.clock import monotonic
 from pytikv.types import KeyRange
 
 MAX_KEYS: Final = 1000
@@ -83,9 +83,9 @@ class OtherWriters:
 
     def keys(self) -> list[bytes] | None:
         """Return the keys that others have written up to now, or None if they are unknown."""
-        now, limit = patiently(self._store.txn.current_timestamp), time.monotonic() + CATCH_UP_S
+        now, limit = patiently(self._store.txn.current_timestamp), monotonic() + CATCH_UP_S
         while self._watch is not None and self._watch.resume_ts < now:
-            if time.monotonic() > limit:
+            if monotonic() > limit:
                 self._give_up("its watch does not catch up")
             self.look(_WAIT_S)
         return None if self._watch is None else sorted(self._keys)

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import time
 from bisect import bisect_right
 from collections import Counter
 from collections.abc import Iterator, Sequence
@@ -17,6 +16,7 @@ from pytikv.client.bulk_access import next_changes
 from pytikv.client.txn import step_size
 from pytikv.client.watch.blocking import Watch
 from pytikv.client.watch.changes import Change
+from pytikv.rt.clock import monotonic
 
 STEP_BYTES: Final = 2 << 20
 WHOLE_BYTES: Final = 8 << 20
@@ -91,9 +91,9 @@ def steps_of(watch: Watch[Change]) -> Iterator[Step | None]:
         if taken and size < STEP_BYTES:
             continue
         cut = bisect_right(pending, complete, key=_commit_ts)
-        if complete > position and (pending or time.monotonic() >= idle_at):
+        if complete > position and (pending or monotonic() >= idle_at):
             whole, pending = pending[:cut], pending[cut:]
-            size, position, idle_at = size_of(pending), complete, time.monotonic() + IDLE_EVERY_S
+            size, position, idle_at = size_of(pending), complete, monotonic() + IDLE_EVERY_S
             yield from _whole_steps(whole, position, replaced)
         elif size >= WHOLE_BYTES and len(pending) > 1:
             # The last change stays behind, so that the commit ends with a step that has changes.

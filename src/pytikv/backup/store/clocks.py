@@ -9,6 +9,7 @@ from pytikv.backup.errors import BackupError
 from pytikv.backup.moments import show
 from pytikv.backup.store.stores import Store, patiently
 from pytikv.errors import InvalidArgument, SnapshotTooOld
+from pytikv.rt.clock import monotonic
 from pytikv.types import Timestamp
 
 CLOCK_SKEW_S: Final = 5.0
@@ -19,10 +20,10 @@ _CLOCK_LAG_S: Final = 1.0
 
 def wait_for_clock(store: Store, ts: Timestamp) -> None:
     """Tables and leases keep timestamps in their values, which must not lie in the target's future."""
-    limit = time.monotonic() + 2 * CLOCK_SKEW_S
+    limit = monotonic() + 2 * CLOCK_SKEW_S
     while (now := patiently(store.txn.current_timestamp)) <= ts:
         behind = (ts.physical_ms - now.physical_ms) / 1000
-        if behind > CLOCK_SKEW_S or time.monotonic() > limit:
+        if behind > CLOCK_SKEW_S or monotonic() > limit:
             raise BackupError(
                 f"the clock of {store} is {behind:,.0f} s behind the data, whose values may contain "
                 "timestamps: correct the clock, or wait"
@@ -38,10 +39,10 @@ def oldest_moment(store: Store) -> int:
 
 def require_past(store: Store, ts: Timestamp) -> None:
     """Raise InvalidArgument if commits before `ts` may still come."""
-    deadline = time.monotonic() + 2 * _CLOCK_LAG_S
+    deadline = monotonic() + 2 * _CLOCK_LAG_S
     while (now := patiently(store.txn.current_timestamp)) < ts:
         ahead = (ts.physical_ms - now.physical_ms) / 1000
-        if ahead > _CLOCK_LAG_S or time.monotonic() > deadline:
+        if ahead > _CLOCK_LAG_S or monotonic() > deadline:
             raise InvalidArgument(f"{show(ts)} is in the future: the time of {store} is {show(now)}")
         time.sleep(ahead + 0.002)
 

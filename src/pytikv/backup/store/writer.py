@@ -35,6 +35,7 @@ from pytikv.errors import (
     TikvError,
     format_key,
 )
+from pytikv.rt.clock import monotonic
 from pytikv.types import Timestamp
 
 T = TypeVar("T")
@@ -159,7 +160,7 @@ class Writer:
         # Nobody else can write into an embedded store, so its earlier run is dead or has been told to stop.
         is_over = state_of(old) is State.STOPPED or self._store.is_embedded
         if of_kind("raw", old.spans) and not is_over:
-            self._alone_at = time.monotonic() + marking.RAW_LEASE_S
+            self._alone_at = monotonic() + marking.RAW_LEASE_S
         return new
 
     def _discard(self, old: Unfinished, run: str) -> None:
@@ -262,16 +263,16 @@ class Writer:
     def _record(self, span: Span, written: Block, expired: int) -> None:
         with self._lock:
             self.marker = occupancy.counting(self.marker, span, written, expired)
-            if time.monotonic() >= self._saved_at + SAVE_EVERY_S:
+            if monotonic() >= self._saved_at + SAVE_EVERY_S:
                 self._markers.save(self.marker)
-                self._saved_at = time.monotonic()
+                self._saved_at = monotonic()
 
     # --- the end ------------------------------------------------------------------------------------------------------
 
     def _finish(self) -> None:
         self._markers.save(self.marker)
         # The check must see the last raw writes of a run that may still be alive.
-        time.sleep(max(self._alone_at - time.monotonic(), 0))
+        time.sleep(max(self._alone_at - monotonic(), 0))
         checked_at = 0
         if self.marker.follows:
             checked_at = int(patiently(self._store.txn.current_timestamp))
@@ -296,7 +297,7 @@ class Writer:
         if self._is_writing:
             # Without this, the next run only takes longer.
             with contextlib.suppress(TikvError), deadline(_LAST_SAVE_S):
-                if time.monotonic() >= self._alone_at:
+                if monotonic() >= self._alone_at:
                     self._markers.change(self.marker, Event.STOP, self.marker)
                 else:
                     # The run before this one may still send raw writes.

@@ -5,7 +5,6 @@ A field that has no shape (see `shapes`) has the same name and texts as in an ex
 
 from __future__ import annotations
 
-import datetime
 import decimal
 import json
 import operator
@@ -14,6 +13,7 @@ from typing import Any, Final, NamedTuple
 
 import pyarrow as pa
 
+from pytikv._dates import datetime
 from pytikv.errors import WrongType
 from pytikv.model.arrow.shapes import NO_ZONE, Shape, arrow_type, hint_shape, message_shape, scalar_shape
 from pytikv.model.errors import RowError, explained, shown

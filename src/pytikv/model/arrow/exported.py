@@ -13,6 +13,7 @@ from collections.abc import Iterator
 from typing import Any, Final
 
 from pytikv.errors import TikvError
+from pytikv.rt.clock import monotonic
 from pytikv.rt.locks import mutex
 
 _STOP_S: Final = 5.0
@@ -61,10 +62,10 @@ _unfinished: Final[weakref.WeakValueDictionary[int, ExportedBatches]] = weakref.
 @atexit.register
 def _stop_streams() -> None:
     streams = [stream for ref in _unfinished.valuerefs() if (stream := ref()) is not None]
-    deadline = time.monotonic() + _STOP_S
+    deadline = monotonic() + _STOP_S
     for stream in streams:
         stream.stop()
     for stream in streams:
-        stream.wait(max(0, deadline - time.monotonic()))
+        stream.wait(max(0, deadline - monotonic()))
     if streams:
         time.sleep(_LEAVE_S)

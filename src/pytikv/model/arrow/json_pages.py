@@ -7,7 +7,6 @@ the codec writes. Any other page is left to the codec, which also raises the err
 
 from __future__ import annotations
 
-import datetime
 import decimal
 import json
 import threading
@@ -19,6 +18,7 @@ import pyarrow as pa
 import pyarrow.compute as _compute
 import pyarrow.json as arrow_json
 
+from pytikv._dates import datetime
 from pytikv.model.arrow.columns import Column, Columns
 from pytikv.model.arrow.shapes import INSTANT, scalar_shape, stored_choices
 from pytikv.model.files.typed_cells import allows_none

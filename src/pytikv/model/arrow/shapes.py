@@ -7,7 +7,6 @@ field without a shape, such as a union, becomes a column of texts (see `columns`
 from __future__ import annotations
 
 import collections.abc
-import datetime
 import decimal
 import re
 import typing
@@ -17,6 +16,7 @@ from typing import Any, Final, NamedTuple
 import msgspec
 import pyarrow as pa
 
+from pytikv._dates import datetime
 from pytikv.model.records.fields import is_repeated, message_values, protobuf_class
 from pytikv.model.records.hints import (
     arms,

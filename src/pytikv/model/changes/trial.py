@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 import contextlib
-import datetime
 from collections.abc import Collection, Iterator, Sequence
 from typing import Any, Final
 
+from pytikv._dates import datetime
 from pytikv.client.txn.snapshot import AsyncSnapshot
 from pytikv.model.changes.samples import Tally, shown_key
 from pytikv.model.errors import RowError

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import contextlib
 import copy
-import datetime
 import dis
 import itertools
 from collections import defaultdict
@@ -17,6 +16,7 @@ from typing import Any, Final
 
 from google.protobuf.unknown_fields import UnknownFieldSet
 
+from pytikv._dates import datetime
 from pytikv.model.changes.samples import Tally
 from pytikv.model.changes.trial import Upgraded, row_text
 from pytikv.model.description.changes import Change, Difference

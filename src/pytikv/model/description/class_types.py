@@ -15,6 +15,7 @@ from typing import Any, Final, NamedTuple
 
 import msgspec
 
+from pytikv._dates import unfrozen
 from pytikv._interrupts import pass_interrupt
 from pytikv.model.description import class_traits
 from pytikv.model.description.defaults import factory_of, is_constant
@@ -160,7 +161,7 @@ class _ClassTypes:
             return {}
         found: list[Schema] = []
         for arm, of_arm in own:
-            schema = self._arm(arm, within._replace(types=(*within.types, arm)))
+            schema = self._arm(unfrozen(arm), within._replace(types=(*within.types, arm)))
             if schema != NULL or len(own) == 1:
                 schema = with_words(schema, class_traits.note_words(of_arm, within.owner))
             found += schema.get("anyOf", [schema])

@@ -18,13 +18,13 @@ from __future__ import annotations
 
 import contextlib
 import dataclasses
-import datetime
 import decimal
 import uuid
 import warnings
 from collections.abc import Collection, Iterable
 from typing import Final, TypeVar, cast
 
+from pytikv._dates import datetime
 from pytikv._moved import pickled_in
 from pytikv.errors import WrongType
 from pytikv.model.errors import RowError, shown

@@ -6,7 +6,6 @@ An object that matches the class is decoded directly. If names differ in case, o
 
 from __future__ import annotations
 
-import datetime
 import decimal
 import functools
 import json
@@ -14,6 +13,7 @@ import re
 from collections.abc import Callable, Mapping
 from typing import Any, Final, Generic, TypeVar
 
+from pytikv._dates import datetime
 from pytikv.errors import InvalidArgument
 from pytikv.model.errors import RowError
 from pytikv.model.files.notations import Form, orders_of

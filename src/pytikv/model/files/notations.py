@@ -6,12 +6,13 @@ fits them all, or reports that it is ambiguous. No I/O. Invalid text raises Valu
 
 from __future__ import annotations
 
-import datetime
 import decimal
 import re
 import unicodedata
 import zoneinfo
 from typing import Final, Literal, NamedTuple
+
+from pytikv._dates import datetime
 
 Mark = Literal[".", ","]
 Order = Literal["dmy", "mdy"]

@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 import contextlib
-import datetime
 import functools
 import os
 from collections.abc import Callable, Generator, Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Any, NamedTuple
 
+from pytikv._dates import datetime
 from pytikv.errors import InvalidArgument, WrongType
 from pytikv.model.files.arrow_input import is_frame, open_frame
 from pytikv.model.files.column_forms import ColumnForms

@@ -17,13 +17,13 @@
 
 from __future__ import annotations
 
-import datetime
 import decimal
 import enum
 import json
 from collections.abc import Callable, Collection, Sequence
 from typing import Any, Final
 
+from pytikv._dates import datetime
 from pytikv.model.files.notations import (
     STRICT_CONTEXT,
     TRUTH,

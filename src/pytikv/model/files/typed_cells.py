@@ -8,13 +8,13 @@ A number of a workbook counts with the 15 digits that a spreadsheet shows, excep
 from __future__ import annotations
 
 import contextlib
-import datetime
 import decimal
 import enum
 import uuid
 from collections.abc import Mapping, Sequence
 from typing import Any, Final, Literal, TypeVar, get_origin
 
+from pytikv._dates import datetime
 from pytikv.model.files.columns import DEFAULT, Column, RowReader
 from pytikv.model.files.notations import Form, in_zone
 from pytikv.model.files.text_rows import AS_JSON, TextRows

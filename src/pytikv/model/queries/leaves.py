@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import contextlib
 import dataclasses
-import datetime
 import decimal
 import functools
 import operator
@@ -16,6 +15,7 @@ from abc import abstractmethod
 from collections.abc import Callable, Collection, Container, Iterable, Sequence
 from typing import Final, cast
 
+from pytikv._dates import datetime
 from pytikv.model.errors import shown
 from pytikv.model.queries.conditions import Condition, Read, RowValues
 from pytikv.model.queries.values import is_nan

@@ -15,7 +15,6 @@ from __future__ import annotations
 import collections
 import contextlib
 import copy
-import datetime
 import functools
 import operator
 import re
@@ -23,6 +22,7 @@ from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, Final, Generic, TypeVar
 
+from pytikv._dates import datetime
 from pytikv.errors import ConfigError
 from pytikv.model.errors import RowError, shown
 from pytikv.model.records.fields import ClassView, Field, is_flat, property_of

@@ -13,7 +13,6 @@ This is `==`, with these differences:
 from __future__ import annotations
 
 import copy
-import datetime
 import decimal
 import enum
 import operator
@@ -22,6 +21,7 @@ from collections import deque
 from collections.abc import Callable, Iterable, Mapping, Set
 from typing import Any, Final, NamedTuple
 
+from pytikv._dates import datetime
 from pytikv.model.records.hints import (
     arms,
     class_of,

@@ -10,6 +10,8 @@ import typing
 from collections.abc import Callable, Iterator, Sequence
 from typing import Any, Final, TypeVar
 
+from pytikv._dates import unfrozen
+
 T = TypeVar("T")
 
 _WRAPPERS: Final = (typing.Annotated, typing.Final, typing.Required, typing.NotRequired)
@@ -60,7 +62,7 @@ def arms(hint: Any, wrappers: tuple[Any, ...] = _WRAPPERS) -> list[Any]:
             return arms(alias, wrappers)
     if hint is None:
         return [type(None)]
-    return [hint]
+    return [unfrozen(hint)]
 
 
 def arms_but_none(hint: Any) -> list[Any]:

@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import collections
 import copy
-import datetime
 import functools
 import ipaddress
 import math
@@ -22,6 +21,7 @@ from typing import Any, Final
 
 import msgspec
 
+from pytikv._dates import datetime, unfrozen
 from pytikv.model.records.hints import (
     class_of,
     is_a,
@@ -122,6 +122,8 @@ class Plain:
 
     def _from_plain(self, hint: Any, found: Any) -> Any:
         """Return the value of a type that msgspec does not know. msgspec checks its class."""
+        if unfrozen(hint) is not hint:
+            return msgspec.convert(found, unfrozen(hint))
         cls = class_of(hint)
         if cls is not None and issubclass(cls, _TEXTS) and isinstance(found, str):
             return cls(found)
@@ -219,7 +221,9 @@ def _foreign(owner: Any, name: str, hint: Any, seen: set[Any]) -> str:
 def _custom_classes(info: Any, seen: set[int]) -> typing.Iterator[type]:
     """Yield the classes in msgspec's description of a type that msgspec does not support."""
     if isinstance(info, msgspec.inspect.CustomType):
-        yield info.cls
+        # While freezegun has replaced the classes of dates, this description takes them for unknown ones.
+        if unfrozen(info.cls) not in (datetime.date, datetime.datetime):
+            yield info.cls
     elif isinstance(info, (tuple, msgspec.inspect.Type, msgspec.inspect.Field)) and id(info) not in seen:
         seen.add(id(info))
         if not isinstance(info, tuple):

@@ -7,12 +7,12 @@ Names and key forms are stored, so those of an entry never change.
 from __future__ import annotations
 
 import base64
-import datetime
 import decimal
 import uuid
 from collections.abc import Callable, Mapping
 from typing import Any, Final, NamedTuple
 
+from pytikv._dates import datetime
 from pytikv.errors import InvalidArgument
 
 DECIMAL_DIGITS: Final = (38, 9)

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import collections.abc
 import contextlib
-import datetime
 import decimal
 import enum
 import functools
@@ -16,6 +15,7 @@ import typing
 from collections.abc import Iterable
 from typing import Any, Final
 
+from pytikv._dates import datetime
 from pytikv.model.errors import RowError, shown
 from pytikv.model.records.fields import classes_of, is_flat
 from pytikv.model.records.hints import arms, class_of, is_a, is_record, member_hints

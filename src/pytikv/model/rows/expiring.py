@@ -10,11 +10,11 @@ Maintenance works on the stored rows, expired or not: `update_rows` and `delete_
 from __future__ import annotations
 
 import collections
-import datetime
 import functools
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from typing import Any, TypeVar
 
+from pytikv._dates import datetime
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.model.catalog.duties import Duty
 from pytikv.model.errors import RowError

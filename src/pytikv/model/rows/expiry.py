@@ -6,10 +6,10 @@ matter, so a snapshot always shows the same rows. The field is read as a record 
 
 from __future__ import annotations
 
-import datetime
 from collections.abc import Iterable
 from typing import Any, Final
 
+from pytikv._dates import datetime
 from pytikv.client.txn.access import read_ts
 from pytikv.model.storage.layout import Entry, Layout
 from pytikv.model.storage.tuples import decode, encode

@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-import datetime
 import functools
 import itertools
 from collections.abc import Callable, Sequence
 from typing import Any, Generic, TypeVar, cast
 
+from pytikv._dates import datetime
 from pytikv.client.txn.access import Reader
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.model.catalog.duties import Declaration

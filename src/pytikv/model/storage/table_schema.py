@@ -14,7 +14,6 @@ too.) Text keys (see `text_layout`) have further limits.
 from __future__ import annotations
 
 import dataclasses
-import datetime
 import inspect
 import re
 import warnings
@@ -22,6 +21,7 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from enum import Enum
 from typing import Any, Final, NamedTuple
 
+from pytikv._dates import datetime
 from pytikv.errors import WrongType
 from pytikv.model.errors import SchemaError, shown
 from pytikv.model.records.classes import Records
