@@ -5,7 +5,7 @@ import dataclasses
 import enum
 from collections.abc import Sequence
 from decimal import Decimal
-from typing import Annotated, Any, Literal, NamedTuple
+from typing import Annotated, Any, Generic, Literal, NamedTuple, TypeVar
 from uuid import UUID
 
 import pydantic
@@ -15,6 +15,7 @@ from typing_extensions import TypedDict
 from pytikv.model import Index, Not, QueryWarning, RowError, Table
 from tests.support.record_kinds import KINDS, PYDANTIC_KINDS, record_class
 
+T = TypeVar("T")
 State = Literal["Open", "Shut"]
 Color = enum.Enum("Color", {"RED": "red"})
 Size = enum.StrEnum("Size", ["big"])
@@ -33,6 +34,10 @@ class Pair(NamedTuple):
 
 class Lid(TypedDict, total=False):
     state: State
+
+
+class Box(TypedDict, Generic[T]):
+    item: T
 
 
 class Gate(pydantic.BaseModel):
@@ -215,3 +220,34 @@ def test_a_keyword_deletes_the_rows_of_a_retired_value(db):
     with pytest.warns(QueryWarning, match="the values are 'Open', 'Shut'"):
         assert new.delete_where(db, id="Ajar").changed == 1
     assert list(new.query(db)) == [new.cls()]
+
+
+def test_a_validator_may_make_a_record_of_another_class_or_of_a_dict(db):
+    class Former(pydantic.BaseModel):
+        stat: State
+
+    class Aliased(Gate, validate_by_name=True):
+        state: State = pydantic.Field("Open", alias="stat")
+
+    def renewed(value):
+        return Gate(state=dict(value).get("stat") or dict(value)["state"])
+
+    hints = [
+        Annotated[Former | Gate, pydantic.AfterValidator(renewed)],
+        Annotated[dict | Gate, pydantic.AfterValidator(renewed)],
+        Annotated[Gate, pydantic.BeforeValidator(Aliased.model_validate)],
+    ]
+    for at, hint in enumerate(hints):
+        table = filled(db, "pydantic", hint, None, f"row{at}")
+        table.update(db, 1, value={"stat": "Shut"})
+        assert table.get(db, 1).value.state == "Shut"
+
+
+@pytest.mark.parametrize("kind", KINDS)
+def test_a_generic_typed_dict_is_stored_and_compared(db, kind):
+    table = filled(db, kind, Box[State], {"item": "Open"})
+    assert table.update(db, 1, value={"item": "Shut"}).value == {"item": "Shut"}
+    assert table.count(db, table.c.value == {"item": "Shut"}, scan=True) == 1
+    assert table.count(db, value=[{"item": "Open"}], scan=True) == 0
+    with pytest.raises(RowError, match="the values are 'Open', 'Shut'"):
+        table.count(db, table.c.value == {"item": "shut"}, scan=True)

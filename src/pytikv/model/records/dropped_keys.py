@@ -13,8 +13,9 @@ from collections.abc import Iterable, Iterator, Mapping
 from typing import Any, Final
 
 from pytikv.model.errors import shown
-from pytikv.model.records.hints import input_names, is_model, is_record, member_hints, per_class
-from pytikv.model.records.pydantic_schemas import Schema, gets_input, settings_of
+from pytikv.model.records.fields import view_of
+from pytikv.model.records.hints import aliases_of, input_names, is_model, is_record, member_hints, per_class
+from pytikv.model.records.pydantic_schemas import Schema, gets_input, gets_result, settings_of
 
 _COLLECTIONS: Final = (list, tuple, set, frozenset, deque)
 _CONTAINERS: Final = (dict, *_COLLECTIONS, Mapping)
@@ -41,11 +42,14 @@ class _Search:
         self._definitions: dict[str, Schema] = {}
         self._keys: dict[int, dict[Any, Schema]] = {}
         """The results of `_schemas_by_key`, by the id of the schema."""
+        self._may_be_replaced = False
+        """Whether a validator may have replaced what pydantic made, so that the record does not show its choices."""
 
     def within(self, given: Any, node: Schema, cls: Any) -> str | None:
         """Describe a dropped key in a value. `cls` is the record that the schema is a part of."""
         if not isinstance(given, _CONTAINERS) or node["type"] == "any" or gets_input(node):
             return ""
+        self._may_be_replaced |= gets_result(node)
         for one in node.get("definitions", ()):
             self._definitions[one["ref"]] = one
         match node["type"]:
@@ -88,9 +92,9 @@ class _Search:
         if node["type"] == "definition-ref":
             return self._may_be_chosen(given, self._definitions[node["schema_ref"]])
         if node["type"] in ("model", "dataclass"):
-            return node["cls"] in self._made
+            return node["cls"] in self._made or (self._may_be_replaced and _has_required(given, node["cls"]))
         if node["type"] == "dict":
-            return isinstance(given, Mapping) and len(given) in self._map_sizes
+            return isinstance(given, Mapping) and (self._may_be_replaced or len(given) in self._map_sizes)
         return "schema" not in node or self._may_be_chosen(given, node["schema"])
 
     def _in_record(self, given: object, node: Schema, cls: Any) -> str | None:
@@ -157,6 +161,16 @@ def _aliases(fields: Mapping[str, Schema]) -> Iterator[tuple[str, str]]:
                 yield start, ""
             case [*paths]:
                 yield from ((path[0], "") for path in paths)
+
+
+def _has_required(given: Any, cls: Any) -> bool:
+    """Tell whether a value is a mapping with all fields that a class needs."""
+    view = view_of(cls)
+    if view is None or not isinstance(given, Mapping):
+        return False
+    aliases = aliases_of(cls)
+    names = {aliases.get(key, key) for key in given}
+    return all(field.name in names for field in view.fields if field.is_required)
 
 
 def _is_other_tag(value: object, node: Schema) -> bool:

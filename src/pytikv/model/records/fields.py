@@ -221,7 +221,8 @@ def _classes_of_arm(arm: Any) -> tuple[type, ...] | None:
         return tuple({value.__class__ for value in typing.get_args(arm)})
     if isinstance(arm, type):
         return _instances_of(arm)
-    if isinstance(origin, type):
+    # The values of a typed dict are not instances of its class.
+    if isinstance(origin, type) and kind_of(origin) != "typed dict":
         return (origin,)
     return None
 

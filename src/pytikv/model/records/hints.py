@@ -197,15 +197,16 @@ def aliases_of(cls: Any) -> dict[str, str]:
 
 def _validation_aliases(model: Any) -> Iterator[tuple[str, Any]]:
     """Yield each field of a pydantic model with each of its aliases, which is a text, a path or None."""
-    for name, info in model.model_fields.items():
+    for name, info in model.__pydantic_fields__.items():
         for alias in getattr(info.validation_alias, "choices", [info.validation_alias]):
             yield name, alias
 
 
 def input_names(model: Any) -> dict[str, str]:
-    """Return the keys that a pydantic model reads in a dict, each with its field. The start of a path has none."""
+    """Return the keys that a pydantic class reads in a dict, each with its field. The start of a path has none."""
     starts = {alias.path[0]: "" for _, alias in _validation_aliases(model) if hasattr(alias, "path")}
-    return starts | {name: name for name in model.model_fields} | aliases_of(model)
+    aliases = {alias: name for name, alias in _validation_aliases(model) if isinstance(alias, str) and alias != name}
+    return starts | {name: name for name in model.__pydantic_fields__} | aliases
 
 
 @per_class

@@ -77,6 +77,28 @@ def gets_input(node: Schema) -> bool:
     return node["type"] != "function-after" and _is_own_validator(node)
 
 
+def gets_result(node: Schema) -> bool:
+    """Tell whether the program's own code gets what pydantic has made of a schema, and may replace parts of it."""
+    return bool(node.get("post_init")) or (node["type"] == "function-after" and _is_own_validator(node))
+
+
+def code_gets_record(cls: Any) -> bool:
+    """Tell whether a class has a validator or a constructor that gets its whole input before pydantic does."""
+    own = getattr(cls, "__pydantic_decorators__", None)
+    if own is None:
+        return False
+    if getattr(cls, "__pydantic_custom_init__", False) and gets_input({"custom_init": True, "cls": cls}):
+        return True
+    return any(one.info.mode != "after" for one in (*own.model_validators.values(), *own.root_validators.values()))
+
+
+def code_gets_field(cls: Any, field: str) -> bool:
+    """Tell whether a validator gets the input of a field, or a part of it, before pydantic does."""
+    if not hasattr(cls, "__pydantic_complete__") or (schema := field_schemas(cls).get(field)) is None:
+        return False
+    return any(map(gets_input, _nodes(schema["schema"], {one["ref"]: one for one in schema["definitions"]})))
+
+
 def may_leave_type(cls: Any, field: str) -> bool:
     """Tell whether a validator or a setting of pydantic may give a field values that its type does not describe."""
     if not hasattr(cls, "__pydantic_complete__"):
@@ -99,6 +121,9 @@ def _is_own_validator(node: Schema) -> bool:
     if not node["type"].startswith("function"):
         return False
     function = node["function"]["function"]
+    # The `model_validate` of another class is written in pydantic, but reads the keys of that class.
+    if getattr(function, "__name__", "") in ("model_validate", "validate_python"):
+        return True
     # pydantic wraps the validators that are written for its version 1.
     return _is_own(function) or str(getattr(function, "__module__", "")).endswith("_decorators_v1")
 
