@@ -10,6 +10,7 @@ from typing import Any, Final, Generic, NamedTuple, Protocol, TypeVar
 
 from pytikv.errors import InvalidArgument
 from pytikv.model.errors import shown
+from pytikv.model.files.nested_names import NestedNames
 from pytikv.model.files.text_values import has_texts
 from pytikv.model.records.classes import Records
 from pytikv.model.records.fields import Field
@@ -116,14 +117,22 @@ class Column(NamedTuple):
 class RowReader(Generic[R]):
     """Converts rows with known columns. `make` returns the record of some values."""
 
-    def __init__(self, records: Records[R], columns: Sequence[Column], make: Callable[[dict[str, Any]], R]) -> None:
+    def __init__(
+        self,
+        records: Records[R],
+        columns: Sequence[Column],
+        make: Callable[[dict[str, Any]], R],
+        nested: NestedNames | None,
+    ) -> None:
         self._records = records
         self.columns = columns
         self._make = make
+        self._nested = nested
 
     def with_cells(self, cells: Callable[[Column], _CellReader]) -> RowReader[R]:
         """Return a reader of the same columns that converts their cells in another way."""
-        return RowReader(self._records, [one._replace(cells=cells(one)) for one in self.columns], self._make)
+        columns = [one._replace(cells=cells(one)) for one in self.columns]
+        return RowReader(self._records, columns, self._make, self._nested)
 
     def one(self, cells: Sequence[Any]) -> R:
         """Return the record of a row. Raises RowError."""
@@ -135,13 +144,24 @@ class RowReader(Generic[R]):
                 raise self._records.error(f"cannot be {shown(cells[at])}: {error}", name) from None
             if value is not DEFAULT:
                 values[name] = value
-        return self._make(values)
+        record = self._make(values)
+        self._note_dropped([cells])
+        return record
+
+    def _note_dropped(self, rows: Sequence[Sequence[Any]]) -> None:
+        if self._nested is None:
+            return
+        for at, name, _ in self.columns:
+            if name in self._nested.known:
+                for cells in rows:
+                    self._nested.in_cell(name, cells[at])
 
     def numbered(self, lines: Sequence[int], rows: Sequence[Sequence[Any]]) -> Iterator[Numbered | BadRow]:
         """Return the records of rows with their lines. They are converted at once unless they have an unusual cell."""
         found = self.many(rows)
         if found is None:
             return read_each(zip(lines, rows, strict=True), self.one)
+        self._note_dropped(rows)
         return zip(lines, found, strict=True)
 
     def many(self, rows: Sequence[Sequence[Any]]) -> Sequence[R] | None:

@@ -86,10 +86,14 @@ class ObjectReader(Generic[R]):
             if name in members and _COMPACT_DATE.match(members[name]):
                 return self._by_members(text)
         wires = self._plain[names]
+        body = self._join(dict(zip(wires, members.values(), strict=True))) if wires else text
         try:
-            return self._texts.from_json(self._join(dict(zip(wires, members.values(), strict=True))) if wires else text)
+            record = self._texts.from_json(body)
         except RowError as error:
             return self._by_members(text, error)
+        if self._texts.nested:
+            self._texts.nested.in_object(members)
+        return record
 
     def note_missing(self) -> None:
         """Report the fields that no object had. Protobuf leaves defaults out, and a validator may fill any field."""

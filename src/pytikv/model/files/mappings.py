@@ -32,6 +32,8 @@ class MappingReader(Generic[R]):
         if not self._seen.issuperset(row):
             self._look(row)
         record = self._texts.from_mapping(row)
+        if self._texts.nested:
+            self._texts.nested.in_mapping(row)
         # A validator of pydantic may have filled a field from other members.
         self._given.update(getattr(record, "model_fields_set", ()))
         return record

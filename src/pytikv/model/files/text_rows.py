@@ -29,6 +29,7 @@ from pytikv.errors import InvalidArgument
 from pytikv.model.errors import RowError, explained, shown
 from pytikv.model.files.columns import DEFAULT, Cells, Column, RowReader
 from pytikv.model.files.members import renamer
+from pytikv.model.files.nested_names import NestedNames
 from pytikv.model.files.notations import ANY_FORM, Form, for_one_value
 from pytikv.model.files.releases import Release
 from pytikv.model.files.text_values import (
@@ -101,6 +102,10 @@ class TextRows(Generic[R]):
         names = [name + AS_JSON if name in self.ambiguous else name for name in self.fields]
         self.header = (*names, EXTRAS + AS_JSON) if records.has_extras else tuple(names)
         self.renamers = {name: found for name, field in records.fields.items() if (found := renamer(field.hint))}
+        self.nested: NestedNames | None = None
+        """Reports the names within fields that a load drops. None if there can be none."""
+        if release and (nested := NestedNames(release, self.renamers, self.json_of)).known:
+            self.nested = nested
         self._any_form = {name: self.cells(name, self.form) for name in self.fields}
         self._from_json = self._object_reader()
 
@@ -189,7 +194,7 @@ class TextRows(Generic[R]):
                 f"table {self.records.table!r} needs {need}, but the columns are {', '.join(filter(None, names))}: if "
                 "the file has no header, pass columns=... with their names"
             )
-        return RowReader(self.records, taken, self._make)
+        return RowReader(self.records, taken, self._make, self.nested)
 
     def note_ignored(self, columns: Sequence[str]) -> None:
         """Tell `note` of each column that is no field."""
@@ -262,6 +267,8 @@ class TextRows(Generic[R]):
             name, text = by_stored_name.get(stored, stored), bytes(raw).decode()
             if name not in records.fields and not records.has_extras:
                 self.note(f"{name!r} is not a field of table {records.table!r} and is ignored")
+            if self.nested:
+                self.nested.in_object({name: raw})
             try:
                 if name in records.fields or takes_any:
                     values[name] = self._json_readers.get(name, json.loads)(text)

@@ -1,0 +1,145 @@
+"""The names that the decoder of a type reads within a value. It drops all others. No I/O."""
+
+from __future__ import annotations
+
+import functools
+import typing
+from collections import deque
+from collections.abc import Iterator, Mapping, Sequence
+from typing import Any, Final, Protocol
+
+from pytikv.model.records.hints import (
+    aliases_of,
+    arms,
+    class_of,
+    input_names,
+    is_a,
+    is_model,
+    is_pydantic_dataclass,
+    member_hints,
+)
+from pytikv.model.records.pydantic_schemas import code_gets_field, code_gets_record, settings_of
+
+_ARRAYS: Final = (list, tuple, deque)
+_SCALARS: Final = frozenset((str, int, float, bool, type(None)))
+_MAX_CACHED: Final = 1000
+
+
+class KnownNames(Protocol):
+    """The names of one type."""
+
+    def unknown(self, value: Any) -> Iterator[str]:
+        """Yield the names in a value, at any depth, that the decoder would drop."""
+        ...
+
+
+class TypeNames:
+    """The names that any of some types has. Those of its parts are found on demand, since a type may contain itself."""
+
+    def __init__(self, hints: Sequence[Any]) -> None:
+        self._options = [arm for hint in hints for arm in arms(hint) if arm not in (type(None), ...)]
+        self._takes_any = not self._options or any(map(_may_take_any, self._options))
+        self._objects = [arm for arm in self._options if member_hints(arm) or is_a(arm, Mapping)]
+        self._is_map = not any(map(member_hints, self._objects))
+        self._members: dict[str, TypeNames | None] = {}
+
+    def unknown(self, value: Any) -> Iterator[str]:
+        """See `KnownNames.unknown`."""
+        if self._takes_any:
+            return
+        if isinstance(value, _ARRAYS):
+            for item in value:
+                yield from self._items.unknown(item)
+        elif self._objects and isinstance(value, (dict, Mapping)):
+            for name, member in value.items():
+                inner = self._member(name)
+                if inner is None:
+                    yield name
+                elif type(member) not in _SCALARS:
+                    yield from inner.unknown(member)
+
+    @functools.cached_property
+    def _items(self) -> TypeNames:
+        return TypeNames(item_hints(self._options))
+
+    def _member(self, name: str) -> TypeNames | None:
+        # All values of a map have one type.
+        if self._is_map:
+            name = ""
+        if name not in self._members:
+            if len(self._members) >= _MAX_CACHED:
+                self._members.clear()
+            hints = [hint for arm in self._objects for hint in _hints_of(arm, name)]
+            self._members[name] = TypeNames(hints) if hints else None
+        return self._members[name]
+
+
+class MessageNames:
+    """The names in the JSON of a protobuf message, by its descriptor."""
+
+    def __init__(self, message: Any) -> None:
+        self._message = message
+
+    def unknown(self, value: Any) -> Iterator[str]:
+        """See `KnownNames.unknown`."""
+        # These types have a JSON form of their own, with any names.
+        if self._message.file.name in ("google/protobuf/any.proto", "google/protobuf/struct.proto"):
+            return
+        if isinstance(value, _ARRAYS):
+            for item in value:
+                yield from self.unknown(item)
+        elif isinstance(value, Mapping):
+            is_map = self._message.GetOptions().map_entry
+            for name, member in value.items():
+                field = "value" if is_map else name
+                if field not in self._members:
+                    yield name
+                elif inner := self._members[field]:
+                    yield from inner.unknown(member)
+
+    @functools.cached_property
+    def _members(self) -> dict[str, MessageNames | None]:
+        members = {}
+        for field in self._message.fields:
+            inner = field.message_type and MessageNames(field.message_type)
+            members[field.name] = members[field.json_name] = inner
+        return members
+
+
+def item_hints(options: Sequence[Any]) -> list[Any]:
+    """Return the types that the items of an array may have."""
+    return [hint for arm in options for hint in (*typing.get_args(arm), *member_hints(arm).values())]
+
+
+def _may_take_any(arm: Any) -> bool:
+    """Tell whether a type keeps other members than its fields, or has code that may read them."""
+    cls: Any = class_of(arm)
+    if cls is None or (settings_of(typing.get_origin(arm) or arm) or {}).get("extra") == "allow":
+        return True
+    return code_gets_record(cls) or (is_model(cls) and cls.__pydantic_root_model__)
+
+
+def _hints_of(arm: Any, name: str) -> Sequence[Any]:
+    """Return the type that one alternative has for a member, if it has one."""
+    cls, members = class_of(arm), member_hints(arm)
+    if not members:
+        return typing.get_args(arm)[-1:] or [Any]
+    if is_model(cls) or is_pydantic_dataclass(cls):
+        return _pydantic_hints(cls, members, name)
+    aliases, config = aliases_of(cls), getattr(cls, "__struct_config__", None)
+    if config is not None and name == config.tag_field:
+        return [Any]
+    if config is not None and name in aliases.values() and name not in aliases:
+        return []  # msgspec reads only the stored name
+    field = aliases.get(name, name)
+    return [members[field]] if field in members else []
+
+
+def _pydantic_hints(cls: Any, members: Mapping[str, Any], name: str) -> Sequence[Any]:
+    field = input_names(cls).get(name)
+    if field is None:
+        # A dump has the computed fields too.
+        return [Any] if name in cls.__pydantic_decorators__.computed_fields else []
+    if field not in members or code_gets_field(cls, field):
+        return [Any]
+    return [members[field]]
