@@ -18,6 +18,7 @@ from typing import Any
 import pytest
 
 from pytikv.model import Desc, Index, Table
+from pytikv.model.records.scalars import BY_CLASS
 from pytikv.model.storage.tuples import decode, encode
 from tests.support.model_tables import MessageUser
 
@@ -57,6 +58,9 @@ TUPLES: list[tuple[Any, ...]] = [
     (datetime.datetime(2026, 1, 31, 12, 0, 0, 5, tzinfo=datetime.UTC), datetime.date(2026, 1, 31)),
     tuple(map(decimal.Decimal, ("0", "1.50", "-0.02", "12345e100", "Infinity", "-Infinity"))),
     (Desc(5), Desc("a\0"), Desc(None), Desc(("x", 1)), Desc(-1.5), Desc(decimal.Decimal("1.5"))),
+    (datetime.time.min, datetime.time(9, 30, 0, 5), datetime.time.max, Desc(datetime.time(9, 30))),
+    (datetime.timedelta(0), datetime.timedelta(microseconds=-1), Desc(datetime.timedelta(hours=36))),
+    (datetime.timedelta.min, datetime.timedelta.max),
 ]
 
 
@@ -76,6 +80,10 @@ def spelled(value: Any) -> Any:
         return {"datetime": value.isoformat()}
     if isinstance(value, datetime.date):
         return {"date": value.isoformat()}
+    if isinstance(value, datetime.time):
+        return {"time": value.isoformat()}
+    if isinstance(value, datetime.timedelta):
+        return {"timedelta": str(value // datetime.timedelta(microseconds=1))}
     for kind, name in ((uuid.UUID, "uuid"), (decimal.Decimal, "decimal")):
         if isinstance(value, kind):
             return {name: str(value)}
@@ -134,6 +142,11 @@ def spelled_record(user: User) -> dict[str, Any]:
 
 
 HELD = json.loads(PATH.read_text()) if PATH.exists() else {}
+
+
+def test_every_scalar_has_a_vector() -> None:
+    held = {type(value) for one in HELD["tuples"] for value in decode(bytes.fromhex(one["bytes"]))}
+    assert held >= BY_CLASS.keys()
 
 
 def test_tuples() -> None:
