@@ -100,6 +100,7 @@ def test_the_release_loads_our_results(made, tmp_path):
     if subprocess.run(["git", "archive", "-0", "-o", archive, "ff8a47f2:src"], cwd=ROOT, check=False).returncode:
         pytest.skip("this copy lacks the repository's history")
     made["check"].problems.append(Problem("missing", "age", b"k", b"v"))
+    made["table"] = Table("user", User, key="id", index=["age"])
     program = "import pickle, sys, pytikv; print(pytikv.__version__, pickle.load(sys.stdin.buffer))"
     env = os.environ | {"PYTHONPATH": str(archive)}
     output = subprocess.check_output([sys.executable, "-c", program], input=pickle.dumps(made), cwd=ROOT, env=env)

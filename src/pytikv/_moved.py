@@ -22,7 +22,6 @@ MOVED: Final = {
     "pytikv.config": "pytikv.settings.client_config",
     "pytikv.interceptors": "pytikv.calls.interceptors",
     "pytikv.model.deployment": "pytikv.model.changes.deployment",
-    "pytikv.model.dispatch": "pytikv.model.storage.dispatch",
     "pytikv.model.maintain": "pytikv.model.upkeep.checks",
     "pytikv.model.planner": "pytikv.model.earlier_queries.keywords",
     "pytikv.model.planning": "pytikv.model.changes.planning",

@@ -193,7 +193,10 @@ class Table(EarlierQueries[R], TableUpkeep[R], TakesFields):
             if isinstance(cls := class_of(arm), type) and "__msgspec_cache__" in vars(cls):
                 with contextlib.suppress(AttributeError):
                     delattr(cls, "__msgspec_cache__")
-        return {name: value for name, value in vars(self).items() if name not in _DERIVED}
+        state = {name: value for name, value in vars(self).items() if name not in _DERIVED}
+        # An earlier release can load a table that uses none of the newer options.
+        state["_options"] = {name: value for name, value in self._options.items() if value not in (None, {})}
+        return state
 
     def __setstate__(self, state: dict[str, Any]) -> None:
         vars(self).update(state)

@@ -8,6 +8,7 @@ from collections import deque
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any, Final, Protocol
 
+from pytikv.model.records.fields import has_records
 from pytikv.model.records.hints import (
     aliases_of,
     arms,
@@ -42,10 +43,13 @@ class TypeNames:
         self._objects = [arm for arm in self._options if member_hints(arm) or is_a(arm, Mapping)]
         self._is_map = not any(map(member_hints, self._objects))
         self._members: dict[str, TypeNames | None] = {}
+        self._flat: set[str] = set()
+        """The fields met so far that cannot contain records."""
 
     def unknown(self, value: Any) -> Iterator[str]:
         """See `KnownNames.unknown`."""
-        if self._takes_any:
+        # Most objects are flat and have only names that were seen before.
+        if self._takes_any or (type(value) is dict and self._flat.issuperset(value)):
             return
         if isinstance(value, _ARRAYS):
             for item in value:
@@ -71,6 +75,8 @@ class TypeNames:
                 self._members.clear()
             hints = [hint for arm in self._objects for hint in _hints_of(arm, name)]
             self._members[name] = TypeNames(hints) if hints else None
+            if any(name in member_hints(arm) for arm in self._objects) and hints and not any(map(has_records, hints)):
+                self._flat.add(name)
         return self._members[name]
 
 

@@ -59,10 +59,15 @@ class NestedNames:
             self._in_value(field, cell)
 
     def _in_json(self, field: str, text: str) -> None:
-        if "{" in text:
-            # The field's own reader reports a text that is not JSON.
-            with contextlib.suppress(ValueError, RecursionError):
-                self._in_value(field, self._decode(self._renamers.get(field, str)(str(text))))
+        if "{" not in text:
+            return
+        rename = self._renamers.get(field, str)
+        try:
+            value = self._decode(rename(str(text)))
+        except (ValueError, RecursionError):
+            # The field also takes texts that are not JSON.
+            return
+        self._in_value(field, value)
 
     def _in_value(self, field: str, value: object) -> None:
         try:

@@ -6,11 +6,11 @@ order as with that index, and a cursor can hold the position.
 
 from __future__ import annotations
 
-import datetime
 import operator
 from collections.abc import Callable, Sequence
 from typing import Final, Generic, NamedTuple, TypeVar
 
+from pytikv._dates import datetime
 from pytikv.errors import InvalidArgument
 from pytikv.model.errors import shown
 from pytikv.model.queries.query import Query
