@@ -32,7 +32,7 @@ from pytikv.client.connections import rpcs
 from pytikv.client.txn.key_batches import send_to_key
 from pytikv.client.txn.reads.visibility import Visibility
 from pytikv.codec import api
-from pytikv.model import Table, bulk
+from pytikv.model import Select, Table, bulk
 from pytikv.model.patterns import Adaptive, Counter, Lease, Sequence
 from pytikv.model.storage import registry
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
@@ -349,7 +349,9 @@ WRITES_NOTHING = {
     "rollback savepoint scan scan_prefix start_ts",
     "Table": "arrow by by_for_update c count delete delete_many description exists explain first get get_for_update "
     "get_many get_many_for_update index_report index_states insert insert_many name needs_migration page put put_many "
-    "query reflect update watch",
+    "query reflect select update watch",
+    "Select": "all allow_scan allow_sort arrow count count_by exists explain first iter limit offset one only "
+    "order_by page using values where with_children with_related",
     "Counter": "add value",
     "Sequence": "",
     "Lease": "guard",
@@ -366,7 +368,9 @@ TWINS = [
 ]
 
 
-@pytest.mark.parametrize("public", [*TWINS, Table, Counter, Sequence, Lease, Adaptive], ids=lambda cls: cls.__name__)
+@pytest.mark.parametrize(
+    "public", [*TWINS, Table, Select, Counter, Sequence, Lease, Adaptive], ids=lambda cls: cls.__name__
+)
 def test_every_public_method_is_listed(public: type) -> None:
     name = public.__name__.removeprefix("Async")
     methods = {method for method in dir(public) if not method.startswith("_")}
