@@ -186,7 +186,7 @@ def test_a_change_locks_from_its_third_attempt_and_gives_up_after_twenty(db):
         raise [TransactionAborted, CommitUndetermined, WriteConflict][len(locked) % 3]("planted")
 
     with pytest.raises(WriteConflict):
-        in_client(db, lambda _: steps._change(lose))
+        in_client(db, lambda _: steps.change(lose))
     assert locked == [False] * 2 + [True] * 18
 
 

@@ -9,6 +9,7 @@ that unique values are checked among the rows that it writes.
 from __future__ import annotations
 
 import dataclasses
+import weakref
 from collections.abc import Mapping
 from typing import Any, NamedTuple
 
@@ -63,6 +64,10 @@ class Duty(NamedTuple):
     """The groups that only other releases declare. Their values must be deleted with a row."""
     unchecked: frozenset[str]
     """The declared unique indexes that are not built, so that a write may repeat the value of another row."""
+    links: tuple[Link, ...]
+    """The references to keep: the declared ones, and those that only the catalog has. Their fields are this class's."""
+    children: frozenset[Place]
+    """The tables that may refer to this one. `referrers` has their links."""
 
     def covers(self, later: Duty) -> bool:
         """Tell whether writes that were made for this duty also fulfil a later one."""
@@ -74,6 +79,8 @@ class Duty(NamedTuple):
             and self.leaves_notes >= later.leaves_notes
             and all(mine.get(name) == wanted[name] for name in later.live)
             and later.unsettled & later.live <= self.unsettled
+            and later.children <= self.children
+            and all(any(own.covers(link) for own in self.links) for link in later.links)
         )
 
 
@@ -89,6 +96,7 @@ class Declaration:
         self.rows = row_form(schema, records, codec.renamed)
         names = {field: names_of(field, records, codec.renamed) for field in records.fields}
         self.groups = {group: {one for field in held for one in names[field]} for group, held in schema.groups.items()}
+        self._names = names
         self._all_names = {one for of_field in names.values() for one in of_field}
         self.forms: dict[str, Form] = {
             name: index_form(schema, one, records, codec.renamed) for name, one in schema.indexes.items()
@@ -97,7 +105,7 @@ class Declaration:
         self.renamed = stored_renames(codec.renamed, records.wire_names)
         self.parents: dict[Link, Declaration] = {}
         """The declared references, each with its parent."""
-        self.children: frozenset[Place] = frozenset()
+        self.children: weakref.WeakValueDictionary[Place, Declaration] = weakref.WeakValueDictionary()
         """The tables that declare a reference to this one."""
         self._records = records
         self._codec = codec
@@ -176,6 +184,30 @@ class Declaration:
             row.indexes.setdefault(name, MISSING)
             if not self.change(row, name):
                 row.forms[name] = widened(row.forms.get(name, form), form)
+        row.links = [link.with_names_of(link.among(self.parents) or link) for link in row.links]
+
+    @property
+    def relatives(self) -> list[Declaration]:
+        """The declared parents and children."""
+        return [*self.parents.values(), *self._declared_children()]
+
+    def _declared_children(self) -> list[Declaration]:
+        # `valuerefs` copies, so another thread may declare a child meanwhile.
+        return list(filter(None, [reference() for reference in self.children.valuerefs()]))
+
+    def declared_links(self, row: CatalogRow) -> list[Link]:
+        """Return the declared references, each in the state that a row has for it."""
+        return [link.in_state_of(link.among(row.links) or link) for link in self.parents]
+
+    def _other_links(self, row: CatalogRow) -> list[Link]:
+        """Return the links that only the row has. If the class lacks a field, it cannot maintain their indexes."""
+        by_name = self.renames(row) | {name: field for field, names in self._names.items() for name in names}
+        links = []
+        for link in row.links_of(self.schema.place):
+            fields = [next((by_name[name] for name in names if name in by_name), "") for names in link.names]
+            if all(fields) and not link.among(self.parents):
+                links.append(link._replace(fields=tuple(fields)))
+        return links
 
     def is_noted(self, value: bytes | None) -> bool:
         """Tell whether a stored row has all of this declaration, with all indexes ready."""
@@ -218,6 +250,8 @@ class Declaration:
             new_groups=groups.unsettled(row.rows, self.groups),
             other_groups=frozenset(row.rows.get("groups", {}).keys() - self.groups.keys()),
             unchecked=_unique(self.schema.indexes).difference(usable),
+            links=(*self.declared_links(row), *(self._other_links(row) if row.links else ())),
+            children=frozenset(row.children).union(child.schema.place for child in self._declared_children()),
         )
 
 

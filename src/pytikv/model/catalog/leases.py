@@ -95,6 +95,8 @@ class Leases:
         """The indexes with a wrong entry that was logged."""
         self.unchecked: frozenset[str] = frozenset()
         """The unique indexes that were logged as not built."""
+        self.linked: set[Hashable] = set()
+        """The links and children for which writes were prepared."""
 
     @staticmethod
     def of(backend: TxnBackend, key: bytes) -> Leases:
@@ -163,7 +165,7 @@ class Leases:
         left_s = deadline - backend.rt.now()
         if left_s <= 0:
             raise DeadlineExceeded(
-                f"timed out while giving other programs {LEASE_S:g} s to notice a change of a table's indexes: "
+                f"timed out while giving other programs {LEASE_S:g} s to notice a change of a table's catalog: "
                 "no row was written, try again"
             )
         await backend.rt.sleep(min(seconds, left_s))

@@ -17,11 +17,14 @@ from __future__ import annotations
 
 import dataclasses
 import json
+from collections.abc import Callable
 from typing import Any, Final
 
 from pytikv.model.catalog.index_forms import Form
+from pytikv.model.catalog.links import Link, place_in, place_text
 from pytikv.model.description.memory import Memory
 from pytikv.model.description.stored_form import without_empty
+from pytikv.model.storage.place import Place
 
 READY: Final = "ready"
 BUILDING: Final = "building"
@@ -60,6 +63,8 @@ class CatalogRow:
         foreign: The indexes whose text keys belong to the table that this one is a copy of, each with its name.
         description: The digest of the stored description (see `descriptions`), or empty.
         memory: What the table remembers of its releases.
+        links: The references to parents. In a copy that an earlier version has made, they are the original's.
+        children: The tables that have links to this one.
         unknown: Members that a later release wrote.
     """
 
@@ -76,6 +81,8 @@ class CatalogRow:
     foreign: dict[str, str] = dataclasses.field(default_factory=dict)
     description: str = ""
     memory: Memory = dataclasses.field(default_factory=Memory)
+    links: list[Link] = dataclasses.field(default_factory=list)
+    children: set[Place] = dataclasses.field(default_factory=set)
     unknown: dict[str, Any] = dataclasses.field(default_factory=dict)
 
     @staticmethod
@@ -87,6 +94,8 @@ class CatalogRow:
         work = {name: bytes.fromhex(at) for name, at in held.pop("work", {}).items()}
         others = {name: held.pop(name, {}) for name in ("since", "rows", "forms", *_OPTIONAL)}
         description, memory = held.pop("description", ""), Memory.decode(held.pop("memory", {}))
+        others["links"] = list(map(Link.decode, held.pop("links", ())))
+        others["children"] = set(map(place_in, held.pop("children", ())))
         return CatalogRow(indexes, work, **others, description=description, memory=memory, unknown=held)
 
     def encode(self) -> bytes:
@@ -104,6 +113,8 @@ class CatalogRow:
             **{name: getattr(self, name) for name in _OPTIONAL},
             "description": self.description,
             "memory": self.memory.encode(),
+            "links": [link.encode() for link in self.links],
+            "children": sorted(map(place_text, self.children)),
         }
         return json.dumps(held | without_empty(optional) | self.unknown, default=sorted).encode()
 
@@ -146,10 +157,41 @@ class CatalogRow:
         for held in (self.indexes, self.forms, self.outdated, self.upgraded):
             held.pop(name, None)
 
+    def links_of(self, place: Place) -> list[Link]:
+        """Return the links, if this is the row of the table for which they were stored."""
+        return [link for link in self.links if link.child == place]
+
+    def paths(self, link: Link) -> dict[str | None, int]:
+        """Return the key (None) and the ready indexes that find a link's children, each with its `since`."""
+        paths: dict[str | None, int] = {None: 0} if link.is_served_by(self.rows) else {}
+        for name, form in self.forms.items():
+            if self.indexes.get(name) == READY and link.is_served_by(form):
+                paths[name] = self.since.get(name, 0)
+        return paths
+
+    def trusts(self, link: Link) -> bool:
+        """Tell whether a stored link was checked, and deletes could find its children ever since."""
+        return link.since > 0 and any(since <= link.since for since in self.paths(link).values())
+
+    def distrust(self, now: int, is_chosen: Callable[[Link], bool], *, is_new: bool = False) -> None:
+        """Let some links begin an unchecked period. `is_new`: some writers may not know them."""
+        self.links = [link.unchecked(now, is_new=is_new) if is_chosen(link) else link for link in self.links]
+
+    def store_link(self, link: Link, now: int) -> None:
+        """Add a link, or let it replace the one like it. It stays ready if that one was."""
+        old = link.among(self.links)
+        if old is None or old.target != link.target:
+            new = link.unchecked(now, is_new=True)
+        elif old.since and not self.trusts(old):
+            new = link.in_state_of(old).unchecked(now)
+        else:
+            new = link.in_state_of(old)
+        self.links = [new if one is old else one for one in self.links] if old else [*self.links, new]
+
 
 def is_catalog(value: bytes | None) -> bool:
     """Tell whether a value is a catalog row."""
     try:
         return value is not None and value.startswith(b'{"indexes"') and bool(CatalogRow.decode(value))
-    except (ValueError, TypeError, AttributeError):
+    except (ValueError, TypeError, LookupError, AttributeError):
         return False

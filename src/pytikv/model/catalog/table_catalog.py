@@ -18,7 +18,7 @@ from __future__ import annotations
 
 import logging
 import weakref
-from collections.abc import Callable
+from collections.abc import Callable, Hashable
 from typing import Any, Final
 
 from pytikv.client.txn.access import (
@@ -34,12 +34,15 @@ from pytikv.client.txn.access import (
 from pytikv.client.txn.backend import TxnBackend
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import TransactionAborted
+from pytikv.model.catalog import link_refusals
 from pytikv.model.catalog.comparisons import Comparisons
 from pytikv.model.catalog.duties import Declaration, Duty, IndexStatus
 from pytikv.model.catalog.followed import is_followed
 from pytikv.model.catalog.leases import LeasedCondition, Leases, View
+from pytikv.model.catalog.linking import Linking
 from pytikv.model.catalog.links import Link
 from pytikv.model.catalog.row import MISSING, CatalogRow
+from pytikv.model.catalog.stored_links import read_links_to
 from pytikv.model.catalog.transitions import Transitions, is_empty
 from pytikv.model.catalog.upgrade_proofs import UpgradeProofs
 from pytikv.model.errors import SchemaError
@@ -75,7 +78,7 @@ class Catalog:
         """Add a reference to the declarations of this table and its parent."""
         others = {one: its for one, its in self.declaration.parents.items() if one.fields != link.fields}
         self.declaration.parents = others | {link: parent.declaration}
-        parent.declaration.children |= {self._schema.place}
+        parent.declaration.children[self._schema.place] = self.declaration
         self.forget_duty()
         parent.forget_duty()
 
@@ -176,6 +179,8 @@ class Catalog:
             return None
         if value != self.comparisons.settled or (duty.unchecked and duty.unchecked != leases.unchecked):
             return None
+        if (duty.links or duty.children) and self._relations(duty) not in leases.linked:
+            return None
         conditions[self] = _Guard(self, backend, leases, view, duty)
         return duty
 
@@ -197,10 +202,29 @@ class Catalog:
             await Transitions(self.declaration, backend).retire(lambda row: self.declaration.duty(row).blocked)
             view = await self.load(backend)
         leases = Leases.of(backend, self.key)
+        if (duty.links or duty.children) and self._relations(duty) not in leases.linked:
+            await self._prepare_links(backend, duty, warns=not is_upkeep)
+            leases.linked.add(self._relations(self.duty_of(await self.load(backend))))
+            return await self.duty(txn, is_upkeep=is_upkeep)
         if not is_upkeep:
             self._warn_of_unchecked(leases, duty)
         conditions_of(txn)[self] = _Guard(self, backend, leases, view, duty)
         return duty
+
+    def _relations(self, duty: Duty) -> Hashable:
+        return duty.links, duty.children, len(self.declaration.parents), self._schema.expires
+
+    async def _prepare_links(self, backend: TxnBackend, duty: Duty, *, warns: bool) -> None:
+        if duty.children:
+            await self.refuse_expiry(backend)
+        if self.declaration.parents:
+            await Linking(self.declaration, backend).introduce(warns=warns)
+
+    async def refuse_expiry(self, backend: TxnBackend) -> None:
+        """Raise SchemaError if the rows of the table expire, and the store has a link to it."""
+        if self._schema.expires is not None:
+            for one in await read_links_to(snapshot_at(backend, None), self._schema.place):
+                raise link_refusals.expiring_parent(one.link)
 
     def _warn_of_unchecked(self, leases: Leases, duty: Duty) -> None:
         for name in sorted(duty.unchecked - leases.unchecked):
@@ -360,7 +384,8 @@ class _Guard(LeasedCondition):
     def check(self, duty: Duty) -> None:
         """Raise TransactionAborted if the writes do not fulfil a later duty."""
         if not self.duty.covers(duty):
+            what = "indexes or references" if duty.links or duty.children else "indexes"
             raise TransactionAborted(
-                f"the indexes of table {self._catalog.declaration.schema.name!r} changed while the transaction ran, so "
+                f"the {what} of table {self._catalog.declaration.schema.name!r} changed while the transaction ran, so "
                 "it was rolled back: retry it"
             )

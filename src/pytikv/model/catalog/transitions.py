@@ -13,12 +13,16 @@ from pytikv.client.txn.backend import TxnBackend
 from pytikv.client.txn.options import TxnOptions
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import CommitUndetermined, TransactionAborted, WriteConflict
-from pytikv.model.catalog import groups
+from pytikv.model.catalog import groups, link_refusals
 from pytikv.model.catalog.duties import Declaration
-from pytikv.model.catalog.followed import Followed, refuse_followed
+from pytikv.model.catalog.families import first_rows
+from pytikv.model.catalog.followed import Followed, is_followed, refuse_followed
 from pytikv.model.catalog.leases import Leases, is_alone, lease
+from pytikv.model.catalog.links import Link
 from pytikv.model.catalog.row import BUILDING, LEAVING, MISSING, READY, CatalogRow, marked_version
 from pytikv.model.catalog.shared_indexes import claim
+from pytikv.model.storage.place import Place
+from pytikv.model.storage.tuples import prefix_range
 
 T = TypeVar("T")
 
@@ -45,7 +49,7 @@ class Transitions:
         self._backend = backend
         self._leases = Leases.of(backend, self._key)
 
-    async def _change(self, edit: Callable[[AsyncTransaction, CatalogRow], Awaitable[T]]) -> T:
+    async def change(self, edit: Callable[[AsyncTransaction, CatalogRow], Awaitable[T]]) -> T:
         """Read the row, let `edit` change it, and write it if it differs. `edit` must be safe to repeat.
 
         Raises SchemaError if the row would change in a store that a follower writes to.
@@ -81,13 +85,37 @@ class Transitions:
         if not has_no_rows and self._leases.last_value is not None:
             # Somebody deleted the whole table, as test suites do. Rows were then written under a lease on the old row.
             return dataclasses.replace(CatalogRow.decode(self._leases.last_value), work={}, description="")
-        declaration.note(row)
-        if has_no_rows or declaration.schema.is_text:  # programs that wrote text keys have kept their indexes
-            row.indexes = dict.fromkeys(declaration.forms, READY)
         if has_no_rows:
+            rows = first_rows(await self._new_family(txn), int(txn.start_ts))
             await claim(txn, declaration.schema, declaration.forms)
-            row.indexes |= dict.fromkeys(declaration.marks, READY)
+            row = rows.pop(declaration.schema.place)
+            for place, other in rows.items():
+                await txn.put(place.catalog_key, other.encode())
+            return row
+        declaration.note(row)
+        if declaration.schema.is_text:  # programs that wrote text keys have kept their indexes
+            row.indexes = dict.fromkeys(declaration.forms, READY)
         return row
+
+    async def _new_family(self, txn: AsyncTransaction) -> dict[Place, Declaration]:
+        """Return this table, and the tables without keys that references connect with it."""
+        family = {self._declaration.schema.place: self._declaration}
+        seen, waiting = set(family), self._declaration.relatives
+        while waiting:
+            relative = waiting.pop()
+            place = relative.schema.place
+            if place not in seen and await self._is_new(txn, place):
+                family[place] = relative
+                waiting += relative.relatives
+            seen.add(place)
+        return family
+
+    async def _is_new(self, txn: AsyncTransaction, place: Place) -> bool:
+        key = place.catalog_key
+        if await (txn.get_for_update(key) if txn.is_pessimistic else txn.get(key)) is not None:
+            return False
+        has_no_rows = await is_empty(txn, [prefix_range(place.rows_head)])
+        return has_no_rows and not await is_followed(self._backend, key, txn.start_ts)
 
     async def introduce(self) -> None:
         """Create the row, or note the declaration in it. An empty table takes any declaration.
@@ -107,7 +135,7 @@ class Transitions:
             return unready if is_new else []
 
         with contextlib.suppress(Followed):
-            if unready := await self._change(note):
+            if unready := await self.change(note):
                 await self.finish(await self.begin(unready), if_empty=True)
 
     async def begin(self, names: Sequence[str]) -> dict[str, int]:
@@ -131,7 +159,7 @@ class Transitions:
             await claim(txn, declaration.schema, wanted)  # a build deletes the entries that it does not know
             return {name: row.enter(name, BUILDING, int(txn.start_ts)) for name in wanted}
 
-        while (began := await self._change(enter)) is None:
+        while (began := await self.change(enter)) is None:
             await self.retire(in_the_way)
         if began:
             await self._leases.outwait(self._backend, (BUILDING, *began.items()))
@@ -151,7 +179,7 @@ class Transitions:
                         row.since[name] = int(txn.start_ts)
             return all(self._declaration.state(row, name) == READY for name in began)
 
-        return await self._change(end)
+        return await self.change(end)
 
     async def retire(self, choose: Callable[[CatalogRow], Mapping[str, str]]) -> None:
         """Take live indexes or marks out of use, and wait until no reader trusts them.
@@ -170,7 +198,7 @@ class Transitions:
                 if row.is_in(name, LEAVING, at):
                     row.reset(name, MISSING)
 
-        began, reasons = await self._change(leave)
+        began, reasons = await self.change(leave)
         for name, why in reasons.items():
             logger.warning(
                 "table %r has an index %r that this program cannot maintain (%s), so the index is now out of date: "
@@ -179,7 +207,7 @@ class Transitions:
             )
         if began:
             await self._leases.outwait(self._backend, (LEAVING, *began.items()))
-            await self._change(end)
+            await self.change(end)
 
     async def ask_for_notes(self) -> None:
         """Make older releases leave a note of each row that they write, and store from which timestamp on all do.
@@ -197,10 +225,10 @@ class Transitions:
                 row.noted[version] = int(txn.start_ts) + wait
 
         with contextlib.suppress(Followed):
-            await self._change(ask)
+            await self.change(ask)
             if not wait:
                 await self._leases.outwait(self._backend)
-            await self._change(date)
+            await self.change(date)
 
     async def end_notes(self) -> None:
         """Withdraw the requests for notes that a finished migration has made needless."""
@@ -209,10 +237,13 @@ class Transitions:
             oldest = row.oldest_version(txn.start_ts)
             row.noted = {version: since for version, since in row.noted.items() if int(version) > oldest}
 
-        await self._change(end)
+        await self.change(end)
 
     async def remove(self, name: str) -> None:
-        """Remove an index from the row, and wait until only programs that declare it write entries."""
+        """Remove an index from the row, and wait until only programs that declare it write entries.
+
+        Raises SchemaError if a link needs the index.
+        """
 
         async def forget(txn: AsyncTransaction, row: CatalogRow) -> bool:
             if name in row.live():
@@ -220,11 +251,17 @@ class Transitions:
             row.forget(name)
             return True
 
+        def release(row: CatalogRow) -> dict[str, str]:
+            if name not in row.live():
+                return {}
+            row.links = [_without_index(row, link, name) for link in row.links_of(self._declaration.schema.place)]
+            return {name: ""}
+
         row = CatalogRow.decode(await snapshot_at(self._backend, None).get(self._key))
         if name not in row.indexes:
             return
-        while not await self._change(forget):
-            await self.retire(lambda row: {name: ""} if name in row.live() else {})
+        while not await self.change(forget):
+            await self.retire(release)
         await self._leases.outwait(self._backend)
 
     async def add_groups(self) -> None:
@@ -240,6 +277,14 @@ class Transitions:
         async def settle(txn: AsyncTransaction, row: CatalogRow) -> None:
             row.rows = groups.settled(row.rows, new)
 
-        if new := await self._change(announce):
+        if new := await self.change(announce):
             await self._leases.outwait(self._backend, ("groups", new))
-            await self._change(settle)
+            await self.change(settle)
+
+
+def _without_index(row: CatalogRow, link: Link, index: str) -> Link:
+    """Return a link that relies on the other indexes of a row. Raises SchemaError if it needs this one."""
+    paths = row.paths(link)
+    if paths.keys() == {index}:
+        raise link_refusals.needed_index(link, index)
+    return link._replace(since=max(link.since, *paths.values())) if row.trusts(link) else link

@@ -67,7 +67,7 @@ class Reference(NamedTuple):
         rows, parent = self.child.rows, self.parent.schema
         names = tuple(tuple(names_of(field, rows.records, rows.codec.renamed)) for field in self.fields)
         target = Target(parent.place, tuple(part.is_descending for part in parent.key), parent.shards)
-        return Link(self.fields, names, target, self.on_delete)
+        return Link(self.child.schema.place, self.fields, names, target, self.on_delete)
 
 
 def parent_name(ref: Ref) -> str:

@@ -83,6 +83,16 @@ def object_key(kind: str, name: str, prefix: bytes) -> bytes:
     return prefix + encode((f"~{kind}", name))
 
 
+def shard_parts(shards: int) -> list[bytes]:
+    """Return the part of a key that names each shard. Without shards, there is one empty part."""
+    return [encode((FIRST_SHARD + shard,)) for shard in range(shards)] or [b""]
+
+
+def shard_part(data: bytes, shards: int) -> bytes:
+    """Return the part of a key that names the shard of some bytes. `Layout` looks it up instead, which is faster."""
+    return encode((FIRST_SHARD + zlib.crc32(data) % shards,)) if shards else b""
+
+
 def path_name(index: IndexSchema | None) -> str:
     """Return what messages call an index, or the key (None)."""
     return "the key" if index is None else f"index {index.name!r}"
@@ -116,7 +126,7 @@ class Layout:
         """Whether an index runs code of the program on a record."""
         self._key_fields = schema.key_fields
         self._plain_keys = self._kinds_of_plain_keys()
-        self._shards = [encode((FIRST_SHARD + shard,)) for shard in range(schema.shards)]
+        self._shards = shard_parts(schema.shards) if schema.shards else []
         self._shard_bytes = len(self._shard(b""))
 
     def _kinds_of_plain_keys(self) -> frozenset[type]:

@@ -8,6 +8,7 @@ import weakref
 from typing import Final
 
 from pytikv.model.errors import SchemaError
+from pytikv.model.storage.place import Place
 from pytikv.model.storage.table_schema import TableSchema
 from pytikv.model.storage.text_layout import overlap
 
@@ -37,6 +38,11 @@ def register(schema: TableSchema) -> Registration:
     found = _registered.setdefault(place, Registration(schema))
     found.schema = schema
     return found
+
+
+def is_registered(place: Place) -> bool:
+    """Tell whether this program declares a table."""
+    return (place.prefix, place.name) in _registered
 
 
 def _conflicts(place: tuple[bytes, str], schema: TableSchema) -> bool:

@@ -1,0 +1,47 @@
+"""What is refused because of a stored link. `references.declaration` has what is refused in a declaration. No I/O.
+
+docs/reference/table-changes.md has both in one list.
+"""
+
+from __future__ import annotations
+
+from pytikv.model.catalog.links import Link
+from pytikv.model.errors import SchemaError
+
+
+def _reference(link: Link) -> str:
+    return f"the reference {link.name!r} of table {link.child.name!r}"
+
+
+def expiring_parent(link: Link) -> SchemaError:
+    """A table with `expires` is a parent."""
+    return SchemaError(
+        f"the rows of table {link.target.place.name!r} cannot expire, because {_reference(link)} needs them: remove "
+        "expires, or remove the reference and run pytikv table apply"
+    )
+
+
+def no_index(link: Link) -> SchemaError:
+    """A parent row is deleted, and its children cannot be found."""
+    return SchemaError(
+        f"rows of table {link.target.place.name!r} cannot be deleted, because {_reference(link)} has no index that "
+        "is ready: run pytikv table apply"
+    )
+
+
+def needed_index(link: Link, index: str) -> SchemaError:
+    """The only index of a link is dropped."""
+    return SchemaError(
+        f"index {index!r} was not dropped, because {_reference(link)} needs it: first run pytikv table apply, with "
+        "another index that begins with its fields or without the reference"
+    )
+
+
+def parent_in_use(link: Link, done: str) -> SchemaError:
+    """A table is truncated or dropped, and rows refer to it. `done` is the participle."""
+    child, parent = link.child.name, link.target.place.name
+    first = "delete the rows that refer to others" if link.child == link.target.place else f"empty table {child!r}"
+    return SchemaError(
+        f"table {parent!r} was not {done}, because {_reference(link)} refers to its rows: first {first}, or remove "
+        "the reference and run pytikv table apply"
+    )

@@ -1,0 +1,148 @@
+"""The steps that add, confirm and remove the links of a child table. `links` shows the states.
+
+One transaction stores a link and lists the child in the parent's catalog row. Writers of both tables notice that within
+a lease, so a second transaction dates the link a lease ahead. A search for orphans proves nothing before then.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import logging
+from collections.abc import Callable, Iterable, Sequence
+from typing import Final
+
+from pytikv.client.txn.access import snapshot_at
+from pytikv.client.txn.backend import TxnBackend
+from pytikv.client.txn.transaction import AsyncTransaction
+from pytikv.model.catalog.duties import Declaration
+from pytikv.model.catalog.followed import Followed, refuse_followed
+from pytikv.model.catalog.leases import Leases, is_alone, lease
+from pytikv.model.catalog.links import UNDATED, Link
+from pytikv.model.catalog.row import CatalogRow
+from pytikv.model.catalog.stored_links import read_links, stored_like
+from pytikv.model.catalog.transitions import Transitions, is_empty
+from pytikv.model.storage.place import Place
+
+logger: Final = logging.getLogger("pytikv")
+
+
+class Linking:
+    """Changes the links of one declared table, in transactions of its own."""
+
+    def __init__(self, declaration: Declaration, backend: TxnBackend) -> None:
+        self._declaration = declaration
+        self._place = declaration.schema.place
+        self._backend = backend
+        self._transitions = Transitions(declaration, backend)
+
+    async def introduce(self, *, warns: bool = True) -> None:
+        """Before a first write, make the declared links ready if the table is empty. Otherwise `apply` must."""
+        snapshot = snapshot_at(self._backend, None)
+        stored = await read_links(snapshot, self._place)
+        found = {link: stored_like(link, stored) for link in self._declaration.parents}
+        due = {link: one for link, one in found.items() if one is None or not one.proves(link)}
+        if not due:
+            return
+        with contextlib.suppress(Followed):
+            if await is_empty(snapshot, self._declaration.layout.everything()):
+                announced = await self.announce(list(due))
+                await self.outwait(announced)
+                if await self.finish(announced, None):
+                    return
+            elif lost := [one.link for one in due.values() if one and (not one.is_listed or one.link.known == UNDATED)]:
+                await self.announce(lost)
+        for link in due if warns else ():
+            logger.warning(
+                "the reference %r of table %r is not checked, so there may be rows without a parent: run pytikv table "
+                "apply",
+                *(link.name, self._place.name),
+            )
+
+    async def announce(self, links: Sequence[Link]) -> list[Link]:
+        """Store links, or bring the stored ones up to date. Return those that are unchecked, as they are stored."""
+        parents = {link.target.place for link in links}
+        await self._create(parents)
+
+        async def store(txn: AsyncTransaction, row: CatalogRow) -> None:
+            now = int(txn.start_ts)
+            row.links = row.links_of(self._place)
+            unaware = [parent for parent in sorted(parents) if await self._list(txn, row, parent, is_child=True)]
+            row.distrust(now, lambda link: link.target.place in unaware, is_new=True)
+            for link in links:
+                row.store_link(link, now)
+
+        async def date(txn: AsyncTransaction, row: CatalogRow) -> list[Link]:
+            # This transaction began after the links were committed, so views without them end within a lease.
+            known = int(txn.start_ts) + (0 if is_alone(self._backend) else lease())
+            row.links = [one._replace(known=known) if one in undated else one for one in row.links]
+            return [one for one in row.links if one.among(links) and not one.since]
+
+        await self._transitions.change(store)
+        row = CatalogRow.decode(await snapshot_at(self._backend, None).get(self._place.catalog_key))
+        undated = [link for link in row.links if link.known == UNDATED]
+        await self._revoke(parents)
+        return await self._transitions.change(date)
+
+    async def _create(self, parents: set[Place]) -> None:
+        """Give the declared parents their first catalog rows, if they have none."""
+        for link, parent in self._declaration.parents.items():
+            key = link.target.place.catalog_key
+            if link.target.place in parents and await snapshot_at(self._backend, None).get(key) is None:
+                await Transitions(parent, self._backend).introduce()
+
+    async def _list(self, txn: AsyncTransaction, own: CatalogRow, parent: Place, *, is_child: bool) -> bool:
+        """Add the table to the children of a parent, or remove it. Return whether that is a change."""
+        key, row = parent.catalog_key, own
+        if parent != self._place:
+            row = CatalogRow.decode(await (txn.get_for_update(key) if txn.is_pessimistic else txn.get(key)))
+        if (self._place in row.children) == is_child:
+            return False
+        row.children ^= {self._place}
+        if row is not own:
+            await refuse_followed(txn, parent.name, key)
+            await txn.put(key, row.encode())
+        return True
+
+    async def _revoke(self, parents: Iterable[Place]) -> None:
+        """Distrust this program's views of the child and some parents. In an embedded store there are no others."""
+        for place in {self._place, *parents}:
+            leases = Leases.of(self._backend, place.catalog_key)
+            leases.revoke()
+            if is_alone(self._backend):
+                await leases.outwait(self._backend)
+
+    async def outwait(self, links: Sequence[Link], step: str = "known") -> None:
+        """Wait for a lease, if there are links to wait for. After `announce`, all writers then know them."""
+        if links:
+            await Leases.of(self._backend, self._place.catalog_key).outwait(self._backend, (step, *links))
+
+    async def finish(self, links: Sequence[Link], since: int | None) -> bool:
+        """Make links ready, unless a new unchecked period has begun. Return whether all are ready.
+
+        `since` is when a search began that found no orphan. Without it, the table must be empty.
+        """
+
+        async def end(txn: AsyncTransaction, row: CatalogRow) -> bool:
+            def is_proven(stored: Link) -> bool:
+                checked = stored.among(links)
+                return checked is not None and (checked.began, checked.known) == (stored.began, stored.known)
+
+            if since or await is_empty(txn, self._declaration.layout.everything()):
+                at = since or int(txn.start_ts)
+                row.links = [one._replace(since=one.since or at) if is_proven(one) else one for one in row.links]
+            return all((one := link.among(row.links)) is not None and row.trusts(one) for link in links)
+
+        return await self._transitions.change(end)
+
+    async def remove(self, is_chosen: Callable[[Link], bool]) -> None:
+        """Remove links, and the table from the lists of the parents to which it no longer refers."""
+
+        async def forget(txn: AsyncTransaction, row: CatalogRow) -> set[Place]:
+            own = row.links_of(self._place)
+            row.links = [link for link in own if not is_chosen(link)]
+            left = {link.target.place for link in own} - {link.target.place for link in row.links}
+            for parent in sorted(left):
+                await self._list(txn, row, parent, is_child=False)
+            return left
+
+        await self._revoke(await self._transitions.change(forget))

@@ -1,0 +1,143 @@
+"""What a delete needs to know about the tables that refer to its table: their links, and where the children are.
+
+It comes from the catalog rows of the children, so it needs no class. These rows are leased like the table's own, and
+the delete commits only while they show no other link.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Any, NamedTuple
+
+from pytikv.client.txn.access import backend_of, conditions_of, snapshot_at
+from pytikv.client.txn.backend import TxnBackend
+from pytikv.client.txn.transaction import AsyncTransaction
+from pytikv.errors import TransactionAborted
+from pytikv.model.catalog import link_refusals
+from pytikv.model.catalog.duties import Declaration
+from pytikv.model.catalog.index_forms import Form
+from pytikv.model.catalog.leases import LeasedCondition, Leases, View, is_alone, lease
+from pytikv.model.catalog.links import UNDATED, Link, encode_parts
+from pytikv.model.catalog.row import CatalogRow
+from pytikv.model.catalog.table_catalog import Catalog
+from pytikv.model.catalog.transitions import is_empty
+from pytikv.model.storage.layout import Range, shard_parts
+from pytikv.model.storage.place import Place
+from pytikv.model.storage.registry import is_registered
+from pytikv.model.storage.tuples import prefix_range
+
+
+class Referrer(NamedTuple):
+    """A link to a table, with the key or index of the child that begins with its fields."""
+
+    link: Link
+    is_declared: bool
+    """Whether this program declares the link. Then `link.on_delete` is its own, and otherwise the stored one."""
+    index: str | None
+    """None is the key."""
+    descending: tuple[bool, ...]
+    shards: int
+
+    @staticmethod
+    def of(link: Link, index: str | None, form: Form, rows: Form, *, is_declared: bool) -> Referrer:
+        """Make one from the forms of the index and of the rows."""
+        descending = tuple(field.startswith("-") for field in form["fields"])
+        return Referrer(link, is_declared, index, descending, rows.get("shards", 0))
+
+    def ranges(self, key: Sequence[Any]) -> list[Range]:
+        """Return the entries or rows of the children of the parent with these key values, in one range per shard."""
+        child, parts = self.link.child, encode_parts(key, self.descending)
+        head = child.rows_head if self.index is None else child.index_head(self.index)
+        return [prefix_range(head + shard + parts) for shard in shard_parts(self.shards)]
+
+
+async def referrers(catalog: Catalog, txn: AsyncTransaction) -> list[Referrer]:
+    """Return the links that a delete in this table must keep. The transaction commits only if there are no others.
+
+    Raises SchemaError if the children cannot be found, and TransactionAborted if the transaction is too old for that.
+    """
+    conditions, found = conditions_of(txn), list[Referrer]()
+    for child in sorted((await catalog.duty(txn)).children):
+        known = conditions.get((catalog, child))
+        if not isinstance(known, _NoOtherLinks):
+            known = _NoOtherLinks(backend_of(txn), catalog.declaration, child, txn.start_ts)
+            await known.look()
+            conditions[catalog, child] = known
+        found += known.referrers
+    return found
+
+
+class _NoOtherLinks(LeasedCondition):
+    """The condition of a delete's commit, for one child table."""
+
+    def __init__(self, backend: TxnBackend, parent: Declaration, child: Place, start_ts: int) -> None:
+        self._backend = backend
+        self._leases = Leases.of(backend, child.catalog_key)
+        self._parent = parent.schema.place
+        self._child = child
+        self._declared = parent.children.get(child)
+        self._start_ts = start_ts
+        self.referrers: list[Referrer] = []
+
+    async def look(self) -> None:
+        """Find the links. Raises like `referrers`."""
+        view = await self._leases.view(self._backend, self._start_ts)
+        # The view may be older than the build of an index.
+        if not all(view.row.paths(link) for link in self._links(view.row)):
+            view = await self._leases.read(self._backend)
+        self.referrers, self._view = await self._find(view), view
+
+    async def renew(self) -> None:
+        view = await self._leases.view(self._backend, self.holds_until())
+        kept = [one.link for one in self.referrers]
+        if not all(one.link.among(kept) for one in await self._find(view)):
+            raise self._too_old()
+        self._view = view
+
+    def _links(self, row: CatalogRow) -> dict[Link, bool]:
+        """Return the links to the parent, and for each whether it is declared."""
+        declared = [] if self._declared is None else self._declared.declared_links(row)
+        links = {link: False for link in row.links_of(self._child) if not link.among(declared)}
+        links |= dict.fromkeys(declared, True)
+        return {link: is_declared for link, is_declared in links.items() if link.target.place == self._parent}
+
+    async def _find(self, view: View) -> list[Referrer]:
+        found = [await self._referrer(view, link, is_declared) for link, is_declared in self._links(view.row).items()]
+        return [one for one in found if one is not None]
+
+    async def _referrer(self, view: View, link: Link, is_declared: bool) -> Referrer | None:
+        row, declared = view.row, self._declared
+        paths = row.paths(link)
+        if not paths:
+            return await self._without_index(link, is_declared)
+        usable = [name for name, since in paths.items() if since <= self._start_ts]
+        if not usable and await self._has_rows(self._start_ts):
+            raise self._too_old()
+        # Until a link is known, children are written that conflict with no delete. The search for orphans comes later.
+        is_known = link.known != UNDATED and (is_alone(self._backend) or link.known + lease() <= view.until)
+        if is_known and link.is_young(self._start_ts) and await self._has_rows(link.known):
+            raise self._too_old()
+        own = {None, *(declared.forms if declared else ())}
+        index = min(usable or paths, key=lambda name: name not in own)
+        form = row.rows if index is None else row.forms[index]
+        return Referrer.of(link, index, form, row.rows, is_declared=is_declared)
+
+    async def _without_index(self, link: Link, is_declared: bool) -> Referrer | None:
+        if not is_declared and is_registered(self._child):
+            return None  # this release has taken the index out of use, and with it the link, as after a rollback
+        if await self._has_rows(self._start_ts):
+            raise link_refusals.no_index(link)
+        if not is_declared or (declared := self._declared) is None:
+            return None
+        forms: dict[str | None, Form] = {None: declared.rows, **declared.forms}
+        index = next(name for name, form in forms.items() if link.is_served_by(form))
+        return Referrer.of(link, index, forms[index], declared.rows, is_declared=True)
+
+    async def _has_rows(self, moment: int) -> bool:
+        return not await is_empty(snapshot_at(self._backend, moment), [prefix_range(self._child.rows_head)])
+
+    def _too_old(self) -> TransactionAborted:
+        return TransactionAborted(
+            f"the references of table {self._child.name!r} changed while the transaction ran, so it cannot delete rows "
+            f"of table {self._parent.name!r}: retry it"
+        )

@@ -1,0 +1,54 @@
+"""Read the links from and to a table, without any class."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import NamedTuple
+
+from pytikv.client.txn.access import Reader
+from pytikv.model.catalog.links import Link
+from pytikv.model.catalog.row import CatalogRow
+from pytikv.model.storage.place import Place
+
+
+class StoredLink(NamedTuple):
+    """A link with the catalog row of its child. `is_listed`: the parent's writers know that child."""
+
+    link: Link
+    row: CatalogRow
+    is_listed: bool
+
+    @property
+    def is_ready(self) -> bool:
+        """Whether there was no orphan when it was checked, and writers have kept the rule since."""
+        return self.is_listed and self.row.trusts(self.link)
+
+    def proves(self, declared: Link) -> bool:
+        """Tell whether a declared link that is like this one has no orphans."""
+        return self.is_ready and self.link.target == declared.target
+
+
+def stored_like(link: Link, stored: Iterable[StoredLink]) -> StoredLink | None:
+    """Return the stored form of a declared link."""
+    return next((one for one in stored if link.is_like(one.link)), None)
+
+
+async def _rows(reader: Reader, places: Iterable[Place]) -> dict[Place, CatalogRow]:
+    keys = {place: place.catalog_key for place in sorted(set(places))}
+    values = await reader.batch_get(keys.values()) if keys else {}
+    return {place: CatalogRow.decode(values.get(key)) for place, key in keys.items()}
+
+
+async def read_links(reader: Reader, child: Place) -> list[StoredLink]:
+    """Return the links from a table to its parents."""
+    row = CatalogRow.decode(await reader.get(child.catalog_key))
+    links = row.links_of(child)
+    parents = await _rows(reader, [link.target.place for link in links])
+    return [StoredLink(link, row, child in parents[link.target.place].children) for link in links]
+
+
+async def read_links_to(reader: Reader, parent: Place) -> list[StoredLink]:
+    """Return the links from the listed children of a table."""
+    children = await _rows(reader, CatalogRow.decode(await reader.get(parent.catalog_key)).children)
+    found = [StoredLink(link, row, True) for child, row in children.items() for link in row.links_of(child)]
+    return [one for one in found if one.link.target.place == parent]

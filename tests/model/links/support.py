@@ -1,0 +1,56 @@
+"""Declarations of several releases, and what the store has about them."""
+
+import dataclasses
+
+from pytikv.client.txn.access import core_of, runtime_of
+from pytikv.model import Ref, Table
+from pytikv.model.catalog.referrers import referrers
+from pytikv.model.catalog.row import CatalogRow
+from pytikv.model.catalog.stored_links import read_links
+from pytikv.model.storage.dispatch import in_client
+
+
+@dataclasses.dataclass
+class User:
+    id: int
+    name: str = ""
+
+
+@dataclasses.dataclass
+class Post:
+    id: int
+    author: int | None = None
+    title: str = ""
+
+
+def release(on_delete=None, *, prefix=b"links/", **options):
+    """Return the two tables of a program. Without `on_delete`, there is no reference between them."""
+    users = Table("user", User, key="id", prefix=prefix)
+    refs = {"author": Ref(users, on_delete)} if on_delete else None
+    return users, Table("post", Post, key="id", prefix=prefix, refs=refs, **{"index": ["author"], **options})
+
+
+def catalog(db, table):
+    return CatalogRow.decode(db.snapshot().get(table.schema.place.catalog_key))
+
+
+def states(db, table, name=None):
+    """Return for each stored link of a table, or of its copy, whether it is ready."""
+
+    async def read(core):
+        return await read_links(await core.snapshot(), table.schema.place._replace(name=name or table.name))
+
+    return {one.link.name: one.is_ready for one in in_client(db, read)}
+
+
+def duty(txn, table):
+    return runtime_of(txn).run(table.rows.catalog.duty(core_of(txn)))
+
+
+def referrers_of(txn, table):
+    return runtime_of(txn).run(referrers(table.rows.catalog, core_of(txn)))
+
+
+def delete_unawares(db, table, key):
+    """Delete a row of a table without indexes, as a version without references does."""
+    db.run(lambda txn: txn.delete(table.rows.layout.row_key(table.rows.layout.encoded(key))))
