@@ -182,7 +182,7 @@ async def batch_get_as_of(txn: AsyncTransaction, own: FrozenWrites, keys: Sequen
     stored = [key for key in later if key not in own]
     before: dict[bytes, bytes | None] = {key: own.value(key) for key in later if key in own}
     if stored:
-        before |= await (await txn._scan_reader()).batch_get(stored)
+        before |= await txn._reads.batch_get_as_of(own, stored)
     if txn._tracker is not None:
         # The caller gets older values of these keys than `batch_get` has noted.
         txn._tracker.read([key for key in later if before.get(key) != found.get(key)], moment=0)

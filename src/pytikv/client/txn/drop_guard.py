@@ -9,25 +9,18 @@ from __future__ import annotations
 import sys
 import warnings
 
-from pytikv.client.txn import engine
-from pytikv.client.txn.buffer import WriteBuffer
+from pytikv.client.txn.transaction_writes import TransactionWrites
 from pytikv.rt import forks
 
 
 class Disarmed:
     """The guard of a transaction that has ended."""
 
-    __slots__ = ("_buffer", "_depth", "_locks", "_pipeline", "_start_ts")
+    __slots__ = ("_depth", "_start_ts", "_writes")
 
-    def __init__(
-        self,
-        start_ts: int,
-        buffer: WriteBuffer,
-        locks: engine.PessimisticLocks | None,
-        pipeline: engine.Pipeline | None,
-    ) -> None:
+    def __init__(self, start_ts: int, writes: TransactionWrites) -> None:
         self._depth = forks.depth
-        self._start_ts, self._buffer, self._locks, self._pipeline = start_ts, buffer, locks, pipeline
+        self._start_ts, self._writes = start_ts, writes
 
 
 class DropGuard(Disarmed):
@@ -37,16 +30,17 @@ class DropGuard(Disarmed):
 
     def __del__(self) -> None:
         # Ctrl-C may have come before `__init__`. At interpreter exit the modules may be gone.
-        if not hasattr(self, "_pipeline") or sys is None or warnings is None:
+        if not hasattr(self, "_writes") or sys is None or warnings is None:
             return
         forks.notice_fork()
         # The transaction goes on in the parent process.
         if self._depth != forks.depth:
             return
-        holder = self._locks or self._pipeline
+        writes = self._writes
+        holder = writes.locks or writes.pipeline
         # At exit no heartbeat runs any more, and its module may be empty.
         if holder is not None and not sys.is_finalizing():
             holder.end_beat()
-        if len(self._buffer) or (self._pipeline is not None and self._pipeline.has_flushed):
+        if len(writes.buffer) or (writes.pipeline is not None and writes.pipeline.has_flushed):
             text = f"transaction {self._start_ts} was neither committed nor rolled back"
             warnings.warn(text, ResourceWarning, source=self, stacklevel=2)

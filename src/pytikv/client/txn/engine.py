@@ -14,7 +14,7 @@ from pytikv._lazy import LazyNames
 
 _HOMES: Final = {
     "Background": "pytikv.client.txn.background",
-    "DirectCommit": "pytikv.client.txn.writes.committer",
+    "Ending": "pytikv.client.txn.writes.ending",
     "Found": "pytikv.client.txn.writes.lock_requests",
     "Heartbeats": "pytikv.client.txn.writes.heartbeat",
     "LockWish": "pytikv.client.txn.writes.lock_requests",
@@ -23,8 +23,6 @@ _HOMES: Final = {
     "SnapshotReader": "pytikv.client.txn.reads.snapshot_reader",
     "SnapshotScan": "pytikv.client.txn.reads.scan",
     "batches": "pytikv.client.txn.plan",
-    "committer_of": "pytikv.client.txn.writes.ending",
-    "refuse_changes": "pytikv.client.txn.writes.ending",
     "run_bounded": "pytikv.client.requests.by_region",
 }
 
@@ -42,9 +40,7 @@ if TYPE_CHECKING:
     from pytikv.client.txn.plan import batches as batches
     from pytikv.client.txn.reads.scan import SnapshotScan as SnapshotScan
     from pytikv.client.txn.reads.snapshot_reader import SnapshotReader as SnapshotReader
-    from pytikv.client.txn.writes.committer import DirectCommit as DirectCommit
-    from pytikv.client.txn.writes.ending import committer_of as committer_of
-    from pytikv.client.txn.writes.ending import refuse_changes as refuse_changes
+    from pytikv.client.txn.writes.ending import Ending as Ending
     from pytikv.client.txn.writes.heartbeat import Heartbeats as Heartbeats
     from pytikv.client.txn.writes.lock_requests import Found as Found
     from pytikv.client.txn.writes.lock_requests import LockWish as LockWish

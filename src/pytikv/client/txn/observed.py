@@ -26,6 +26,7 @@ from pytikv.client.txn.options import TxnOptions
 from pytikv.client.txn.reads.snapshot_reader import SnapshotReader
 from pytikv.client.txn.snapshot import AsyncSnapshot
 from pytikv.client.txn.transaction import AsyncTransaction
+from pytikv.client.txn.transaction_writes import TransactionWrites
 from pytikv.client.txn.writes.lock_requests import Found, LockWish
 from pytikv.observe.telemetry import Telemetry
 from pytikv.types import Versioned
@@ -41,22 +42,48 @@ def mode_of(options: TxnOptions) -> str:
 
 
 def _record(
-    one: ObservedTransaction | ObservedSnapshot, method: str, work: _Work[T], *args: Any, **facts: Any
+    one: ObservedTransaction | ObservedSnapshot | ObservedWrites, method: str, work: _Work[T], *args: Any, **facts: Any
 ) -> CoroutineType[Any, Any, T]:
     return one._backend.shared[Telemetry].call(method, one._facts() | facts, work, *args)
+
+
+class ObservedWrites(TransactionWrites):
+    """The writes of a transaction that records its calls."""
+
+    __slots__ = ("facts",)
+    facts: dict[str, Any]
+    """Those of the transaction, from its beginning on."""
+
+    def _facts(self) -> dict[str, Any]:
+        return self.facts
+
+    def lock(self, keys: Sequence[bytes], wish: LockWish) -> CoroutineType[Any, Any, dict[bytes, Found]]:
+        if self.locks is None:
+            return super().lock(keys, wish)  # type: ignore[return-value]  # a coroutine of a plain function
+        return _record(self, "txn_lock", super().lock, keys, wish, keys=len(keys))
+
+    def flush(self) -> CoroutineType[Any, Any, None]:
+        return _record(self, "txn_flush", super().flush)
 
 
 class ObservedTransaction(AsyncTransaction):
     """A transaction that records its calls."""
 
     __slots__ = ()
+    _WRITES = ObservedWrites
     _is_observed = True
 
     def _facts(self) -> dict[str, Any]:
         return {"start_ts": self._start_ts, "mode": mode_of(self._options)}
 
     def _begin(self: _Self) -> CoroutineType[Any, Any, _Self]:
-        return _record(self, "txn_begin", super()._begin)
+        return _record(self, "txn_begin", self._begin_and_note)
+
+    async def _begin_and_note(self: _Self) -> _Self:
+        await super()._begin()
+        assert isinstance(self._writes, ObservedWrites)
+        self._writes.facts = self._facts()
+        return self
 
     def get(self, key: bytes) -> CoroutineType[Any, Any, bytes | None]:
         return _record(self, "txn_get", super().get, key)
@@ -68,14 +95,6 @@ class ObservedTransaction(AsyncTransaction):
     def _pages(self, spec: ScanSpec) -> Pages:
         pages = super()._pages(spec)
         return ObservedPages(pages, partial(_record, self, "txn_scan", pages.next_page))
-
-    def _lock(self, keys: Sequence[bytes], wish: LockWish) -> CoroutineType[Any, Any, dict[bytes, Found]]:
-        if self._locks is None:
-            return super()._lock(keys, wish)  # type: ignore[return-value]  # a coroutine of a plain function
-        return _record(self, "txn_lock", super()._lock, keys, wish, keys=len(keys))
-
-    def _flush(self) -> CoroutineType[Any, Any, None]:
-        return _record(self, "txn_flush", super()._flush)
 
     def commit(self) -> CoroutineType[Any, Any, None]:
         facts = self._facts() | {"keys": len(self._buffer)}

@@ -12,7 +12,6 @@ from typing import Any
 from pytikv.client.pages import Pages, Paging, ScanSpec
 from pytikv.client.txn import engine
 from pytikv.client.txn.buffer import FrozenWrites
-from pytikv.client.txn.reads.merged_scan import MergedScan
 from pytikv.client.txn.snapshot import AsyncSnapshot
 from pytikv.client.txn.transaction import AsyncTransaction
 
@@ -49,21 +48,15 @@ class ParallelReads:
             return txn._pages(spec)
         if txn._tracker is not None:
             txn._tracker.read_range(start, end, self._moment)
-        stored = engine.SnapshotScan(txn._scan_reader, spec)
-        if not self.own:
-            return stored
-        return MergedScan(stored, self.own.view(start, end, reverse=reverse), spec)
+        assert self.own is not None
+        return txn._reads.scan_as_of(self.own, spec)
 
     async def get(self, keys: Sequence[bytes]) -> Mapping[bytes, bytes]:
         """Return the pairs of those keys that exist. The keys are distinct."""
-        txn, own = self._txn, self.own
+        txn = self._txn
         if isinstance(txn, AsyncSnapshot):
             return await txn.batch_get(keys)
         if txn._tracker is not None:
             txn._tracker.read(keys, self._moment)
-        reader = await txn._scan_reader()
-        if not own:
-            return await reader.batch_get(keys)
-        written = {key: own.value(key) for key in keys if key in own}
-        stored = await reader.batch_get([key for key in keys if key not in written])
-        return stored | {key: value for key, value in written.items() if value is not None}
+        assert self.own is not None
+        return await txn._reads.batch_get_as_of(self.own, keys)

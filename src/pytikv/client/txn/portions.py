@@ -15,4 +15,4 @@ async def flush_portion(txn: AsyncTransaction, writes: Mapping[bytes, bytes | No
     with txn._life:
         for key, value in writes.items():
             txn._buffer.delete(key) if value is None else txn._buffer.put(key, value)
-        await txn._flush()
+        await txn._writes.flush()

@@ -1,18 +1,13 @@
 """The asyncio transaction: its state, and the calls that change it. The blocking class runs these coroutines.
 
-The transaction holds the parts that do the work, and makes each part only if it is needed:
+The transaction checks the arguments of a call, takes its turn, and hands it to the part that does the work:
 
-    Lifecycle          whether it is open, and that one operation runs at a time          `lifecycle`
-    WriteBuffer        its writes until the commit; reads look here first                 `buffer`
-    Tracker            asyncio: refuses a write that would lose another task's update     `sharing.tracker`
-    Savepoints         the blocks that can be undone                                      `writes.savepoint`
-    SnapshotReader     reads at `start_ts`, or with isolation RC at a new timestamp       `reads.snapshot_reader`
-    TransactionScan    a scan of the snapshot, merged with the buffer                     `transaction_scan`
-    PessimisticLocks   pessimistic: locks keys at once, so the commit meets no conflict   `writes.pessimistic`
-    Pipeline           pipelined: sends writes to the stores while the transaction runs   `writes.pipelined`
-    Committer          runs the commit, where an optimistic transaction finds conflicts   `writes.committer`
-
-A read with isolation RC resolves locks like any other read, because a commit returns before all its locks are gone.
+    Lifecycle           whether it is open, and that one operation runs at a time          `lifecycle`
+    WriteBuffer         its writes until the commit                                        `buffer`
+    Tracker             asyncio: refuses a write that would lose another task's update     `sharing.tracker`
+    TransactionReads    reads the buffer and the stores                                    `transaction_reads`
+    TransactionWrites   writes and locks; has the savepoints, locks and pipeline           `transaction_writes`
+    Ending              runs the commit, where an optimistic transaction finds conflicts   `writes.ending`
 
 All methods may raise WrongType and InvalidArgument (also if the transaction is not open, or another thread is using
 it), ClientClosed, ConnectionFailed, DeadlineExceeded, Overloaded, RegionUnavailable and ServerError. Reads may
@@ -24,7 +19,7 @@ from __future__ import annotations
 
 import contextlib
 import logging
-from collections.abc import Container, Generator, Iterable, Mapping, Sequence
+from collections.abc import Container, Coroutine, Generator, Iterable, Mapping
 from types import TracebackType
 from typing import Any, Final, TypeVar
 
@@ -42,16 +37,18 @@ from pytikv.client.pages import Pages, ScanSpec
 from pytikv.client.scans import AsyncScans
 from pytikv.client.txn import engine
 from pytikv.client.txn.backend import TxnBackend
-from pytikv.client.txn.buffer import ASSERT_EXIST, ASSERT_NOT_EXIST, LOCKED, MUST_NOT_EXIST, WriteBuffer
+from pytikv.client.txn.buffer import ASSERT_EXIST, ASSERT_NOT_EXIST, WriteBuffer
 from pytikv.client.txn.conditions import Condition
 from pytikv.client.txn.drop_guard import Disarmed, DropGuard
 from pytikv.client.txn.lifecycle import COMMITTED, FAILED, NEW, OPEN, ROLLED_BACK, Lifecycle, State
 from pytikv.client.txn.options import TxnOptions
 from pytikv.client.txn.sharing.tracker import Tracker
+from pytikv.client.txn.transaction_reads import TransactionReads
 from pytikv.client.txn.transaction_scan import TransactionScan
+from pytikv.client.txn.transaction_writes import TransactionWrites
 from pytikv.client.txn.turns import wait_for_turn
-from pytikv.client.txn.writes.savepoint import AllOrNone, Savepoint, Savepoints
-from pytikv.errors import ClientClosed, InvalidArgument, KeyExists, Outcome, TikvError, format_key
+from pytikv.client.txn.writes.savepoint import Savepoint
+from pytikv.errors import ClientClosed, InvalidArgument, Outcome, format_key
 from pytikv.types import Timestamp
 
 logger: Final = logging.getLogger("pytikv")
@@ -87,19 +84,20 @@ class AsyncTransaction(AsyncScans):
         "_drop_guard",
         "_id",
         "_life",
-        "_locks",
         "_options",
         "_outcome",
-        "_pipeline",
-        "_reader",
-        "_savepoints",
+        "_reads",
         "_start_ts",
         "_tracker",
+        "_writes",
     )
+    _WRITES: type[TransactionWrites] = TransactionWrites
     _is_observed = False
     """Whether calls are recorded (`client.txn.observed`)."""
     _connection: object
     """Stays open while the transaction is in use."""
+    _reads: TransactionReads
+    """Exists when the transaction has begun."""
 
     def __init__(self, backend: TxnBackend, options: TxnOptions) -> None:
         """For internal use: call `begin` of a client instead."""
@@ -110,15 +108,12 @@ class AsyncTransaction(AsyncScans):
         self._buffer = WriteBuffer(options.max_entry_bytes, None if options.pipelined else options.max_txn_bytes)
         # A blocking transaction has no tasks.
         self._tracker = None if backend.rt.exclusive_connections else Tracker()
-        self._savepoints: Savepoints | None = None
+        self._writes = self._WRITES(backend, self._buffer, self._tracker)
         self._start_ts: Timestamp | None = None
         self._id: Timestamp | None = None  # the start_ts in its locks and records
         self._commit_ts: Timestamp | None = None
         self._outcome = _NOT_APPLIED
         self._begun_s = 0.0
-        self._reader: engine.SnapshotReader | None = None
-        self._locks: engine.PessimisticLocks | None = None
-        self._pipeline: engine.Pipeline | None = None
         self._conditions: dict[object, Condition] = {}  # by their owners
         self._drop_guard: Disarmed | None = None
 
@@ -137,18 +132,20 @@ class AsyncTransaction(AsyncScans):
             raise InvalidArgument("the transaction has already begun")
         self._life.enter()
         try:
-            backend, options = self._backend, self._options
+            backend, options, buffer, writes = self._backend, self._options, self._buffer, self._writes
             self._begun_s = now = backend.rt.now()
             ts = await backend.timestamp(end_of_call(now, backend.config))
             if options.start_ts is None:
-                self._start_ts = self._id = ts
+                self._start_ts = self._id = read_ts = ts
             else:
-                ts = await self._begin_at(Timestamp(options.start_ts), ts)
+                read_ts = Timestamp(options.start_ts)
+                ts = await self._begin_at(read_ts, ts)
             if options.pessimistic:
-                self._locks = engine.PessimisticLocks(backend, options, ts, self._begun_s, self._buffer)
+                writes.locks = engine.PessimisticLocks(backend, options, ts, self._begun_s, buffer)
             if options.pipelined:
-                self._pipeline = engine.Pipeline(backend, options, ts, self._begun_s, self._buffer)
-            self._drop_guard = DropGuard(ts, self._buffer, self._locks, self._pipeline)
+                writes.pipeline = engine.Pipeline(backend, options, ts, self._begun_s, buffer)
+            self._reads = TransactionReads(backend, options, read_ts, buffer, self._tracker, writes.pipeline)
+            self._drop_guard = DropGuard(ts, writes)
             self._life.state = OPEN
         finally:
             self._life.leave()
@@ -161,7 +158,7 @@ class AsyncTransaction(AsyncScans):
         the newest timestamp, except in a pipelined transaction, whose conflicts only the stores can find.
         """
         refuse_unix_time(given, newest.physical_ms / 1000)
-        await self._backend.validate_read_ts(given, self._deadline())
+        await self._backend.validate_read_ts(given, end_of_call(self._backend.rt.now(), self._backend.config))
         own_id = given if self._options.pipelined else max(newest, given)
         # Stores count the TTL of locks from the id.
         self._begun_s -= max(0, newest.physical_ms - own_id.physical_ms) / 1000
@@ -206,9 +203,6 @@ class AsyncTransaction(AsyncScans):
         """Whether the transaction sends writes to the stores while it runs."""
         return self._options.pipelined
 
-    def _deadline(self) -> float:
-        return end_of_call(self._backend.rt.now(), self._backend.config)
-
     async def _wait(self, turns: Lifecycle | None = None) -> None:
         """Wait for the operations that other tasks have started, or for their calls in `turns`."""
         turns = turns or self._life
@@ -236,17 +230,7 @@ class AsyncTransaction(AsyncScans):
         if not self._life.token:
             await self._wait()
         with self._life:
-            if self._tracker is not None:
-                self._tracker.read((key,))
-            entry = self._buffer.written(key)
-            if entry is not None:
-                return entry.found
-            if self._pipeline is not None:
-                flushed = await self._pipeline.read([key])
-                if key in flushed:
-                    return flushed[key]
-            reader = self._reader or await self._new_reader()
-            return await reader.get(key)
+            return await self._reads.get(key)
 
     async def batch_get(self, keys: Iterable[bytes]) -> dict[bytes, bytes]:
         """Return the pairs of those keys that exist, in the order of `keys` and without duplicates."""
@@ -254,37 +238,13 @@ class AsyncTransaction(AsyncScans):
         if not self._life.token:
             await self._wait()
         with self._life:
-            if self._tracker is not None:
-                self._tracker.read(wanted)
-            written = self._buffer.written
-            own = {key: entry.found for key in wanted if (entry := written(key)) is not None}
-            rest = [key for key in wanted if key not in own] if own else wanted
-            if self._pipeline is not None and rest:
-                own |= await self._pipeline.read(rest)
-                rest = [key for key in rest if key not in own]
-            reader = self._reader or await self._new_reader()
-            found = await reader.batch_get(rest) if rest else {}
-            if not own:
-                return found
-            merged = {key: own[key] if key in own else found.get(key) for key in wanted}
-            return {key: value for key, value in merged.items() if value is not None}
+            return await self._reads.batch_get(wanted)
 
     def _pages(self, spec: ScanSpec) -> Pages:
-        return TransactionScan(self._life, self._wait, self._buffer, self._scan_reader, spec, self._tracker)
+        return TransactionScan(self._life, self._wait, self._start_scan, spec)
 
-    async def _scan_reader(self) -> engine.SnapshotReader:
-        if self._pipeline is not None and self._pipeline.has_flushed:
-            raise InvalidArgument("a pipelined transaction that has sent writes to the stores cannot scan")
-        return self._reader or await self._new_reader()
-
-    async def _new_reader(self) -> engine.SnapshotReader:
-        """Return a new reader for the whole transaction, or with isolation RC for a single read."""
-        options = self._options
-        if options.isolation == "RC":
-            ts = await self._backend.timestamp(self._deadline())
-            return engine.SnapshotReader(self._backend, ts, options.read_options())
-        self._reader = engine.SnapshotReader(self._backend, self.start_ts, options.read_options())
-        return self._reader
+    def _start_scan(self, spec: ScanSpec) -> Coroutine[Any, Any, Pages]:
+        return self._reads.scan(spec)
 
     # --- writing ------------------------------------------------------------------------------------------------------
 
@@ -299,7 +259,7 @@ class AsyncTransaction(AsyncScans):
         if not self._life.token:
             await self._wait()
         with self._life:
-            await self._write(key, value)
+            await self._writes.write(key, value)
 
     async def insert(self, key: bytes, value: bytes) -> None:
         """Write a pair whose key must not exist. Otherwise like `put`.
@@ -311,16 +271,7 @@ class AsyncTransaction(AsyncScans):
         if not self._life.token:
             await self._wait()
         with self._life:
-            entry = self._buffer.written(key)
-            if entry is not None and entry.found is not None:
-                raise _exists(key)
-            is_deleted = entry is not None
-            if self._pipeline is not None and not is_deleted:
-                flushed = await self._pipeline.read([key])
-                if flushed.get(key) is not None:
-                    raise _exists(key)
-                is_deleted = key in flushed
-            await self._write(key, value, must_not_exist=not is_deleted)
+            await self._writes.insert(key, value)
 
     async def delete(self, key: bytes) -> None:
         """Delete a key. The key need not exist. A pessimistic transaction locks the key, as in `put`."""
@@ -328,7 +279,7 @@ class AsyncTransaction(AsyncScans):
         if not self._life.token:
             await self._wait()
         with self._life:
-            await self._write(key, None)
+            await self._writes.write(key, None)
 
     async def batch_put(self, pairs: Mapping[bytes, bytes] | Iterable[tuple[bytes, bytes]]) -> None:
         """Write pairs like `put`, given as a mapping or an iterable of (key, value). The last pair of a key counts.
@@ -352,27 +303,19 @@ class AsyncTransaction(AsyncScans):
         if not self._life.token:
             await self._wait()
         with self._life:
-            if self._locks is not None and len(writes) > 1:
-                await self._lock(list(writes), engine.LockWish())  # one request for all that are not locked yet
-            self._check_writes(writes)
-            can_undo = self._pipeline is None and len(writes) > 1
-            with AllOrNone(self._buffer) if can_undo else contextlib.nullcontext():
-                for key, value in writes.items():
-                    await self._write(key, value)
+            await self._writes.write_all(writes)
 
     def _put_at_once(self, key: bytes, value: bytes) -> bool:
         """Like `put`, if no lock, flush or wait can be needed; otherwise only check the arguments and return False."""
         if type(key) is not bytes or type(value) is not bytes:
             check_key(key)
             check_value(value)
-        if self._locks is not None or self._pipeline is not None or not self._life.token:
+        writes = self._writes
+        if writes.locks is not None or writes.pipeline is not None or not self._life.token:
             return False
         self._life.enter_open()
         try:
-            if self._tracker is None or (self._savepoints is None and self._tracker.is_alone()):
-                self._buffer.put(key, value)
-            else:
-                self._buffer_one(key, value, 0)
+            writes.put_at_once(key, value)
         finally:
             self._life.leave()
         return True
@@ -382,68 +325,11 @@ class AsyncTransaction(AsyncScans):
 
         Otherwise do nothing and return False. The caller has checked that keys and values are bytes.
         """
-        if self._locks is not None or self._pipeline is not None or not self._life.token:
+        if self._writes.locks is not None or self._writes.pipeline is not None or not self._life.token:
             return False
         with self._life:
-            self._check_writes(writes)
-            if not self._buffer.fill(writes, new):
-                self._buffer_each(writes, new)
-            self._note_writes(writes)
+            self._writes.write_at_once(writes, new)
         return True
-
-    def _buffer_each(self, writes: Mapping[bytes, bytes | None], new: Container[bytes]) -> None:
-        buffer = self._buffer
-        with AllOrNone(buffer):
-            for key, value in writes.items():
-                if value is None:
-                    buffer.delete(key)
-                elif key in new:
-                    entry = buffer.written(key)
-                    if entry is not None and entry.found is not None:
-                        raise _exists(key)
-                    buffer.put(key, value, add_flags=MUST_NOT_EXIST if entry is None else 0)
-                else:
-                    buffer.put(key, value)
-
-    def _buffer_one(self, key: bytes, value: bytes | None, flags: int) -> None:
-        writes = {key: value}
-        self._check_writes(writes)
-        if value is None:
-            self._buffer.delete(key)
-        else:
-            self._buffer.put(key, value, flags)
-        self._note_writes(writes)
-
-    def _check_writes(self, writes: Mapping[bytes, bytes | None]) -> None:
-        """Raise InvalidArgument if the running task may not make these writes."""
-        if self._tracker is not None:
-            self._tracker.check(writes)
-            if self._savepoints is not None:
-                self._savepoints.check_write()
-
-    def _note_writes(self, writes: Mapping[bytes, bytes | None]) -> None:
-        if self._tracker is not None:
-            changes = self._tracker.wrote(writes, may_be_undone=self._savepoints is not None)
-            if self._savepoints is not None:
-                self._savepoints.wrote(changes)
-
-    async def _write(self, key: bytes, value: bytes | None, *, must_not_exist: bool = False) -> None:
-        buffer = self._buffer
-        if self._pipeline is not None and value == b"":
-            raise InvalidArgument("a pipelined transaction cannot write an empty value: delete the key")
-        if self._locks is not None:
-            # The limits are checked before the key is locked.
-            buffer.check(key, value or b"")
-            await self._lock([key], engine.LockWish(must_not_exist=must_not_exist))
-        self._buffer_one(key, value, MUST_NOT_EXIST if must_not_exist else 0)
-        if self._pipeline is not None:
-            self._pipeline.check()
-            if self._pipeline.is_due():
-                await self._flush()
-
-    async def _flush(self) -> None:
-        assert self._pipeline is not None
-        await self._pipeline.flush(self._backend.call())
 
     def savepoint(self) -> Savepoint:
         """Return a block, for `with` or `async with`, whose writes are undone if an exception leaves the block.
@@ -453,14 +339,11 @@ class AsyncTransaction(AsyncScans):
         """
         if self._life.state is not OPEN:
             raise InvalidArgument(f"the transaction {self._life.state.value}")
-        if self._pipeline is not None:
+        if self._options.pipelined:
             raise InvalidArgument("a pipelined transaction has no savepoints: writes that were sent cannot be undone")
         if not self._life.token or (self._calls is not None and not self._calls.token):
             raise InvalidArgument(_SHARED_SAVEPOINT)
-        if self._savepoints is None:
-            on_undo = None if self._tracker is None else self._tracker.undid
-            self._savepoints = Savepoints(self._buffer, on_undo)
-        return Savepoint(self._savepoints)
+        return self._writes.savepoint()
 
     def assert_exists(self, key: bytes) -> None:
         """Let the stores check at the commit that a key existed before this transaction wrote it.
@@ -501,7 +384,7 @@ class AsyncTransaction(AsyncScans):
         if not self._life.token:
             await self._wait()
         with self._life:
-            await self._lock(wanted, engine.LockWish(wait_s=wait_s, is_shared=bool(shared)))
+            await self._writes.lock(wanted, engine.LockWish(wait_s=wait_s, is_shared=bool(shared)))
 
     async def get_for_update(
         self, key: bytes, *, wait: float | None = None, only_if_exists: bool = False
@@ -529,51 +412,22 @@ class AsyncTransaction(AsyncScans):
             await self._wait()
         with self._life:
             wish = engine.LockWish(wait_s=wait_s, returns_values=True, only_if_exists=bool(only_if_exists))
-            found = await self._lock(wanted, wish)
-        if self._locks is None:
+            found = await self._writes.lock(wanted, wish)
+        if not self._options.pessimistic:
             return await self.batch_get(wanted)
-        result = {}
-        for key in wanted:
-            entry = self._buffer.written(key)
-            if entry is None:
-                if key in found and found[key].exists:
-                    result[key] = found[key].value
-            elif entry.found is not None:
-                result[key] = entry.found
-        return result
+        return self._writes.locked_pairs(wanted, found)
 
     async def exists_for_update(self, key: bytes, *, wait: float | None = None) -> bool:
         """Lock a key and return whether it exists, without reading its value. Otherwise like `get_for_update`."""
         check_key(key)
         wait_s = None if wait is None else check_seconds("wait", wait)
-        if self._locks is None:
+        if not self._options.pessimistic:
             return await self.get_for_update(key, wait=wait) is not None
         if not self._life.token:
             await self._wait()
         with self._life:
-            found = await self._lock([key], engine.LockWish(wait_s=wait_s, checks_existence=True))
-            entry = self._buffer.written(key)
-            return found[key].exists if entry is None else entry.found is not None
-
-    async def _lock(self, keys: Sequence[bytes], wish: engine.LockWish) -> dict[bytes, engine.Found]:
-        if self._pipeline is not None:
-            raise InvalidArgument("a pipelined transaction cannot lock keys")
-        for key in keys:
-            self._buffer.check(key, b"")
-        if self._locks is not None:
-            if not keys:
-                return {}
-            # The wait for locks is added to the time of a call.
-            end = end_of_call(self._backend.rt.now(), self._backend.config, wish.wait_s or 0.0)
-            found = await self._locks.lock(keys, wish, self._backend.call(end))
-            if self._tracker is not None and (wish.returns_values or wish.checks_existence):
-                self._tracker.read(keys)
-            return found
-        if wish.is_shared or wish.only_if_exists:
-            raise InvalidArgument("shared locks and only_if_exists need a pessimistic transaction")
-        for key in keys:
-            self._buffer.mark(key, add=LOCKED)
-        return {}
+            found = await self._writes.lock([key], engine.LockWish(wait_s=wait_s, checks_existence=True))
+            return key in self._writes.locked_pairs([key], found)
 
     # --- commit and rollback ------------------------------------------------------------------------------------------
 
@@ -599,7 +453,7 @@ class AsyncTransaction(AsyncScans):
         with self._life:
             state = FAILED
             try:
-                if len(self._buffer) or self._pipeline is not None:
+                if len(self._buffer) or self._options.pipelined:
                     await self._commit()
                 else:
                     self._outcome = _APPLIED
@@ -611,68 +465,19 @@ class AsyncTransaction(AsyncScans):
                 self._end(state)
                 if self._commit_ts is not None or self._outcome is _UNDETERMINED:
                     count_writes()
-                if self._locks is not None:
+                if self._writes.locks is not None:
                     # If the client is closed, the locks expire instead.
                     with contextlib.suppress(ClientClosed):
-                        await self._locks.release_in_doubt()
-
-    async def _check_before_commit(self, own_id: Timestamp) -> None:
-        """Raise the errors that the stores cannot find, and release the locks in that case."""
-        try:
-            if self._savepoints is not None:
-                self._savepoints.check_commit()
-            if own_id is not self._start_ts:
-                await engine.refuse_changes(self._backend, self._options, self._buffer, self.start_ts, own_id)
-        except BaseException:
-            if self._locks is not None:
-                await self._locks.roll_back(waits=False)
-            raise
+                        await self._writes.locks.release_in_doubt()
 
     async def _commit(self) -> None:
-        own_id = self._id
-        assert own_id is not None
-        if own_id is not self._start_ts or self._savepoints is not None:
-            await self._check_before_commit(own_id)
-        directly: engine.DirectCommit | None = self._backend.shared.get(engine.DirectCommit)
-        if self._conditions:
-            for condition in self._conditions.values():
-                if not condition.begin_commit():
-                    directly = None
-        if directly is not None and self._locks is None and self._pipeline is None:
-            # This outcome stays if the commit is cancelled.
-            self._outcome = _UNDETERMINED
-            try:
-                commit_ts = await directly(self._backend, own_id, self._begun_s, self._buffer, self._options)
-            except TikvError as error:
-                self._outcome = error.outcome
-                raise
-            if commit_ts is not None:
-                self._outcome, self._commit_ts = _APPLIED, commit_ts
-                return
-            self._outcome = _NOT_APPLIED
-        pipeline = self._pipeline
+        assert self._id is not None
+        assert self._start_ts is not None
+        ending = engine.Ending(self._backend, self._options, self._writes, self._start_ts, self._id, self._begun_s)
         try:
-            call = self._backend.call()
-            # All other commits ask PD anyway.
-            if self._locks is not None and self._options.causal:
-                await self._locks.catch_up(call)
-            if pipeline is None or not pipeline.has_flushed:
-                committer = engine.committer_of(
-                    self._backend, self._options, own_id, self._begun_s, self._buffer, self._locks
-                )
-            else:
-                committer = await pipeline.committer(call)
-        except BaseException:
-            if self._locks is not None:
-                await self._locks.roll_back(waits=False)
-            raise
-        if committer is None:
-            self._outcome = _APPLIED
-            return
-        try:
-            await committer.run(call, self._conditions.values() if self._conditions else ())
+            await ending.commit(self._conditions.values() if self._conditions else ())
         finally:
-            self._outcome, self._commit_ts = committer.outcome, committer.commit_ts
+            self._outcome, self._commit_ts = ending.outcome, ending.commit_ts
 
     async def rollback(self) -> None:
         """Discard the writes and release the locks. Does nothing if the transaction has ended or never began.
@@ -693,14 +498,11 @@ class AsyncTransaction(AsyncScans):
 
         An operation may still run, if its caller was cancelled. That operation gets no more locks.
         """
-        if self._locks is not None:
-            self._locks.refuse()
+        if self._writes.locks is not None:
+            self._writes.locks.refuse()
         try:
             self._end(ROLLED_BACK)
-            if self._pipeline is not None:
-                await self._pipeline.roll_back()
-            if self._locks is not None:
-                await self._locks.roll_back(waits=waits)
+            await self._writes.roll_back(waits=waits)
         except ClientClosed:
             logger.info("the client is closed: the locks of transaction %s will expire", self._id)
 
@@ -713,9 +515,5 @@ class AsyncTransaction(AsyncScans):
         self._life.state = state
         if self._drop_guard is not None:
             self._drop_guard.__class__ = Disarmed
-        if self._locks is not None:
-            self._locks.end_beat()
-
-
-def _exists(key: bytes) -> KeyExists:
-    return KeyExists(f"key {format_key(key)} exists: this transaction wrote it", key=key)
+        if self._writes.locks is not None:
+            self._writes.locks.end_beat()

@@ -1,59 +1,129 @@
-"""Prepares the commit of a transaction: the committer for its writes, and the checks before it."""
+"""The end of a transaction that has writes or locks: the checks before its commit, and the choice of who commits it."""
 
 from __future__ import annotations
 
 import dataclasses
+from collections.abc import Collection
+from typing import Final
 
 from pytikv.client.txn.backend import TxnBackend
 from pytikv.client.txn.buffer import ASSERT_EXIST, UNCHANGED, UNWRITTEN, WriteBuffer
+from pytikv.client.txn.conditions import Condition
 from pytikv.client.txn.options import ASSERTION_LEVELS, TxnOptions
 from pytikv.client.txn.plan import Plan, Terms, broken_assertion, choose_primary, lock_ttl_ms, plan_mutations
 from pytikv.client.txn.reads.snapshot_reader import SnapshotReader
-from pytikv.client.txn.writes.committer import Committer
-from pytikv.client.txn.writes.pessimistic import PessimisticLocks
-from pytikv.errors import AssertionFailed, format_key
+from pytikv.client.txn.transaction_writes import TransactionWrites
+from pytikv.client.txn.writes.committer import Committer, DirectCommit
+from pytikv.errors import AssertionFailed, Outcome, TikvError, format_key
 from pytikv.types import Timestamp
 
-
-def committer_of(
-    backend: TxnBackend,
-    options: TxnOptions,
-    start_ts: Timestamp,
-    begun_s: float,
-    buffer: WriteBuffer,
-    locks: PessimisticLocks | None,
-) -> Committer | None:
-    """Return the committer of the buffer, or None if there is nothing to commit."""
-    mutations = plan_mutations(
-        buffer.items(),
-        backend.codec.prefix,
-        is_pessimistic=locks is not None,
-        expected=locks.expected if locks is not None else None,
-    )
-    if not mutations:
-        return None
-    plan, elapsed_ms = Plan(mutations), int((backend.rt.now() - begun_s) * 1000)
-    primary = choose_primary(mutations, None if locks is None else locks.primary)
-    terms = Terms(primary, start_ts, lock_ttl_ms(plan.size, elapsed_ms, options.lock_ttl_ms))
-    terms.assertion_level = ASSERTION_LEVELS[options.assertions]
-    if locks is None:
-        return Committer(backend, options, terms, plan, begun_s)
-    terms.for_update_ts = locks.for_update_ts
-    return Committer(backend, options, terms, plan, begun_s, locks.beat, _broken_assertion(buffer, start_ts))
+# Looking up a member of an enum is slow.
+_APPLIED: Final = Outcome.APPLIED
+_NOT_APPLIED: Final = Outcome.NOT_APPLIED
+_UNDETERMINED: Final = Outcome.UNDETERMINED
 
 
-async def refuse_changes(
-    backend: TxnBackend, options: TxnOptions, buffer: WriteBuffer, since: Timestamp, own_id: Timestamp
-) -> None:
-    """Raise WriteConflict if a key of the buffer was written after `since`. The prewrite finds those after `own_id`."""
-    keys = buffer.sorted_keys()
-    if options.pessimistic:
-        # A lock returns the newest value, so only writes conflict. Their locks keep out all later changes.
-        keys = [key for key in keys if not buffer.flags(key) & (UNWRITTEN | UNCHANGED)]
-    at_leaders = dataclasses.replace(options.read_options(), isolation="SI", replica_read="leader", cache=False)
-    # After this read, no async commit of these keys can get a timestamp below the id.
-    await SnapshotReader(backend, own_id, at_leaders).batch_get(keys)
-    await SnapshotReader(backend, since, dataclasses.replace(at_leaders, isolation="RCCheckTS")).batch_get(keys)
+@dataclasses.dataclass(slots=True, eq=False, repr=False)
+class Ending:
+    """Call `commit` once; then `outcome` and `commit_ts` are valid, even if it raised."""
+
+    backend: TxnBackend
+    options: TxnOptions
+    writes: TransactionWrites
+    read_ts: Timestamp
+    own_id: Timestamp
+    """The start_ts in the transaction's locks. It is `read_ts` itself, unless that was given as an option."""
+    begun_s: float
+    outcome: Outcome = _NOT_APPLIED
+    commit_ts: Timestamp | None = None
+
+    async def commit(self, conditions: Collection[Condition]) -> None:
+        """Commit while `conditions` hold."""
+        writes = self.writes
+        locks, pipeline = writes.locks, writes.pipeline
+        try:
+            if writes.savepoints is not None:
+                writes.savepoints.check_commit()
+            if self.own_id is not self.read_ts:
+                await self._refuse_changes()
+            directly: DirectCommit | None = self.backend.shared.get(DirectCommit)
+            for condition in conditions:
+                if not condition.begin_commit():
+                    directly = None
+            if directly is not None and locks is None and pipeline is None and await self._commit_directly(directly):
+                return
+            call = self.backend.call()
+            # All other commits ask PD anyway.
+            if locks is not None and self.options.causal:
+                await locks.catch_up(call)
+            if pipeline is not None and pipeline.has_flushed:
+                committer = await pipeline.committer(call)
+            else:
+                committer = self._committer()
+        except BaseException:
+            # From here on, the committer releases the locks.
+            if locks is not None:
+                await locks.roll_back(waits=False)
+            raise
+        if committer is None:
+            self.outcome = _APPLIED
+            return
+        try:
+            await committer.run(call, conditions)
+        finally:
+            self.outcome, self.commit_ts = committer.outcome, committer.commit_ts
+
+    async def _commit_directly(self, directly: DirectCommit) -> bool:
+        """Let an embedded store commit without the protocol. Return False if it declines."""
+        # This outcome stays if the commit is cancelled.
+        self.outcome = _UNDETERMINED
+        try:
+            commit_ts = await directly(self.backend, self.own_id, self.begun_s, self.writes.buffer, self.options)
+        except TikvError as error:
+            self.outcome = error.outcome
+            raise
+        if commit_ts is None:
+            self.outcome = _NOT_APPLIED
+            return False
+        self.outcome, self.commit_ts = _APPLIED, commit_ts
+        return True
+
+    def _committer(self) -> Committer | None:
+        """Return the committer of the buffer, or None if there is nothing to commit."""
+        backend, options, buffer, locks = self.backend, self.options, self.writes.buffer, self.writes.locks
+        mutations = plan_mutations(
+            buffer.items(),
+            backend.codec.prefix,
+            is_pessimistic=locks is not None,
+            expected=locks.expected if locks is not None else None,
+        )
+        if not mutations:
+            return None
+        plan, elapsed_ms = Plan(mutations), int((backend.rt.now() - self.begun_s) * 1000)
+        primary = choose_primary(mutations, None if locks is None else locks.primary)
+        terms = Terms(primary, self.own_id, lock_ttl_ms(plan.size, elapsed_ms, options.lock_ttl_ms))
+        terms.assertion_level = ASSERTION_LEVELS[options.assertions]
+        if locks is None:
+            return Committer(backend, options, terms, plan, self.begun_s)
+        terms.for_update_ts = locks.for_update_ts
+        broken = _broken_assertion(buffer, self.own_id)
+        return Committer(backend, options, terms, plan, self.begun_s, locks.beat, broken)
+
+    async def _refuse_changes(self) -> None:
+        """Raise WriteConflict if a key of the buffer was written after `read_ts`.
+
+        The prewrite finds only what was written after `own_id`.
+        """
+        backend, options, buffer = self.backend, self.options, self.writes.buffer
+        keys = buffer.sorted_keys()
+        if options.pessimistic:
+            # A lock returns the newest value, so only writes conflict. Their locks keep out all later changes.
+            keys = [key for key in keys if not buffer.flags(key) & (UNWRITTEN | UNCHANGED)]
+        at_leaders = dataclasses.replace(options.read_options(), isolation="SI", replica_read="leader", cache=False)
+        # After this read, no async commit of these keys can get a timestamp below the id.
+        await SnapshotReader(backend, self.own_id, at_leaders).batch_get(keys)
+        strictly = dataclasses.replace(at_leaders, isolation="RCCheckTS")
+        await SnapshotReader(backend, self.read_ts, strictly).batch_get(keys)
 
 
 def _broken_assertion(buffer: WriteBuffer, start_ts: Timestamp) -> AssertionFailed | None:
