@@ -148,6 +148,11 @@ def reads_before(txn: Reader, backend: object, ts: int) -> bool:
     return own is not None and own < ts and txn._backend is backend
 
 
+def has_given_start(txn: AsyncTransaction) -> bool:
+    """Tell whether a transaction began at a timestamp that the program gave."""
+    return txn._options.start_ts is not None
+
+
 def use_start_ts_as_id(txn: AsyncTransaction) -> None:
     """Let a new optimistic transaction use its given start_ts as its id, as other clients do. For simulations."""
     txn._id = txn._start_ts

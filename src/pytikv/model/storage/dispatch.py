@@ -23,6 +23,7 @@ from pytikv.calls.outcome import counted
 from pytikv.client.txn.access import core_of, in_turn, is_observed, record_call, runtime_of, telemetry_of, unwrap
 from pytikv.client.txn.blocking import Snapshot, Transaction, TransactionClient
 from pytikv.client.txn.client import AsyncTransactionClient
+from pytikv.client.txn.escalation import run_escalating
 from pytikv.client.txn.sharing.tracker import READS, Intent
 from pytikv.client.txn.snapshot import AsyncSnapshot
 from pytikv.client.txn.transaction import AsyncTransaction
@@ -146,8 +147,16 @@ def writing(
         raise WrongType("a snapshot is read-only: write in a transaction (with db.begin() as txn), or pass the client")
     if not isinstance(txn, _CLIENTS):
         raise no_transaction(txn)
+
+    def attempt(own: AsyncTransaction) -> Coroutine[Any, Any, T]:
+        return recorded(table, operation, own, work, *args)
+
     # The transaction begins within the call, so its start_ts already orders it after all calls that have returned.
-    running = core_of(txn).run(lambda own: recorded(table, operation, own, work, *args), causal=True)
+    if operation.startswith("delete"):
+        # The delete of a row with children asks for locks if it must be repeated.
+        running = run_escalating(core_of(txn), attempt)
+    else:
+        running = core_of(txn).run(attempt, causal=True)
     return runtime_of(txn).run(running) if isinstance(txn, TransactionClient) else running
 
 

@@ -13,6 +13,7 @@ _CATALOG: Final = encode((2,))
 NOTES: Final = encode((3,))
 SWEEPS: Final = encode((4,))
 _DESCRIPTION: Final = encode((5,))
+GUARDS: Final = encode((6,))
 
 
 class Place(NamedTuple):
