@@ -38,7 +38,7 @@ from typing import Any, TypedDict
 from pytikv.calls.interceptors import Interceptor
 from pytikv.rt.tls import TLS
 from pytikv.settings import policies
-from pytikv.settings.client_config import Priority, ReplicaRead
+from pytikv.settings.client_config import DefaultIsolation, Priority, ReplicaRead
 
 LabelsLike = Mapping[str, str] | Sequence[tuple[str, str]]
 
@@ -68,7 +68,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import TypedDict
 
-from pytikv.client.txn.options import AssertionLevel, DiskFull, Isolation
+from pytikv.client.txn.options import AssertionLevel, DiskFull, Isolation, TxnIsolation
 from pytikv.settings.client_config import Priority, ReplicaRead
 
 class SnapshotOptions(TypedDict, total=False):

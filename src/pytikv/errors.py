@@ -209,6 +209,30 @@ class WriteConflict(TransactionError):
         self.reason = reason
 
 
+class ReadConflict(WriteConflict):
+    """Another transaction changed what this serializable transaction has read. Run the whole transaction again.
+
+    `key_range` is `(start, end)` if the read was a scan, otherwise None. `key` is the key that changed, or None if the
+    scan was too large to tell. `table` and `index` are the names of what the key belongs to, or None.
+    """
+
+    def __init__(
+        self,
+        message: str = "",
+        *,
+        key: bytes | None = None,
+        start_ts: int = 0,
+        conflict_start_ts: int = 0,
+        key_range: tuple[bytes, bytes] | None = None,
+        table: str | None = None,
+        index: str | None = None,
+    ) -> None:
+        super().__init__(message, key=key, start_ts=start_ts, conflict_start_ts=conflict_start_ts)
+        self.key_range = key_range
+        self.table = table
+        self.index = index
+
+
 class KeyExists(TransactionError):
     """An insert found its `key`."""
 

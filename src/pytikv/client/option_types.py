@@ -10,7 +10,7 @@ from typing import Any, TypedDict
 from pytikv.calls.interceptors import Interceptor
 from pytikv.rt.tls import TLS
 from pytikv.settings import policies
-from pytikv.settings.client_config import Priority, ReplicaRead
+from pytikv.settings.client_config import DefaultIsolation, Priority, ReplicaRead
 
 LabelsLike = Mapping[str, str] | Sequence[tuple[str, str]]
 
@@ -26,6 +26,7 @@ class ViewOptions(TypedDict, total=False):
     resource_group_tag: bytes | None
     batch_concurrency: int | None
     sync: bool | None
+    isolation: DefaultIsolation | None
 
 
 class RawViewOptions(ViewOptions, total=False):
@@ -90,3 +91,4 @@ class ConnectOptions(TypedDict, total=False):
     gc_life_time: float
     forwarding: bool
     addresses: Mapping[str, str] | Sequence[tuple[str, str]] | str
+    isolation: DefaultIsolation

@@ -31,6 +31,7 @@ from pytikv.settings.kinds import Labels
 
 ReplicaRead = Literal["leader", "follower", "mixed", "prefer_leader", "closest", "learner"]
 Priority = Literal["low", "normal", "high"]
+DefaultIsolation = Literal["SI", "serializable"]
 
 _TLS_PATHS: Final = ("ca", "cert", "key")
 _SLA: Final = "names with seconds between 0.001 and 86400, such as {'core': 0.05} or 'core=0.05'"
@@ -268,6 +269,12 @@ class ClientConfig(kinds.Checked):
 
     A key is `host:port`, `host` or `*`; a value is `host:port`, or `host` to keep the port. In text
     `tikv0:20160=127.0.0.1:20161,pd0=127.0.0.1`. TLS verifies the advertised name."""
+
+    isolation: DefaultIsolation = field(
+        default="SI", metadata=kinds.kind(kinds.choice(*get_args(DefaultIsolation)), view="all")
+    )
+    """Isolation of the transactions that name none: those of `begin`, `run` and `attempts`, and a table's calls that
+    are given the client."""
 
     def __repr__(self) -> str:
         """Show the options that differ from their defaults. A function may hold a secret, so only its name is shown."""

@@ -19,7 +19,7 @@ from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
         ({"pessimistic": 1}, "option 'pessimistic' must be True or False, not int"),
         ({"pessimistic": []}, "option 'pessimistic' must be True or False, not list"),
         ({"pesimistic": True}, "unknown option 'pesimistic' of a transaction; did you mean 'pessimistic'"),
-        ({"isolation": 1}, "option 'isolation' must be one of 'SI', 'RC', not int"),
+        ({"isolation": 1}, "option 'isolation' must be one of 'SI', 'RC', 'serializable', not int"),
         ({"lock_ttl_ms": 1.5}, "option 'lock_ttl_ms' must be an int between 1 and 3600000, not float"),
         ({"lock_ttl_ms": True}, "not bool"),
         ({"max_entry_bytes": None}, "not None"),
@@ -38,8 +38,8 @@ def test_wrong_types_are_named(options: dict[str, Any], words: str) -> None:
 @pytest.mark.parametrize(
     ("options", "words"),
     [
-        ({"isolation": "si"}, "must be one of 'SI', 'RC', not 'si'; did you mean 'SI'?"),
-        ({"isolation": "RCCheckTS"}, "must be one of 'SI', 'RC', not 'RCCheckTS'"),
+        ({"isolation": "si"}, "must be one of 'SI', 'RC', 'serializable', not 'si'; did you mean 'SI'?"),
+        ({"isolation": "RCCheckTS"}, "must be one of 'SI', 'RC', 'serializable', not 'RCCheckTS'"),
         ({"priority": "urgent"}, "must be one of 'low', 'normal', 'high'"),
         ({"lock_ttl_ms": 0}, "must be between 1 and 3600000, not 0"),
         ({"start_ts": 1 << 64}, "must be between 1 and"),

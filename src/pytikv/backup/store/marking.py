@@ -238,7 +238,12 @@ class Markers:
 
 def write_options() -> TransactionOptions:
     """Return the options of the transactions that write the pairs of a run."""
-    return {"max_entry_bytes": _MAX_ENTRY_BYTES, "max_txn_bytes": _MAX_TXN_BYTES, "txn_source": RESTORE_SOURCE}
+    return {
+        "isolation": "SI",
+        "max_entry_bytes": _MAX_ENTRY_BYTES,
+        "max_txn_bytes": _MAX_TXN_BYTES,
+        "txn_source": RESTORE_SOURCE,
+    }
 
 
 def _lane_key(marker: Unfinished, lane: int) -> bytes:

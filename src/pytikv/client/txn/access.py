@@ -18,17 +18,21 @@ from pytikv.client.txn.attempts import refuse_fields_as_options as refuse_fields
 from pytikv.client.txn.backend import TxnBackend
 from pytikv.client.txn.backend import shared_service as shared_service
 from pytikv.client.txn.blocking import Snapshot, Transaction, TransactionClient
-from pytikv.client.txn.buffer import FrozenWrites
 from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.client.txn.conditions import OWN_STORE, Condition
 from pytikv.client.txn.factories import PLAIN, run_retried
 from pytikv.client.txn.lifecycle import OPEN, Lifecycle
 from pytikv.client.txn.options import ReadOptions, TxnOptions, txn_options
 from pytikv.client.txn.parallel_reads import ParallelReads as ParallelReads
+from pytikv.client.txn.serializable.conflicts import OWNER_FINDERS as OWNER_FINDERS
+from pytikv.client.txn.serializable.read_log import CountedPage as CountedPage
+from pytikv.client.txn.serializable.read_log import Progress as Progress
+from pytikv.client.txn.serializable.read_log import Unused as Unused
 from pytikv.client.txn.sharing.callers import count_call
 from pytikv.client.txn.sharing.tracker import READS, Intent, TableCall, table_call
 from pytikv.client.txn.snapshot import AsyncSnapshot
 from pytikv.client.txn.transaction import AsyncTransaction
+from pytikv.client.txn.transaction_reads import QueryView
 from pytikv.observe.telemetry import Telemetry
 from pytikv.rt.caller import CallerRuntime
 from pytikv.types import MAX_TIMESTAMP
@@ -118,8 +122,10 @@ def run_with_options(
     attempts: int | None,
     options: Callable[[], TxnOptions],
 ) -> Any:
-    """Like `db.run`, but `options` returns the options of each attempt."""
-    return db._run(fn, args, core_of(db)._attempts(attempts, _PESSIMISTIC), options)
+    """Like `db.run`, but `options` says before each attempt whether it is pessimistic."""
+    core = core_of(db)
+    tries = core._attempts(attempts, _PESSIMISTIC)
+    return db._run(fn, args, tries, lambda: core._txn_options(options().pessimistic, {}))
 
 
 def watch_parts(watch: AsyncWatch[Any]) -> tuple[Connection, Plan, Callable[[], Coroutine[Any, Any, Feed]]]:
@@ -175,8 +181,15 @@ async def read_ts(txn: Reader) -> int:
     return int(reader.start_ts)
 
 
-async def batch_get_as_of(txn: AsyncTransaction, own: FrozenWrites, keys: Sequence[bytes]) -> dict[bytes, bytes]:
+async def batch_get_as_of(txn: AsyncTransaction, own: QueryView, keys: Sequence[bytes]) -> dict[bytes, bytes]:
     """Like `txn.batch_get`, but without the writes that came after `own`, which is that of a `ParallelReads`."""
+    if own.reads is not None:
+        # The query may take back some of these reads, so they must not count as the transaction's own.
+        if not txn._life.token:
+            await txn._wait()
+        with txn._life:
+            return await txn._reads.batch_get_in(own, keys)
+
     written = txn._buffer.written
     later = [key for key in keys if written(key) is not None]
     found = await txn.batch_get(keys)
@@ -187,7 +200,7 @@ async def batch_get_as_of(txn: AsyncTransaction, own: FrozenWrites, keys: Sequen
     stored = [key for key in later if key not in own]
     before: dict[bytes, bytes | None] = {key: own.value(key) for key in later if key in own}
     if stored:
-        before |= await txn._reads.batch_get_as_of(own, stored)
+        before |= await (await txn._reads.reader()).batch_get(stored)
     if txn._tracker is not None:
         # The caller gets older values of these keys than `batch_get` has noted.
         txn._tracker.read([key for key in later if before.get(key) != found.get(key)], moment=0)

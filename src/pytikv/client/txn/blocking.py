@@ -21,7 +21,7 @@ from pytikv.client.txn.admin.blocking import Administration
 from pytikv.client.txn.attempts import NOT_GIVEN, Attempts, refuse_fields_as_options, shows_none
 from pytikv.client.txn.blocking_snapshot import Snapshot
 from pytikv.client.txn.blocking_transaction import Transaction
-from pytikv.client.txn.client import AsyncTransactionClient, options_of
+from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.client.txn.options import TxnOptions
 from pytikv.client.txn.record_batches import BatchWriter
 from pytikv.client.txn.transaction import AsyncTransaction
@@ -86,7 +86,7 @@ class TransactionClient(Administration[AsyncTransactionClient]):
         """Return a client with other options that shares the connections. None keeps an option.
 
         Further options: service_class, rpc_timeout, match_labels, request_source, resource_group, resource_group_tag,
-        batch_concurrency, sync.
+        batch_concurrency, sync, isolation.
 
         `service_class` is an alternative to `timeout`. Raises ConfigError.
         """
@@ -101,7 +101,7 @@ class TransactionClient(Administration[AsyncTransactionClient]):
         Otherwise call its `commit` or `rollback`. `options` are the fields of `TxnOptions`. Raises WrongType,
         InvalidArgument, and ConnectionFailed, DeadlineExceeded or ServerError if PD gives no timestamp.
         """
-        rt, core = self._rt, self._core._transaction(options_of(pessimistic, options))
+        rt, core = self._rt, self._core._transaction(self._core._txn_options(pessimistic, options))
         rt.run(core._begin())
         return Transaction(core, rt)
 
@@ -127,7 +127,7 @@ class TransactionClient(Administration[AsyncTransactionClient]):
         if options or pessimistic or attempts is not NOT_GIVEN:
             refuse_fields_as_options(fn, options, attempts=attempts, pessimistic=pessimistic or NOT_GIVEN)
         attempts = None if attempts is NOT_GIVEN else attempts
-        wanted = options_of(pessimistic, options)
+        wanted = self._core._txn_options(pessimistic, options)
         return self._run(fn, args, self._core._attempts(attempts, wanted), lambda: wanted)
 
     # By hand: the loop is a plain iterator.
@@ -143,7 +143,7 @@ class TransactionClient(Administration[AsyncTransactionClient]):
         Put everything inside the `with` block. If you leave the block with `return` or `break` and the commit fails,
         the error is raised, not retried. Otherwise like `run`.
         """
-        wanted = options_of(pessimistic, options)
+        wanted = self._core._txn_options(pessimistic, options)
         return TransactionAttempts(self._core, self._rt, self._core._attempts(attempts, wanted), wanted)
 
     # By hand: a blocking snapshot has its timestamp when this method returns.

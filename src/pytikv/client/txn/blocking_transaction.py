@@ -186,9 +186,9 @@ class Transaction(Scans[AsyncTransaction]):
     def commit(self) -> None:
         """Make all writes visible at once, at `commit_ts`. Without writes, nothing is sent.
 
-        The transaction ends in any case. If the commit raises WriteConflict, KeyExists, KeyLocked, TransactionAborted,
-        AssertionFailed or TransactionTooLarge, nothing was written. After CommitUndetermined, read the data before you
-        repeat the transaction.
+        The transaction ends in any case. If the commit raises WriteConflict, ReadConflict, KeyExists, KeyLocked,
+        TransactionAborted, AssertionFailed or TransactionTooLarge, nothing was written. After CommitUndetermined, read
+        the data before you repeat the transaction.
         """
         self._rt.run(self._core.commit())
 

@@ -99,7 +99,7 @@ class AsyncTransactionClient(AsyncAdministration):
         """Return a client with other options that shares the connections. None keeps an option.
 
         Further options: service_class, rpc_timeout, match_labels, request_source, resource_group, resource_group_tag,
-        batch_concurrency, sync.
+        batch_concurrency, sync, isolation.
 
         `service_class` is an alternative to `timeout`. Raises ConfigError.
         """
@@ -112,7 +112,15 @@ class AsyncTransactionClient(AsyncAdministration):
         Otherwise await the transaction, and call its `commit` or `rollback`. `options` are the fields of `TxnOptions`.
         Raises WrongType, InvalidArgument. The timestamp is fetched when the transaction is entered or awaited.
         """
-        return self._transaction(options_of(pessimistic, options))
+        return self._transaction(self._txn_options(pessimistic, options))
+
+    def _txn_options(self, pessimistic: bool, options: Mapping[str, Any]) -> TxnOptions:
+        """Return the options for the arguments of `begin`. Raises WrongType, InvalidArgument."""
+        if self._backend.config.isolation != "SI":
+            options = {"isolation": self._backend.config.isolation, **options}
+        if pessimistic is False:
+            return txn_options(options) if options else _DEFAULT_OPTIONS
+        return txn_options({"pessimistic": pessimistic, **options})
 
     def _transaction(self, options: TxnOptions) -> AsyncTransaction:
         txn = self._factories.transaction(self._backend, options)
@@ -141,14 +149,14 @@ class AsyncTransactionClient(AsyncAdministration):
         if options or pessimistic or attempts is not NOT_GIVEN:
             refuse_fields_as_options(fn, options, attempts=attempts, pessimistic=pessimistic or NOT_GIVEN)
         attempts = None if attempts is NOT_GIVEN else attempts
-        wanted = options_of(pessimistic, options)
+        wanted = self._txn_options(pessimistic, options)
         return await self._run(fn, args, self._attempts(attempts, wanted), lambda: wanted)
 
     def _attempts(self, limit: int | None, options: TxnOptions) -> Attempts:
         if limit is not None:
             check_count("attempts", limit, high=_MAX_ATTEMPTS)
         backend = self._backend
-        would_locks_help = options.start_ts is None and not options.pipelined
+        would_locks_help = options.start_ts is None and not options.pipelined and options.isolation != "serializable"
         return Attempts(backend.rt, limit, backend.config, options.pessimistic, would_locks_help)
 
     def _run(
@@ -169,7 +177,7 @@ class AsyncTransactionClient(AsyncAdministration):
         Put everything inside the `async with` block. If you leave the block with `return` or `break` and the commit
         fails, the error is raised, not retried. Otherwise like `run`.
         """
-        wanted = options_of(pessimistic, options)
+        wanted = self._txn_options(pessimistic, options)
         return AsyncAttempts(self, wanted, self._attempts(attempts, wanted))
 
     def snapshot(self, ts: int | None = None, **options: Unpack[SnapshotOptions]) -> AsyncSnapshot:
@@ -270,13 +278,6 @@ class AsyncTransactionClient(AsyncAdministration):
         responds, and DeadlineExceeded if none has a safe timestamp yet.
         """
         return await self._backend.safe_timestamp(self._deadline())
-
-
-def options_of(pessimistic: bool, options: Mapping[str, Any]) -> TxnOptions:
-    """Return the options for the arguments of `begin`. Raises WrongType, InvalidArgument."""
-    if pessimistic is False:
-        return txn_options(options) if options else _DEFAULT_OPTIONS
-    return txn_options({"pessimistic": pessimistic, **options})
 
 
 class AsyncAttempts:

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import TypedDict
 
-from pytikv.client.txn.options import AssertionLevel, DiskFull, Isolation
+from pytikv.client.txn.options import AssertionLevel, DiskFull, Isolation, TxnIsolation
 from pytikv.settings.client_config import Priority, ReplicaRead
 
 
@@ -32,7 +32,7 @@ class SnapshotOptions(TypedDict, total=False):
 class TransactionOptions(TypedDict, total=False):
     """Keywords of `begin`, `run` and `attempts` besides `pessimistic`: the fields of `TxnOptions`."""
 
-    isolation: Isolation
+    isolation: TxnIsolation
     priority: Priority | None
     start_ts: int | None
     async_commit: bool

@@ -24,6 +24,7 @@ from pytikv.settings.client_config import Priority, ReplicaRead
 from pytikv.settings.kinds import relatives
 
 Isolation = Literal["SI", "RC", "RCCheckTS"]
+TxnIsolation = Literal["SI", "RC", "serializable"]
 AssertionLevel = Literal["off", "fast", "strict"]
 DiskFull = Literal["not_allowed", "almost_full", "already_full"]
 
@@ -194,9 +195,10 @@ class TxnOptions:
     """Whether `put`, `insert`, `delete` and `lock_keys` lock their keys at once, so that the commit meets no conflict.
     If False, conflicts appear at the commit, as WriteConflict."""
 
-    isolation: Isolation = field(default="SI", metadata=_kind(_choice("SI", "RC")))
-    """`SI` reads the state at `start_ts`, `RC` the last committed state at each read. Both see the transaction's own
-    writes."""
+    isolation: TxnIsolation = field(default="SI", metadata=_kind(_choice(*get_args(TxnIsolation))))
+    """`SI` reads the state at `start_ts`, `RC` the last committed state at each read. `serializable` reads like `SI`,
+    and its commit raises ReadConflict if anything that it has read has changed. All see the transaction's own writes.
+    If this option is left out, the client's `isolation` applies."""
 
     priority: Priority | None = field(default=None, metadata=_PRIORITY)
     """Priority of the requests in the queues of the stores. None: the client's `priority`."""
@@ -318,6 +320,11 @@ class TxnOptions:
         _check(self)
         if self.pipelined and self.pessimistic:
             raise InvalidArgument("option 'pipelined' contradicts 'pessimistic': leave out one of the two")
+        if self.pipelined and self.isolation == "serializable":
+            raise InvalidArgument(
+                "option 'pipelined' contradicts isolation 'serializable', because such a transaction cannot check its "
+                "reads: pass isolation='SI', or write in several transactions"
+            )
         if self.fair_locking and not self.pessimistic:
             raise InvalidArgument("option 'fair_locking' needs pessimistic=True")
         object.__setattr__(self, "_read_options", self._make_read_options())
@@ -334,7 +341,10 @@ class TxnOptions:
     def _make_read_options(self) -> ReadOptions:
         """Return the options that snapshots have too."""
         names = ReadOptions.__dataclass_fields__.keys() & self.__dataclass_fields__.keys()
-        return ReadOptions(**{name: getattr(self, name) for name in names})
+        shared = {name: getattr(self, name) for name in names}
+        if self.isolation == "serializable":
+            shared["isolation"] = "SI"
+        return ReadOptions(**shared)
 
     def _make_write_context(self) -> RequestContext:
         return RequestContext(
@@ -345,6 +355,12 @@ class TxnOptions:
             txn_source=self.txn_source,
             disk_full_opt=_DISK_FULL[self.disk_full],
         )
+
+
+@functools.lru_cache(_CACHE_SIZE)
+def at_leaders(options: ReadOptions) -> ReadOptions:
+    """Return the options for the reads with which a commit checks a transaction that reads with `options`."""
+    return dataclasses.replace(options, isolation="SI", replica_read="leader", cache=False)
 
 
 # --- from keywords ----------------------------------------------------------------------------------------------------

@@ -11,7 +11,6 @@ from typing import Any
 
 from pytikv.client.pages import Pages, Paging, ScanSpec
 from pytikv.client.txn import engine
-from pytikv.client.txn.buffer import FrozenWrites
 from pytikv.client.txn.snapshot import AsyncSnapshot
 from pytikv.client.txn.transaction import AsyncTransaction
 
@@ -19,15 +18,12 @@ from pytikv.client.txn.transaction import AsyncTransaction
 class ParallelReads:
     """The reads of one query. Call `get`, and `next_page` of a scan, only in a job of `run`."""
 
-    __slots__ = ("_moment", "_txn", "own")
+    __slots__ = ("_txn", "own")
 
     def __init__(self, txn: AsyncTransaction | AsyncSnapshot) -> None:
         self._txn = txn
-        self.own = FrozenWrites(txn._buffer) if isinstance(txn, AsyncTransaction) else None
+        self.own = txn._reads.view() if isinstance(txn, AsyncTransaction) else None
         """The transaction's writes before the query. None for a snapshot."""
-        self._moment = 0
-        if isinstance(txn, AsyncTransaction) and txn._tracker is not None:
-            self._moment = txn._tracker.moment()
 
     async def run(self, jobs: Sequence[Callable[[], Coroutine[Any, Any, object]]]) -> None:
         """Run jobs, up to `batch_concurrency` at once. The first failure cancels the others and is raised."""
@@ -46,17 +42,13 @@ class ParallelReads:
         txn, spec = self._txn, ScanSpec(start, end, None, reverse, keys_only, paging)
         if isinstance(txn, AsyncSnapshot):
             return txn._pages(spec)
-        if txn._tracker is not None:
-            txn._tracker.read_range(start, end, self._moment)
         assert self.own is not None
-        return txn._reads.scan_as_of(self.own, spec)
+        return txn._reads.scan_in(self.own, spec)
 
     async def get(self, keys: Sequence[bytes]) -> Mapping[bytes, bytes]:
         """Return the pairs of those keys that exist. The keys are distinct."""
         txn = self._txn
         if isinstance(txn, AsyncSnapshot):
             return await txn.batch_get(keys)
-        if txn._tracker is not None:
-            txn._tracker.read(keys, self._moment)
         assert self.own is not None
-        return await txn._reads.batch_get_as_of(self.own, keys)
+        return await txn._reads.batch_get_in(self.own, keys)

@@ -21,8 +21,8 @@ lock.
 split.
 
 *The protocol* is 1PC if all mutations fit in one request, async commit within its limits, and 2PC otherwise. Shared
-locks, a check of the commit timestamp, and a commit of checks only require 2PC. CheckNotExists excludes async commit:
-readers complete such a transaction if they find all its locks, and would not notice a failed check.
+locks, a check of the commit timestamp or of the reads, and a commit of checks only require 2PC. CheckNotExists excludes
+async commit: readers complete such a transaction if they find all its locks, and would not notice a failed check.
 
 Sources: client-go txnkv/transaction/2pc.go and prewrite.go.
 """
@@ -129,8 +129,18 @@ def plan_mutations(
 
 @functools.cache
 def _optimistic_intent(flags: int) -> Intent | None:
-    op = kvrpcpb.CheckNotExists if flags & DELETED and flags & MUST_NOT_EXIST else _op(flags)
+    op = kvrpcpb.CheckNotExists if is_only_checked(flags) else _op(flags)
     return None if op is None else Intent(op, _assertion(flags))
+
+
+def is_only_checked(flags: int) -> bool:
+    """Return whether an optimistic prewrite checks that a key with these flags is missing, and leaves no lock."""
+    return bool(flags & DELETED and flags & MUST_NOT_EXIST)
+
+
+def is_locked_by_prewrite(flags: int) -> bool:
+    """Return whether an optimistic prewrite locks a key with these flags."""
+    return _op(flags) is not None and not is_only_checked(flags)
 
 
 @functools.cache
@@ -268,6 +278,8 @@ class Terms:
     is_async_commit: bool = False
     is_one_pc: bool = False
     secondaries: Sequence[bytes] = ()
+    makes_readers_wait: bool = False
+    """Whether readers cannot push the commit timestamp, because each new one would need another check of the reads."""
 
 
 def prewrite_request(terms: Terms, batch: Sequence[Mutation], txn_size: int) -> kvrpcpb.PrewriteRequest:
@@ -278,9 +290,10 @@ def prewrite_request(terms: Terms, batch: Sequence[Mutation], txn_size: int) -> 
     request.start_version = terms.start_ts
     request.lock_ttl = terms.lock_ttl_ms
     request.txn_size = txn_size
-    # Above all timestamps that the transaction used. Never 0: readers cannot push such a lock and would have to wait.
-    used = terms.for_update_ts if terms.for_update_ts > terms.start_ts else terms.start_ts
-    request.min_commit_ts = terms.min_commit_ts if terms.min_commit_ts > used else used + 1
+    # Readers cannot push a lock whose min_commit_ts is 0. Any other is above all timestamps that the transaction used.
+    if not terms.makes_readers_wait:
+        used = terms.for_update_ts if terms.for_update_ts > terms.start_ts else terms.start_ts
+        request.min_commit_ts = terms.min_commit_ts if terms.min_commit_ts > used else used + 1
     if terms.max_commit_ts:
         request.max_commit_ts = terms.max_commit_ts
     if terms.is_async_commit:

@@ -300,7 +300,7 @@ class AsyncBatchWriter(AsyncWriter[Item]):
     async def _run(self, work: _Work, tables: _Tables, operations: Sequence[Operation]) -> None:
         for lost in range(_LOST_COMMITS):
             try:
-                has_released = await self._db.run(_bounded, work, tables, len(operations), causal=True)
+                has_released = await self._db.run(_bounded, work, tables, len(operations), causal=True, isolation="SI")
             except CommitUndetermined:
                 self._lost.update(operation.place for operation in operations)
                 if lost == _LOST_COMMITS - 1:

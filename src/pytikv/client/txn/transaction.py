@@ -7,6 +7,7 @@ The transaction checks the arguments of a call, takes its turn, and hands it to 
     Tracker             asyncio: refuses a write that would lose another task's update     `sharing.tracker`
     TransactionReads    reads the buffer and the stores                                    `transaction_reads`
     TransactionWrites   writes and locks; has the savepoints, locks and pipeline           `transaction_writes`
+    ReadLog             serializable: what was read, for the check at the commit           `serializable.read_log`
     Ending              runs the commit, where an optimistic transaction finds conflicts   `writes.ending`
 
 All methods may raise WrongType and InvalidArgument (also if the transaction is not open, or another thread is using
@@ -42,6 +43,7 @@ from pytikv.client.txn.conditions import Condition
 from pytikv.client.txn.drop_guard import Disarmed, DropGuard
 from pytikv.client.txn.lifecycle import COMMITTED, FAILED, NEW, OPEN, ROLLED_BACK, Lifecycle, State
 from pytikv.client.txn.options import TxnOptions
+from pytikv.client.txn.serializable.read_log import ReadLog
 from pytikv.client.txn.sharing.tracker import Tracker
 from pytikv.client.txn.transaction_reads import TransactionReads
 from pytikv.client.txn.transaction_scan import TransactionScan
@@ -144,7 +146,9 @@ class AsyncTransaction(AsyncScans):
                 writes.locks = engine.PessimisticLocks(backend, options, ts, self._begun_s, buffer)
             if options.pipelined:
                 writes.pipeline = engine.Pipeline(backend, options, ts, self._begun_s, buffer)
-            self._reads = TransactionReads(backend, options, read_ts, buffer, self._tracker, writes.pipeline)
+            if options.isolation == "serializable":
+                writes.log = ReadLog(read_ts)
+            self._reads = TransactionReads(backend, options, read_ts, writes, self._tracker)
             self._drop_guard = DropGuard(ts, writes)
             self._life.state = OPEN
         finally:
@@ -444,16 +448,17 @@ class AsyncTransaction(AsyncScans):
     async def commit(self) -> None:
         """Make all writes visible at once, at `commit_ts`. Without writes, nothing is sent.
 
-        The transaction ends in any case. If the commit raises WriteConflict, KeyExists, KeyLocked, TransactionAborted,
-        AssertionFailed or TransactionTooLarge, nothing was written. After CommitUndetermined, read the data before you
-        repeat the transaction.
+        The transaction ends in any case. If the commit raises WriteConflict, ReadConflict, KeyExists, KeyLocked,
+        TransactionAborted, AssertionFailed or TransactionTooLarge, nothing was written. After CommitUndetermined, read
+        the data before you repeat the transaction.
         """
         if self._calls is not None or not self._life.token:
             await self._wait_for_all()
         with self._life:
             state = FAILED
             try:
-                if len(self._buffer) or self._options.pipelined:
+                log = self._writes.log
+                if len(self._buffer) or self._options.pipelined or (log is not None and log.presences):
                     await self._commit()
                 else:
                     self._outcome = _APPLIED

@@ -2,6 +2,8 @@
 
 A read with isolation RC resolves locks like any other read, because a commit returns before all its locks are gone.
 
+A serializable transaction notes here what it reads from the stores (`serializable.read_log`).
+
 The caller has checked the arguments, and has the transaction's turn (`lifecycle`).
 """
 
@@ -16,30 +18,44 @@ from pytikv.client.txn.backend import TxnBackend
 from pytikv.client.txn.buffer import FrozenWrites, WriteBuffer
 from pytikv.client.txn.options import TxnOptions
 from pytikv.client.txn.reads.merged_scan import MergedScan
+from pytikv.client.txn.serializable.logged_scan import LoggedScan
+from pytikv.client.txn.serializable.read_log import Reads
 from pytikv.client.txn.sharing.tracker import Tracker
+from pytikv.client.txn.transaction_writes import TransactionWrites
 from pytikv.errors import InvalidArgument
+
+
+class QueryView(FrozenWrites):
+    """A transaction as one query sees it: with the writes that it had made when the query began."""
+
+    __slots__ = ("moment", "reads")
+
+    def __init__(self, buffer: WriteBuffer, moment: int, reads: Reads | None) -> None:
+        super().__init__(buffer)
+        self.moment = moment
+        """That beginning, for the tracker."""
+        self.reads = reads
+        """Where a serializable transaction notes the reads of the query."""
 
 
 class TransactionReads:
     """Every read of one transaction goes through this object."""
 
-    __slots__ = ("_backend", "_buffer", "_options", "_pipeline", "_reader", "_start_ts", "_tracker")
+    __slots__ = ("_backend", "_options", "_reader", "_start_ts", "_tracker", "_writes")
 
     def __init__(
         self,
         backend: TxnBackend,
         options: TxnOptions,
         start_ts: int,
-        buffer: WriteBuffer,
+        writes: TransactionWrites,
         tracker: Tracker | None,
-        pipeline: engine.Pipeline | None,
     ) -> None:
         self._backend = backend
         self._options = options
         self._start_ts = start_ts
-        self._buffer = buffer
+        self._writes = writes
         self._tracker = tracker
-        self._pipeline = pipeline
         self._reader: engine.SnapshotReader | None = None
 
     async def reader(self) -> engine.SnapshotReader:
@@ -53,75 +69,103 @@ class TransactionReads:
         return self._reader
 
     async def _scan_reader(self) -> engine.SnapshotReader:
-        if self._pipeline is not None and self._pipeline.has_flushed:
+        pipeline = self._writes.pipeline
+        if pipeline is not None and pipeline.has_flushed:
             raise InvalidArgument("a pipelined transaction that has sent writes to the stores cannot scan")
         return self._reader or await self.reader()
 
-    # --- keys ---------------------------------------------------------------------------------------------------------
+    # --- the transaction as it is now ---------------------------------------------------------------------------------
 
     async def get(self, key: bytes) -> bytes | None:
         """Return the value of a key, or None."""
+        writes = self._writes
         if self._tracker is not None:
             self._tracker.read((key,))
-        entry = self._buffer.written(key)
+        entry = writes.buffer.written(key)
         if entry is not None:
             return entry.found
-        if self._pipeline is not None:
-            flushed = await self._pipeline.read([key])
+        if writes.pipeline is not None:
+            flushed = await writes.pipeline.read([key])
             if key in flushed:
                 return flushed[key]
         reader = self._reader or await self.reader()
-        return await reader.get(key)
+        value = await reader.get(key)
+        if writes.log is not None:
+            writes.log.direct.note_key(key, value)
+        return value
 
     async def batch_get(self, keys: Sequence[bytes]) -> dict[bytes, bytes]:
         """Return the pairs that exist, in the order of `keys`, which are distinct."""
+        writes = self._writes
         if self._tracker is not None:
             self._tracker.read(keys)
-        written = self._buffer.written
+        written = writes.buffer.written
         own = {key: entry.found for key in keys if (entry := written(key)) is not None}
         rest = [key for key in keys if key not in own] if own else keys
-        if self._pipeline is not None and rest:
-            own |= await self._pipeline.read(rest)
+        if writes.pipeline is not None and rest:
+            own |= await writes.pipeline.read(rest)
             rest = [key for key in rest if key not in own]
         reader = self._reader or await self.reader()
         found = await reader.batch_get(rest) if rest else {}
+        if writes.log is not None:
+            writes.log.direct.note_keys(rest, found)
         if not own:
             return found
         merged = {key: own[key] if key in own else found.get(key) for key in keys}
         return {key: value for key, value in merged.items() if value is not None}
 
-    async def batch_get_as_of(self, own: FrozenWrites, keys: Sequence[bytes]) -> dict[bytes, bytes]:
-        """Return the pairs that exist, in any order, without the writes that came after `own`."""
-        reader = await self._scan_reader()
-        if not own:
-            return await reader.batch_get(keys)
-        written = {key: own.value(key) for key in keys if key in own}
-        stored = await reader.batch_get([key for key in keys if key not in written])
-        return stored | {key: value for key, value in written.items() if value is not None}
-
-    # --- ranges -------------------------------------------------------------------------------------------------------
-
     async def scan(self, spec: ScanSpec) -> Pages:
         """Return a scan that sees the writes made so far."""
-        reader, buffer = await self._scan_reader(), self._buffer
+        reader, buffer, log = await self._scan_reader(), self._writes.buffer, self._writes.log
         if self._tracker is not None:
             self._tracker.read_range(spec.start, spec.end, self._tracker.moment())
-        if not len(buffer):
-            return engine.SnapshotScan(reader, spec)
-        most = None
-        if spec.limit is not None:
-            # Each own write may hide a stored pair.
-            most = spec.limit + len(buffer)
-            near = buffer.view(spec.start, spec.end, reverse=spec.reverse).chunk(spec.paging.first)
-            deleted = sum(entry.found is None for _, entry in near)
-            first = max(1, min(spec.paging.first, spec.limit + deleted))
-            spec = spec._replace(paging=spec.paging._replace(first=first))
-        stored = engine.SnapshotScan(reader, spec._replace(limit=most))
-        return MergedScan(stored, buffer.view(spec.start, spec.end, reverse=spec.reverse), spec)
+        pages = _merged_scan(reader, buffer, spec) if len(buffer) else engine.SnapshotScan(reader, spec)
+        if log is None:
+            return pages
+        return LoggedScan(pages, spec, FrozenWrites(buffer), log.direct, is_iterated=True)
 
-    def scan_as_of(self, own: FrozenWrites, spec: ScanSpec) -> Pages:
-        """Return a scan without a limit that sees the writes in `own`. Nothing is sent before its first page."""
-        stored = engine.SnapshotScan(self._scan_reader, spec)
+    # --- the transaction as it was when a query began -----------------------------------------------------------------
+
+    def view(self) -> QueryView:
+        """Return the view for a query that begins now."""
+        log = self._writes.log
+        moment = 0 if self._tracker is None else self._tracker.moment()
+        return QueryView(self._writes.buffer, moment, None if log is None else log.new_query())
+
+    async def batch_get_in(self, view: QueryView, keys: Sequence[bytes]) -> dict[bytes, bytes]:
+        """Return the pairs that exist, in any order. The keys are distinct."""
+        if self._tracker is not None:
+            self._tracker.read(keys, view.moment)
+        reader = await self._scan_reader()
+        own = {key: view.value(key) for key in keys if key in view} if view else {}
+        rest = [key for key in keys if key not in own] if own else keys
+        found = await reader.batch_get(rest)
+        if view.reads is not None:
+            view.reads.note_keys(rest, found)
         if not own:
-            return stored
-        return MergedScan(stored, own.view(spec.start, spec.end, reverse=spec.reverse), spec)
+            return found
+        return found | {key: value for key, value in own.items() if value is not None}
+
+    def scan_in(self, view: QueryView, spec: ScanSpec) -> Pages:
+        """Return a scan without a limit. Nothing is sent before its first page."""
+        if self._tracker is not None:
+            self._tracker.read_range(spec.start, spec.end, view.moment)
+        pages: Pages = engine.SnapshotScan(self._scan_reader, spec)
+        if view:
+            pages = MergedScan(pages, view.view(spec.start, spec.end, reverse=spec.reverse), spec)
+        if view.reads is None:
+            return pages
+        return LoggedScan(pages, spec, view, view.reads, is_iterated=False)
+
+
+def _merged_scan(reader: engine.SnapshotReader, buffer: WriteBuffer, spec: ScanSpec) -> Pages:
+    most = None
+    if spec.limit is not None:
+        # Each own write may hide a stored pair.
+        most = spec.limit + len(buffer)
+        near = buffer.view(spec.start, spec.end, reverse=spec.reverse).chunk(spec.paging.first)
+        deleted = sum(entry.found is None for _, entry in near)
+        first = max(1, min(spec.paging.first, spec.limit + deleted))
+        spec = spec._replace(paging=spec.paging._replace(first=first))
+    stored = engine.SnapshotScan(reader, spec._replace(limit=most))
+    return MergedScan(stored, buffer.view(spec.start, spec.end, reverse=spec.reverse), spec)

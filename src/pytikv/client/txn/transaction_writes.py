@@ -15,6 +15,8 @@ from pytikv.calls.current import end_of_call
 from pytikv.client.txn import engine
 from pytikv.client.txn.backend import TxnBackend
 from pytikv.client.txn.buffer import LOCKED, MUST_NOT_EXIST, WriteBuffer
+from pytikv.client.txn.serializable.conflicts import key_changed
+from pytikv.client.txn.serializable.read_log import ReadLog
 from pytikv.client.txn.sharing.tracker import Tracker
 from pytikv.client.txn.writes.savepoint import AllOrNone, Savepoint, Savepoints
 from pytikv.errors import InvalidArgument, KeyExists, format_key
@@ -23,7 +25,7 @@ from pytikv.errors import InvalidArgument, KeyExists, format_key
 class TransactionWrites:
     """Every write and lock of one transaction goes through this object."""
 
-    __slots__ = ("_backend", "_tracker", "buffer", "locks", "pipeline", "savepoints")
+    __slots__ = ("_backend", "_tracker", "buffer", "locks", "log", "pipeline", "savepoints")
 
     def __init__(self, backend: TxnBackend, buffer: WriteBuffer, tracker: Tracker | None) -> None:
         self._backend = backend
@@ -32,6 +34,8 @@ class TransactionWrites:
         self.locks: engine.PessimisticLocks | None = None
         self.pipeline: engine.Pipeline | None = None
         self.savepoints: Savepoints | None = None
+        self.log: ReadLog | None = None
+        """What a serializable transaction has read."""
 
     # --- without a request: only if there are neither `locks` nor a `pipeline` ----------------------------------------
 
@@ -152,9 +156,33 @@ class TransactionWrites:
             return {}
         # The wait for locks is added to the time of a call.
         end = end_of_call(self._backend.rt.now(), self._backend.config, wish.wait_s or 0.0)
-        found = await self.locks.lock(keys, wish, self._backend.call(end))
+        if self.log is None:
+            found = await self.locks.lock(keys, wish, self._backend.call(end))
+        else:
+            found = await self._lock_and_log(self.locks, self.log, keys, wish, end)
         if self._tracker is not None and (wish.returns_values or wish.checks_existence):
             self._tracker.read(keys)
+        return found
+
+    async def _lock_and_log(
+        self, locks: engine.PessimisticLocks, log: ReadLog, keys: Sequence[bytes], wish: engine.LockWish, end: float
+    ) -> dict[bytes, engine.Found]:
+        """Lock keys, and note what the caller learns about those that get no lock."""
+        unlocked = [key for key in keys if not self.buffer.flags(key) & LOCKED]
+        # The value shows whether an earlier read still holds, so that the commit need not read the key again.
+        if len(unlocked) == len(keys) and any(map(log.has_key, keys)):
+            wish = wish._replace(returns_values=True)
+        try:
+            found = await locks.lock(keys, wish, self._backend.call(end))
+        except KeyExists as error:
+            if error.key is not None:
+                was_missing = log.saw_missing(error.key)
+                log.presences.add((error.key, True))
+                # No serial order would show the key as missing and then refuse it, and a retry sees the key.
+                if was_missing:
+                    raise key_changed(error.key, log.read_ts) from error
+            raise
+        log.presences.update((key, False) for key in unlocked if not self.buffer.flags(key) & LOCKED)
         return found
 
     def locked_pairs(self, keys: Sequence[bytes], found: Mapping[bytes, engine.Found]) -> dict[bytes, bytes]:

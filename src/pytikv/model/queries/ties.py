@@ -18,7 +18,7 @@ from pytikv.client.pages import Paging
 from pytikv.model.queries.plans import Plan
 from pytikv.model.queries.ranges import FIRST_PAGE, StoredPages
 from pytikv.model.queries.shapes import Ties
-from pytikv.model.storage.layout import Range
+from pytikv.model.storage.layout import Range, Span
 from pytikv.model.storage.walk import Found
 
 _LONG_RUN: Final = 512
@@ -48,8 +48,8 @@ class TiesByKey:
         self._turned: StoredPages | None = None
         """A long run that is being read from its other end."""
         if after is not None:
-            self._bounds, _ = self._split(after)
-            plan = self._from_run(includes_run=True)
+            self._bounds, _ = _split(plan, ties, after)
+            plan = _from_run(plan, self._bounds, includes_run=True)
         self._pages = open_pages(plan, None, self._paging)
 
     @property
@@ -83,25 +83,16 @@ class TiesByKey:
     def _add(self, pairs: Sequence[Found]) -> None:
         head_size = self._plan.head_size
         for pair in pairs:
-            bounds, by_key = self._split(pair[0][head_size:])
+            bounds, by_key = _split(self._plan, self._ties, pair[0][head_size:])
             if bounds != self._bounds:
                 self._end_run()
                 self._bounds = bounds
             self._run.append((by_key, pair))
 
-    def _split(self, position: bytes) -> tuple[Range, bytes]:
-        """Return the range of a position's run, and the bytes that sort like its row's key."""
-        plan = self._plan
-        size = plan.layout.leading_size(plan.index, position, self._ties.parts)
-        shared, rest = position[plan.ignored_at(position) : size], position[size:]
-        # The last part of a text key has no terminator, so its extensions are other values.
-        end = shared + (_END if rest else b"\0")
-        return (shared, end), position if plan.index is None else rest
-
     def _end_run(self) -> None:
         run, reverse = self._run, self._ties.reverse
         if self._after is not None:
-            _, reached = self._split(self._after)
+            _, reached = _split(self._plan, self._ties, self._after)
             is_ahead = reached.__gt__ if reverse else reached.__lt__
             run = [one for one in run if is_ahead(one[0])]
         run.sort(reverse=reverse)
@@ -110,19 +101,40 @@ class TiesByKey:
 
     def _turn(self) -> None:
         """Begin to read the current run in the order of the keys, and let the other pages go on behind it."""
-        run = self._plan.within(*self._bounds)
-        spans = list(itertools.chain(*run.spans))
-        turned = dataclasses.replace(run, spans=[spans], reverse=self._ties.reverse)
-        if run.index is None or not run.ignored:
-            # Here the whole position sorts like the key, so the merge ignores nothing.
-            turned.ignored, turned.merged = {span.start: 0 for span in spans}, 0
-        self._turned = self._open_pages(turned, self._after, self._run_paging)
-        self._pages = self._open_pages(self._from_run(includes_run=False), None, self._paging)
+        self._turned = self._open_pages(_turned(self._plan, self._ties, self._bounds), self._after, self._run_paging)
+        self._pages = self._open_pages(_from_run(self._plan, self._bounds, includes_run=False), None, self._paging)
         self._run, self._after = [], None
 
-    def _from_run(self, *, includes_run: bool) -> Plan:
-        """Return the plan for what follows the current run."""
-        low, high = self._bounds
-        if self._plan.reverse:
-            return self._plan.within(b"", high if includes_run else low)
-        return self._plan.within(low if includes_run else high, _END)
+
+def following_with_ties(plan: Plan, ties: Ties, position: bytes) -> list[list[Span]]:
+    """Like `Plan.following`, for a plan with ties: the rest of the position's run, and all later runs."""
+    bounds, _ = _split(plan, ties, position)
+    return _turned(plan, ties, bounds).following(position) + _from_run(plan, bounds, includes_run=False).spans
+
+
+def _split(plan: Plan, ties: Ties, position: bytes) -> tuple[Range, bytes]:
+    """Return the range of a position's run, and the bytes that sort like its row's key."""
+    size = plan.layout.leading_size(plan.index, position, ties.parts)
+    shared, rest = position[plan.ignored_at(position) : size], position[size:]
+    # The last part of a text key has no terminator, so its extensions are other values.
+    end = shared + (_END if rest else b"\0")
+    return (shared, end), position if plan.index is None else rest
+
+
+def _turned(plan: Plan, ties: Ties, bounds: Range) -> Plan:
+    """Return the plan that reads a run in the order of the keys."""
+    run = plan.within(*bounds)
+    spans = list(itertools.chain(*run.spans))
+    turned = dataclasses.replace(run, spans=[spans], reverse=ties.reverse)
+    if run.index is None or not run.ignored:
+        # Here the whole position sorts like the key, so the merge ignores nothing.
+        turned.ignored, turned.merged = {span.start: 0 for span in spans}, 0
+    return turned
+
+
+def _from_run(plan: Plan, bounds: Range, *, includes_run: bool) -> Plan:
+    """Return the plan for what follows a run."""
+    low, high = bounds
+    if plan.reverse:
+        return plan.within(b"", high if includes_run else low)
+    return plan.within(low if includes_run else high, _END)

@@ -7,6 +7,7 @@ import gc
 import weakref
 from typing import Final
 
+from pytikv.client.txn.access import OWNER_FINDERS
 from pytikv.model.errors import SchemaError
 from pytikv.model.storage.place import Place
 from pytikv.model.storage.table_schema import TableSchema
@@ -43,6 +44,21 @@ def register(schema: TableSchema) -> Registration:
 def is_registered(place: Place) -> bool:
     """Tell whether this program declares a table."""
     return (place.prefix, place.name) in _registered
+
+
+def owner_of(key: bytes) -> tuple[str, str | None] | None:
+    """Return the name of the declared table that has a key, and that of the index if the key is an entry."""
+    heads: dict[bytes, tuple[str, str | None]] = {}
+    for registration in list(_registered.values()):
+        place = registration.schema.place
+        heads[place.head] = place.name, None
+        heads.update({place.index_head(index): (place.name, index) for index in registration.schema.indexes})
+    # The name of one table or index may begin with that of another.
+    longest = max(filter(key.startswith, heads), key=len, default=None)
+    return None if longest is None else heads[longest]
+
+
+OWNER_FINDERS.append(owner_of)
 
 
 def _conflicts(place: tuple[bytes, str], schema: TableSchema) -> bool:

@@ -217,7 +217,8 @@ async def repeatable(
     db: AsyncTransactionClient, work: Callable[[AsyncTransaction, *Ts], Awaitable[T]], *args: *Ts, **options: Any
 ) -> T:
     """Like `db.run`, but also retry if the commit is undetermined. For work that can safely be repeated."""
-    return await until_determined(lambda: db.run(work, *args, **options))
+    # A step locks what it relies on. A check of its scan would make it conflict with the traffic on its table.
+    return await until_determined(lambda: db.run(work, *args, isolation="SI", **options))
 
 
 async def until_determined(run: Callable[[], Awaitable[T]]) -> T:

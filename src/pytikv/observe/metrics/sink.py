@@ -30,7 +30,16 @@ from pytikv.rt.forks import in_child, notice_fork
 from pytikv.rt.locks import mutex
 
 _CONFLICTS: Final = frozenset(
-    {"WriteConflict", "KeyExists", "Deadlock", "KeyLocked", "LockTimeout", "TransactionAborted", "AssertionFailed"}
+    {
+        "WriteConflict",
+        "ReadConflict",
+        "KeyExists",
+        "Deadlock",
+        "KeyLocked",
+        "LockTimeout",
+        "TransactionAborted",
+        "AssertionFailed",
+    }
 )
 _RESULTS: Final = {"applied": "committed", "undetermined": "undetermined"}
 

@@ -36,10 +36,16 @@ from pytikv.types import MAX_TIMESTAMP
 class SnapshotScan:
     """One scan over a range of user keys, for one consumer."""
 
-    __slots__ = ("_scan", "_source", "_spec")
+    __slots__ = ("_hides", "_scan", "_source", "_spec")
 
-    def __init__(self, source: SnapshotReader | Callable[[], Awaitable[SnapshotReader]], spec: ScanSpec) -> None:
-        """`source`: the reader, or a function that makes the reader for the first page."""
+    def __init__(
+        self, source: SnapshotReader | Callable[[], Awaitable[SnapshotReader]], spec: ScanSpec, *, hides: bool = False
+    ) -> None:
+        """`source`: the reader, or a function that makes the reader for the first page.
+
+        `hides`: pass over the records of restores whatever the range, which is a part of one that did.
+        """
+        self._hides = hides
         self._spec = spec
         self._source = source
         self._scan: Scan | None = None
@@ -59,7 +65,8 @@ class SnapshotScan:
             if reader.start_ts == MAX_TIMESTAMP:
                 raise InvalidArgument("the timestamp 2**64 - 1 reads single keys only: scan at a timestamp from PD")
             span = reader.backend.codec.encode_range(spec.start, spec.end)
-            hidden = reader.backend.codec.prefix + RECORD_PREFIX if hides_records(spec.start, spec.end) else b""
+            hides = self._hides or hides_records(spec.start, spec.end)
+            hidden = reader.backend.codec.prefix + RECORD_PREFIX if hides else b""
             self._scan = Scan(_SnapshotPages(reader, spec, hidden), span, spec.limit, spec.paging)
         return await self._scan.next_page()
 

@@ -17,7 +17,7 @@ Reads change nothing, so the outcome of every error is NOT_APPLIED, even if reso
 from __future__ import annotations
 
 import dataclasses
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from functools import partial
 from types import CoroutineType
 from typing import Any, Final
@@ -52,6 +52,9 @@ _Locks = dict[bytes, kvrpcpb.LockInfo]
 
 class SnapshotReader:
     """Reads users' keys at `start_ts`. Safe for many tasks and threads."""
+
+    before_wait: Callable[[Sequence[kvrpcpb.LockInfo]], None] | None = None
+    """Gets the locks of running transactions before the reader waits for them, and may raise instead."""
 
     def __init__(self, backend: TxnBackend, start_ts: int, options: ReadOptions) -> None:
         self.options = options
@@ -206,6 +209,9 @@ class SnapshotReader:
             context = _with_locks(context, found.ignore, found.access)
             if not self._is_latest:
                 self.context = _with_locks(self.context, found.ignore, found.access)
+            if found.wait_ms and self.before_wait is not None:
+                passed = {*found.ignore, *found.access}
+                self.before_wait([lock for lock in locks if lock.lock_version not in passed])
             is_news = known != (len(context.resolved_locks), len(context.committed_locks))
             if found.wait_ms or not is_news:
                 cause = f"locked by transaction {locks[0].lock_version}"

@@ -51,10 +51,11 @@ async def new_commit_ts(
     start_ts: int,
     call: Call,
     expired: kvrpcpb.CommitTsExpired | None = None,
+    least: int = 0,
 ) -> Timestamp:
-    """Return a new commit timestamp. `expired`: the store's refusal of the last timestamp."""
-    wanted = 0 if expired is None else expired.min_commit_ts
-    if expired is not None and wanted - expired.attempted_commit_ts > _LEAP:
+    """Return a new commit timestamp, at least `least`. `expired`: the store's refusal of the last timestamp."""
+    wanted = least if expired is None else max(least, expired.min_commit_ts)
+    if expired is not None and expired.min_commit_ts - expired.attempted_commit_ts > _LEAP:
         raise TransactionAborted(
             f"the store demands a commit timestamp of at least {wanted}, which is over an hour in the future: "
             "check the clocks"

@@ -1,6 +1,7 @@
 """Commits one transaction and determines the outcome.
 
     2PC            prewrite all keys -> commit_ts from PD -> commit the primary: the commit point -> the other keys
+    serializable   2PC that checks the transaction's reads at commit_ts (`serializable.check`), unless locks guard them
     async commit   min_commit_ts from PD -> prewrite all keys: the commit point -> commit all keys
     1PC            min_commit_ts from PD -> one prewrite that writes the records: the commit point
 
@@ -50,6 +51,7 @@ from pytikv.client.txn.plan import (
     mutation_key,
 )
 from pytikv.client.txn.reads.visibility import Visibility
+from pytikv.client.txn.serializable.check import ReadCheck
 from pytikv.client.txn.writes.cleanup import (
     end_transaction,
     release_locks,
@@ -139,6 +141,8 @@ class Committer:
     """An assertion that is known to be false. It is raised after the prewrite, unless the prewrite fails first."""
     flushed: KeyRange | None = None
     """The wire keys among which a pipelined transaction has its locks. Its `plan` has the primary alone."""
+    check: ReadCheck | None = None
+    """The reads that must give the same at the commit timestamp."""
     conditions: Collection[Condition] = ()
     is_in_doubt: bool = False
     outcome: Outcome = _NOT_APPLIED
@@ -148,7 +152,8 @@ class Committer:
 
     def __post_init__(self) -> None:
         self.context = self.options.write_context()
-        on_primary = self._begin_beat if self.beat is None and self.plan.size > HEARTBEAT_BYTES else None
+        is_long = self.plan.size > HEARTBEAT_BYTES or (self.check is not None and self.check.is_large)
+        on_primary = self._begin_beat if self.beat is None and is_long else None
         self.prewrite = Prewrite(self.backend, self.terms, self.plan, self.context, on_primary)
 
     async def run(self, call: Call, conditions: Collection[Condition] = ()) -> None:
@@ -189,7 +194,7 @@ class Committer:
             raise _too_old(age_s)
         if self.conditions:
             await self._renew_conditions()
-        if self.broken is None:
+        if self.broken is None and self.check is None:
             terms.is_async_commit, terms.is_one_pc = choose_protocol(self.plan, options)
         if terms.is_async_commit or terms.is_one_pc:
             if not options.causal or options.commit_wait_until is not None:
@@ -262,9 +267,15 @@ class Committer:
     # --- the primary --------------------------------------------------------------------------------------------------
 
     async def _new_commit_ts(self, call: Call, expired: kvrpcpb.CommitTsExpired | None = None) -> Timestamp:
-        commit_ts = await new_commit_ts(self.backend, self.options, self.terms.start_ts, call, expired)
+        terms = self.terms
+        # A for_update_ts may be another commit's timestamp, which PD has not issued yet. Locks without a min_commit_ts
+        # would accept it.
+        least = terms.for_update_ts + 1 if terms.makes_readers_wait else 0
+        commit_ts = await new_commit_ts(self.backend, self.options, terms.start_ts, call, expired, least)
         if self.conditions:
             await ensure(self.conditions, commit_ts)
+        if self.check is not None:
+            await self.check.run(commit_ts, call)
         return commit_ts
 
     def _commit_primary(self, commit_ts: Timestamp, call: Call) -> CoroutineType[Any, Any, list[Part]]:

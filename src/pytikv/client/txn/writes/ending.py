@@ -4,16 +4,28 @@ from __future__ import annotations
 
 import dataclasses
 from collections.abc import Collection
-from typing import Final
+from typing import Final, Protocol
 
 from pytikv.client.txn.backend import TxnBackend
 from pytikv.client.txn.buffer import ASSERT_EXIST, UNCHANGED, UNWRITTEN, WriteBuffer
 from pytikv.client.txn.conditions import Condition
-from pytikv.client.txn.options import ASSERTION_LEVELS, TxnOptions
-from pytikv.client.txn.plan import Plan, Terms, broken_assertion, choose_primary, lock_ttl_ms, plan_mutations
+from pytikv.client.txn.options import ASSERTION_LEVELS, TxnOptions, at_leaders
+from pytikv.client.txn.plan import (
+    MANAGED_TTL_MS,
+    Plan,
+    Terms,
+    broken_assertion,
+    choose_primary,
+    lock_ttl_ms,
+    plan_mutations,
+)
 from pytikv.client.txn.reads.snapshot_reader import SnapshotReader
-from pytikv.client.txn.transaction_writes import TransactionWrites
+from pytikv.client.txn.serializable.check import ReadCheck, check_of
+from pytikv.client.txn.serializable.read_log import ReadLog
 from pytikv.client.txn.writes.committer import Committer, DirectCommit
+from pytikv.client.txn.writes.pessimistic import PessimisticLocks
+from pytikv.client.txn.writes.pipelined import Pipeline
+from pytikv.client.txn.writes.savepoint import Savepoints
 from pytikv.errors import AssertionFailed, Outcome, TikvError, format_key
 from pytikv.types import Timestamp
 
@@ -23,13 +35,23 @@ _NOT_APPLIED: Final = Outcome.NOT_APPLIED
 _UNDETERMINED: Final = Outcome.UNDETERMINED
 
 
+class Writes(Protocol):
+    """What a transaction brings to its commit; see `TransactionWrites`."""
+
+    buffer: WriteBuffer
+    locks: PessimisticLocks | None
+    pipeline: Pipeline | None
+    savepoints: Savepoints | None
+    log: ReadLog | None
+
+
 @dataclasses.dataclass(slots=True, eq=False, repr=False)
 class Ending:
     """Call `commit` once; then `outcome` and `commit_ts` are valid, even if it raised."""
 
     backend: TxnBackend
     options: TxnOptions
-    writes: TransactionWrites
+    writes: Writes
     read_ts: Timestamp
     own_id: Timestamp
     """The start_ts in the transaction's locks. It is `read_ts` itself, unless that was given as an option."""
@@ -47,6 +69,11 @@ class Ending:
             if self.own_id is not self.read_ts:
                 await self._refuse_changes()
             directly: DirectCommit | None = self.backend.shared.get(DirectCommit)
+            check = None
+            if writes.log is not None:
+                check = check_of(self.backend, self.options, writes.log, writes.buffer, locks, self.own_id)
+                if check is not None:
+                    directly = None
             for condition in conditions:
                 if not condition.begin_commit():
                     directly = None
@@ -59,7 +86,10 @@ class Ending:
             if pipeline is not None and pipeline.has_flushed:
                 committer = await pipeline.committer(call)
             else:
-                committer = self._committer()
+                committer = self._committer(check)
+            if committer is None and check is not None and writes.log is not None and writes.log.presences:
+                # Reads at several timestamps agree only if there is one at which they all hold.
+                await check.run(await self.backend.timestamp(call.backoffer.deadline), call)
         except BaseException:
             # From here on, the committer releases the locks.
             if locks is not None:
@@ -88,7 +118,7 @@ class Ending:
         self.outcome, self.commit_ts = _APPLIED, commit_ts
         return True
 
-    def _committer(self) -> Committer | None:
+    def _committer(self, check: ReadCheck | None) -> Committer | None:
         """Return the committer of the buffer, or None if there is nothing to commit."""
         backend, options, buffer, locks = self.backend, self.options, self.writes.buffer, self.writes.locks
         mutations = plan_mutations(
@@ -101,13 +131,17 @@ class Ending:
             return None
         plan, elapsed_ms = Plan(mutations), int((backend.rt.now() - self.begun_s) * 1000)
         primary = choose_primary(mutations, None if locks is None else locks.primary)
-        terms = Terms(primary, self.own_id, lock_ttl_ms(plan.size, elapsed_ms, options.lock_ttl_ms))
+        ttl_ms = options.lock_ttl_ms
+        if check is not None and check.is_large:
+            ttl_ms = ttl_ms or MANAGED_TTL_MS
+        terms = Terms(primary, self.own_id, lock_ttl_ms(plan.size, elapsed_ms, ttl_ms))
         terms.assertion_level = ASSERTION_LEVELS[options.assertions]
+        terms.makes_readers_wait = check is not None
         if locks is None:
-            return Committer(backend, options, terms, plan, self.begun_s)
+            return Committer(backend, options, terms, plan, self.begun_s, check=check)
         terms.for_update_ts = locks.for_update_ts
         broken = _broken_assertion(buffer, self.own_id)
-        return Committer(backend, options, terms, plan, self.begun_s, locks.beat, broken)
+        return Committer(backend, options, terms, plan, self.begun_s, locks.beat, broken, check=check)
 
     async def _refuse_changes(self) -> None:
         """Raise WriteConflict if a key of the buffer was written after `read_ts`.
@@ -119,10 +153,10 @@ class Ending:
         if options.pessimistic:
             # A lock returns the newest value, so only writes conflict. Their locks keep out all later changes.
             keys = [key for key in keys if not buffer.flags(key) & (UNWRITTEN | UNCHANGED)]
-        at_leaders = dataclasses.replace(options.read_options(), isolation="SI", replica_read="leader", cache=False)
+        plainly = at_leaders(options.read_options())
         # After this read, no async commit of these keys can get a timestamp below the id.
-        await SnapshotReader(backend, self.own_id, at_leaders).batch_get(keys)
-        strictly = dataclasses.replace(at_leaders, isolation="RCCheckTS")
+        await SnapshotReader(backend, self.own_id, plainly).batch_get(keys)
+        strictly = dataclasses.replace(plainly, isolation="RCCheckTS")
         await SnapshotReader(backend, self.read_ts, strictly).batch_get(keys)
 
 

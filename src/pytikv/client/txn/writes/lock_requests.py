@@ -308,7 +308,8 @@ class LockRequests:
             is_first_lock=len(taking.keys) == 1 and self.beat is None,
             wait_timeout=_NO_WAIT if wish.wait_s == 0 else self._store_wait_ms(taking, now, may_queue),
             return_values=wish.returns_values or wish.only_if_exists,
-            min_commit_ts=self.for_update_ts + 1,
+            # The prewrite keeps a lock's min_commit_ts, and may need it to be 0 (`Terms.makes_readers_wait`).
+            min_commit_ts=0 if self._options.isolation == "serializable" else self.for_update_ts + 1,
             check_existence=wish.checks_existence,
             lock_only_if_exists=wish.only_if_exists,
             wake_up_mode=kvrpcpb.WakeUpModeForceLock if is_fair else kvrpcpb.WakeUpModeNormal,

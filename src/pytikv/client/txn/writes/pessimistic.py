@@ -184,6 +184,16 @@ class PessimisticLocks(LockRequests):
             flags |= LOCKED_ABSENT
         self._buffer.mark(key, add=flags)
 
+    def is_unchanged_since(self, key: bytes, ts: int) -> bool:
+        """Return whether a key is locked, and the store has confirmed that it has no version after `ts`."""
+        return bool(self._buffer.flags(key) & LOCKED) and self._locked_at[key] <= ts
+
+    def stored(self, key: bytes) -> Found | None:
+        """Return what the stores have for a key, if it is locked and that is known without a request."""
+        if self._buffer.flags(key) & LOCKED_ABSENT:
+            return Found(False)
+        return Found(True, self._values[key]) if key in self._values else None
+
     # --- release ------------------------------------------------------------------------------------------------------
 
     async def _release_failed(self, keys: Sequence[bytes], *, is_first: bool) -> None:

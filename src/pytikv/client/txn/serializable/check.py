@@ -1,0 +1,169 @@
+"""The check of a serializable commit: reads again at the commit timestamp, and compares.
+
+    prewrite -> commit_ts from PD -> this check -> commit the primary
+
+A read at a timestamp never changes afterwards: the stores and PD give every later commit a larger one. So a transaction
+that passes has read what it would have read at its commit timestamp. `docs/decisions/0020` has the argument.
+
+The requests are ordinary gets and scans. They name the transaction in `resolved_locks`, and so see the stored data
+below its own locks.
+"""
+
+from __future__ import annotations
+
+import dataclasses
+import itertools
+from collections.abc import Sequence
+from functools import partial
+from typing import Final, Protocol
+
+from pytikv.calls.current import deadline
+from pytikv.client.arguments import MAX_SCAN_PAGE
+from pytikv.client.pages import Paging, Pair, ScanSpec, drain
+from pytikv.client.requests.by_region import run_bounded
+from pytikv.client.requests.call import Call
+from pytikv.client.txn.backend import TxnBackend
+from pytikv.client.txn.buffer import WriteBuffer
+from pytikv.client.txn.options import TxnOptions, at_leaders
+from pytikv.client.txn.plan import is_locked_by_prewrite, is_only_checked
+from pytikv.client.txn.reads.scan import SnapshotScan
+from pytikv.client.txn.reads.snapshot_reader import SnapshotReader
+from pytikv.client.txn.serializable import conflicts
+from pytikv.client.txn.serializable.decisions import Guard, Wave, lock_to_yield_to, patience_s, unguarded, waves
+from pytikv.client.txn.serializable.read_log import ReadLog
+from pytikv.client.txn.serializable.stretches import Range, Seen, Stretch, is_as_seen
+from pytikv.observe.telemetry import as_step
+from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
+
+_SHARED_CONNECTION_REQUESTS: Final = 1024
+
+
+class HeldLocks(Protocol):
+    """The locks of a pessimistic transaction."""
+
+    def is_unchanged_since(self, key: bytes, ts: int) -> bool:
+        """Return whether a key is locked, and has no version after `ts`."""
+        ...
+
+    def stored(self, key: bytes) -> tuple[bool, bytes] | None:
+        """Return whether a locked key exists, and its value. None if that is not known."""
+        ...
+
+
+def check_of(
+    backend: TxnBackend,
+    options: TxnOptions,
+    log: ReadLog,
+    buffer: WriteBuffer,
+    locks: HeldLocks | None,
+    own_id: int,
+) -> ReadCheck | None:
+    """Return the check that a commit needs, or None if its locks guard all its reads. Raises ReadConflict."""
+    keys, stretches = log.used()
+    read_ts = log.read_ts
+    if locks is None:
+        # A key that was inserted and deleted again must not exist, but gets no lock that would keep it so.
+        keys += [(key, None) for key, _, flags in buffer.items() if is_only_checked(flags)]
+        guard_of = partial(_guard_of_prewrite, buffer)
+    else:
+        guard_of = partial(_guard_of_lock, locks, read_ts)
+    reads = waves(unguarded(keys, guard_of, read_ts), stretches)
+    return ReadCheck(backend, options, reads, read_ts, own_id) if reads else None
+
+
+def _guard_of_prewrite(buffer: WriteBuffer, key: bytes, seen: Seen) -> Guard:
+    return Guard.HOLDS if is_locked_by_prewrite(buffer.get(key).flags) else Guard.NONE
+
+
+def _guard_of_lock(locks: HeldLocks, read_ts: int, key: bytes, seen: Seen) -> Guard:
+    # Whether a key exists may have been learned at a later timestamp than `read_ts`.
+    if not isinstance(seen, bool) and locks.is_unchanged_since(key, read_ts):
+        return Guard.HOLDS
+    found = locks.stored(key)
+    if found is None:
+        return Guard.NONE
+    exists, value = found
+    return Guard.HOLDS if is_as_seen(seen, value if exists else None) else Guard.BROKEN
+
+
+class ReadCheck:
+    """The check of one commit. Make it just before the prewrite."""
+
+    def __init__(self, backend: TxnBackend, options: TxnOptions, reads: list[Wave], read_ts: int, own_id: int) -> None:
+        self._backend = backend
+        self._options = at_leaders(options.read_options())
+        self._waves = reads
+        self._read_ts = read_ts
+        self._own_id = own_id
+        self._made_s = backend.rt.now()
+        self._patience_s = 0.0
+        self._waits_since: float | None = None
+
+    @property
+    def is_large(self) -> bool:
+        """Whether the check may take so long that the transaction's locks need a heartbeat."""
+        return len(self._waves) > 1
+
+    async def run(self, ts: int, call: Call) -> None:
+        """Raise ReadConflict unless all reads give the same at `ts`, which is from PD. Raises the errors of reads."""
+        now = self._backend.rt.now
+        self._patience_s = patience_s(now() - self._made_s)
+        reader = SnapshotReader(self._backend, ts, self._options)
+        reader.context = dataclasses.replace(reader.context, resolved_locks=(self._own_id,))
+        reader.before_wait = self._before_wait
+        with deadline(max(0.0, call.backoffer.deadline - now())):
+            await as_step(now, "phase", "check", self._run(reader))
+
+    async def _run(self, reader: SnapshotReader) -> None:
+        for keys, stretches in self._waves:
+            self._waits_since = None
+            jobs = [partial(self._check_stretch, reader, stretch) for stretch in stretches]
+            if keys:
+                jobs.append(partial(self._check_keys, reader, keys))
+            await run_bounded(self._backend.rt, jobs, self._concurrency())
+
+    def _concurrency(self) -> int:
+        config = self._backend.config
+        # Each request of a blocking client takes a connection, and a limit would refuse a crowd of requests.
+        if self._backend.rt.exclusive_connections or config.bulkhead is not None or config.adaptive_limit is not None:
+            return config.batch_concurrency
+        return max(config.batch_concurrency, _SHARED_CONNECTION_REQUESTS)
+
+    async def _check_keys(self, reader: SnapshotReader, keys: Sequence[tuple[bytes, Seen]]) -> None:
+        found = await reader.batch_get(list(dict(keys)))
+        for key, seen in keys:
+            if not is_as_seen(seen, found.get(key)):
+                raise conflicts.key_changed(key, self._read_ts)
+
+    async def _check_stretch(self, reader: SnapshotReader, stretch: Stretch) -> None:
+        # One more pair than the range may have shows that it has grown.
+        limit = stretch.length + len(stretch.own) + 1
+        paging = Paging(min(limit, MAX_SCAN_PAGE), growth=1, long_after=None)
+        ranges = await self._by_region(stretch)
+        parts: list[list[Pair]] = [[] for _ in ranges]
+
+        async def read(at: int) -> None:
+            spec = ScanSpec(*ranges[at], limit, False, stretch.kind.keys_only, paging)
+            parts[at] = await drain(SnapshotScan(reader, spec, hides=stretch.kind.hides_records))
+
+        await run_bounded(self._backend.rt, [partial(read, at) for at in range(len(ranges))], self._concurrency())
+        stored = parts[0] if len(parts) == 1 else list(itertools.chain.from_iterable(parts))
+        if not stretch.is_same(stored):
+            raise conflicts.range_changed(stretch, stretch.first_change(stored), self._read_ts)
+
+    async def _by_region(self, stretch: Stretch) -> list[Range]:
+        """Divide a stretch at the known borders of regions, because a scan would ask them one after another."""
+        backend = self._backend
+        pieces = await backend.pieces(*backend.codec.encode_range(stretch.start, stretch.end), backend.call())
+        borders = [backend.codec.decode_key(piece.start_key) for piece in pieces[1:]]
+        return list(itertools.pairwise([stretch.start, *borders, stretch.end]))
+
+    def _before_wait(self, locks: Sequence[kvrpcpb.LockInfo]) -> None:
+        """Raise ReadConflict unless the check may wait for these locks of running transactions."""
+        now = self._backend.rt.now()
+        if self._waits_since is None:
+            self._waits_since = now
+        lock = lock_to_yield_to(locks, self._own_id, is_patience_over=now - self._waits_since >= self._patience_s)
+        if lock is not None:
+            key = self._backend.codec.decode_key(lock.key)
+            raise conflicts.key_is_changing(key, self._read_ts, lock.lock_version)

@@ -1,0 +1,101 @@
+"""A scan that notes its pages in the read log.
+
+A page covers the keys from where the last page ended up to its own last key. The rest of the range is covered only when
+the caller learns that no pair is left in it. So a scan that reached its limit or was left early covers no more than
+its pairs and the gaps before them.
+"""
+
+from __future__ import annotations
+
+import weakref
+from collections.abc import Sequence
+from typing import Final
+
+from pytikv.client.pages import Pages, Pair, ScanSpec, after_key
+from pytikv.client.txn.buffer import FrozenWrites
+from pytikv.client.txn.restores import hides_records
+from pytikv.client.txn.serializable.read_log import CountedPage, Reads, SeenPage
+from pytikv.client.txn.serializable.stretches import Kind, Range
+
+_OWN_CHUNK: Final = 1024
+
+
+class LoggedScan:
+    """Passes on the pages of `pages`, which is the scan `spec` merged with the writes `own`.
+
+    `is_iterated`: whether the caller gets pair after pair. Otherwise each page counts as a whole.
+    """
+
+    __slots__ = (
+        "__weakref__",
+        "_is_iterated",
+        "_kind",
+        "_last",
+        "_left",
+        "_own",
+        "_pages",
+        "_reads",
+        "_rest",
+        "_reverse",
+    )
+
+    def __init__(self, pages: Pages, spec: ScanSpec, own: FrozenWrites, reads: Reads, *, is_iterated: bool) -> None:
+        self._is_iterated = is_iterated
+        self._pages = pages
+        self._own = own
+        self._reads = reads
+        self._kind = Kind(spec.keys_only, hides_records(spec.start, spec.end))
+        self._reverse = spec.reverse
+        self._left = spec.limit
+        self._rest: Range | None = None if spec.is_empty else (spec.start, spec.end)
+        """What is not covered yet. None if the scan cannot cover more."""
+        self._last: SeenPage | None = None
+
+    @property
+    def is_done(self) -> bool:
+        """See `Pages`."""
+        if not self._pages.is_done:
+            return False
+        self._note_end()
+        return True
+
+    async def next_page(self) -> Sequence[Pair]:
+        """See `Pages`."""
+        pairs = list(await self._pages.next_page())
+        if not pairs:
+            self._note_end()
+            return pairs
+        assert self._rest is not None
+        (start, end), last_key = self._rest, pairs[-1][0]
+        page = self._note((last_key, end) if self._reverse else (start, last_key + b"\0"), pairs)
+        self._rest = after_key(self._rest, last_key, self._reverse)
+        if self._left is not None:
+            self._left -= len(pairs)
+            if self._left <= 0:
+                self._rest = None
+        if not self._is_iterated:
+            return pairs
+        counted = CountedPage(pairs)
+        page.progress, page.scan = counted.progress, weakref.ref(self)
+        return counted
+
+    def _note_end(self) -> None:
+        if self._rest is not None:
+            self._note(self._rest, [])
+            self._rest = None
+
+    def _note(self, bounds: Range, pairs: list[Pair]) -> SeenPage:
+        # A caller that goes beyond a page has read all of it.
+        if self._last is not None:
+            self._last.progress = None
+        self._last = SeenPage(self._kind, bounds, pairs, self._own_keys(bounds), reverse=self._reverse)
+        self._reads.note_page(self._last)
+        return self._last
+
+    def _own_keys(self, bounds: Range) -> frozenset[bytes]:
+        keys: list[bytes] = []
+        if self._own:
+            view = self._own.view(*bounds, reverse=False)
+            while entries := view.chunk(_OWN_CHUNK):
+                keys += [key for key, _ in entries]
+        return frozenset(keys)
