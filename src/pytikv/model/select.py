@@ -7,11 +7,13 @@
 It checks its arguments and collects them in a `Query`. The package `queries` does the work.
 """
 
+# ruff: noqa: SLF001 (a query reads the parts of the queries that it is given)
+
 from __future__ import annotations
 
 import functools
 from collections.abc import AsyncIterator, Callable, Coroutine, Iterator, Mapping, Sequence
-from typing import TYPE_CHECKING, Any, Generic, NoReturn, Protocol, TypeVar, overload
+from typing import TYPE_CHECKING, Any, Generic, NoReturn, Protocol, TypeVar, TypeVarTuple, overload
 
 from pytikv.client.arguments import check_count
 from pytikv.client.txn.access import Reader
@@ -26,8 +28,12 @@ from pytikv.model.queries.conditions import Condition
 from pytikv.model.queries.explaining import Explanation
 from pytikv.model.queries.per_table import Page, Queries
 from pytikv.model.queries.query import Query
+from pytikv.model.queries.ranges import Reads
+from pytikv.model.queries.related import Children, Parent, Relative, Source, with_relatives
 from pytikv.model.queries.spelling import spelled_query
 from pytikv.model.queries.subqueries import Subquery
+from pytikv.model.references.choosing import reference_between
+from pytikv.model.references.relations import Relations
 from pytikv.model.storage.dispatch import AsyncReadable, Readable, Work, reading
 from pytikv.model.storage.table_schema import verdict
 from pytikv.model.storage.tuples import Desc
@@ -38,12 +44,19 @@ if TYPE_CHECKING:
 __all__ = ["Select"]
 
 T = TypeVar("T")
+P = TypeVar("P")
+Ts = TypeVarTuple("Ts")
 
 _Function = Callable[[Any], object]
+_Via = str | Column | tuple[str | Column, ...] | None
 
 
 class _Table(Protocol):
     queries: Queries[Any]
+
+
+class _TableOf(Protocol[P]):
+    def select(self) -> Select[P]: ...
 
 
 class Select(Subquery, Generic[T]):
@@ -62,6 +75,7 @@ class Select(Subquery, Generic[T]):
     _functions: tuple[_Function, ...] = ()
     _value: str | None = None
     """The field of `values`."""
+    _relatives: tuple[Relative, ...] = ()
 
     def __init__(self, table: _Table) -> None:
         """Use `Table.select` instead: this is for the library itself."""
@@ -78,7 +92,7 @@ class Select(Subquery, Generic[T]):
 
     def __repr__(self) -> str:
         calls = spelled_query(self._query, self._functions, gives_values=self._value is not None)
-        return f"{self._queries.rows.schema.name}.{calls}"
+        return ".".join([self._queries.rows.schema.name, calls, *(one.source.spelled for one in self._relatives)])
 
     # Type checkers must go on reporting a loop over a query.
     if not TYPE_CHECKING:
@@ -149,6 +163,7 @@ class Select(Subquery, Generic[T]):
 
     def only(self, *fields: str | Column) -> Select[dict[str, Any]]:
         """Return dicts of these fields. If the index contains them and the class is plain, no rows are read."""
+        self._refuse_relatives("only")
         if not fields:
             raise InvalidArgument("only needs at least one field")
         names = checked_fields(self._queries.rows.records, fields)
@@ -156,8 +171,75 @@ class Select(Subquery, Generic[T]):
 
     def values(self, field: str | Column) -> Select[Any]:
         """Return the value of one field for each row. Such a query can be the argument of `in_`."""
+        self._refuse_relatives("values")
         names = checked_fields(self._queries.rows.records, (field,))
         return self._with(self._query._replace(fields=names), _value=name_of(field))
+
+    # --- related rows -------------------------------------------------------------------------------------------------
+
+    @overload
+    def with_related(
+        self: Select[tuple[*Ts]], parent: _TableOf[P] | Select[P], *, via: _Via = None
+    ) -> Select[tuple[*Ts, P | None]]: ...
+    @overload
+    def with_related(self, parent: _TableOf[P] | Select[P], *, via: _Via = None) -> Select[tuple[T, P | None]]: ...
+    def with_related(self, parent: object, *, via: _Via = None) -> Select[Any]:
+        """Return each row in a tuple with the row that it refers to, or with None. A further call extends the tuple.
+
+        Args:
+            parent: A table that this one names in `refs`. For some of its fields or for its own related rows, pass a
+                query without conditions: `posts.select().with_related(users)`.
+            via: The field or fields of the reference, if there are several to that table.
+        """
+        other = _as_select("with_related", parent)
+        if other._query._replace(fields=None) != Select._query:
+            raise InvalidArgument(
+                f"with_related cannot take conditions, an order or a limit, but got {shown(other)}. To choose rows by "
+                "their parents, write c.field.in_(parents.select(...).values(key))"
+            )
+        reference = reference_between(self._relations, other._queries.rows.schema, _names_of(via))
+        return self._with_relative(Parent(reference.fields, other._as_source("with_related", via)))
+
+    @overload
+    def with_children(
+        self: Select[tuple[*Ts]], children: _TableOf[P] | Select[P], *, via: _Via = None
+    ) -> Select[tuple[*Ts, list[P]]]: ...
+    @overload
+    def with_children(self, children: _TableOf[P] | Select[P], *, via: _Via = None) -> Select[tuple[T, list[P]]]: ...
+    def with_children(self, children: object, *, via: _Via = None) -> Select[Any]:
+        """Return each row in a tuple with a list of the rows that refer to it. A further call extends the tuple.
+
+        Args:
+            children: A table that names this one in `refs`, or a query of it. The query's order, offset and limit
+                apply to the children of each row.
+            via: The field or fields of the reference, if that table has several to this one.
+        """
+        other, schema = _as_select("with_children", children), self._queries.rows.schema
+        reference = reference_between(other._relations, schema, _names_of(via))
+        relative = Children(schema.key_fields, other._as_source("with_children", via), reference.fields)
+        relative.check()
+        return self._with_relative(relative)
+
+    @property
+    def _relations(self) -> Relations | None:
+        return getattr(self._table, "references", None)
+
+    def _as_source(self, method: str, via: _Via) -> Source:
+        names = _names_of(via)
+        option = "" if names is None else f", via={names[0] if len(names) == 1 else names!r}"
+        return Source(self._queries, self._query, self._finish, f"{method}({self!r}{option})")
+
+    def _with_relative(self, relative: Relative) -> Select[Any]:
+        fields = self._query.fields
+        if self._value is not None:
+            raise InvalidArgument("related rows need records or dicts: call only() instead of values()")
+        if fields is not None and not set(fields).issuperset(relative.fields):
+            raise InvalidArgument(f"related rows are found by {' and '.join(relative.fields)}: add that to only()")
+        return self._with(self._query, _relatives=(*self._relatives, relative))
+
+    def _refuse_relatives(self, method: str) -> None:
+        if self._relatives:
+            raise InvalidArgument(f"{method} cannot follow with_related or with_children")
 
     # --- endings that read --------------------------------------------------------------------------------------------
 
@@ -275,13 +357,16 @@ class Select(Subquery, Generic[T]):
         """
         from pytikv.model.arrow.rows import arrow_rows
 
+        self._refuse_relatives("arrow")
         return arrow_rows(snapshot, self._queries.rows, self._queries.planner.plan(self._query), self._query, types)
 
     def _read(self, operation: str, txn: object, work: Work[object], *args: object) -> object:
         return reading(self._queries.rows.schema, operation, txn, work, *args)
 
-    async def _finish(self, txn: Reader, rows: Sequence[Any]) -> Sequence[Any]:
-        """Turn rows into results, in the transaction or snapshot that they come from."""
+    async def _finish(self, reads: Reads, rows: Sequence[Any]) -> Sequence[Any]:
+        """Turn rows into results."""
+        if self._relatives:
+            return await with_relatives(self._queries, self._relatives, reads, rows)
         if self._value is None:
             return rows
         return [row[self._value] for row in rows]
@@ -295,6 +380,20 @@ class Select(Subquery, Generic[T]):
 
     async def _read_values(self, txn: Reader) -> Sequence[object]:
         return await self._queries.all(txn, self._query.in_any_order(), self._finish)
+
+
+def _as_select(method: str, given: Any) -> Select[Any]:
+    if isinstance(given, Select):
+        return given
+    if not isinstance(getattr(given, "queries", None), Queries):
+        raise WrongType(f"{method} takes a table or a query of one, not {shown(given)}")
+    return Select(given)
+
+
+def _names_of(via: _Via) -> tuple[str, ...] | None:
+    if via is None:
+        return None
+    return tuple(map(name_of, via if isinstance(via, tuple) else (via,)))
 
 
 def _meets_all(functions: Sequence[_Function], record: object) -> bool:

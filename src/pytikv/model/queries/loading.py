@@ -16,8 +16,7 @@ import types
 from collections.abc import Iterable, Sequence
 from typing import Any, Final, Generic, TypeVar, cast
 
-from pytikv.client.txn.access import Reader, batch_get_as_of, reads_newest
-from pytikv.client.txn.transaction import AsyncTransaction
+from pytikv.client.txn.access import Reader, reads_newest
 from pytikv.model.errors import RowError
 from pytikv.model.queries.plans import Plan
 from pytikv.model.queries.ranges import Reads
@@ -25,7 +24,6 @@ from pytikv.model.queries.shortcuts import Needs, needed_groups
 from pytikv.model.rows.by_key import Rows
 from pytikv.model.rows.expiry import is_expired, time_of
 from pytikv.model.storage.entry_pages import EntryPage
-from pytikv.model.storage.stored_rows import Read
 from pytikv.model.storage.walk import Found
 
 R = TypeVar("R")
@@ -69,9 +67,7 @@ class Loader(Generic[R]):
         self._plan = plan
         self._needs = needs
         self._own = reads.own
-        self._read: Read = txn.batch_get
-        if reads.own is not None and isinstance(txn, AsyncTransaction):
-            self._read = functools.partial(batch_get_as_of, txn, reads.own)
+        self._read = reads.read
         self._firsts: dict[bytes, bytes] = {}
         """For an index over elements: the first entry of each row that has several, by the row's encoded key."""
 

@@ -49,6 +49,7 @@ class RowPages(Generic[R]):
         query: Gives `offset`, `limit`, `where` and `fields`. Its other parts are in the plan.
         after: The position of the last row of an earlier page; see `take`. The offset lies before it.
         reads_all: Whether the caller will take all rows of the query.
+        reads: Those of another query, if this one reads the rows that are related to its rows.
     """
 
     needs: Needs
@@ -67,6 +68,7 @@ class RowPages(Generic[R]):
         *,
         after: bytes | None = None,
         reads_all: bool = False,
+        reads: Reads | None = None,
     ) -> None:
         self.txn = txn
         self.schema = rows.schema
@@ -81,8 +83,16 @@ class RowPages(Generic[R]):
         self._left = query.limit
         self._to_skip = query.offset if after is None else 0
         self._reads_all = reads_all
+        self._reads = reads
         self._stored: StoredPages | TiesByKey | None = None
         self._sorted: list[SortedRow] = []
+
+    @property
+    def reads(self) -> Reads:
+        """What the query reads through. The first use fixes which writes of the transaction it sees."""
+        if self._reads is None:
+            self._reads = Reads(self.txn)
+        return self._reads
 
     @property
     def is_done(self) -> bool:
@@ -244,7 +254,7 @@ class RowPages(Generic[R]):
         """Settle on a plan, decide what to read of each row, and prepare the scans."""
         txn, rows, query = self.txn, self._rows, self._query
         plan = self.plan = await settled(txn, rows, self.plan, is_resumed=self._after is not None)
-        reads = Reads(txn)
+        reads = self.reads
         self.needs = needs_of(rows, plan, query, trusts_entries=trusts_entries(txn))
         self._may_drop_rows = may_drop_rows(rows, plan, query)
         self._loader = Loader(txn, rows, plan, self.needs, reads)

@@ -80,7 +80,7 @@ class PathChoice(Generic[R]):
         for part in shape.order:
             if part.field in self._elements:
                 raise self._records.error("is indexed by its elements, so order_by cannot use it", part.field)
-        paths = list(map(self._path, self._candidates()))
+        paths = list(filter(self._searches_anchor, map(self._path, self._candidates())))
         best = self._best_of(list(filter(None, map(self._ordering.arrange, paths))), prefers_keys=prefers_keys)
         if best is not None and (best.served or self._may_read_all()):
             return best
@@ -96,6 +96,10 @@ class PathChoice(Generic[R]):
         # With text keys, even an order by fields with a single value rules out indexes.
         is_for_order = self._ordering.parts or (shape.order and self._schema.is_text)
         raise self._no_order(has_order=best is not None) if is_for_order else self._no_path()
+
+    def _searches_anchor(self, path: AccessPath) -> bool:
+        searched = {part.field for part in path.parts[: path.served]}
+        return self._shape.named is not None or searched.issuperset(self._shape.anchor)
 
     def _best_of(self, paths: list[AccessPath], *, prefers_keys: bool) -> AccessPath | None:
         best = max(paths, key=self._rank, default=None)

@@ -14,6 +14,7 @@ from pytikv.model.queries.observing import noted, page_source
 from pytikv.model.queries.pages import RowPages
 from pytikv.model.queries.planner import Planner
 from pytikv.model.queries.query import Query
+from pytikv.model.queries.ranges import Reads
 from pytikv.model.queries.settling import with_subqueries
 from pytikv.model.rows.by_key import Rows
 from pytikv.model.storage.dispatch import iterate_async, iterate_blocking, reader_of, reading
@@ -23,11 +24,11 @@ if TYPE_CHECKING:
 
 R = TypeVar("R")
 
-Finish = Callable[[Reader, Sequence[Any]], Awaitable[Sequence[Any]]]
-"""Turns some rows into as many results. It may read more from the same transaction or snapshot."""
+Finish = Callable[[Reads, Sequence[Any]], Awaitable[Sequence[Any]]]
+"""Turns some rows into as many results. It may read more, and then sees what their query has seen."""
 
 
-async def as_they_are(_: Reader, rows: Sequence[Any]) -> Sequence[Any]:
+async def as_they_are(_: Reads, rows: Sequence[Any]) -> Sequence[Any]:
     """The `Finish` that changes nothing."""
     return rows
 
@@ -65,7 +66,7 @@ class Queries(Generic[R]):
 
         async def next_results() -> Sequence[object]:
             rows = await pages.next_page()
-            return rows and await finish(pages.txn, rows)
+            return rows and await finish(pages.reads, rows)
 
         source = page_source(pages, "query", next_results)
         if isinstance(reader, (Transaction, Snapshot)):
@@ -85,7 +86,7 @@ class Queries(Generic[R]):
         """Return all results."""
         pages = RowPages(txn, self.rows, self.planner.plan(query), query, reads_all=True)
         rows = await noted(pages, pages.rest())
-        return rows and list(await finish(txn, rows))
+        return rows and list(await finish(pages.reads, rows))
 
     async def first(self, txn: Reader, query: Query, finish: Finish = as_they_are) -> object:
         """Return the first result, or None."""
@@ -117,5 +118,5 @@ class Queries(Generic[R]):
             plan, after = self._cursors.open(self.planner.plans_for_cursor(query, plan), cursor)
         pages = RowPages(txn, self.rows, plan, query, after=after)
         _, rows, position = await noted(pages, pages.take(limit))
-        results = rows and list(await finish(txn, rows))
+        results = rows and list(await finish(pages.reads, rows))
         return Page(results, None if position is None else self._cursors.seal(pages.plan, position))

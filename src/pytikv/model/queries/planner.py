@@ -150,6 +150,7 @@ class Planner(Generic[R]):
             query.breaks_ties,
             query.max_sorted is not None,
             query.is_select and query.where is not None,
+            query.anchor,
         )
 
     def _may_be_none(self, searches: Mapping[str, Search]) -> frozenset[str]:

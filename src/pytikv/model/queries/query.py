@@ -36,6 +36,8 @@ class Query(NamedTuple):
     """Whether the rules of `Select` apply, and not those of the earlier calls."""
     takes_any_rows: bool = False
     """Whether it does not matter which rows `limit` and `offset` leave, as in a count."""
+    anchor: tuple[str, ...] = ()
+    """Fields that the key or index must search, because the query runs once for each of many values of them."""
 
     @property
     def is_sliced(self) -> bool:

@@ -11,15 +11,19 @@ would meet them again in a later range.
 from __future__ import annotations
 
 import collections
+import copy
+import functools
 import itertools
-from collections.abc import Callable, Sequence
-from typing import Final
+from collections.abc import Awaitable, Callable, Coroutine, Sequence
+from typing import Any, Final
 
 from pytikv.client.pages import LARGE_PAGE_BYTES, Paging
-from pytikv.client.txn.access import ParallelReads, Reader, reads_single_keys
+from pytikv.client.txn.access import ParallelReads, Reader, batch_get_as_of, reads_single_keys
+from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.model.queries.merging import OpenGroup, OpenRange
 from pytikv.model.queries.plans import Plan
 from pytikv.model.storage.layout import Span
+from pytikv.model.storage.stored_rows import Read
 from pytikv.model.storage.walk import Found
 
 FIRST_PAGE: Final = 32
@@ -36,14 +40,17 @@ _EARLY_PAIRS_OF_RANGE: Final = 256
 
 KeysAlong = Callable[[bytes], Sequence[bytes]]
 """Returns the other keys that will be needed if a key exists."""
+Job = Callable[[], Coroutine[Any, Any, object]]
+Run = Callable[[Sequence[Job]], Awaitable[None]]
 
 
 class Reads:
     """What all reads of one query share."""
 
-    __slots__ = ("along", "has_points", "own", "parallel")
+    __slots__ = ("along", "has_points", "own", "parallel", "read", "run", "txn")
 
     def __init__(self, txn: Reader) -> None:
+        self.txn = txn
         self.parallel = ParallelReads(txn)
         self.own = self.parallel.own
         """The transaction's writes before the query. None for a snapshot."""
@@ -51,6 +58,18 @@ class Reads:
         """What the last wave has read for its `KeysAlong`. None: the key does not exist."""
         # Such a snapshot has no fixed moment, so it refuses the scans of a query, whatever their ranges are.
         self.has_points = not reads_single_keys(txn)
+        self.run: Run = self.parallel.run
+        """Runs jobs that use `parallel`."""
+        self.read: Read = txn.batch_get
+        """Reads keys, outside of such a job."""
+        if self.own is not None and isinstance(txn, AsyncTransaction):
+            self.read = functools.partial(batch_get_as_of, txn, self.own)
+
+    def through(self, run: Run, read: Read) -> Reads:
+        """Return the reads for a further query, which sees the same writes and sends its requests in another way."""
+        other = copy.copy(self)
+        other.run, other.read, other.along = run, read, {}
+        return other
 
 
 class _Keys:
@@ -79,6 +98,7 @@ class StoredPages:
         self, reads: Reads, plan: Plan, after: bytes | None, paging: Paging, *, keys_only: bool, along: KeysAlong | None
     ) -> None:
         self._reads = reads.parallel
+        self._run = reads.run
         self._read_along = reads.along
         self._plan = plan
         self._paging = paging
@@ -141,7 +161,7 @@ class StoredPages:
                 self._open += [self._scans(group, len(wave), is_first=group is wave[0]) for group in run]
 
         ranges = [one for group in self._open for one in group.ranges]
-        await self._reads.run([one.fetch for one in ranges])
+        await self._run([one.fetch for one in ranges])
         if self._waiting:
             size = sum(one.held_bytes() for one in ranges) + sum(map(len, filter(None, self._read_along.values())))
             growth = min(_GROWTH, LARGE_PAGE_BYTES / max(1, size))
@@ -185,7 +205,7 @@ class StoredPages:
         due = self._open[0].running_low()
         if len(self._open) > 1:
             due += self._early(_EARLY_PAIRS if most is None or self._paging.wanted is None else most)
-        await self._reads.run([one.fetch for one in due])
+        await self._run([one.fetch for one in due])
 
     def _early(self, pairs: int) -> list[OpenRange]:
         """Return the ranges of later groups that fetch a page now, as far as the next `pairs` pairs may reach."""

@@ -7,6 +7,8 @@ from typing import TypeVar
 from pytikv.client.txn.access import Reader
 from pytikv.model.errors import SchemaError
 from pytikv.model.queries.plans import Plan
+from pytikv.model.queries.query import Query
+from pytikv.model.queries.subqueries import bound, subqueries_of
 from pytikv.model.rows.by_key import Rows
 
 R = TypeVar("R")
@@ -17,6 +19,12 @@ async def with_subqueries(txn: Reader, plan: Plan) -> Plan:
     if plan.pending is None:
         return plan
     return plan.pending.plan_with({one: await one.read(txn) for one in plan.pending.subqueries})
+
+
+async def with_results(txn: Reader, query: Query) -> Query:
+    """Like `with_subqueries`, for a query from which many plans will be made."""
+    results = {one: await one.read(txn) for one in subqueries_of(query.conditions)}
+    return query._replace(conditions=tuple([bound(condition, results) for condition in query.conditions]))
 
 
 async def settled(txn: Reader, rows: Rows[R], plan: Plan, *, is_resumed: bool) -> Plan:

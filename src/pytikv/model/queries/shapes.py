@@ -24,6 +24,7 @@ class Shape(NamedTuple):
     may_sort: bool = False
     has_function: bool = False
     """Whether a `Select` filters by a function."""
+    anchor: tuple[str, ...] = ()
 
 
 class Ties(NamedTuple):

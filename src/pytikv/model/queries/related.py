@@ -1,0 +1,105 @@
+"""Read the parents or the children of a page of rows, for `Select.with_related` and `Select.with_children`.
+
+Parents are read by their keys. The children of each row are a query of their own, so its order, offset and limit mean
+what they always do. All of these run in `lockstep`.
+"""
+
+from __future__ import annotations
+
+import functools
+from collections.abc import Mapping, Sequence
+from typing import Any, Final, NamedTuple
+
+from pytikv.model.queries.leaves import one_of
+from pytikv.model.queries.lockstep import in_lockstep
+from pytikv.model.queries.pages import RowPages
+from pytikv.model.queries.per_table import Finish, Queries
+from pytikv.model.queries.query import Query
+from pytikv.model.queries.ranges import Reads
+from pytikv.model.queries.settling import with_results
+
+_PARENTS_AT_ONCE: Final = 512
+
+Key = tuple[Any, ...]
+
+
+class Source(NamedTuple):
+    """The parts of the `Select` that gives the related rows."""
+
+    queries: Queries[Any]
+    query: Query
+    finish: Finish
+    spelled: str
+    """The call that has added it, for `repr`."""
+
+
+class Parent(NamedTuple):
+    """Gives each row the row of `source` whose key is in its `fields`, or None."""
+
+    fields: tuple[str, ...]
+    source: Source
+
+    async def read(self, keys: Sequence[Key], reads: Reads) -> list[object]:
+        """Return the parent for each key."""
+        rows, shown = self.source.queries.rows, self.source.query.fields
+        encoded = {key: rows.layout.encoded(key if len(key) > 1 else key[0]) for key in keys if None not in key}
+        records = await rows.load(reads.txn, list(encoded.values()), reads.read)
+        found = {key: record for key, record in zip(encoded, records, strict=True) if record is not None}
+        if shown is not None:
+            found = {key: {name: rows.records.get(record, name) for name in shown} for key, record in found.items()}
+        results = dict(zip(found, await self.source.finish(reads, list(found.values())), strict=True))
+        return [results.get(key) for key in keys]
+
+
+class Children(NamedTuple):
+    """Gives each row a list of the rows of `source` that have its key, which is in `fields`, in `child_fields`."""
+
+    fields: tuple[str, ...]
+    source: Source
+    child_fields: tuple[str, ...]
+
+    def check(self) -> None:
+        """Raise the errors of the query now, so that they do not wait for the first parent row."""
+        self.source.queries.planner.plan(self._among(self.source.query, [() for _ in self.child_fields]))
+
+    async def read(self, keys: Sequence[Key], reads: Reads) -> list[object]:
+        """Return the children for each key."""
+        query = await with_results(reads.txn, self.source.query)
+        lists: list[list[object]] = []
+        for at in range(0, len(keys), _PARENTS_AT_ONCE):
+            some = keys[at : at + _PARENTS_AT_ONCE]
+            lists += await in_lockstep(reads, [functools.partial(self._of, query, key) for key in some])
+
+        # The children of all parents get their own related rows together.
+        results = iter(await self.source.finish(reads, [row for rows in lists for row in rows]))
+        return [[next(results) for _ in rows] for rows in lists]
+
+    async def _of(self, query: Query, key: Key, reads: Reads) -> list[object]:
+        queries = self.source.queries
+        query = self._among(query, [(part,) for part in key])
+        plan = queries.planner.plan(query)
+        return await RowPages(reads.txn, queries.rows, plan, query, reads_all=True, reads=reads).rest()
+
+    def _among(self, query: Query, values: Sequence[Sequence[object]]) -> Query:
+        """Return a query for those rows that have one of the values in each of `child_fields`."""
+        subjects = [self.source.queries.types.of(field).subject for field in self.child_fields]
+        own = map(one_of, subjects, values)
+        return query._replace(conditions=(*own, *query.conditions), anchor=self.child_fields)
+
+
+Relative = Parent | Children
+
+
+async def with_relatives(
+    queries: Queries[Any], relatives: Sequence[Relative], reads: Reads, rows: Sequence[Any]
+) -> list[tuple[object, ...]]:
+    """Return a tuple for each row of a table: the row, and what each of the relatives gives it."""
+    if not rows:
+        return []
+    # With `only`, the rows are dicts.
+    get = dict.__getitem__ if isinstance(rows[0], Mapping) else queries.rows.records.get
+    readers = []
+    for relative in relatives:
+        keys = [tuple([get(row, field) for field in relative.fields]) for row in rows]
+        readers.append(functools.partial(relative.read, keys))
+    return list(zip(rows, *await in_lockstep(reads, readers), strict=True))
