@@ -8,7 +8,8 @@
 Kinds: `raw` data and `txn` (transactions) on one server; `fleet`: raw data on several stores, with protected clients;
 `raft`: one Raft group; `cluster-raw` and `cluster-txn`: data on stores that replicate; `watch` and
 `cluster-watch`: watches beside the transactions of `txn` and `cluster-txn`; `zones-raw` and `zones-txn`: clusters with
-cut links and slow stores, and clients that forward and divert; `overload` (`overload_report`).
+cut links and slow stores, and clients that forward and divert; `serial` and `cluster-serial`: serializable
+transactions beside those of other levels; `overload` (`overload_report`).
 
 Seeds run in parallel processes (`--jobs`), on all cores by default. The exit code is 1 if a seed failed. Ctrl-C stops
 the run with exit code 130, and the summary says how to continue (`--start`).
@@ -35,6 +36,7 @@ from pytikv.tools.simulation.cluster_simulation import run_cluster_raw, run_clus
 from pytikv.tools.simulation.fleet_simulation import run_fleet
 from pytikv.tools.simulation.raft_simulation import run_raft
 from pytikv.tools.simulation.raw_simulation import run_raw
+from pytikv.tools.simulation.serial_simulation import run_cluster_serial, run_serial
 from pytikv.tools.simulation.simulated import Outcome
 from pytikv.tools.simulation.txn_simulation import run_txn
 from pytikv.tools.simulation.watch_simulation import run_cluster_watch, run_watch
@@ -56,6 +58,8 @@ KINDS: Final[dict[str, Callable[[int], Outcome]]] = {
     "cluster-watch": run_cluster_watch,
     "zones-raw": run_zones_raw,
     "zones-txn": run_zones_txn,
+    "serial": run_serial,
+    "cluster-serial": run_cluster_serial,
 }
 _OVERLOAD: Final = "overload"
 _COLLECTED_TOGETHER: Final = 16

@@ -1,0 +1,95 @@
+"""Simulate serializable transactions beside those of other levels, on one server or on a cluster, with faults.
+
+The faults, the garbage collection and the checks of the store are those of `txn_simulation` and `cluster_simulation`.
+The workload is `serial_workload`, and its history must pass the replay of `serial_history`.
+"""
+
+from __future__ import annotations
+
+import dataclasses
+import json
+import random
+from collections import Counter
+from collections.abc import Iterator
+
+from pytikv import errors
+from pytikv.testing.sim import SimRuntime
+from pytikv.tools.simulation.cluster_simulation import ClusterTxnRun, milder
+from pytikv.tools.simulation.late_requests import LateRequests
+from pytikv.tools.simulation.serial_history import Played, replay
+from pytikv.tools.simulation.serial_workload import KEYS, SerialProcess
+from pytikv.tools.simulation.simulated import Outcome, attempt
+from pytikv.tools.simulation.store_records import commit_records
+from pytikv.tools.simulation.txn_options import TxnRunOptions
+from pytikv.tools.simulation.txn_simulation import TxnRun
+
+
+@dataclasses.dataclass(frozen=True, slots=True)
+class SerialOutcome(Outcome):
+    """The result of a run. `findings`: what the replay found wrong."""
+
+    history: list[Played]
+    findings: list[str]
+
+    def counts(self) -> dict[str, int]:
+        checked = [txn for txn in self.history if txn.is_serializable]
+        return {
+            "serializable commits": sum(txn.outcome is errors.Outcome.APPLIED for txn in checked),
+            "of other levels": len(self.history) - len(checked),
+            **Counter(txn.error for txn in checked if txn.error),
+        }
+
+    def judgement(self) -> str:
+        return "\n".join(self.findings)
+
+    def history_lines(self) -> Iterator[str]:
+        for txn in self.history:
+            yield json.dumps(dataclasses.asdict(txn) | {"steps": list(map(repr, txn.steps))}, default=str)
+
+
+class SerialRun(TxnRun):
+    def __init__(self, seed: int, options: TxnRunOptions) -> None:
+        super().__init__(seed, options)
+        self.played: list[Played] = []
+        self.last: dict[bytes, bytes] = {}
+        # So these keys are split, and locked and read at the end.
+        self.workload.names += KEYS
+
+    async def client(self, rt: SimRuntime, number: int, rng: random.Random) -> None:
+        late = LateRequests(rt, self.world.rng.child(f"late {number}"), self.options.late_share)
+        client = await self.connect(rt, interceptors=(late.intercept,) if self.options.late_share else ())
+        await SerialProcess(client, rt, self.played, self.options, rng).run()
+        await attempt(client.close())
+
+    async def finish(self, here: SimRuntime) -> None:
+        await super().finish(here)
+        client = await self.connect(here, timeout=25.0)
+        self.last = await client.snapshot().batch_get(KEYS)
+        await client.close()
+
+    def outcome(self) -> SerialOutcome:
+        """Play the run, and judge it."""
+        error = self.play()
+        findings = []
+        if error is None:
+            commits = commit_records(self.engines(), self.codec.decode_key)
+            for txn in self.played:
+                if txn.outcome is errors.Outcome.UNDETERMINED:
+                    txn.settle(max(commits.get(txn.start_ts, {}).values(), default=None))
+            findings = replay(self.played, self.last)
+        fields = self.seed, self.options, self.world.digest, self.world.now, self.nemesis.faults, error
+        return SerialOutcome(*fields, self.played, findings)
+
+
+class ClusterSerialRun(SerialRun, ClusterTxnRun):
+    pass
+
+
+def run_serial(seed: int, options: TxnRunOptions | None = None) -> SerialOutcome:
+    """Run one simulation on one server. Errors of the simulated code are in the outcome."""
+    return SerialRun(seed, options or TxnRunOptions.draw(seed)).outcome()
+
+
+def run_cluster_serial(seed: int, options: TxnRunOptions | None = None) -> SerialOutcome:
+    """Run one simulation on a cluster. Errors of the simulated code are in the outcome."""
+    return ClusterSerialRun(seed, milder(options or TxnRunOptions.draw(seed))).outcome()

@@ -1,0 +1,150 @@
+"""A client that runs random transactions of all isolation levels on few keys, and records them (`serial_history`).
+
+Most are serializable. They get keys, scan in both directions with limits or stop early, lock, put, insert, delete and
+roll back savepoints. The others commit in every way, so that the checks meet all kinds of locks.
+"""
+
+from __future__ import annotations
+
+import dataclasses
+import random
+from typing import Any, Final
+
+from pytikv.calls.current import deadline
+from pytikv.client.txn.client import AsyncTransactionClient
+from pytikv.client.txn.transaction import AsyncTransaction
+from pytikv.errors import KeyExists, Outcome, TikvError
+from pytikv.rt.interface import Runtime
+from pytikv.tools.simulation.serial_history import Exists, Get, Pairs, Played, Scan, Step, Undone, Write
+from pytikv.tools.simulation.simulated import attempt
+from pytikv.tools.simulation.txn_options import TxnRunOptions
+
+KEYS: Final = [b"s-%02d" % number for number in range(14)]
+END: Final = b"s."
+_LEVELS: Final = ("serializable", "serializable", "serializable", "SI", "RC")
+_LONG_VALUE: Final = b"|" + b"." * 300
+_MAX_AGE_S: Final = 6.0
+
+
+@dataclasses.dataclass
+class SerialProcess:
+    """One client, which runs one transaction after the other."""
+
+    client: AsyncTransactionClient
+    rt: Runtime
+    history: list[Played]
+    options: TxnRunOptions
+    rng: random.Random
+
+    async def run(self) -> None:
+        """Run all transactions. Errors with a known meaning are recorded, others are raised."""
+        for _ in range(self.options.operations):
+            await attempt(self._transact())
+            await self.rt.sleep(self.rng.expovariate(1 / self.options.pause_seconds))
+
+    def _draw_options(self) -> dict[str, Any]:
+        rng, shares = self.rng, self.options
+        options: dict[str, Any] = {
+            "isolation": rng.choice(_LEVELS),
+            "async_commit": rng.random() < shares.async_commit_share,
+            "one_pc": rng.random() < shares.one_pc_share,
+            "causal": rng.random() < shares.causal_share,
+            "pessimistic": rng.random() < shares.pessimistic_share,
+            "cache": rng.random() < 0.8,
+        }
+        if rng.random() < shares.short_ttl_share:
+            options["lock_ttl_ms"] = rng.choice([1, 50, 500])
+        if options["pessimistic"]:
+            options["fair_locking"] = rng.random() < 0.3
+        return options
+
+    async def _transact(self) -> None:
+        options, began = self._draw_options(), self.rt.now()
+        txn = await self.client.begin(**options)
+        played = Played(options, int(txn.start_ts))
+        self.history.append(played)
+        try:
+            for _ in range(self.rng.randint(1, 5)):
+                await self._step(txn, played.steps)
+            # Garbage collection keeps only what young transactions need.
+            if self.rt.now() - began < _MAX_AGE_S:
+                await self._commit(txn, played)
+        except TikvError as error:
+            played.error = error.code
+        await txn.rollback()
+
+    async def _commit(self, txn: AsyncTransaction, played: Played) -> None:
+        played.outcome = Outcome.UNDETERMINED
+        try:
+            if self.rng.random() < self.options.cancel_share:
+                with deadline(self.rng.expovariate(1 / 0.05)):
+                    await txn.commit()
+            else:
+                await txn.commit()
+        except TikvError as error:
+            if error.outcome is not txn.outcome:
+                raise AssertionError(f"the error reports {error.outcome}, the transaction {txn.outcome}") from error
+            played.error = error.code
+        played.outcome, played.commit_ts = txn.outcome, txn.commit_ts
+
+    async def _step(self, txn: AsyncTransaction, steps: list[Step]) -> None:
+        kinds = (self._get, self._scan, self._lock, self._write, self._insert, self._savepoint)
+        await self.rng.choices(kinds, (3, 4, 1.5, 5, 0.7, 0.7))[0](txn, steps)
+
+    async def _get(self, txn: AsyncTransaction, steps: list[Step]) -> None:
+        keys = self.rng.sample(KEYS, self.rng.choice([1, 1, 3]))
+        if len(keys) > 1:
+            steps.append(Get(keys, await txn.batch_get(keys)))
+            return
+        value = await txn.get(keys[0])
+        steps.append(Get(keys, {} if value is None else {keys[0]: value}))
+
+    async def _scan(self, txn: AsyncTransaction, steps: list[Step]) -> None:
+        rng = self.rng
+        start, end = sorted(rng.sample([*KEYS, END], 2))
+        reverse, keys_only = rng.random() < 0.5, rng.random() < 0.3
+        limit, stop = rng.choice([None, None, 1, 2]), rng.choice([None, None, 1, 2])
+        found: Pairs = []
+        pairs = txn.scan(start, end, limit=limit, reverse=reverse, keys_only=keys_only, batch_size=rng.choice([1, 9]))
+        async for pair in pairs:
+            found.append(pair)
+            if len(found) == stop:
+                break
+        steps.append(Scan(start, end, reverse, keys_only, min(filter(None, (limit, stop)), default=None), found))
+
+    async def _lock(self, txn: AsyncTransaction, steps: list[Step]) -> None:
+        keys, how = self.rng.sample(KEYS, self.rng.randint(1, 2)), self.rng.random()
+        if how < 0.2:
+            await txn.lock_keys(keys)
+        elif how < 0.4:
+            steps.append(Exists(keys[0], await txn.exists_for_update(keys[0])))
+        else:
+            only_if_exists = txn.is_pessimistic and how < 0.7
+            steps.append(Get(keys, await txn.batch_get_for_update(keys, only_if_exists=only_if_exists)))
+
+    def _value(self) -> bytes:
+        # Few values, so that some writes change nothing, or take a change back.
+        return b"%d" % self.rng.randrange(6) + (_LONG_VALUE if self.rng.random() < 0.2 else b"")
+
+    async def _write(self, txn: AsyncTransaction, steps: list[Step]) -> None:
+        key, value = self.rng.choice(KEYS), None if self.rng.random() < 0.4 else self._value()
+        await (txn.delete(key) if value is None else txn.put(key, value))
+        steps.append(Write(key, value))
+
+    async def _insert(self, txn: AsyncTransaction, steps: list[Step]) -> None:
+        key, value = self.rng.choice(KEYS), self._value()
+        try:
+            await txn.insert(key, value)
+        except KeyExists:
+            steps.append(Exists(key, exists=True))
+        else:
+            steps += [Exists(key, exists=False), Write(key, value)]
+
+    async def _savepoint(self, txn: AsyncTransaction, steps: list[Step]) -> None:
+        inner: list[Step] = []
+        with txn.savepoint() as savepoint:
+            # An optimistic insert that is rolled back is never checked, so it shows nothing.
+            for kind in self.rng.choices((self._get, self._scan, self._lock, self._write), k=3):
+                await kind(txn, inner)
+            savepoint.rollback()
+        steps.append(Undone(inner))
