@@ -23,6 +23,7 @@ from pytikv.model.storage.place import Place
 from tests.model.catalog.test_memory import OF_THE_PAST
 from tests.model.changes.test_upgrade_trial import OF_UPGRADES
 from tests.model.description.test_meanings import OF_MEANINGS
+from tests.model.links.test_apply import OF_REFERENCES
 from tests.support.table_changes import (
     BASE,
     CENTS,
@@ -104,6 +105,7 @@ ARGUMENTS = {
     "Table.secret": Change.SECRET_CHANGED,
     "Table.ids": Change.IDS_CHANGED,
     "Table.revision": Change.REVISION_ADDED,
+    "Table.refs": Change.REFERENCE_ADDED,
     "Index.parts": Change.INDEX_CHANGED,
     "Index.unique": Change.INDEX_CHANGED,
     "Index.covering": Change.INDEX_CHANGED,
@@ -139,7 +141,7 @@ def test_the_reference_lists_every_kind_of_change():
 
 
 def test_every_kind_of_change_has_an_example():
-    tested_below = {Change.NUMBER_CHANGED, Change.EXTRAS_CHANGED, Change.OTHER} | OF_UPGRADES
+    tested_below = {Change.NUMBER_CHANGED, Change.EXTRAS_CHANGED, Change.OTHER} | OF_UPGRADES | OF_REFERENCES
     assert {example.change for example in EXAMPLES} | tested_below | OF_MEANINGS | OF_THE_PAST == set(Change)
 
 

@@ -4,7 +4,7 @@ from pytikv import TransactionClient
 from pytikv.model.catalog import leases
 
 
-@pytest.fixture(params=["embedded", "served v1"])
+@pytest.fixture(params=["embedded", "served v2"])
 def place(request, new_place, monkeypatch):
     monkeypatch.setattr(leases, "LEASE_S", 0.05)
     return new_place(request.param)

@@ -54,3 +54,13 @@ def referrers_of(txn, table):
 def delete_unawares(db, table, key):
     """Delete a row of a table without indexes, as a version without references does."""
     db.run(lambda txn: txn.delete(table.rows.layout.row_key(table.rows.layout.encoded(key))))
+
+
+def filled(db, users, posts):
+    users.put_many(db, [User(1), User(2)])
+    posts.put_many(db, [Post(1, 1), Post(2, 2), Post(3)])
+    return users, posts
+
+
+def steps(found):
+    return [(step.action, step.subject) for step in found]

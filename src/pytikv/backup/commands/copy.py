@@ -22,6 +22,7 @@ from pytikv.backup.store.clocks import wait_for_clock
 from pytikv.backup.store.marking import Markers
 from pytikv.backup.store.occupancy import observe_target
 from pytikv.backup.store.reader import Reader, copying
+from pytikv.backup.store.references import References
 from pytikv.backup.store.stores import Store, open_store
 from pytikv.backup.store.writer import Writer
 from pytikv.client.base import ConnectTarget
@@ -75,14 +76,16 @@ def copy(
         entry = plan_copy(origin.origin, spans, facts, replace=replace, start_over=start_over, follows=bool(follower))
         if entry.continues and follower is None:
             warn(judge_age(entry.marker, time.time(), allow_old=allow_old))
-        marker = entry.marker
+        marker, references = entry.marker, References(store, spans)
         if state_of(marker) is State.FOLLOWING:
             job.report.continued = True
         else:
             _warn_of_sequences(origin, spans)
+            references.before(table for span in of_kind("txn", spans) for table in all_tables(origin.scan, span))
             marker = _copy_snapshot(origin, store, entry, follower, job)
         if follower is not None:
             _follow(origin, store, marker, follower, job)
+        references.after()
     return job.finish()
 
 

@@ -16,16 +16,17 @@ from pytikv.backup.plan.moment_plan import Choice, LogFacts, choose_moment, look
 from pytikv.backup.plan.requests import JOBS, Location, RestoreRequest, Scope
 from pytikv.backup.plan.restore_plan import BackupFacts, RestorePlan, Selection
 from pytikv.backup.plan.routes import Route, Task
-from pytikv.backup.plan.table_search import label, lost_sequences, refuse_cut_tables, tables_in
+from pytikv.backup.plan.table_search import label, lost_sequences, refuse_cut_tables, table_at, tables_in
 from pytikv.backup.plan.tables import find_table, lost_indexes, places_in
 from pytikv.backup.spans import Kind, joined
 from pytikv.backup.store.marking import unfinished
 from pytikv.backup.store.occupancy import observe_target
+from pytikv.backup.store.references import References
 from pytikv.backup.store.stores import Store, open_store
 from pytikv.backup.store.tables import raise_sequences, write_catalogs
 from pytikv.backup.store.writer import FOR_DAMAGE, LARGE_AT_ONCE, Writer
 from pytikv.client.base import ConnectTarget
-from pytikv.model.upkeep.footprint import Footprint
+from pytikv.model.upkeep.footprint import Footprint, Place
 
 _FOR_CUT_TABLE: Final = (
     "restore it with --table {name}, or add --allow-partial and then run `pytikv table check --tables MODULE --repair`"
@@ -126,8 +127,11 @@ def _restore_from(folder: Folder, request: RestoreRequest, job: Job) -> Report:
                 _check(plan, source, writer, job)
             if target.identity != backup.manifest.plan.origin.identity:
                 _warn_of_sequences(selection, source)
+            references = References(store, selection.spans, plan.moves)
+            references.before(_saved_tables(source, selection))
             with writer.finishing():
-                _write(plan, source, writer, job)
+                _write(plan, source, writer, references, job)
+            references.after()
         return _result(plan, source, job)
 
 
@@ -204,6 +208,12 @@ def _check(plan: RestorePlan, source: Source, writer: Writer, job: Job) -> None:
     step.run(check, plan.checks)
 
 
+def _saved_tables(source: Source, selection: Selection) -> Iterator[Footprint]:
+    for place in tables_in(source.scan, selection.spans, source.catalogs):
+        with contextlib.suppress(BackupDamaged):
+            yield from filter(None, [table_at(source.scan, place)])
+
+
 def _warn_of_sequences(selection: Selection, source: Source) -> None:
     held = source.manifest.plan.spans
     # A table brings the sequences that the backup has.
@@ -215,7 +225,7 @@ def _warn_of_sequences(selection: Selection, source: Source) -> None:
 # --- carrying the plan out --------------------------------------------------------------------------------------------
 
 
-def _write(plan: RestorePlan, source: Source, writer: Writer, job: Job) -> None:
+def _write(plan: RestorePlan, source: Source, writer: Writer, references: References, job: Job) -> None:
     has_log = source.overlay is not None
     if has_log:
         writer.again += f" --to {plan.ts}"
@@ -230,8 +240,17 @@ def _write(plan: RestorePlan, source: Source, writer: Writer, job: Job) -> None:
     for task in plan.tasks:
         if task in source.skipped:
             writer.write_remains(task.span, source.read_log(task))
-    for key, value in write_catalogs(writer, plan.moves):
+    references.lose(_lost_tables(plan, source), is_any=bool(source.unknown))
+    for key, value in write_catalogs(writer, plan.moves, references):
         job.report.add("txn", 1, len(key) + len(value))
+
+
+def _lost_tables(plan: RestorePlan, source: Source) -> list[Place]:
+    """Return the tables that have keys in the skipped parts."""
+    if plan.moves:
+        return places_in(plan.moves, [task.source for task in source.skipped])
+    lost = joined({task.span for task in source.skipped})
+    return tables_in(source.scan, lost, source.catalogs) if lost else []
 
 
 def _result(plan: RestorePlan, source: Source, job: Job) -> Report:
@@ -240,10 +259,7 @@ def _result(plan: RestorePlan, source: Source, job: Job) -> Report:
     if not source.skipped and not source.unknown:
         return report
     lost = joined({task.span for task in source.skipped})
-    if plan.moves:
-        places = places_in(plan.moves, [task.source for task in source.skipped])
-    else:
-        places = tables_in(source.scan, lost, source.catalogs)
+    places = _lost_tables(plan, source)
     problems = [*sorted(set(source.skipped.values())), *dict.fromkeys(source.problems)]
     if lost:
         more = f" and {len(lost) - 1:,} more ranges" if len(lost) > 1 else ""

@@ -10,6 +10,7 @@ from itertools import islice
 from pytikv.backup.format.parts import BLOCK_PAIRS
 from pytikv.backup.plan.table_search import Scan
 from pytikv.backup.plan.tables import Move, sequences_of
+from pytikv.backup.store.references import References
 from pytikv.backup.store.stores import write_all
 from pytikv.backup.store.writer import Writer
 from pytikv.client.pages import Pair
@@ -33,7 +34,7 @@ def raise_sequences(writer: Writer, moves: Sequence[Move], scan: Scan) -> None:
             writer.transact(partial(raise_to, pairs))
 
 
-def write_catalogs(writer: Writer, moves: Sequence[Move]) -> list[Pair]:
+def write_catalogs(writer: Writer, moves: Sequence[Move], references: References) -> list[Pair]:
     """Write the catalog rows, and return them.
 
     They are outside the run's spans, because a program that only looks at an empty table writes its catalog row.
@@ -43,6 +44,7 @@ def write_catalogs(writer: Writer, moves: Sequence[Move]) -> list[Pair]:
     def write(txn: Transaction) -> bool:
         present = txn.batch_get(list(wanted))
         write_all(txn, wanted)
+        references.with_catalogs(txn)
         return any(value != wanted[key] for key, value in present.items())
 
     if not wanted:

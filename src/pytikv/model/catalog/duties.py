@@ -195,6 +195,10 @@ class Declaration:
         # `valuerefs` copies, so another thread may declare a child meanwhile.
         return list(filter(None, [reference() for reference in self.children.valuerefs()]))
 
+    def children_in(self, row: CatalogRow) -> frozenset[Place]:
+        """Return the children that a row lists, and the declared ones."""
+        return frozenset(row.children).union(child.schema.place for child in self._declared_children())
+
     def declared_links(self, row: CatalogRow) -> list[Link]:
         """Return the declared references, each in the state that a row has for it."""
         return [link.in_state_of(link.among(row.links) or link) for link in self.parents]
@@ -251,7 +255,7 @@ class Declaration:
             other_groups=frozenset(row.rows.get("groups", {}).keys() - self.groups.keys()),
             unchecked=_unique(self.schema.indexes).difference(usable),
             links=(*self.declared_links(row), *(self._other_links(row) if row.links else ())),
-            children=frozenset(row.children).union(child.schema.place for child in self._declared_children()),
+            children=self.children_in(row),
         )
 
 

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import contextlib
 import logging
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Iterable, Sequence
 from typing import Final
 
 from pytikv.client.txn.access import snapshot_at
@@ -92,20 +92,17 @@ class Linking:
 
     async def _list(self, txn: AsyncTransaction, own: CatalogRow, parent: Place, *, is_child: bool) -> bool:
         """Add the table to the children of a parent, or remove it. Return whether that is a change."""
-        key, row = parent.catalog_key, own
-        if parent != self._place:
-            row = CatalogRow.decode(await (txn.get_for_update(key) if txn.is_pessimistic else txn.get(key)))
+        row = own if parent == self._place else await _read(txn, parent)
         if (self._place in row.children) == is_child:
             return False
         row.children ^= {self._place}
         if row is not own:
-            await refuse_followed(txn, parent.name, key)
-            await txn.put(key, row.encode())
+            await _write(txn, parent, row)
         return True
 
-    async def _revoke(self, parents: Iterable[Place]) -> None:
-        """Distrust this program's views of the child and some parents. In an embedded store there are no others."""
-        for place in {self._place, *parents}:
+    async def _revoke(self, others: Iterable[Place]) -> None:
+        """Distrust this program's views of the table and some others. An embedded store has no further views."""
+        for place in {self._place, *others}:
             leases = Leases.of(self._backend, place.catalog_key)
             leases.revoke()
             if is_alone(self._backend):
@@ -134,15 +131,46 @@ class Linking:
 
         return await self._transitions.change(end)
 
-    async def remove(self, is_chosen: Callable[[Link], bool]) -> None:
-        """Remove links, and the table from the lists of the parents to which it no longer refers."""
+    async def remove_undeclared(self) -> None:
+        """Remove the links that the table does not declare, and wait until no writer keeps them."""
 
-        async def forget(txn: AsyncTransaction, row: CatalogRow) -> set[Place]:
-            own = row.links_of(self._place)
-            row.links = [link for link in own if not is_chosen(link)]
-            left = {link.target.place for link in own} - {link.target.place for link in row.links}
-            for parent in sorted(left):
-                await self._list(txn, row, parent, is_child=False)
-            return left
+        async def remove(txn: AsyncTransaction, row: CatalogRow) -> set[Place]:
+            return await self._keep(txn, row, list(self._declaration.parents))
 
-        await self._revoke(await self._transitions.change(forget))
+        await self._revoke(await self._transitions.change(remove))
+        await Leases.of(self._backend, self._place.catalog_key).outwait(self._backend)
+
+    async def remove_all(self) -> None:
+        """Remove all links from and to the table."""
+        await self._revoke(await self._transitions.change(self.sever))
+
+    async def sever(self, txn: AsyncTransaction, row: CatalogRow) -> set[Place]:
+        """Like `remove_all`, in a transaction whose caller writes the table's own row. Return the other tables."""
+        others = await self._keep(txn, row, []) | row.children
+        for child in sorted(row.children - {self._place}):
+            its = await _read(txn, child)
+            kept = [link for link in its.links if link.target.place != self._place]
+            if kept != its.links:
+                its.links = kept
+                await _write(txn, child, its)
+        row.children = set()
+        return others
+
+    async def _keep(self, txn: AsyncTransaction, row: CatalogRow, kept: Sequence[Link]) -> set[Place]:
+        """Remove all other links of the table. Return the parents to which it no longer refers."""
+        own = row.links_of(self._place)
+        row.links = [link for link in own if link.among(kept)]
+        left = {link.target.place for link in own} - {link.target.place for link in row.links}
+        for parent in sorted(left):
+            await self._list(txn, row, parent, is_child=False)
+        return left
+
+
+async def _read(txn: AsyncTransaction, place: Place) -> CatalogRow:
+    key = place.catalog_key
+    return CatalogRow.decode(await (txn.get_for_update(key) if txn.is_pessimistic else txn.get(key)))
+
+
+async def _write(txn: AsyncTransaction, place: Place, row: CatalogRow) -> None:
+    await refuse_followed(txn, place.name, place.catalog_key)
+    await txn.put(place.catalog_key, row.encode())

@@ -67,13 +67,21 @@ async def referrers(catalog: Catalog, txn: AsyncTransaction) -> list[Referrer]:
     return found
 
 
+def links_between(child: Place, row: CatalogRow, parent: Declaration) -> dict[Link, bool]:
+    """Return the links from a child with this catalog row to a parent, and for each whether it is declared."""
+    declaration = parent.children.get(child)
+    declared = [] if declaration is None else declaration.declared_links(row)
+    links = {link: False for link in row.links_of(child) if not link.among(declared)} | dict.fromkeys(declared, True)
+    return {link: is_declared for link, is_declared in links.items() if link.target.place == parent.schema.place}
+
+
 class _NoOtherLinks(LeasedCondition):
     """The condition of a delete's commit, for one child table."""
 
     def __init__(self, backend: TxnBackend, parent: Declaration, child: Place, start_ts: int) -> None:
         self._backend = backend
         self._leases = Leases.of(backend, child.catalog_key)
-        self._parent = parent.schema.place
+        self._parent = parent
         self._child = child
         self._declared = parent.children.get(child)
         self._start_ts = start_ts
@@ -83,7 +91,7 @@ class _NoOtherLinks(LeasedCondition):
         """Find the links. Raises like `referrers`."""
         view = await self._leases.view(self._backend, self._start_ts)
         # The view may be older than the build of an index.
-        if not all(view.row.paths(link) for link in self._links(view.row)):
+        if not all(view.row.paths(link) for link in links_between(self._child, view.row, self._parent)):
             view = await self._leases.read(self._backend)
         self.referrers, self._view = await self._find(view), view
 
@@ -94,15 +102,9 @@ class _NoOtherLinks(LeasedCondition):
             raise self._too_old()
         self._view = view
 
-    def _links(self, row: CatalogRow) -> dict[Link, bool]:
-        """Return the links to the parent, and for each whether it is declared."""
-        declared = [] if self._declared is None else self._declared.declared_links(row)
-        links = {link: False for link in row.links_of(self._child) if not link.among(declared)}
-        links |= dict.fromkeys(declared, True)
-        return {link: is_declared for link, is_declared in links.items() if link.target.place == self._parent}
-
     async def _find(self, view: View) -> list[Referrer]:
-        found = [await self._referrer(view, link, is_declared) for link, is_declared in self._links(view.row).items()]
+        links = links_between(self._child, view.row, self._parent)
+        found = [await self._referrer(view, link, is_declared) for link, is_declared in links.items()]
         return [one for one in found if one is not None]
 
     async def _referrer(self, view: View, link: Link, is_declared: bool) -> Referrer | None:
@@ -119,8 +121,7 @@ class _NoOtherLinks(LeasedCondition):
             raise self._too_old()
         own = {None, *(declared.forms if declared else ())}
         index = min(usable or paths, key=lambda name: name not in own)
-        form = row.rows if index is None else row.forms[index]
-        return Referrer.of(link, index, form, row.rows, is_declared=is_declared)
+        return Referrer.of(link, index, row.form_of(index), row.rows, is_declared=is_declared)
 
     async def _without_index(self, link: Link, is_declared: bool) -> Referrer | None:
         if not is_declared and is_registered(self._child):
@@ -139,5 +140,5 @@ class _NoOtherLinks(LeasedCondition):
     def _too_old(self) -> TransactionAborted:
         return TransactionAborted(
             f"the references of table {self._child.name!r} changed while the transaction ran, so it cannot delete rows "
-            f"of table {self._parent.name!r}: retry it"
+            f"of table {self._parent.schema.name!r}: retry it"
         )

@@ -20,6 +20,7 @@ import json
 from collections.abc import Callable
 from typing import Any, Final
 
+from pytikv._pickles import loads_older_pickles
 from pytikv.model.catalog.index_forms import Form
 from pytikv.model.catalog.links import Link, place_in, place_text
 from pytikv.model.description.memory import Memory
@@ -44,6 +45,7 @@ def marked_version(name: str) -> int:
     return int(name[1:]) if name.startswith("@") else 0
 
 
+@loads_older_pickles
 @dataclasses.dataclass(slots=True)
 class CatalogRow:
     """The decoded row.
@@ -118,6 +120,10 @@ class CatalogRow:
         }
         return json.dumps(held | without_empty(optional) | self.unknown, default=sorted).encode()
 
+    def __reduce__(self) -> tuple[Any, ...]:
+        # A reflected table contains its row. In the stored form, earlier versions can load it too.
+        return CatalogRow.decode, (self.encode(),)
+
     @property
     def index_states(self) -> dict[str, str]:
         """Like `indexes`, without the version marks."""
@@ -168,6 +174,10 @@ class CatalogRow:
             if self.indexes.get(name) == READY and link.is_served_by(form):
                 paths[name] = self.since.get(name, 0)
         return paths
+
+    def form_of(self, index: str | None) -> Form:
+        """Return the form of an index, or of the rows (None)."""
+        return self.rows if index is None else self.forms[index]
 
     def trusts(self, link: Link) -> bool:
         """Tell whether a stored link was checked, and deletes could find its children ever since."""

@@ -16,13 +16,16 @@ from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.errors import WrongType
 from pytikv.model.catalog.descriptions import note_repair, save_description
 from pytikv.model.catalog.leases import Leases
+from pytikv.model.catalog.linking import Linking
 from pytikv.model.catalog.transitions import Transitions
 from pytikv.model.changes.planning import Plan, Step, plan_of
 from pytikv.model.errors import SchemaError, read_only, shown
 from pytikv.model.storage.dispatch import in_client
 from pytikv.model.storage.walk import BATCH, OnProgress, Pace, Progress
 from pytikv.model.table import ReflectedTable, Table
+from pytikv.model.upkeep.checks import Check
 from pytikv.model.upkeep.maintenance import Maintenance
+from pytikv.model.upkeep.orphans import LinkCheck
 
 __all__ = ["SAMPLE", "Step", "apply", "checked_tables", "plan"]
 
@@ -43,9 +46,10 @@ def plan(
 def plan(db: Any, tables: Tables, *, sample: int | None = SAMPLE) -> Any:
     """Return what is due and what is unsafe if these declarations are deployed. Writes nothing.
 
-    Due are storing the description, a migration, the build or repair of an index, and the drop of an index that the
-    table does not declare. Unsafe are stored rows that do not fit the declaration, and each difference from the stored
-    description that is not known to be safe while two releases run. A note points to what may be a mistake.
+    Due are storing the description, a migration, the build or repair of an index, the drop of an index that the table
+    does not declare, and checking or removing a reference. Unsafe are stored rows that do not fit the declaration, and
+    each difference from the stored description that is not known to be safe while two releases run. A note points to
+    what may be a mistake.
 
     About `sample` rows of each table are read, from all its regions, however large it is. None reads all rows.
     """
@@ -84,11 +88,11 @@ def apply(
     jobs: int = 1,
     rate: float | None = None,
 ) -> Any:
-    """Store the descriptions, and do the migrations, builds and repairs that `plan` lists. Return the steps done.
+    """Store the descriptions and references, and do the migrations, builds and repairs of `plan`. Return these steps.
 
-    The tables may be in use. After an interruption, call it again. Nothing is dropped: undeclared indexes stay, and so
-    do stored fields that the class no longer has. `on_progress` is called after each transaction of `batch` rows.
-    `jobs` ranges of a table are worked on at once, with at most `rate` rows per second in all.
+    The tables may be in use. After an interruption, call it again. No data is dropped: undeclared indexes stay, and so
+    do stored fields that the class no longer has. Undeclared references are removed. `on_progress` is called after each
+    transaction of `batch` rows. `jobs` ranges of a table are worked on at once, with at most `rate` rows per second.
 
     Raises SchemaError if the stored rows do not fit a declaration. That table is left as it is, and the others are done
     first. A change that is unsafe only for the release before is logged and applied, so stop that release first.
@@ -142,18 +146,20 @@ async def _carry_out(
     await Transitions(table.rows.catalog.declaration, backend_of(db)).introduce()
     await save_description(backend_of(db), table.description)
     steps = [step for step in planned.due if step.action != "drop"]
-    repaired: Progress | None = None
+    shared: dict[str, Progress] = {}
     for step in steps:
         report = None if on_progress is None else functools.partial(on_progress, step)
         if step.action == "migrate":
             await Maintenance(db, table.rows, pace, report).migrate(keeps_unknown=True)
         elif step.action == "build":
             await table.build_index(db, step.name, on_progress=report, **dataclasses.asdict(pace))
-        elif step.action == "repair":
-            # One check repairs all indexes and keys.
-            repaired = repaired or await _repair(db, table, pace, report)
+        elif step.action in _FOR_ALL:
+            if step.action not in shared:
+                shared[step.action] = await _FOR_ALL[step.action](db, table, pace, report)
             if report is not None:
-                report(repaired)
+                report(shared[step.action])
+    if table.references.has_outgoing:
+        await Linking(table.rows.catalog.declaration, backend_of(db)).introduce()
     if planned.lacks_mark:
         await Maintenance(db, table.rows, pace, None).migrate(keeps_unknown=True)
     if planned.recoded:
@@ -166,10 +172,25 @@ async def _repair(
 ) -> Progress:
     # A program with other code notes its writes in the catalog only once it has seen the new description.
     await Leases.of(backend_of(db), table.rows.catalog.key).outwait(backend_of(db))
-    report = await table.check(db, repair=True, on_progress=on_progress, **dataclasses.asdict(pace))
+    report = await Check(db, table.rows, pace, on_progress, repair=True).run(None, finds_orphans=False)
     if not report.is_sound:
         raise SchemaError(
             f"table {table.name!r}: {report.found - report.repaired:,} rows cannot be repaired, because they repeat a "
             "unique value or do not fit the class. Correct those that table.check(db) lists, and apply again"
         )
     return Progress(report.rows, report.repaired, None)
+
+
+async def _link(db: AsyncTransactionClient, table: Table[Any], pace: Pace, on_progress: OnProgress | None) -> Progress:
+    return await LinkCheck(db, table.rows, pace, on_progress).run()
+
+
+async def _unlink(
+    db: AsyncTransactionClient, table: Table[Any], pace: Pace, on_progress: OnProgress | None
+) -> Progress:
+    await Linking(table.rows.catalog.declaration, backend_of(db)).remove_undeclared()
+    return Progress(0, 0, None)
+
+
+_FOR_ALL: Final = {"repair": _repair, "link": _link, "unlink": _unlink}
+"""The work that does all steps with one action at once."""

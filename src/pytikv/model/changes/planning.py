@@ -15,7 +15,9 @@ from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.model.catalog.descriptions import read_stored
 from pytikv.model.catalog.duties import IndexStatus
 from pytikv.model.catalog.row import READY, CatalogRow
+from pytikv.model.catalog.stored_links import read_links
 from pytikv.model.changes.history import History
+from pytikv.model.changes.link_steps import LinkSteps
 from pytikv.model.changes.samples import Sample
 from pytikv.model.changes.trial import Trial
 from pytikv.model.changes.upgrade_trial import UpgradeTrial
@@ -44,9 +46,10 @@ class Step:
 
     table: str
     action: str
-    """`apply` does "describe", "migrate", "build" and "repair". "drop", "unsafe" and "note" need you."""
+    """`apply` does "describe", "migrate", "build", "repair", and for references "link" and "unlink". The steps "drop",
+    "unsafe" and "note" need you."""
     name: str
-    """The index or field, or an empty text if the step concerns the whole table."""
+    """The index, field or reference, or an empty text if the step concerns the whole table."""
     reason: str
     when: str = AFTER
     """When it is due: "before" or "after" the deployment, in a "later" release, or with the old release "stopped"."""
@@ -84,6 +87,8 @@ async def plan_of(db: AsyncTransactionClient, table: Table[Any], sample: int | N
     try:
         await catalog.learn_upgrades(backend, row)
         report = await catalog.report(backend, tries_upgrades=False)
+        await catalog.refuse_expiry(backend)
+        links = LinkSteps(table, await read_links(snapshot_at(backend, None), table.schema.place))
     except SchemaError as error:
         return Plan([Step(table.name, "unsafe", "", str(error), BEFORE)])
     if misread := await _misread(db, table, stored, row, math.inf if pace else sample or math.inf):
@@ -99,11 +104,12 @@ async def plan_of(db: AsyncTransactionClient, table: Table[Any], sample: int | N
         readable = await trial.look(snapshot, page)
         history.look(readable)
         upgrades.look(readable)
+        await links.look(snapshot, readable)
         await history.look_at_groups(snapshot, readable, catalog.declaration.duty(row).other_groups)
         if sample is None and pace is not None and pace.rate is not None:
             await backend.rt.sleep(len(page) / pace.rate)
 
-    findings = _Findings(table, stored, row, report, trial, history, upgrades, rows.has_all_rows)
+    findings = _Findings(table, stored, row, report, trial, history, upgrades, links, rows.has_all_rows)
     lost_fields = await history.lost_fields(await db.snapshot())
     migrates = not trial.has_damage and await _is_migration_due(db, findings, pace)
     return findings.plan(lost_fields, migrates=migrates)
@@ -157,14 +163,16 @@ class _Findings:
     trial: Trial
     history: History
     upgrades: UpgradeTrial
+    links: LinkSteps
     has_all_rows: bool
 
     def plan(self, lost_fields: dict[str, str], *, migrates: bool) -> Plan:
-        faults = self.trial.misfits.found(self.trial.seen)
+        faults = self.trial.misfits.found(self.trial.seen) + self.links.misfits.found(self.trial.seen)
         for name, group in lost_fields.items():
             faults.append((name, f"is stored in the group {group!r}, which is not declared"))
         misfits = [self._step("unsafe", name, reason, BEFORE) for name, reason in faults]
         warnings = self._warnings({one.name for one in misfits})
+        warnings += [self._step("note", *stray, BEFORE) for stray in self.links.strays.found(self.trial.seen)]
 
         before = None if self.stored is None else self.stored.description
         recoded = self.row.memory.to_repair(before, self.table.description)
@@ -278,6 +286,8 @@ class _Findings:
             yield self._step("describe", "", "the stored description is that of another release", AFTER)
 
     def _upkeep(self, recoded: frozenset[str], *, migrates: bool, may_write_early: bool) -> Iterator[Step]:
+        for name, reason in self.links.to_remove():
+            yield self._step("unlink", name, reason, AFTER)
         for name, reason in self.trial.misplaced.found(self.trial.seen):
             yield self._step("repair", name, reason, AFTER)
         if migrates:
@@ -291,6 +301,8 @@ class _Findings:
         for name, reason in (wrong | dict(self.trial.wrong_entries.found(self.trial.seen))).items():
             if self.report[name].state in ("ready", "unmigrated"):
                 yield self._step("repair", name, reason, AFTER)
+        for name, reason in self.links.to_store(has_rows=self.trial.seen > 0):
+            yield self._step("link", name, reason, AFTER)
         for name, status in self.report.items():
             if status.state == "undeclared":
                 yield self._step("drop", name, "the store has this index, and the table does not declare it", LATER)

@@ -78,6 +78,12 @@ class Change(enum.Enum):
     REVISION_ADDED = "add a revision", "safe"
     REVISION_REMOVED = "remove the revision", "note"
     REVISION_MOVED = "count revisions in another field", "unsafe", STOPPED
+    UPDATED_ADDED = "add updated", "safe"
+    UPDATED_REMOVED = "remove updated, or move it to another field", "note"
+    REFERENCE_ADDED = "add a reference", "safe"
+    REFERENCE_REMOVED = "remove a reference", "safe"
+    ON_DELETE_CHANGED = "change the on_delete of a reference", "note"
+    PARENT_CHANGED = "refer to another table with the same fields", "unsafe", STOPPED
     IDS_CHANGED = "remove a sequence of ids, or add one to an empty table", "safe"
     IDS_MOVED = "take further ids from a new sequence", "note"
     COMPRESSION_CHANGED = "turn compression on or off", "safe"

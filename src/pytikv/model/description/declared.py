@@ -6,7 +6,7 @@ from collections.abc import Callable, Mapping
 from typing import Any
 
 from pytikv.model.description.fingerprints import fingerprint
-from pytikv.model.description.value import Description, IndexDescription
+from pytikv.model.description.value import Description, IndexDescription, RefDescription
 from pytikv.model.records.classes import Records
 from pytikv.model.records.codecs import RowCodec
 from pytikv.model.records.fields import property_of
@@ -43,6 +43,8 @@ def describer(
         upgrades=tuple(sorted(upgrades)),
         renamed=codec.renamed,
         revision=options["revision"],
+        updated=options.get("updated"),
+        refs=_refs(options["refs"]),
         ids=None if ids is None else ids.blocks.name,
         changes={
             str(version): tuple(sorted(one.changes))
@@ -52,6 +54,11 @@ def describer(
         code=_code(schema, records, upgrades),
         **described(records.view, _properties(schema, records)),
     )
+
+
+def _refs(refs: Mapping[tuple[str, ...], Any]) -> tuple[RefDescription, ...]:
+    parents = {fields: getattr(ref.parent, "name", ref.parent) for fields, ref in refs.items()}
+    return tuple(RefDescription(fields, parents[fields], refs[fields].on_delete) for fields in sorted(refs))
 
 
 def _code(schema: TableSchema, records: Records[Any], upgrades: Mapping[int, UpgradeFunction]) -> dict[str, str]:

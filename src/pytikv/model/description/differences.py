@@ -19,7 +19,7 @@ COMPARED: Final = frozenset(
     {
         *("name", "prefix", "keys", "key", "shards", "codec", "compress", "version", "upgrades", "renamed"),
         *("fields", "definitions", "message", "descriptor", "has_extras", "groups"),
-        *("indexes", "properties", "expires", "revision", "ids"),
+        *("indexes", "properties", "expires", "revision", "updated", "refs", "ids"),
         *("class_words", "changes", "code", "has_meanings"),
     }
 )
@@ -52,6 +52,8 @@ def differences(stored: Description, declared: Description, evidence: Evidence =
         *stopped_queries(stored, declared, evidence),
         *_of_expiry(stored.expires, declared.expires, names),
         *_of_revision(stored.revision, declared.revision, names),
+        *_of_updated(stored.updated, declared.updated, names),
+        *_of_refs(stored, declared, names),
         *_of_ids(stored.ids, declared.ids, evidence),
         *_of_others(stored, declared),
     ]
@@ -221,6 +223,29 @@ def _of_revision(old: str | None, new: str | None, names: dict[str, str]) -> Ite
         yield Difference(Change.REVISION_ADDED, new)
     elif old and not new:
         yield Difference(Change.REVISION_REMOVED, old, "is no revision any more, so put saves stale records")
+
+
+def _of_updated(old: str | None, new: str | None, names: dict[str, str]) -> Iterator[Difference]:
+    if old and old in names and names[old] != new:
+        yield Difference(Change.UPDATED_REMOVED, names[old], "is no longer set by each write, so its time goes stale")
+    elif new and names.get(old or "") != new:
+        yield Difference(Change.UPDATED_ADDED, new)
+
+
+def _of_refs(stored: Description, declared: Description, names: dict[str, str]) -> Iterator[Difference]:
+    before = {tuple(names.get(field, field) for field in ref.fields): ref for ref in stored.refs}
+    for new in declared.refs:
+        old, name = before.pop(new.fields, None), ", ".join(new.fields)
+        if old is None:
+            yield Difference(Change.REFERENCE_ADDED, name)
+        elif old.parent != new.parent:
+            reason = f"referred to table {old.parent!r}, so a value must be a key of both tables until apply has run"
+            yield Difference(Change.PARENT_CHANGED, name, reason + ": refer to the new table with a new field")
+        elif old.on_delete != new.on_delete:
+            reason = f"had on_delete={old.on_delete!r}, which the release before keeps doing until it stops"
+            yield Difference(Change.ON_DELETE_CHANGED, name, reason)
+    for fields in before:
+        yield Difference(Change.REFERENCE_REMOVED, ", ".join(fields))
 
 
 def _of_ids(old: str | None, new: str | None, evidence: Evidence) -> Iterator[Difference]:

@@ -13,7 +13,7 @@ from collections.abc import Iterable, Sequence
 from typing import Any, Final, NamedTuple
 
 from pytikv.model.description.field_types import Schema
-from pytikv.model.description.value import Description, FieldDescription, IndexDescription
+from pytikv.model.description.value import Description, FieldDescription, IndexDescription, RefDescription
 from pytikv.model.errors import SchemaError
 from pytikv.model.storage.place import Place
 from pytikv.model.storage.table_schema import Part
@@ -114,6 +114,8 @@ def _members(one: Description) -> dict[str, Any]:
         "renamed": dict(one.renamed),
         "expires": one.expires,
         "revision": one.revision,
+        "updated": one.updated,
+        "refs": [ref._asdict() for ref in one.refs],
         "ids": one.ids,
         "message": one.message,
         "descriptor": base64.b64encode(one.descriptor).decode(),
@@ -155,6 +157,10 @@ def _description(held: Any, place: Place) -> Description:
         upgrades=tuple(map(int, held.get("upgrades", ()))),
         renamed=dict(held.get("renamed", {})),
         revision=held.get("revision"),
+        updated=held.get("updated"),
+        refs=tuple(
+            RefDescription(tuple(ref["fields"]), ref["parent"], ref["on_delete"]) for ref in held.get("refs", ())
+        ),
         ids=held.get("ids"),
         message=held.get("message", ""),
         descriptor=base64.b64decode(held.get("descriptor", "")),

@@ -55,6 +55,14 @@ class IndexDescription(NamedTuple):
     is_partial: bool = False
 
 
+class RefDescription(NamedTuple):
+    """One reference. `parent` is the name of a table."""
+
+    fields: tuple[str, ...]
+    parent: str
+    on_delete: str
+
+
 @dataclasses.dataclass(frozen=True, kw_only=True)
 class Description:
     """A table without its class. Most attributes are the arguments of `Table` of the same name."""
@@ -81,6 +89,9 @@ class Description:
     """The versions that have an upgrade function, ascending."""
     renamed: Mapping[str, str] = dataclasses.field(default_factory=dict)
     revision: str | None = None
+    updated: str | None = None
+    refs: tuple[RefDescription, ...] = ()
+    """Sorted by their fields."""
     ids: str | None = None
     """The name of the sequence."""
     message: str = ""

@@ -17,7 +17,7 @@ from pytikv.model.catalog.row import CatalogRow, is_catalog
 from pytikv.model.description.field_types import NULL, Schema, union
 from pytikv.model.description.matching import TOP
 from pytikv.model.description.stored_form import parts_of
-from pytikv.model.description.value import Description, FieldDescription
+from pytikv.model.description.value import Description, FieldDescription, RefDescription
 from pytikv.model.errors import RowError, SchemaError
 from pytikv.model.records.framing import BODY, codec_of
 from pytikv.model.records.scalars import BY_CLASS, SCALARS
@@ -54,7 +54,7 @@ async def _at(snapshot: AsyncSnapshot, place: Place) -> Reflection | None:
     stored = await read_stored(snapshot, place)
     head = place.rows_head
     if stored is not None and _is_current(stored.description, catalog):
-        description = stored.description
+        description = dataclasses.replace(stored.description, refs=_refs(place, catalog))
         has_others = _remembers_others(description, catalog) or await _shows_others(snapshot, head, description)
         return Reflection(description, catalog, has_others=has_others)
     if place.is_text and not is_catalog(value):
@@ -64,6 +64,12 @@ async def _at(snapshot: AsyncSnapshot, place: Place) -> Reflection | None:
         return None
     groups = {} if place.is_text else await _groups(snapshot, place)
     return _guessed(place, catalog, pairs, groups)
+
+
+def _refs(place: Place, catalog: CatalogRow) -> tuple[RefDescription, ...]:
+    """Return the references that writers keep. A description may be that of an earlier version, or of the original."""
+    links = catalog.links_of(place)
+    return tuple(sorted(RefDescription(link.fields, link.target.place.name, link.on_delete) for link in links))
 
 
 def _remembers_others(description: Description, catalog: CatalogRow) -> bool:
@@ -114,6 +120,7 @@ def _guessed(
         shards=catalog.rows.get("shards", 0),
         codec=_codec([value for _, value in pairs], is_text=place.is_text),
         fields={},
+        refs=_refs(place, catalog),
     )
     of_groups = {group: _decoded(bare, [value]) for group, value in groups.items()}
     rows = [*_decoded(bare, [value for _, value in pairs]), *(row for one in of_groups.values() for row in one)]

@@ -1,5 +1,7 @@
 """Compare the rows of a table with its ready indexes in both directions, and repair the entries.
 
+The pass over the rows also lists those whose parent is missing (`orphans`). Only their owner can decide about them.
+
 Each batch is compared at one snapshot. Before a repair, a problem is checked again in a transaction, since it may be
 gone. If two rows claim a unique entry, its current owner keeps it. A drifted row (`rows.drift`) is written again, so
 that its entries also suit the releases that read it unchanged. If it is a duplicate, it keeps the entries that it has.
@@ -29,6 +31,7 @@ from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.client.txn.snapshot import AsyncSnapshot
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import InvalidArgument, WrongType
+from pytikv.model.catalog.links import Link
 from pytikv.model.catalog.row import READY
 from pytikv.model.catalog.shared_indexes import sharers
 from pytikv.model.errors import RowError, UniqueViolation, shown
@@ -40,6 +43,7 @@ from pytikv.model.storage.layout import Entry, given_key
 from pytikv.model.storage.stored_rows import StoredRow
 from pytikv.model.storage.walk import Found, OnProgress, Pace, Progress, Walk, repeatable
 from pytikv.model.upkeep.claims import Claims
+from pytikv.model.upkeep.orphans import orphans_among
 from pytikv.model.upkeep.table_job import TableJob
 
 logger: Final = logging.getLogger("pytikv")
@@ -59,18 +63,19 @@ class Problem:
     the same value in a unique index; this cannot be repaired) or ``dangling`` (no row has this entry). It is
     ``unreadable`` for a row that does not fit; then `index` is empty, and the row must be replaced or deleted.
     A ``misplaced`` row has a number of another class in its stored key than the field declares; `index` is empty too.
+    An ``orphan`` refers to a missing row. It is never repaired: insert the parent, or change or delete the row.
     """
 
     kind: str
     index: str
     key: bytes
-    """The stored key of the entry, or of the unreadable or misplaced row."""
+    """The stored key of the entry, or of the unreadable, misplaced or orphaned row."""
     expected: bytes | None
     """The value that the entry should have, or None if it should not exist."""
     row: Any = None
     """The key of such a row, as `get` and `delete` take it."""
     reason: str = ""
-    """Why the row cannot be read."""
+    """What is wrong with such a row."""
 
 
 @pickled_in("pytikv.model.schema.checks")
@@ -87,7 +92,7 @@ class CheckReport:
 
     @property
     def is_sound(self) -> bool:
-        """Whether all rows can be read and agree with the indexes, after repairs if there were any."""
+        """Whether all rows can be read, have their parents and agree with the indexes, after any repairs."""
         return self.found == self.repaired
 
 
@@ -128,14 +133,19 @@ class Check(TableJob):
         self._doubts_all = False
         self._position = b""
         self._shared: dict[str, str] = {}  # the indexes that also have entries of another table
+        self._links: Sequence[Link] = ()
 
-    async def run(self, after: bytes | None) -> CheckReport:
+    async def run(self, after: bytes | None, *, finds_orphans: bool = True) -> CheckReport:
         """Check all rows, then all entries, or only what follows the position `after`."""
         report, indexes = self._report, self._schema.indexes
-        catalog = (await self._catalog.load(self._backend)).row if indexes else None
-        if catalog is None:
-            await self._catalog.learn_upgrades(self._backend, await self._db.run(self._catalog.read))
-        names = [name for name in indexes if catalog and self._declaration.state(catalog, name) == READY]
+        if indexes:
+            catalog = (await self._catalog.load(self._backend)).row
+        else:
+            catalog = await self._db.run(self._catalog.read)
+            await self._catalog.learn_upgrades(self._backend, catalog)
+        if finds_orphans:
+            self._links = self._declaration.duty(catalog).links
+        names = [name for name in indexes if self._declaration.state(catalog, name) == READY]
         report.skipped = [name for name in indexes if name not in names]
         await self._find_shared(names)
         self._position, self._doubts_all = after or b"", bool(after)
@@ -204,11 +214,12 @@ class Check(TableJob):
         if self._on_progress is not None:
             self._on_progress(Progress(report.rows, report.repaired, self._position))
 
-    async def _wrong_rows(self, txn: Reader, names: Sequence[str], rows: Sequence[StoredRow]) -> list[Problem]:
-        """Return the rows that cannot be read, and the entries that the other rows should have but do not."""
+    async def _wrong_rows(self, txn: AsyncSnapshot, names: Sequence[str], rows: Sequence[StoredRow]) -> list[Problem]:
+        """Return the rows that cannot be read or have no parent, and the entries that rows should have but do not."""
         stored, layout = self._stored, self._layout
         problems = []
         wanted: list[Entry] = []
+        readable = []
         for row in rows:
             try:
                 record = stored.record_of(row)
@@ -220,11 +231,14 @@ class Check(TableJob):
                 named = stored.named(error, row.row_key)
                 problems.append(Problem("unreadable", "", row.row_key, None, named.key, str(named)))
             else:
+                readable.append((row, record))
                 is_old = stored.is_old(row.values[0])
                 wanted += stored.entries_of(layout, row, names, is_whole=True).entries if is_old else entries
                 # Entries lead to the proper key of a row. If the row is stored elsewhere, they may all be dangling.
                 if row.row_key != layout.row_key(row.encoded_key):
                     self._doubts_all = True
+        orphans = await orphans_among(txn, self._rows, self._links, readable)
+        problems += [Problem("orphan", "", one.row.row_key, None, given_key(one.row.key), str(one)) for one in orphans]
         return problems + await self._wrong_entries(txn, wanted)
 
     async def _wrong_entries(self, txn: Reader, wanted: Sequence[Entry]) -> list[Problem]:
@@ -259,7 +273,7 @@ class Check(TableJob):
         report.problems += problems[: _KEPT_PROBLEMS - len(report.problems)]
         self._known.update(problem.key for problem in problems)
         for problem in problems:
-            if self._repairs and problem.kind != "unreadable":
+            if self._repairs and problem.kind not in ("unreadable", "orphan"):
                 repair = self._repair if problem.index else self._move
                 is_repaired = await repeatable(self._db, repair, problem, pessimistic=True, attempts=_ATTEMPTS)
                 report.repaired += is_repaired  # after the wait, in which other jobs may have counted

@@ -3,7 +3,8 @@
 It works on stored keys, so the declaration need not fit the rows any more. The order keeps every step safe for programs
 that still run, and after an interruption:
 
-1. Take all indexes out of use, so that no query trusts entries whose rows are gone.
+1. Remove the links from and to the table. Take all indexes out of use, so that no query trusts entries whose rows are
+   gone.
 2. Delete the rows in ordinary transactions. Watches and older snapshots see them as any other deletes.
 3. Delete groups, entries and notes. Each transaction first checks that there is no row that could own them.
 4. Delete the description and the catalog row, and wait until no program trusts its copy of that row.
@@ -18,7 +19,9 @@ from typing import Any
 
 from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.client.txn.transaction import AsyncTransaction
+from pytikv.model.catalog import link_refusals
 from pytikv.model.catalog.leases import Leases
+from pytikv.model.catalog.linking import Linking
 from pytikv.model.catalog.row import CatalogRow, marked_version
 from pytikv.model.catalog.shared_indexes import sharers
 from pytikv.model.catalog.transitions import is_empty
@@ -26,13 +29,15 @@ from pytikv.model.errors import SchemaError
 from pytikv.model.rows.by_key import Rows
 from pytikv.model.storage.walk import Found, OnProgress, Pace, Walk, repeatable
 from pytikv.model.upkeep.footprint import Footprint, footprint
+from pytikv.model.upkeep.referred import links_in_use
 from pytikv.model.upkeep.table_job import TableJob
 
 
 async def drop_table(db: AsyncTransactionClient, rows: Rows[Any], on_progress: OnProgress | None = None) -> int | None:
     """Drop a table. Return the number of its rows, or None if the store has no such table.
 
-    Raises SchemaError if a program uses the table meanwhile. The sequence of its ids stays, since others may share it.
+    Raises SchemaError if rows of another table refer to it, or if a program uses it meanwhile. The sequence of its ids
+    stays, since others may share it.
     """
     return await _Drop(db, rows, Pace(), on_progress).run()
 
@@ -47,11 +52,16 @@ class _Drop(TableJob):
         self._place = rows.schema.place
         self._description_key = self._place.description_key
         self._row_ranges = rows.layout.everything()[:1]
+        self._linking = Linking(self._declaration, self._backend)
 
     async def run(self) -> int | None:
         if await self._is_gone():
             return None
         await self._refuse_shared_entries()
+        for link in await links_in_use(await self._db.snapshot(), self._declaration):
+            if link.child != self._place:
+                raise link_refusals.parent_in_use(link, "dropped")
+        await self._linking.remove_all()
         await self._transitions.retire(_live_indexes)
         deleted = await Walk(self._db, self._pace, self._on_progress).run(self._row_ranges, self._delete_rows)
 
@@ -97,6 +107,8 @@ class _Drop(TableJob):
     async def _delete_catalog(self, txn: AsyncTransaction, removed: dict[bytes, bytes]) -> None:
         await self._require_no_rows(txn)
         removed.update(await txn.batch_get([self._catalog.key, self._description_key]))
+        # The first write of an empty child may have stored its link again.
+        await self._linking.sever(txn, CatalogRow.decode(removed.get(self._catalog.key)))
         await txn.batch_delete([self._catalog.key, self._description_key])
 
     async def _restore_catalog(self, txn: AsyncTransaction, removed: dict[bytes, bytes]) -> None:

@@ -61,6 +61,7 @@ def renamed(table: Footprint, name: str) -> Footprint:
 
     Only the keys that begin with `place.head` and the description can be copied. The values of notes contain keys.
     So a table with text keys loses its indexes: their keys do not name the table, and belong to the original.
+    The copy has no references, neither from nor to it.
     """
     if not NAME.fullmatch(name):
         raise InvalidArgument(
@@ -74,6 +75,7 @@ def renamed(table: Footprint, name: str) -> Footprint:
     row = CatalogRow.decode(table.catalog)
     # The positions of unfinished jobs are keys of the original. Without them, the jobs begin again.
     row.work = {}
+    row.links, row.children = [], set()
     for index in row.index_states if table.place.is_text else ():
         row.forget(index)
         row.foreign[index] = table.place.name

@@ -127,10 +127,11 @@ class TableUpkeep(Generic[R]):
     ) -> Any:
         """Compare the rows with the entries of all indexes. `repair` corrects the entries.
 
-        The table may be in use. Indexes that are not built are skipped. The report contains the differences, and the
-        rows that do not fit the class. Expired rows count until they are swept. If a validator changes an indexed
-        value, `repair` stores the row with the new value. It also moves a row whose stored key has a number of another
-        class than the field declares. `jobs` and `rate` are those of `build_index`.
+        The table may be in use. Indexes that are not built are skipped. The report contains the differences, the
+        rows that do not fit the class, and those whose parent is missing. `repair` changes neither of these. Expired
+        rows count until they are swept. If a validator changes an indexed value, `repair` stores the row with the new
+        value. It also moves a row whose stored key has a number of another class than the field declares. `jobs` and
+        `rate` are those of `build_index`.
 
         To continue an interrupted check, pass the last `position` that `on_progress` got as `after`. That position
         stays before the first problem that was not repaired. The report then counts from there.
@@ -238,7 +239,7 @@ class TableUpkeep(Generic[R]):
         """Delete the entries of an index that no program declares any more.
 
         On a cluster it first waits about 4 s, until all programs have stopped using the index. Raises InvalidArgument
-        if this table still declares the index.
+        if this table still declares the index, and SchemaError if a stored reference needs it.
         """
         return self._maintain("drop_index", db, Pace(batch), on_progress, lambda job: job.drop_index(name))
 

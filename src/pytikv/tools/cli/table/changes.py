@@ -20,8 +20,9 @@ from pytikv.tools.cli.table.cells import KeyArgument, check_fields, key_of, no_r
 from pytikv.tools.cli.table.modules import NameArgument, TableFlags, find_table, readable_table
 
 if TYPE_CHECKING:
-    from pytikv import Transaction
+    from pytikv import AsyncTransactionClient, Transaction, TransactionClient
     from pytikv.model import Progress, Table
+    from pytikv.model.catalog.links import Link
 
 
 @command("""pytikv table put user '{"id": 7, "email": "ann@example.com"}'""")
@@ -126,17 +127,39 @@ def delete(
     name: NameArgument,
     key: KeyArgument,
     flags: TableFlags = TableFlags(),
+    yes: YesOption = False,
 ) -> None:
     """Delete a row and its index entries, even if the row cannot be read.
 
-    The exit code is 1 if the row does not exist.
+    It asks first if references make it delete or change further rows. The exit code is 1 if the row does not exist.
     """
     table = find_table(flags.tables, name)
     wanted = key_of(table, key)
     with flags.connect() as db:
+        if not yes and (further := _cascades(db, table, wanted)):
+            confirm_deletion(f"this row of table {name!r}, which also {' and '.join(further)},", flags.url)
         if not db.run(table.delete, wanted):
             raise no_row(table, key)
     output.result({"table": name, "deleted": 1}, "1 row deleted", as_json=flags.as_json)
+
+
+def _cascades(db: TransactionClient, table: Table[Any], key: object) -> list[str]:
+    """Say what the delete of a row would do to its children. That is nothing if one of them prevents it."""
+    from pytikv.model.catalog.links import CASCADE, RESTRICT
+    from pytikv.model.storage.dispatch import in_client
+    from pytikv.model.upkeep.referred import links_in_use
+
+    layout = table.rows.layout
+
+    async def find(core: AsyncTransactionClient) -> dict[Link, bool]:
+        parts = layout.key_of_row(layout.row_key(layout.encoded(key)))
+        return await links_in_use(await core.snapshot(), table.rows.catalog.declaration, parts)
+
+    links = {} if table.schema.is_text else in_client(db, find)
+    if not all(is_declared and link.on_delete != RESTRICT for link, is_declared in links.items()):
+        return []
+    verbs = {link: "deletes" if link.on_delete == CASCADE else f"clears {link.name!r} in" for link in links}
+    return [f"{verb} its rows of table {link.child.name!r}" for link, verb in verbs.items()]
 
 
 @command("pytikv table truncate user --tables shop.tables")
@@ -148,6 +171,7 @@ def truncate(
     """Delete all rows of a table and their index entries. The table and its indexes stay usable.
 
     It takes many transactions, so rows that are written meanwhile may remain. After an interruption, run it again.
+    A table to which other rows refer is refused.
     """
     table = find_table(flags.tables, name)
     if not yes:
@@ -186,7 +210,7 @@ def drop(
     """Delete a table with its rows, indexes and description, so that another table can have its name.
 
     Stop the programs that use it first, or they create it again. Watches get a delete for each row. After an
-    interruption, run it again. The exit code is 1 if the store has no such table.
+    interruption, run it again. The exit code is 1 if the store has no such table, or if other rows refer to it.
 
     If its class is gone, leave out --tables and PYTIKV_TABLES.
     """

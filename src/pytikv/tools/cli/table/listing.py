@@ -15,14 +15,20 @@ from pytikv.tools.cli.table.modules import NameArgument, ReadFlags, TableFlags, 
 from pytikv.transfer.escape import escape, unescape
 
 if TYPE_CHECKING:
-    from pytikv import TransactionClient
+    from pytikv import AsyncTransactionClient, TransactionClient
     from pytikv.model import Table
+    from pytikv.model.catalog.links import Link
+    from pytikv.model.catalog.stored_links import StoredLink
     from pytikv.model.description.value import IndexDescription
     from pytikv.model.upkeep.footprint import Place
     from pytikv.model.upkeep.sizes import Size, TableSizes
 
 
 _LOOK_S: Final = 10.0
+_OPTIONS: Final = (
+    *("table", "class", "key", "keys", "version", "shards", "codec", "prefix"),
+    *("expires", "revision", "updated", "ids"),
+)
 
 
 @command("pytikv table ls --tables shop.tables", "pytikv table ls --sizes --url tikv://pd1:2379")
@@ -169,7 +175,9 @@ def _declaration(table: Table[Any]) -> dict[str, Any]:
         "prefix": escape(one.prefix),
         "codec": one.codec,
         "revision": one.revision,
+        "updated": one.updated,
         "ids": one.ids,
+        "refs": [ref._asdict() for ref in one.refs],
     }
 
 
@@ -200,6 +208,30 @@ def _stored_indexes(db: TransactionClient, table: Table[Any]) -> list[dict[str, 
     return [_index(index) | {"state": row.indexes.get(name, MISSING)} for name, index in found.items()]
 
 
+def _references(db: TransactionClient, table: Table[Any]) -> dict[str, list[dict[str, Any]]]:
+    """Return the references from a table, declared or stored, and the stored ones to it. Each has its state."""
+    from pytikv.model.catalog.stored_links import read_links, read_links_to, stored_like
+    from pytikv.model.storage.dispatch import in_client
+
+    async def read(core: AsyncTransactionClient) -> list[list[StoredLink]]:
+        snapshot, place = await core.snapshot(), table.schema.place
+        return [await read_links(snapshot, place), await read_links_to(snapshot, place)]
+
+    outgoing, incoming = in_client(db, read)
+    declared = table.rows.catalog.declaration.parents
+    refs = [_reference(link, stored_like(link, outgoing)) for link in declared]
+    refs += [_reference(one.link, one) for one in outgoing if not one.link.among(declared)]
+    return {"refs": refs, "children": [_reference(one.link, one) for one in incoming]}
+
+
+def _reference(link: Link, stored: StoredLink | None) -> dict[str, Any]:
+    state = "missing"
+    if stored is not None:
+        state = "ready" if stored.proves(link) else "unchecked"
+    ends = {"table": link.child.name, "fields": link.fields, "parent": link.target.place.name}
+    return ends | {"on_delete": link.on_delete, "state": state}
+
+
 def _type_name(hint: Any) -> str:
     if hint is None:
         return ""
@@ -211,7 +243,7 @@ def show(
     name: NameArgument,
     flags: ReadFlags = ReadFlags(),
 ) -> None:
-    """Show the fields, key and indexes of a table, and the state of the indexes in the store."""
+    """Show the fields, key, indexes and references of a table, with their states in the store."""
     table = flags.table(name)
     described = _declaration(table)
     with flags.connect() as db:
@@ -220,6 +252,7 @@ def show(
             described["indexes"] = [index | {"state": states[index["name"]]} for index in described["indexes"]]
         else:
             described["indexes"] = _stored_indexes(db, table)
+        described |= _references(db, table)
     if missing := getattr(table, "missing", ""):
         described |= {"version": None, "missing": missing}
     if flags.as_json:
@@ -229,7 +262,7 @@ def show(
 
 
 def _print_described(described: dict[str, Any]) -> None:
-    for what in ("table", "class", "key", "keys", "version", "shards", "codec", "prefix", "expires", "revision", "ids"):
+    for what in _OPTIONS:
         if described[what] not in (None, ""):
             output.line(f"{what}\t{described[what]}")
     for group, fields in described["groups"].items():
@@ -241,3 +274,7 @@ def _print_described(described: dict[str, Any]) -> None:
     for index in described["indexes"]:
         words = [index["parts"] or "?", "unique" if index["unique"] else "", "partial" if index["partial"] else ""]
         output.line(f"index {index['name']}\t{' '.join(filter(None, words))}\t{index['state']}")
+    for ref in described["refs"]:
+        output.line(f"ref {', '.join(ref['fields'])}\t{ref['parent']}, on delete {ref['on_delete']}\t{ref['state']}")
+    for ref in described["children"]:
+        output.line(f"child {ref['table']}\t{', '.join(ref['fields'])}, on delete {ref['on_delete']}\t{ref['state']}")

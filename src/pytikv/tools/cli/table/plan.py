@@ -71,9 +71,9 @@ def apply(
     pace: PaceFlags = PaceFlags(),
     flags: TableFlags = TableFlags(),
 ) -> None:
-    """Store the descriptions, and do the migrations, builds and repairs that `table plan` lists.
+    """Store the descriptions and references, and do the migrations, builds and repairs that `table plan` lists.
 
-    After an interruption, run the command again. Nothing is dropped. A table whose stored rows do not fit is left
+    After an interruption, run the command again. No data is dropped. A table whose stored rows do not fit is left
     as it is, and the exit code is then 1.
     """
     from pytikv import model

@@ -46,7 +46,10 @@ def check(
     ] = "",
     flags: TableFlags = TableFlags(),
 ) -> None:
-    """Compare the rows with the entries of all indexes. The exit code is 1 if they differ."""
+    """Compare the rows with the entries of all indexes, and list rows whose parent is missing.
+
+    The exit code is 1 if it finds a problem. --repair never changes or deletes a row without a parent.
+    """
     if after and name is None:
         raise Failure("--after needs a table", code=USAGE)
     chosen = find_tables(flags.tables) if name is None else {name: find_table(flags.tables, name)}
@@ -56,17 +59,20 @@ def check(
             with _check_progress(table.name, after) as tell:
                 reports[label] = table.check(db, repair=repair, after=_position(after), on_progress=tell, **vars(pace))
             _show_report(label, reports[label], is_named=name is None, as_json=flags.as_json)
-    if unfit := [table for table, report in reports.items() if _has_unreadable(report)]:
+    if unfit := [table for table, report in reports.items() if _has(report, "unreadable")]:
         advice = "replace them with `pytikv table put`, or remove them with `pytikv table delete`"
         fault = "have rows that do not fit their class" if unfit[1:] else "has rows that do not fit its class"
         raise Failure(f"{_named(unfit)} {fault}", advice=advice)
+    if orphaned := [table for table, report in reports.items() if _has(report, "orphan")]:
+        advice = "insert the parents, or correct the rows with `pytikv table update` or `pytikv table delete`"
+        raise Failure(f"rows of {_named(orphaned)} refer to missing rows", advice=advice)
     if unsound := [table for table, report in reports.items() if not report.is_sound]:
         advice = "" if repair else "repair the indexes with --repair"
         raise Failure(f"rows and indexes of {_named(unsound)} do not agree", advice=advice)
 
 
-def _has_unreadable(report: CheckReport) -> bool:
-    return any(one.kind == "unreadable" for one in report.problems)
+def _has(report: CheckReport, kind: str) -> bool:
+    return any(one.kind == kind for one in report.problems)
 
 
 def _named(tables: list[str]) -> str:

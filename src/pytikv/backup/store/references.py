@@ -1,0 +1,105 @@
+"""Keeps a restore or a copy from leaving a reference ready that it may have broken.
+
+The links of torn pairs (see `restored_links`) lose their state before the first change, in a catalog row outside the
+run's spans, so that holds after an interruption too. At the end they are unchecked, and listed by their parents.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
+from typing import Final
+
+from pytikv.backup.job import warn
+from pytikv.backup.plan.table_search import all_tables, essentials, label, point, table_at
+from pytikv.backup.plan.tables import Move
+from pytikv.backup.spans import Span, meet, of_kind
+from pytikv.backup.store.marking import Markers, write_options
+from pytikv.backup.store.stores import Store, patiently, write_all
+from pytikv.client.txn.blocking import Transaction
+from pytikv.model.catalog.restored_links import Pair, Values, after_restore, before_restore, torn_pairs
+from pytikv.model.upkeep.footprint import Footprint, Place, footprint
+
+_EVERYTHING: Final = Span("txn", b"", b"")
+
+_Edit = Callable[[Collection[Pair], Values, int], dict[bytes, bytes]]
+
+
+class References:
+    """The references of one run, which writes the tables of `moves`, or without them all keys in `spans`."""
+
+    def __init__(self, store: Store, spans: Sequence[Span], moves: Sequence[Move] = ()) -> None:
+        self._store = store
+        self._spans = of_kind("txn", spans)
+        self._moves = moves
+        self._pairs: set[Pair] = set()
+        self._is_damaged: Callable[[Place], bool] = lambda place: False
+
+    def before(self, saved: Iterable[Footprint] = ()) -> None:
+        """Call this before the first change. Without `moves`, `saved` has the source's tables in the spans."""
+        if self._moves:
+            places = [move.restored.place for move in self._moves]
+            self._note(filter(None, (table_at(self._store.scan, place) for place in places)))
+        elif self._has_neighbours():
+            self._note([*saved, *self._tables()])
+        self._change(before_restore, self._spans)
+
+    def lose(self, places: Collection[Place], *, is_any: bool) -> None:
+        """Note that some tables, or any, lack keys because the backup is damaged."""
+        self._is_damaged = lambda place: is_any or place in places
+        if not self._moves and (places or is_any):
+            self._note(self._tables())
+
+    def with_catalogs(self, txn: Transaction) -> None:
+        """Call this in the transaction that has written the catalog rows of `moves`."""
+        self._note(move.restored for move in self._moves)
+        self._edit(txn, after_restore, self._free_keys(()))
+
+    def after(self) -> None:
+        """Call this when the run has removed its marker."""
+        if not self._moves:
+            if self._has_neighbours():
+                self._note(self._tables())
+            self._change(after_restore, ())
+        warn(*self._warnings())
+
+    def _has_neighbours(self) -> bool:
+        """Tell whether there are keys outside the spans. A link without its other table is not ready in any case."""
+        return bool(self._spans) and self._store.first_data([_EVERYTHING], self._spans) is not None
+
+    def _tables(self) -> Iterator[Footprint]:
+        return (table for span in self._spans for table in all_tables(self._store.scan, span))
+
+    def _note(self, tables: Iterable[Footprint]) -> None:
+        self._pairs |= torn_pairs([(table.place, table.catalog) for table in tables], self._is_whole)
+
+    def _is_whole(self, place: Place) -> bool:
+        if self._is_damaged(place):
+            return False
+        if self._moves:
+            return any(saved.place == restored.place == place for saved, restored in self._moves)
+        return not any(span.without(self._spans) for span in essentials(footprint(place, None)))
+
+    def _free_keys(self, taken: Sequence[Span]) -> list[bytes]:
+        """Return the catalog keys of the pairs, except in `taken` and in unfinished runs, which check their ranges."""
+        keys = sorted({place.catalog_key for pair in self._pairs for place in pair})
+        markers = Markers(self._store, list(map(point, keys))).find() if keys else []
+        taken = [*taken, *(span for marker in markers for span in marker.spans)]
+        return [key for key in keys if not meet([point(key)], taken)]
+
+    def _change(self, edit: _Edit, taken: Sequence[Span]) -> None:
+        if keys := self._free_keys(taken):
+            patiently(lambda: self._store.txn.run(self._edit, edit, keys, **write_options()))
+
+    def _edit(self, txn: Transaction, edit: _Edit, keys: Sequence[bytes]) -> None:
+        if keys:
+            write_all(txn, edit(self._pairs, txn.batch_get(keys), int(txn.start_ts)))
+
+    def _warnings(self) -> Iterator[str]:
+        children = {pair.child for pair in self._pairs}
+        tables = filter(None, (table_at(self._store.scan, place) for place in sorted(children)))
+        linked = torn_pairs([(table.place, table.catalog) for table in tables], lambda place: False)
+        for child, parent in sorted(linked & self._pairs):
+            yield (
+                f"table {label(child)} refers to table {label(parent)}, and they were not restored whole from one "
+                "moment, so rows may lack their parents: run `pytikv table apply`, which checks that"
+            )

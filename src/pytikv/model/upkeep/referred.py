@@ -1,0 +1,45 @@
+"""Tell whether any row refers to a table or to one of its rows. It needs no class."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Any
+
+from pytikv.client.txn.snapshot import AsyncSnapshot
+from pytikv.model.catalog.duties import Declaration
+from pytikv.model.catalog.links import Link
+from pytikv.model.catalog.referrers import Referrer, links_between
+from pytikv.model.catalog.row import CatalogRow
+from pytikv.model.catalog.transitions import is_empty
+from pytikv.model.storage.tuples import Desc, decode, prefix_range
+
+
+async def links_in_use(snapshot: AsyncSnapshot, parent: Declaration, key: Sequence[Any] = ()) -> dict[Link, bool]:
+    """Return the links by which some row refers to a table, or to its row with these key values.
+
+    The result says for each link whether it is declared.
+    """
+    own = CatalogRow.decode(await snapshot.get(parent.layout.catalog_key))
+    found: dict[Link, bool] = {}
+    for child in sorted(parent.children_in(own)):
+        row = CatalogRow.decode(await snapshot.get(child.catalog_key))
+        links = links_between(child, row, parent)
+        found |= {link: links[link] for link in links if await _is_in_use(snapshot, link, row, key)}
+    return found
+
+
+async def _is_in_use(snapshot: AsyncSnapshot, link: Link, row: CatalogRow, key: Sequence[Any]) -> bool:
+    paths = row.paths(link)
+    if not paths:
+        return not await is_empty(snapshot, [prefix_range(link.child.rows_head)])
+    index = next(iter(paths))
+    referrer = Referrer.of(link, index, row.form_of(index), row.rows, is_declared=False)
+    if key:
+        return not await is_empty(snapshot, referrer.ranges(key))
+    for (start, end), (null_start, null_end) in zip(referrer.ranges(()), referrer.ranges((None,)), strict=True):
+        for low, high in ((start, null_start), (null_end, end)):
+            async for entry, _ in snapshot.scan(low, high, keys_only=True):
+                parts = decode(entry[len(start) :])[: len(link.fields)]
+                if None not in [part.value if isinstance(part, Desc) else part for part in parts]:
+                    return True
+    return False

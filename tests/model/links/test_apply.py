@@ -1,0 +1,199 @@
+"""`plan`, `apply`, `check` and `drop` with references."""
+
+import dataclasses
+import datetime
+
+import pytest
+
+from pytikv.model import Index, Ref, SchemaError, Table, apply, plan
+from pytikv.model.catalog.linking import Linking
+from pytikv.model.description.changes import Change
+from pytikv.model.description.differences import differences
+from pytikv.model.description.value import RefDescription
+from pytikv.model.storage.dispatch import on_whole_table
+from pytikv.model.upkeep.dropping import drop_table
+from tests.model.links.support import Post, User, catalog, delete_unawares, filled, release, states, steps
+
+OF_REFERENCES = {Change.REFERENCE_ADDED, Change.REFERENCE_REMOVED, Change.ON_DELETE_CHANGED, Change.PARENT_CHANGED}
+OF_REFERENCES |= {Change.UPDATED_ADDED, Change.UPDATED_REMOVED}
+
+
+def drop(db, table):
+    return on_whole_table(table.schema, "drop", db, drop_table, table.rows)
+
+
+def test_descriptions_show_each_change_of_a_reference():
+    plain, restrict, cascade = (release(on_delete)[1].description for on_delete in (None, "restrict", "cascade"))
+    moved = Table("post", Post, key="id", prefix=b"links/", index=["author"], refs={"author": Ref("post")}).description
+    pairs = [(plain, restrict), (restrict, plain), (restrict, cascade), (restrict, moved), (cascade, cascade)]
+    assert [[one.change for one in differences(*pair)] for pair in pairs] == [
+        *(
+            [Change.REFERENCE_ADDED],
+            [Change.REFERENCE_REMOVED],
+            [Change.ON_DELETE_CHANGED],
+            [Change.PARENT_CHANGED],
+            [],
+        ),
+    ]
+
+
+def test_nothing_is_due_for_tables_that_began_with_their_reference(db):
+    tables = release("cascade")
+    assert plan(db, tables) == []
+    filled(db, *tables)
+    assert plan(db, tables) == []
+
+
+def test_apply_stores_the_reference_of_an_empty_table(db):
+    release()[0].put(db, User(1))
+    tables = release("cascade")
+    assert apply(db, tables) == []
+    assert states(db, tables[1]) == {"author": True}
+
+
+def test_a_reference_is_added_changed_and_removed(db):
+    plain = filled(db, *release(index=[]))
+    restrict, cascade = release("restrict"), release("cascade")
+    added = [("describe", "post"), ("build", "post.author"), ("link", "post.author")]
+    assert steps(plan(db, restrict)) == added
+    assert states(db, plain[1]) == {}
+    reported = []
+    assert steps(apply(db, restrict, on_progress=lambda *told: reported.append(told))) == added
+    assert (reported[-1][0].action, reported[-1][1].rows, reported[-1][1].position) == ("link", 3, None)
+    assert (states(db, plain[1]), plan(db, restrict)) == ({"author": True}, [])
+
+    since = catalog(db, plain[1]).links[0].since
+    assert steps(plan(db, cascade)) == [("note", "post.author"), ("describe", "post"), ("link", "post.author")]
+    apply(db, cascade)
+    assert [(link.on_delete, link.since) for link in catalog(db, plain[1]).links] == [("cascade", since)]
+
+    assert steps(apply(db, release())) == [("describe", "post"), ("unlink", "post.author")]
+    assert (states(db, plain[1]), catalog(db, plain[0]).children, plan(db, release())) == ({}, set(), [])
+    assert steps(apply(db, cascade)) == [("describe", "post"), ("link", "post.author")]
+
+
+def test_apply_refuses_a_reference_whose_sample_has_orphans(db):
+    users, posts = filled(db, *release())
+    users.delete(db, 2)
+    unsafe = plan(db, release("restrict"))[0]
+    assert (unsafe.action, unsafe.subject) == ("unsafe", "post.author")
+    assert "1 of 3 rows read have no parent, for example: the row 2 has 2 in 'author'" in unsafe.reason
+    with pytest.raises(SchemaError, match="left as it is"):
+        apply(db, release("restrict"))
+    assert states(db, posts) == {}
+
+
+@pytest.mark.parametrize("jobs", [1, 3])
+def test_an_orphan_outside_the_sample_leaves_the_reference_unchecked(db, jobs):
+    users, posts = filled(db, *release())
+    posts.put_many(db, [Post(id, 9 if id == 20 else 1) for id in range(4, 40)])
+    new = release("cascade")
+    with pytest.raises(SchemaError, match="lacks the parents of 1 of its references, for example: the row 20 has 9"):
+        apply(db, new, sample=2, batch=7, jobs=jobs)
+    assert (states(db, posts), posts.count(db)) == ({"author": False}, 39)
+    users.put(db, User(9))
+    assert steps(apply(db, new, sample=2)) == [("link", "post.author")]
+    assert states(db, posts) == {"author": True}
+
+
+def test_a_check_of_a_reference_does_not_outlast_a_restore(db, monkeypatch):
+    posts = filled(db, *release())[1]
+    finish = Linking.finish
+
+    async def restored_meanwhile(self, links, since):
+        async def restore(txn, row):
+            row.distrust(txn.start_ts, bool)
+
+        await self._transitions.change(restore)
+        return await finish(self, links, since)
+
+    monkeypatch.setattr(Linking, "finish", restored_meanwhile)
+    with pytest.raises(SchemaError, match="apply again"):
+        apply(db, release("restrict"))
+    assert states(db, posts) == {"author": False}
+
+
+def test_a_reference_is_checked_again_with_a_changed_index(db):
+    filled(db, *release("restrict"))
+    new = release("restrict", index=[Index("author", "title", name="author")])
+    assert steps(apply(db, new))[-2:] == [("build", "post.author"), ("link", "post.author")]
+    assert (states(db, new[1]), plan(db, new)) == ({"author": True}, [])
+
+
+def test_a_reference_that_its_parent_has_lost_is_announced_again(db):
+    users, posts = filled(db, *release("restrict"))
+    row = dataclasses.replace(catalog(db, users), children=set())
+    db.run(lambda txn: txn.put(users.rows.catalog.key, row.encode()))
+    assert steps(apply(db, [users, posts])) == [("link", "post.author")]
+    assert (states(db, posts), catalog(db, users).children) == ({"author": True}, {posts.schema.place})
+
+
+@pytest.mark.parametrize("on_delete", [None, "cascade"])
+def test_check_lists_orphans_and_leaves_them(db, on_delete):
+    users, posts = filled(db, *release("cascade"))
+    delete_unawares(db, users, 2)
+    report = release(on_delete)[1].check(db, repair=True)
+    assert [(one.kind, one.row, one.reason) for one in report.problems] == [
+        ("orphan", 2, "the row 2 has 2 in 'author', and table 'user' has no such row")
+    ]
+    assert (report.is_sound, report.repaired, posts.get(db, 2)) == (False, 0, Post(2, 2))
+    assert steps(plan(db, [posts])) == [("note", "post.author")]
+
+
+def test_an_expired_row_is_no_orphan(db):
+    @dataclasses.dataclass
+    class Expiring(Post):
+        until: datetime.datetime | None = None
+
+    users = release()[0]
+    posts = Table("post", Expiring, key="id", prefix=b"links/", expires="until", refs={"id": Ref(users)})
+    users.put(db, User(1))
+    posts.put(db, Expiring(1, until=datetime.datetime(2000, 1, 1, tzinfo=datetime.UTC)))
+    delete_unawares(db, users, 1)
+    assert posts.check(db).is_sound
+
+
+def test_plan_reports_a_parent_that_is_unknown_or_expires(db):
+    @dataclasses.dataclass
+    class Expiring(User):
+        until: datetime.datetime | None = None
+
+    filled(db, *release("restrict"))
+    unknown = Table("other", Post, key="id", refs={"id": Ref("nowhere")})
+    found = plan(db, [unknown, Table("user", Expiring, key="id", prefix=b"links/", expires="until")])
+    assert steps(found) == [("unsafe", "other"), ("unsafe", "user")]
+    assert ("has not declared" in found[0].reason, "cannot expire" in found[1].reason) == (True, True)
+
+
+def test_a_reflected_table_has_the_references_of_the_catalog(db):
+    posts = filled(db, *release("set_null"))[1]
+    expected = (RefDescription(("author",), "user", "set_null"),)
+    assert Table.reflect(db, "post", prefix=b"links/").description.refs == posts.description.refs == expected
+    db.run(lambda txn: txn.delete(posts.schema.place.description_key))
+    assert Table.reflect(db, "post", prefix=b"links/").description.refs == expected
+
+
+@pytest.mark.parametrize("is_reflected", [False, True])
+def test_a_table_is_dropped_only_if_no_other_row_refers_to_it(db, is_reflected):
+    users, posts = filled(db, *release("cascade"))
+    parent = Table.reflect(db, "user", prefix=b"links/") if is_reflected else users
+    with pytest.raises(SchemaError, match="'user' was not dropped, because the reference 'author' of table 'post'"):
+        drop(db, parent)
+    assert (users.count(db), states(db, posts)) == (2, {"author": True})
+    posts.delete_many(db, [1, 2])
+    assert (drop(db, parent), states(db, posts)) == (2, {})
+
+
+def test_a_dropped_child_leaves_the_list_of_its_parent(db):
+    users, posts = filled(db, *release("restrict"))
+    assert drop(db, Table.reflect(db, "post", prefix=b"links/")) == 3
+    assert catalog(db, users).children == set()
+    posts.put(db, Post(1, 1))
+    assert states(db, posts) == {"author": True}
+
+
+def test_a_table_that_refers_to_itself_can_be_dropped(db):
+    tree = Table("tree", Post, key="id", index=["author"], refs={"author": Ref("tree")})
+    tree.put_many(db, [Post(1), Post(2, 1)])
+    assert drop(db, tree) == 2
+    assert list(db.snapshot().scan()) == []

@@ -1,0 +1,121 @@
+"""No link is trusted while a writer on another connection may still miss it. The clock is simulated."""
+
+import pytest
+
+from pytikv.errors import TransactionAborted
+from pytikv.model import apply
+from pytikv.model.catalog.leases import LEASE_S
+from pytikv.model.catalog.referrers import referrers
+from pytikv.model.catalog.stored_links import read_links
+from tests.model.links.support import Post, User, release
+from tests.model.upkeep.test_leases import PROTOCOLS, simulated
+
+every_protocol = pytest.mark.parametrize("options", PROTOCOLS.values(), ids=PROTOCOLS)
+
+
+async def is_ready(db, posts):
+    return [one.is_ready for one in await read_links(await db.snapshot(), posts.schema.place)] == [True]
+
+
+@pytest.mark.parametrize("first", [0, 1])
+def test_new_tables_do_not_wait_for_each_other(first):
+    async def test(rt, one, other):
+        tables, began = release("cascade"), rt.now()
+        await tables[first].put(one, (User(1), Post(1))[first])
+        await tables[0].put(other, User(2))
+        await tables[1].put(other, Post(2, 2))
+        assert rt.now() - began < LEASE_S / 4
+        assert await is_ready(one, tables[1])
+
+    simulated(test)
+
+
+@every_protocol
+def test_the_first_child_waits_until_the_writers_of_its_parent_know_it(options):
+    async def test(rt, old, new):
+        users, posts = release()[0], release("restrict")[1]
+        await users.put_many(old, [User(1), User(2)])
+        unaware = await old.begin(**options)
+        await users.delete(unaware, 1)
+        began = rt.now()
+        await posts.put(new, Post(1, 2))
+        assert LEASE_S <= rt.now() - began < LEASE_S + 0.5
+        assert await is_ready(new, posts)
+        with pytest.raises(TransactionAborted, match="references of table 'user' changed"):
+            await unaware.commit()
+        async with old.begin() as txn:
+            assert [one.link.child.name for one in await referrers(users.rows.catalog, txn)] == ["post"]
+
+    simulated(test)
+
+
+def test_the_transaction_of_the_first_child_is_told_that_it_may_have_missed_a_delete():
+    async def test(rt, old, new):
+        await release()[0].put(old, User(1))
+        posts = release("restrict")[1]
+        for is_young in (True, False):
+            async with new.begin() as txn:
+                [link] = (await posts.rows.catalog.duty(txn)).links
+                assert link.is_young(txn.start_ts) == is_young
+
+    simulated(test)
+
+
+@every_protocol
+@pytest.mark.parametrize("on_delete", [None, "restrict"])
+def test_a_child_from_before_the_link_does_not_commit_after_the_search(options, on_delete):
+    async def test(rt, old, new):
+        await release()[0].put(old, User(1))
+        await release()[1].put(old, Post(1, 1))
+        early = await old.begin(**options)
+        await release(on_delete)[1].put(early, Post(2, 1))
+        await apply(new, release("restrict"))
+        with pytest.raises(TransactionAborted, match="references of table 'post' changed"):
+            await early.commit()
+
+    simulated(test)
+
+
+@pytest.mark.parametrize("has_asked", [False, True])
+def test_a_delete_from_before_the_link_does_not_commit_after_the_search(has_asked):
+    async def test(rt, old, new):
+        await release()[0].put(old, User(1))
+        await release()[1].put(old, Post(1))
+        users, _ = tables = release("restrict")
+        early = await old.begin()
+        if has_asked:
+            await referrers(users.rows.catalog, early)
+        await apply(new, tables)
+
+        async def delete():
+            await users.delete(early, 1)
+            await referrers(users.rows.catalog, early)
+            await early.commit()
+
+        with pytest.raises(TransactionAborted, match="references of table 'post' changed") as raised:
+            await delete()
+        assert raised.value.retryable
+        await early.rollback()
+
+    simulated(test)
+
+
+def test_writers_do_not_wait_while_apply_adds_a_link():
+    async def test(rt, old, new):
+        users, posts = release()
+        await users.put(old, User(1))
+        await posts.put(old, Post(1, 1))
+
+        async def write():
+            for id in range(2, 14):
+                began = rt.now()
+                await users.put(old, User(id))
+                await posts.put(old, Post(id, 1))
+                await users.delete(old, id)
+                assert rt.now() - began < LEASE_S / 4
+                await rt.sleep(LEASE_S / 4)
+
+        await rt.gather(apply(new, release("restrict")), write())
+        assert await is_ready(new, posts)
+
+    simulated(test)

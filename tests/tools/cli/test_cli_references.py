@@ -1,0 +1,73 @@
+"""The commands show references, and keep them."""
+
+import dataclasses
+import json
+
+import pytest
+
+import pytikv
+from pytikv.model import Ref, Table
+
+
+@dataclasses.dataclass
+class Owner:
+    id: int
+
+
+@dataclasses.dataclass
+class Pet:
+    id: int
+    owner: int | None = None
+
+
+owners = Table("owner", Owner, key="id")
+pets = Table("pet", Pet, key="id", index=["owner"], refs={"owner": Ref(owners, "cascade")})
+UNRELATED = [Table("owner", Owner, key="id"), Table("pet", Pet, key="id", index=["owner"])]
+BOTH = ("--tables", __name__)
+
+
+@pytest.fixture(autouse=True)
+def rows(url):
+    with pytikv.TransactionClient.connect(url) as db:
+        owners.put_many(db, [Owner(1), Owner(2)])
+        pets.put(db, Pet(1, 1))
+
+
+@pytest.mark.parametrize("flags", [(), BOTH])
+def test_show_has_the_references_in_both_directions(run, flags):
+    assert "ref owner\towner, on delete cascade\tready\n" in run("table", "show", "pet", *flags).out
+    assert "child pet\towner, on delete cascade\tready\n" in run("table", "show", "owner", *flags).out
+    assert json.loads(run("table", "show", "pet", "--json", *flags).out)["refs"] == [
+        {"table": "pet", "fields": ["owner"], "parent": "owner", "on_delete": "cascade", "state": "ready"}
+    ]
+
+
+def test_apply_removes_and_adds_a_reference(run):
+    assert "unlink pet.owner: " in run("table", "apply", "--tables", f"{__name__}:UNRELATED").out
+    assert "on delete cascade\tmissing\n" in run("table", "show", "pet", *BOTH).out
+    assert "link pet.owner: the table had rows before the reference" in run("table", "plan", *BOTH).out
+    assert "link pet.owner: 1 row seen, 0 written\n" in run("table", "apply", *BOTH).out
+    assert run("table", "plan", *BOTH).code == 0
+
+
+def test_check_names_an_orphan_and_leaves_it(run, url):
+    with pytikv.TransactionClient.connect(url) as db:
+        db.run(lambda txn: txn.delete(owners.rows.layout.row_key(owners.rows.layout.encoded(1))))
+    done = run("table", "check", "pet", "--repair", *BOTH)
+    assert (done.code, done.out) == (1, "1 row, 1 entries, 1 wrong, 0 repaired\n")
+    assert "the row 1 has 1 in 'owner', and table 'owner' has no such row" in done.err
+    assert "rows of table 'pet' refer to missing rows; insert the parents" in done.err
+
+
+def test_a_delete_that_cascades_needs_a_confirmation(run):
+    done = run("table", "delete", "owner", "1", *BOTH)
+    assert (done.code, "which also deletes its rows of table 'pet'" in done.err) == (2, True)
+    assert run("table", "delete", "owner", "2", *BOTH).code == 0
+    assert run("table", "delete", "owner", "1", "--yes", *BOTH).code == 0
+
+
+@pytest.mark.parametrize("words", [("drop", "owner"), ("drop", "owner", *BOTH)])
+def test_a_parent_with_children_is_not_emptied(run, words):
+    done = run("table", *words, "--yes")
+    assert (done.code > 0, "the reference 'owner' of table 'pet' refers to its rows" in done.err) == (True, True)
+    assert run("table", "query", "owner", "--count").out == "2\n"
