@@ -295,7 +295,7 @@ def test_parents_take_one_more_trip_and_children_two(in_transaction):
         users, topics, posts = tables = declare(b"trips")
         for table, rows in zip(tables, drawn_rows(2, users=22, posts=300), strict=True):
             await table.put_many(db, rows)
-        newest = posts.select().order_by(Desc("day"), Desc("id")).limit(3)
+        newest = posts.select().order_by(Desc("day")).limit(3)
         some_posts, some_users = posts.select().limit(20), users.select().limit(20)
         queries = {
             "posts": some_posts,

@@ -34,8 +34,9 @@ class TiesByKey:
         self._open_pages = open_pages
         self._plan = plan
         self._ties = ties
-        # A few more pairs usually reach the end of the last run that is needed.
-        self._paging = paging._replace(first=paging.first + min(paging.first, FIRST_PAGE))
+        # A few more pairs usually reach the end of the last run that is needed. Entries are small, unlike rows.
+        more = FIRST_PAGE if plan.index is not None else min(paging.first, FIRST_PAGE)
+        self._paging = paging._replace(first=paging.first + more)
         self._run_paging = paging
         self._long_run = _LONG_RUN if paging.wanted is None else min(_LONG_RUN, self._paging.first)
         self._ready: list[Found] = []
