@@ -8,7 +8,7 @@ import pytest
 from pytikv import TransactionClient
 from pytikv.backup import PartsLost, backup, copy, restore
 from pytikv.backup.store.writer import Writer
-from pytikv.model import Table, apply, plan
+from pytikv.model import Ref, Table, apply, plan
 from tests.backup.conftest import make_parts_small
 from tests.backup.following import at_once
 from tests.backup.test_advice import damage
@@ -157,3 +157,22 @@ def test_a_copy_takes_no_part_in_the_references_of_the_original(db, tables, tmp_
         assert [one.link.child for one in referrers_of(txn, users)] == [posts.schema.place]
     assert Table.reflect(db, child.name, prefix=prefix).description.refs == ()
     assert (states(db, posts), child.count(db)) == ({"author": True}, 3)
+
+
+def test_a_copy_that_is_declared_like_the_original_takes_part_only_after_apply(db, tables, tmp_path):
+    def declared(parent):
+        return Table(
+            "post2", Post, key="id", prefix=b"links/", index=["author"], refs={"author": Ref(parent, "cascade")}
+        )
+
+    def children(parent):
+        with db.begin() as txn:
+            return [one.link.child.name for one in referrers_of(txn, parent)]
+
+    restore(tmp_path, db, tables=["user", "post"], rename={"user": "user2", "post": "post2"})
+    users, copied_users = tables[0], Table("user2", User, key="id", prefix=b"links/")
+    beside, within = declared(users), declared(copied_users)
+    beside.put(db, Post(4, 1))
+    assert (children(users), children(copied_users), within.count(db)) == (["post"], ["post2"], 4)
+    assert "this copy of table 'post' takes no part in cascades" in apply(db, [beside])[-1].reason
+    assert children(users) == ["post", "post2"]

@@ -68,6 +68,8 @@ class Duty(NamedTuple):
     """The references to keep: the declared ones, and those that only the catalog has. Their fields are this class's."""
     children: frozenset[Place]
     """The tables that may refer to this one. `referrers` has their links."""
+    is_copy: bool
+    """Whether the table was restored under another name."""
 
     def covers(self, later: Duty) -> bool:
         """Tell whether writes that were made for this duty also fulfil a later one."""
@@ -256,6 +258,7 @@ class Declaration:
             unchecked=_unique(self.schema.indexes).difference(usable),
             links=(*self.declared_links(row), *(self._other_links(row) if row.links else ())),
             children=self.children_in(row),
+            is_copy=bool(row.original),
         )
 
 

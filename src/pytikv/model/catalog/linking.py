@@ -65,7 +65,7 @@ class Linking:
 
         async def store(txn: AsyncTransaction, row: CatalogRow) -> None:
             now = int(txn.start_ts)
-            row.links = row.links_of(self._place)
+            row.links, row.original = row.links_of(self._place), ""
             unaware = [parent for parent in sorted(parents) if await self._list(txn, row, parent, is_child=True)]
             row.distrust(now, lambda link: link.target.place in unaware, is_new=True)
             for link in links:

@@ -6,8 +6,9 @@ the delete commits only while they show no other link.
 
 from __future__ import annotations
 
+import dataclasses
 from collections.abc import Sequence
-from typing import Any, NamedTuple
+from typing import Any
 
 from pytikv.client.txn.access import backend_of, conditions_of, snapshot_at
 from pytikv.client.txn.backend import TxnBackend
@@ -27,7 +28,8 @@ from pytikv.model.storage.registry import is_registered
 from pytikv.model.storage.tuples import prefix_range
 
 
-class Referrer(NamedTuple):
+@dataclasses.dataclass(frozen=True, slots=True)
+class Referrer:
     """A link to a table, with the key or index of the child that begins with its fields."""
 
     link: Link
@@ -56,21 +58,25 @@ async def referrers(catalog: Catalog, txn: AsyncTransaction) -> list[Referrer]:
 
     Raises SchemaError if the children cannot be found, and TransactionAborted if the transaction is too old for that.
     """
-    conditions, found = conditions_of(txn), list[Referrer]()
-    for child in sorted((await catalog.duty(txn)).children):
+    conditions, duty, found = conditions_of(txn), await catalog.duty(txn), list[Referrer]()
+    for child in sorted(duty.children):
         known = conditions.get((catalog, child))
         if not isinstance(known, _NoOtherLinks):
-            known = _NoOtherLinks(backend_of(txn), catalog.declaration, child, txn.start_ts)
+            known = _NoOtherLinks(backend_of(txn), catalog.declaration, duty.is_copy, child, txn.start_ts)
             await known.look()
             conditions[catalog, child] = known
         found += known.referrers
     return found
 
 
-def links_between(child: Place, row: CatalogRow, parent: Declaration) -> dict[Link, bool]:
-    """Return the links from a child with this catalog row to a parent, and for each whether it is declared."""
+def links_between(child: Place, row: CatalogRow, parent: Declaration, is_copy: bool) -> dict[Link, bool]:
+    """Return the links from a child with this catalog row to a parent, and for each whether it is declared.
+
+    `is_copy`: the parent was restored under another name.
+    """
     declaration = parent.children.get(child)
     declared = [] if declaration is None else declaration.declared_links(row)
+    declared = [link for link in declared if not row.is_detached(link, is_parent_copy=is_copy)]
     links = {link: False for link in row.links_of(child) if not link.among(declared)} | dict.fromkeys(declared, True)
     return {link: is_declared for link, is_declared in links.items() if link.target.place == parent.schema.place}
 
@@ -78,10 +84,11 @@ def links_between(child: Place, row: CatalogRow, parent: Declaration) -> dict[Li
 class _NoOtherLinks(LeasedCondition):
     """The condition of a delete's commit, for one child table."""
 
-    def __init__(self, backend: TxnBackend, parent: Declaration, child: Place, start_ts: int) -> None:
+    def __init__(self, backend: TxnBackend, parent: Declaration, is_copy: bool, child: Place, start_ts: int) -> None:
         self._backend = backend
         self._leases = Leases.of(backend, child.catalog_key)
         self._parent = parent
+        self._is_copy = is_copy
         self._child = child
         self._declared = parent.children.get(child)
         self._start_ts = start_ts
@@ -91,7 +98,7 @@ class _NoOtherLinks(LeasedCondition):
         """Find the links. Raises like `referrers`."""
         view = await self._leases.view(self._backend, self._start_ts)
         # The view may be older than the build of an index.
-        if not all(view.row.paths(link) for link in links_between(self._child, view.row, self._parent)):
+        if not all(view.row.paths(link) for link in self._links(view)):
             view = await self._leases.read(self._backend)
         self.referrers, self._view = await self._find(view), view
 
@@ -102,8 +109,11 @@ class _NoOtherLinks(LeasedCondition):
             raise self._too_old()
         self._view = view
 
+    def _links(self, view: View) -> dict[Link, bool]:
+        return links_between(self._child, view.row, self._parent, self._is_copy)
+
     async def _find(self, view: View) -> list[Referrer]:
-        links = links_between(self._child, view.row, self._parent)
+        links = self._links(view)
         found = [await self._referrer(view, link, is_declared) for link, is_declared in links.items()]
         return [one for one in found if one is not None]
 
@@ -130,9 +140,9 @@ class _NoOtherLinks(LeasedCondition):
             raise link_refusals.no_index(link)
         if not is_declared or (declared := self._declared) is None:
             return None
-        forms: dict[str | None, Form] = {None: declared.rows, **declared.forms}
-        index = next(name for name, form in forms.items() if link.is_served_by(form))
-        return Referrer.of(link, index, forms[index], declared.rows, is_declared=True)
+        forms = [(None, declared.rows), *declared.forms.items()]
+        index, form = next(pair for pair in forms if link.is_served_by(pair[1]))
+        return Referrer.of(link, index, form, declared.rows, is_declared=True)
 
     async def _has_rows(self, moment: int) -> bool:
         return not await is_empty(snapshot_at(self._backend, moment), [prefix_range(self._child.rows_head)])

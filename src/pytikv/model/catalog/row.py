@@ -67,6 +67,7 @@ class CatalogRow:
         memory: What the table remembers of its releases.
         links: The references to parents. In a copy that an earlier version has made, they are the original's.
         children: The tables that have links to this one.
+        original: The name of the table that this one was restored from, until `apply` stores a link for it.
         unknown: Members that a later release wrote.
     """
 
@@ -85,6 +86,7 @@ class CatalogRow:
     memory: Memory = dataclasses.field(default_factory=Memory)
     links: list[Link] = dataclasses.field(default_factory=list)
     children: set[Place] = dataclasses.field(default_factory=set)
+    original: str = ""
     unknown: dict[str, Any] = dataclasses.field(default_factory=dict)
 
     @staticmethod
@@ -98,6 +100,7 @@ class CatalogRow:
         description, memory = held.pop("description", ""), Memory.decode(held.pop("memory", {}))
         others["links"] = list(map(Link.decode, held.pop("links", ())))
         others["children"] = set(map(place_in, held.pop("children", ())))
+        others["original"] = held.pop("original", "")
         return CatalogRow(indexes, work, **others, description=description, memory=memory, unknown=held)
 
     def encode(self) -> bytes:
@@ -117,6 +120,7 @@ class CatalogRow:
             "memory": self.memory.encode(),
             "links": [link.encode() for link in self.links],
             "children": sorted(map(place_text, self.children)),
+            "original": self.original,
         }
         return json.dumps(held | without_empty(optional) | self.unknown, default=sorted).encode()
 
@@ -166,6 +170,16 @@ class CatalogRow:
     def links_of(self, place: Place) -> list[Link]:
         """Return the links, if this is the row of the table for which they were stored."""
         return [link for link in self.links if link.child == place]
+
+    def is_detached(self, declared: Link, *, is_parent_copy: bool) -> bool:
+        """Tell whether this is a copy, and a link that only a program declares leads from it to a live table.
+
+        A delete ignores such a link, or it would take the rows from the copy that are there to undo it.
+        """
+        if declared.among(self.links) or declared.child == declared.target.place:
+            return False
+        is_copied = any(one.child != declared.child and one.target == declared.target for one in self.links)
+        return is_copied or (bool(self.original) and not is_parent_copy)
 
     def paths(self, link: Link) -> dict[str | None, int]:
         """Return the key (None) and the ready indexes that find a link's children, each with its `since`."""

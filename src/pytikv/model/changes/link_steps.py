@@ -7,6 +7,7 @@ from typing import Any
 
 from pytikv.client.txn.snapshot import AsyncSnapshot
 from pytikv.model.catalog.links import Link
+from pytikv.model.catalog.row import CatalogRow
 from pytikv.model.catalog.stored_links import StoredLink, stored_like
 from pytikv.model.changes.samples import Tally
 from pytikv.model.changes.trial import Upgraded
@@ -17,9 +18,10 @@ from pytikv.model.upkeep.orphans import orphans_among
 class LinkSteps:
     """The methods that yield give the name of a reference and a reason. Raises SchemaError if a parent is unknown."""
 
-    def __init__(self, table: Table[Any], stored: Sequence[StoredLink]) -> None:
+    def __init__(self, table: Table[Any], row: CatalogRow, stored: Sequence[StoredLink]) -> None:
         self._rows = table.rows
         self._declared = [reference.link for reference in table.references.outgoing]
+        self._original = row.original
         self._stored = stored
         self.misfits = Tally()
         """The orphans that keep a reference from becoming ready."""
@@ -56,6 +58,8 @@ class LinkSteps:
 
     def _why_unchecked(self, link: Link) -> str:
         stored = stored_like(link, self._stored)
+        if stored is None and self._original:
+            return f"this copy of table {self._original!r} takes no part in cascades until its reference is stored"
         if stored is None:
             return f"the table had rows before the reference to {link.target.place.name!r} was declared"
         if not stored.proves(link):

@@ -88,7 +88,7 @@ async def plan_of(db: AsyncTransactionClient, table: Table[Any], sample: int | N
         await catalog.learn_upgrades(backend, row)
         report = await catalog.report(backend, tries_upgrades=False)
         await catalog.refuse_expiry(backend)
-        links = LinkSteps(table, await read_links(snapshot_at(backend, None), table.schema.place))
+        links = LinkSteps(table, row, await read_links(snapshot_at(backend, None), table.schema.place))
     except SchemaError as error:
         return Plan([Step(table.name, "unsafe", "", str(error), BEFORE)])
     if misread := await _misread(db, table, stored, row, math.inf if pace else sample or math.inf):

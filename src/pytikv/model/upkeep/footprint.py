@@ -76,6 +76,7 @@ def renamed(table: Footprint, name: str) -> Footprint:
     # The positions of unfinished jobs are keys of the original. Without them, the jobs begin again.
     row.work = {}
     row.links, row.children = [], set()
+    row.original = "" if table.place.is_text or row.original == name else row.original or table.place.name
     for index in row.index_states if table.place.is_text else ():
         row.forget(index)
         row.foreign[index] = table.place.name

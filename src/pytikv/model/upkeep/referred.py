@@ -23,7 +23,7 @@ async def links_in_use(snapshot: AsyncSnapshot, parent: Declaration, key: Sequen
     found: dict[Link, bool] = {}
     for child in sorted(parent.children_in(own)):
         row = CatalogRow.decode(await snapshot.get(child.catalog_key))
-        links = links_between(child, row, parent)
+        links = links_between(child, row, parent, bool(own.original))
         found |= {link: links[link] for link in links if await _is_in_use(snapshot, link, row, key)}
     return found
 
