@@ -34,6 +34,13 @@ def test_waves_of_keys_begin_with_twice_the_limit_and_grow_fourfold(db, table, m
     assert keys == [2, 8, 20]
 
 
+@pytest.fixture
+def own_scans(monkeypatch):
+    """Give each value a scan of its own, however near the next one is."""
+    monkeypatch.setattr("pytikv.model.queries.bridges._GAP_ENTRIES", 0)
+
+
+@pytest.mark.usefixtures("own_scans")
 def test_waves_of_scans_begin_with_the_limit_and_grow_up_to_a_bound(db, table, monkeypatch):
     monkeypatch.setattr(ranges, "_MAX_SCANS", 10)
     requests = sizes_of(monkeypatch, "run")
@@ -48,6 +55,7 @@ def test_after_large_pairs_a_wave_has_a_single_range(db, table, monkeypatch):
     assert keys == [2, 1, 1]
 
 
+@pytest.mark.usefixtures("own_scans")
 def test_first_pages_are_shared_with_room_for_an_uneven_spread(db, table, monkeypatch):
     firsts, scan = [], ParallelReads.scan
 

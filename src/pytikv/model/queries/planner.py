@@ -182,6 +182,8 @@ class Planner(Generic[R]):
         plan.has_repeats = _has_repeats(path, served)
         if path.merged and ranges:
             self._merge(request, path, plan, ranges)
+        if len(ranges) > 1 and self._may_bridge(path) and not is_reversed:
+            plan.density = path.density
         if path.needs_sort:
             plan.sort = query.order
         if len(ranges) <= MAX_RANGES:
@@ -189,6 +191,10 @@ class Planner(Generic[R]):
         if shape.named is None and name is not None:
             plan.fallback = functools.partial(self._without, request, shape, name)
         return plan
+
+    def _may_bridge(self, path: AccessPath) -> bool:
+        has_small_entries = path.index is not None and not path.index.covering
+        return has_small_entries and not (path.ends_in_range or path.merged or self._layout.schema.shards)
 
     def _merge(self, request: _Request, path: AccessPath, plan: Plan, ranges: Mapping[Range, int]) -> None:
         """Make one group of the ranges of a plan."""

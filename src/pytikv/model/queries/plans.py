@@ -8,6 +8,7 @@ import operator
 from collections.abc import Callable, Mapping, Sequence
 from typing import Final, NamedTuple
 
+from pytikv.model.queries.bridges import Density
 from pytikv.model.queries.conditions import Condition
 from pytikv.model.queries.shapes import Ties
 from pytikv.model.queries.subqueries import InQuery, Results
@@ -62,6 +63,8 @@ class Plan:
     has_repeats: bool = False
     """Whether the ranges may hold several entries of one row."""
     has_subqueries: bool = False
+    density: Density | None = dataclasses.field(default=None, compare=False)
+    """Set if the ranges are those of single values with small entries, which `bridges` may read together."""
     pending: Pending | None = None
     """If this is set, the plan only shows the path. Its ranges and filters lack the values of the subqueries."""
     fallback: Callable[[], Plan | None] = dataclasses.field(default=lambda: None, compare=False)

@@ -20,6 +20,7 @@ from typing import Any, Final
 from pytikv.client.pages import LARGE_PAGE_BYTES, Paging
 from pytikv.client.txn.access import ParallelReads, Reader, batch_get_as_of, reads_single_keys
 from pytikv.client.txn.transaction import AsyncTransaction
+from pytikv.model.queries.bridges import MAX_ENTRIES, Bridge, Density
 from pytikv.model.queries.merging import OpenGroup, OpenRange
 from pytikv.model.queries.plans import Plan
 from pytikv.model.storage.layout import Span
@@ -107,6 +108,9 @@ class StoredPages:
         self._points = plan.points if reads.has_points else frozenset[bytes]()
         self._waiting = plan.following(after)[::-1]
         self._open: collections.deque[OpenGroup] = collections.deque()
+        self._density = plan.density if reads.own is None else None
+        self._bridges: dict[OpenGroup, Bridge] = {}
+        """The open groups whose scans may leave a rest."""
 
         first = paging.first
         self._most_keys = _FIRST_KEYS if paging.wanted is None else first + min(first, FIRST_PAGE)
@@ -117,7 +121,7 @@ class StoredPages:
     @property
     def is_done(self) -> bool:
         """Whether it is known without a request that no pair is left."""
-        return not self._waiting and all(group.is_done for group in self._open)
+        return not self._waiting and not self._bridges and all(group.is_done for group in self._open)
 
     async def next_page(self, most: int | None) -> Sequence[Found]:
         """Return up to `most` pairs (None: all that are there). There are none only at the end."""
@@ -136,6 +140,8 @@ class StoredPages:
 
     def _take(self, most: int | None) -> Sequence[Found]:
         """Remove and return up to `most` pairs that need no request."""
+        if self._bridges:
+            self._open_rests()
         parts = []
         while self._open and most != 0:
             group = self._open[0]
@@ -157,11 +163,15 @@ class StoredPages:
             if are_keys:
                 keys = [span.head + span.start for (span,) in run]
                 self._open.append(OpenGroup([OpenRange(_Keys(self._reads, keys, self._along, self._read_along))]))
-            else:
+            elif self._density is None:
                 self._open += [self._scans(group, len(wave), is_first=group is wave[0]) for group in run]
+            else:
+                self._open_values(self._density, [span for group in run for span in group], wave)
 
         ranges = [one for group in self._open for one in group.ranges]
         await self._run([one.fetch for one in ranges])
+        if self._density is not None:
+            self._density.learn(self._entries_per_value())
         if self._waiting:
             size = sum(one.held_bytes() for one in ranges) + sum(map(len, filter(None, self._read_along.values())))
             growth = min(_GROWTH, LARGE_PAGE_BYTES / max(1, size))
@@ -197,6 +207,35 @@ class StoredPages:
             pages = self._reads.scan(start, end, reverse=plan.reverse, keys_only=self._keys_only, paging=paging)
             ranges.append(OpenRange(pages, len(span.head), plan.ignored_at(span.start)))
         return OpenGroup(ranges, reverse=plan.reverse)
+
+    # --- values that lie close together ------------------------------------------------------------------------------
+
+    def _open_values(self, density: Density, spans: list[Span], wave: list[list[Span]]) -> None:
+        for run in density.runs(spans):
+            if len(run) == 1:
+                self._open.append(self._scans(run, len(wave), is_first=run == wave[0]))
+                continue
+            start, end = run[0].head + run[0].start, run[-1].head + run[-1].end
+            paging = Paging(density.page_size(run), reads_ahead=False)
+            bridge = Bridge(self._reads.scan(start, end, reverse=False, keys_only=self._keys_only, paging=paging), run)
+            self._open.append(OpenGroup([OpenRange(bridge)]))
+            self._bridges[self._open[-1]] = bridge
+
+    def _entries_per_value(self) -> float:
+        """Return what the first pages of a wave show. If one is not complete, nothing is known."""
+        found = [bridge.entries for bridge in self._bridges.values()]
+        ranges = [group.ranges[0] for group in self._open if group not in self._bridges]
+        if any(one.can_fetch for one in ranges):
+            return MAX_ENTRIES
+        return max([*found, sum([one.held for one in ranges]) / max(1, len(ranges))])
+
+    def _open_rests(self) -> None:
+        """Open the ranges that a finished bridge has not reached, directly behind it."""
+        for group, bridge in list(self._bridges.items()):
+            if bridge.is_done:
+                del self._bridges[group]
+                for at, span in enumerate(bridge.rest, self._open.index(group) + 1):
+                    self._open.insert(at, self._scans([span], len(bridge.rest), is_first=False))
 
     # --- further pages ------------------------------------------------------------------------------------------------
 

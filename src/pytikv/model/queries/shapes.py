@@ -5,6 +5,7 @@ from __future__ import annotations
 import dataclasses
 from typing import NamedTuple
 
+from pytikv.model.queries.bridges import Density
 from pytikv.model.queries.searches import Kind
 from pytikv.model.storage.table_schema import IndexSchema, Part
 
@@ -52,6 +53,7 @@ class AccessPath:
     ties: Ties | None = None
     needs_sort: bool = False
     """Whether the path does not give the order at all."""
+    density: Density = dataclasses.field(default_factory=Density, compare=False, repr=False)
 
     @property
     def finds_single_keys(self) -> bool:
