@@ -222,6 +222,11 @@ def has_written(txn: AsyncTransaction, key: bytes) -> bool:
     return txn._buffer.written(key) is not None
 
 
+def max_txn_bytes(txn: AsyncTransaction) -> int:
+    """Return the transaction's option of this name."""
+    return txn._options.max_txn_bytes
+
+
 def in_turn(
     txn: AsyncTransaction, call: Callable[..., Awaitable[T]], *args: object, intent: Intent = READS
 ) -> Coroutine[Any, Any, T]:

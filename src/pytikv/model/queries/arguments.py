@@ -10,6 +10,7 @@ from pytikv.errors import WrongType
 from pytikv.model.errors import RowError, shown
 from pytikv.model.queries.columns import Column, FieldTypes, has_elements
 from pytikv.model.queries.conditions import AllOf, Condition
+from pytikv.model.queries.formulas import check_subjects
 from pytikv.model.queries.subqueries import Subquery
 from pytikv.model.records.classes import Records
 from pytikv.model.records.values import ValueType
@@ -30,10 +31,7 @@ class KeywordForm:
 def checked_conditions(records: Records[R], given: Condition) -> tuple[Condition, ...]:
     """Check that an expression is about this table, and return the conditions that it joins with `&`."""
     given = given.resolved()
-    for table, cls, field, _ in given.subjects():
-        if table != records.table or cls is not records.cls:
-            text = f"cannot use a condition on field {field!r} of table {table!r} ({cls.__name__}): use its own `c`"
-            raise records.error(text)
+    check_subjects(records, given.subjects(), "a condition on")
     return given.parts if isinstance(given, AllOf) else (given,)
 
 

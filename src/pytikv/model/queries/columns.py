@@ -8,7 +8,8 @@ from typing import Any, Final, Generic, NoReturn, TypeVar
 
 from pytikv.errors import WrongType
 from pytikv.model.errors import RowError, shown
-from pytikv.model.queries.conditions import Condition
+from pytikv.model.queries.conditions import Condition, Read
+from pytikv.model.queries.formulas import Operand
 from pytikv.model.queries.leaves import (
     Contains,
     EndsWith,
@@ -53,10 +54,10 @@ class _NoSuchField(RowError, AttributeError):
     """`hasattr`, `copy` and `pickle` expect an AttributeError."""
 
 
-class Column:
+class Column(Operand):
     """A field or property of a table. Its operators and methods return a `Condition`.
 
-    They raise RowError at once if a value does not have the field's type.
+    They raise RowError at once if a value does not have the field's type. Arithmetic returns a `Formula` for `update`.
 
     `c.address.city` is a field of a nested record, and `c.settings["theme"]` an item of a dict. Such a value is None in
     a row that lacks it. Brackets also reach a nested field whose name a column uses itself: `c.author["name"]`.
@@ -82,6 +83,12 @@ class Column:
 
     def __repr__(self) -> str:
         return f"c.{self.name}"
+
+    def _value(self, read: Read) -> object:
+        return self._path.value(read)
+
+    def _subjects(self) -> Iterable[Subject]:
+        return (self._path.root,)
 
     def __eq__(self, value: object) -> Condition:  # type: ignore[override]  # `==` builds a condition
         return self._on_row(one_of(self._type.subject, (_member(self._type, value),)))
@@ -220,7 +227,7 @@ def has_elements(kind: ValueType) -> bool:
 
 def converted(kind: ValueType, value: object) -> object:
     """Return an operand as a value of a type. Raises RowError."""
-    if isinstance(value, (Column, Condition)):
+    if isinstance(value, (Operand, Condition)):
         raise kind.subject.error(f"must be compared with a value, not with {shown(value)}: pass a function as where=")
     return kind.convert(value)
 

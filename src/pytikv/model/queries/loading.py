@@ -54,6 +54,13 @@ def rereads_rows(txn: Reader, rows: Rows[R], needs: Needs) -> bool:
     return bool(rows.schema.groups) and reads_newest(txn) and bool(needed_groups(rows, needs))
 
 
+def keys_of_rows(plan: Plan, pairs: Sequence[Found]) -> Sequence[bytes]:
+    """Return the keys of the rows of some stored pairs."""
+    if plan.index is None or not pairs:
+        return [plan.layout.encoded_of_row(row_key) for row_key, _ in pairs]
+    return EntryPage(plan.layout, plan.index, pairs, plan.head_size).encoded_keys
+
+
 class Loader(Generic[R]):
     """Loads the rows of one query."""
 
@@ -92,12 +99,6 @@ class Loader(Generic[R]):
             return Loaded(pairs, dicts)
         now = await time_of(self._txn)
         return Loaded(pairs, dicts).only(not is_expired(row[expires], now) for row in dicts)
-
-    def encoded_keys(self, pairs: Sequence[Found]) -> Sequence[bytes]:
-        """Return the keys of the rows of some pairs."""
-        if self._plan.index is None or not pairs:
-            return list(map(self._encoded_key, pairs))
-        return EntryPage(self._rows.layout, self._plan.index, pairs, self._plan.head_size).encoded_keys
 
     # --- by the key ---------------------------------------------------------------------------------------------------
 

@@ -21,7 +21,7 @@ from typing import Final, Generic, TypeVar, cast
 from pytikv.client.txn.access import Reader, has_writes, reads_newest
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.model.queries.filtering import Filter
-from pytikv.model.queries.loading import Loaded, Loader, rereads_rows
+from pytikv.model.queries.loading import Loaded, Loader, keys_of_rows, rereads_rows
 from pytikv.model.queries.page_sizes import MAX_FETCHED, paging_for
 from pytikv.model.queries.plans import Plan
 from pytikv.model.queries.query import Query
@@ -108,6 +108,12 @@ class RowPages(Generic[R]):
     async def next_records(self) -> list[R]:
         """Like `next_page`, for a query without `fields`."""
         return list(cast("Sequence[R]", await self.next_page()))
+
+    async def next_keys(self) -> Sequence[bytes]:
+        """Like `next_page`, but return the encoded keys of the rows."""
+        page = await self._next_rows()
+        self.rows_returned += len(page.rows)
+        return keys_of_rows(self.plan, page.pairs)
 
     async def rest(self) -> list[object]:
         """Return all rows that are left."""
@@ -201,7 +207,7 @@ class RowPages(Generic[R]):
             return page
         sorter = Sorter(self._rows.records, self._query, self._filter.read, self._after, self._rows_wanted())
         while page.rows:
-            sorter.add(page.pairs, page.rows, self._loader.encoded_keys(page.pairs))
+            sorter.add(page.pairs, page.rows, keys_of_rows(self.plan, page.pairs))
             page = await self._next_matching()
         self._sorted = sorter.result()
         return Loaded([one.pair for one in self._sorted], [one.row for one in self._sorted])

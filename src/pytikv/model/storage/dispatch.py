@@ -54,7 +54,8 @@ def reader_of(txn: object) -> BlockingReader | AsyncReader:
     if isinstance(txn, _BLOCKING + _ASYNC):
         return txn
     if isinstance(txn, _CLIENTS):
-        return txn.snapshot()
+        # Nobody reads this snapshot again, and a cache would grow with the rows of a query.
+        return txn.snapshot(cache=False)
     raise no_transaction(txn)
 
 
@@ -135,11 +136,21 @@ def reading(table: TableSchema, operation: str, txn: object, work: Work[T], *arg
 
 
 def writing(
-    table: TableSchema, operation: str, txn: object, work: Work[T], *args: object, fields: Iterable[str] | None = None
+    table: TableSchema,
+    operation: str,
+    txn: object,
+    work: Work[T],
+    *args: object,
+    fields: Iterable[str] | None = None,
+    computed: Iterable[str] = (),
 ) -> Any:
-    """Like `reading`, for `work` that writes whole rows or only `fields`. With a client, it may run several times."""
+    """Like `reading`, for `work` that writes whole rows, or only `fields` and those that are `computed` from the row.
+
+    With a client, it may run several times.
+    """
     if isinstance(txn, AsyncTransaction):
-        intent = Intent(writes=True, fields=None if fields is None else frozenset(fields), is_derived=table.is_entry)
+        given = None if fields is None else frozenset(fields)
+        intent = Intent(writes=True, fields=given, is_derived=table.is_entry, computed=frozenset(computed))
         return in_turn(txn, recorded, table, operation, txn, work, *args, intent=intent)
     if isinstance(txn, Transaction):
         return reading(table, operation, txn, work, *args)

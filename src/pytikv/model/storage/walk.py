@@ -113,10 +113,16 @@ class Steps:
 
 
 class Walk:
-    """Passes over the pairs of some ranges at one pace. `rows` and `changed` count for all of them together."""
+    """Passes over the pairs of some ranges at one pace. `rows` and `changed` count for all of them together.
 
-    def __init__(self, db: AsyncTransactionClient, pace: Pace, on_progress: OnProgress | None = None) -> None:
+    Without `locks_pairs`, a pessimistic step gets the pairs of its start, and must lock what it changes itself.
+    """
+
+    def __init__(
+        self, db: AsyncTransactionClient, pace: Pace, on_progress: OnProgress | None = None, *, locks_pairs: bool = True
+    ) -> None:
         self._db = db
+        self._locks_pairs = locks_pairs
         self._pace = pace
         self._on_progress = on_progress
         self._steps = Steps(db, pace.step_rows)
@@ -165,7 +171,10 @@ class Walk:
         save_at = now() + _SAVE_EVERY_S
 
         async def attempt(part: Spans, txn: AsyncTransaction, size: int) -> tuple[Stepped, int]:
-            found, position = await _rows_of_step(txn, part, size)
+            found = await read_batch(txn, part, None, size)
+            position = found[-1][0] if len(found) == size else None
+            if txn.is_pessimistic and self._locks_pairs:
+                found = await _locked(txn, found)
             await self._turns.take()
             return Stepped(len(found), position), await step(txn, found, position if is_first and is_alone else None)
 
@@ -203,14 +212,10 @@ class Walk:
         return progress
 
 
-async def _rows_of_step(txn: AsyncTransaction, spans: Spans, size: int) -> tuple[list[Found], bytes | None]:
-    """Return the first `size` pairs of some ranges, and the position after them. None: the ranges have no more."""
-    found = await read_batch(txn, spans, None, size)
-    position = found[-1][0] if len(found) == size else None
-    if txn.is_pessimistic and found:  # the scan read the versions of the transaction's start
-        newest = await txn.batch_get_for_update([key for key, _ in found])
-        found = [(key, newest[key]) for key, _ in found if key in newest]
-    return found, position
+async def _locked(txn: AsyncTransaction, found: list[Found]) -> list[Found]:
+    """Lock some pairs and return their newest versions. A scan reads those of the transaction's start."""
+    newest = await txn.batch_get_for_update([key for key, _ in found]) if found else {}
+    return [(key, newest[key]) for key, _ in found if key in newest]
 
 
 async def repeatable(

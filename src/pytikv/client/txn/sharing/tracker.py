@@ -22,6 +22,8 @@ class Intent(NamedTuple):
     fields: Fields = None
     is_derived: Callable[[bytes], bool] = lambda key: False
     """Tells whether the call computes a key's write from the current rows, so that it cannot be stale."""
+    computed: frozenset[str] = frozenset()
+    """Further fields that it computes from the current row. They cannot be stale, but can make other writes stale."""
 
 
 READS: Final = Intent(writes=False)
@@ -98,7 +100,8 @@ class Tracker:
         # The usual case: whoever joins later reads after these writes.
         if not self._is_shared and not may_be_undone:
             return ()
-        return self.ledger.note_write(caller, writes, intent.fields)
+        fields = None if intent.fields is None else intent.fields | intent.computed
+        return self.ledger.note_write(caller, writes, fields)
 
     def undid(self, changes: Iterable[Change]) -> None:
         """Note a rollback of changes."""

@@ -1,0 +1,188 @@
+"""Values that an update computes from the row that it replaces, such as `c.stock - 1`. No I/O.
+
+A formula means what the same Python expression means on the record. So None as an operand is an error, where SQL would
+store NULL and lose the change.
+"""
+
+from __future__ import annotations
+
+import functools
+import operator
+from abc import abstractmethod
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from typing import Any, Final, Generic, NoReturn, TypeVar
+
+from pytikv.errors import InvalidArgument, WrongType
+from pytikv.model.errors import shown
+from pytikv.model.queries.conditions import MAX_DEPTH, Condition, Read
+from pytikv.model.records.classes import Records
+from pytikv.model.records.values import Subject
+
+R = TypeVar("R")
+
+_OPERATORS: Final[Mapping[str, Callable[[Any, Any], object]]] = {
+    "+": operator.add,
+    "-": operator.sub,
+    "*": operator.mul,
+    "/": operator.truediv,
+    "//": operator.floordiv,
+    "%": operator.mod,
+}
+
+
+class Operand:
+    """A column or a formula. Its members are private, because a column's public names would hide nested fields."""
+
+    __slots__ = ()
+
+    @abstractmethod
+    def _value(self, read: Read) -> object:
+        """Return the value in one row."""
+
+    @abstractmethod
+    def _subjects(self) -> Iterable[Subject]:
+        """Return the fields that the value is computed from."""
+
+    def __add__(self, other: object) -> Formula:
+        return Formula(self, "+", other)
+
+    def __radd__(self, other: object) -> Formula:
+        return Formula(other, "+", self)
+
+    def __sub__(self, other: object) -> Formula:
+        return Formula(self, "-", other)
+
+    def __rsub__(self, other: object) -> Formula:
+        return Formula(other, "-", self)
+
+    def __mul__(self, other: object) -> Formula:
+        return Formula(self, "*", other)
+
+    def __rmul__(self, other: object) -> Formula:
+        return Formula(other, "*", self)
+
+    def __truediv__(self, other: object) -> Formula:
+        return Formula(self, "/", other)
+
+    def __rtruediv__(self, other: object) -> Formula:
+        return Formula(other, "/", self)
+
+    def __floordiv__(self, other: object) -> Formula:
+        return Formula(self, "//", other)
+
+    def __rfloordiv__(self, other: object) -> Formula:
+        return Formula(other, "//", self)
+
+    def __mod__(self, other: object) -> Formula:
+        return Formula(self, "%", other)
+
+    def __rmod__(self, other: object) -> Formula:
+        return Formula(other, "%", self)
+
+    def __neg__(self) -> Formula:
+        return Formula(-1, "*", self)
+
+
+class Formula(Operand):
+    """A value for `update` that is computed from the row that is replaced: `c.stock - 1` or `c.price * c.count`.
+
+    The operators are `+`, `-`, `*`, `/`, `//` and `%`, and they mean what they mean in Python.
+    """
+
+    __slots__ = ("_sides", "_symbol", "depth")
+
+    def __init__(self, left: object, symbol: str, right: object) -> None:
+        """Use the operators of a column instead: this is for the library itself."""
+        self._sides = (left, right)
+        self._symbol = symbol
+        self.depth: int = 1 + max([side.depth for side in self._sides if isinstance(side, Formula)], default=0)
+        if self.depth > MAX_DEPTH:
+            raise InvalidArgument(f"a formula can be nested at most {MAX_DEPTH} deep: use a property of the class")
+        if any(isinstance(side, Condition) for side in self._sides):
+            raise WrongType(f"{symbol} takes fields and values, not a condition")
+
+    def _value(self, read: Read) -> object:
+        left, right = self._sides
+        return _OPERATORS[self._symbol](_value_of(left, read), _value_of(right, read))
+
+    def _subjects(self) -> Iterator[Subject]:
+        for side in self._sides:
+            yield from _subjects_of(side)
+
+    def __repr__(self) -> str:
+        left, right = map(_spelled, self._sides)
+        return f"{left} {self._symbol} {right}"
+
+    def _no_condition(self, *_: object) -> NoReturn:
+        raise WrongType(
+            f"{shown(self)} is a value for update, and cannot be compared. For a condition, give the class a property "
+            "and compare that, or pass a function of the record"
+        )
+
+    __bool__ = __lt__ = __le__ = __gt__ = __ge__ = __eq__ = __ne__ = _no_condition
+    __hash__ = object.__hash__
+
+
+def _value_of(side: object, read: Read) -> object:
+    if isinstance(side, Operand):
+        return side._value(read)  # noqa: SLF001 (it is hidden only from users)
+    return side
+
+
+def _subjects_of(side: object) -> Iterable[Subject]:
+    if isinstance(side, Operand):
+        return side._subjects()  # noqa: SLF001 (as above)
+    return ()
+
+
+def _spelled(side: object) -> str:
+    if isinstance(side, Formula):
+        return f"({side!r})"
+    return shown(side)
+
+
+class Assignments(Generic[R]):
+    """The changes of an update, whose values may be columns or formulas. Raises RowError for one of another table."""
+
+    __slots__ = ("_records", "formulas", "given")
+
+    def __init__(self, records: Records[R], changes: Mapping[str, object]) -> None:
+        self._records = records
+        self.given = records.reusable(changes)
+        """The values that are the same for all rows."""
+        self.formulas: dict[str, Operand] = {}
+        for name, value in changes.items():
+            if isinstance(value, Operand):
+                check_subjects(records, _subjects_of(value), "a value from")
+                self.formulas[name] = value
+                del self.given[name]
+        if self.formulas:
+            records.refuse_unknown(self.formulas)
+
+    @property
+    def changes(self) -> Mapping[str, object] | Callable[[R], Mapping[str, object]]:
+        """The form that `Rows.update` takes: the values, or a function if they depend on the row."""
+        if self.formulas:
+            return self.for_row
+        return self.given
+
+    def for_row(self, record: R) -> dict[str, object]:
+        """Return the values for one row. All formulas see it as it was before the update. Raises RowError."""
+        read = functools.partial(self._records.get, record)
+        return self.given | {name: self._computed(name, formula, read) for name, formula in self.formulas.items()}
+
+    def _computed(self, name: str, formula: Operand, read: Read) -> object:
+        try:
+            return _value_of(formula, read)
+        except (TypeError, ArithmeticError) as error:
+            fields = dict.fromkeys(subject.field for subject in _subjects_of(formula))
+            row = " and ".join(f"{field}={shown(read(field))}" for field in fields)
+            raise self._records.error(f"cannot be {shown(formula)} in a row with {row}: {error}", name) from error
+
+
+def check_subjects(records: Records[R], subjects: Iterable[Subject], use: str) -> None:
+    """Raise RowError if a field belongs to another table. `use` says what it was to serve for."""
+    for table, cls, field, _ in subjects:
+        if table != records.table or cls is not records.cls:
+            text = f"cannot use {use} field {field!r} of table {table!r} ({cls.__name__}): use its own `c`"
+            raise records.error(text)
