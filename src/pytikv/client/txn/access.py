@@ -143,6 +143,11 @@ def reads_newest(txn: Reader) -> bool:
     return txn._ts == MAX_TIMESTAMP
 
 
+def is_serializable(txn: Reader) -> bool:
+    """Tell whether the commit of a transaction checks its reads. A read through `snapshot_at` is never checked."""
+    return isinstance(txn, AsyncTransaction) and txn._writes.log is not None
+
+
 def reads_single_keys(txn: Reader) -> bool:
     """Tell whether this is a snapshot of the latest values, which refuses scans and batches."""
     return isinstance(txn, AsyncSnapshot) and txn._ts == MAX_TIMESTAMP

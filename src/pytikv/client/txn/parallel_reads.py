@@ -6,11 +6,13 @@ runs together. They see the writes that the transaction had made when the `Paral
 
 from __future__ import annotations
 
+import copy
 from collections.abc import Callable, Coroutine, Mapping, Sequence
 from typing import Any
 
 from pytikv.client.pages import Pages, Paging, ScanSpec
 from pytikv.client.txn import engine
+from pytikv.client.txn.serializable.read_log import Unused
 from pytikv.client.txn.snapshot import AsyncSnapshot
 from pytikv.client.txn.transaction import AsyncTransaction
 
@@ -24,6 +26,14 @@ class ParallelReads:
         self._txn = txn
         self.own = txn._reads.view() if isinstance(txn, AsyncTransaction) else None
         """The transaction's writes before the query. None for a snapshot."""
+
+    def apart(self, unused: Callable[[], Unused]) -> ParallelReads:
+        """Return reads of a serializable transaction that see the same, and of which `unused` may take some back."""
+        assert isinstance(self._txn, AsyncTransaction)
+        assert self.own is not None
+        other = copy.copy(self)
+        other.own = self._txn._reads.apart(self.own, unused)
+        return other
 
     async def run(self, jobs: Sequence[Callable[[], Coroutine[Any, Any, object]]]) -> None:
         """Run jobs, up to `batch_concurrency` at once. The first failure cancels the others and is raised."""

@@ -9,7 +9,8 @@ The caller has checked the arguments, and has the transaction's turn (`lifecycle
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+import copy
+from collections.abc import Callable, Sequence
 
 from pytikv.calls.current import end_of_call
 from pytikv.client.pages import Pages, ScanSpec
@@ -19,7 +20,7 @@ from pytikv.client.txn.buffer import FrozenWrites, WriteBuffer
 from pytikv.client.txn.options import TxnOptions
 from pytikv.client.txn.reads.merged_scan import MergedScan
 from pytikv.client.txn.serializable.logged_scan import LoggedScan
-from pytikv.client.txn.serializable.read_log import Reads
+from pytikv.client.txn.serializable.read_log import Reads, Unused
 from pytikv.client.txn.sharing.tracker import Tracker
 from pytikv.client.txn.transaction_writes import TransactionWrites
 from pytikv.errors import InvalidArgument
@@ -130,7 +131,14 @@ class TransactionReads:
         """Return the view for a query that begins now."""
         log = self._writes.log
         moment = 0 if self._tracker is None else self._tracker.moment()
-        return QueryView(self._writes.buffer, moment, None if log is None else log.new_query())
+        return QueryView(self._writes.buffer, moment, None if log is None else log.direct)
+
+    def apart(self, view: QueryView, unused: Callable[[], Unused]) -> QueryView:
+        """Return a copy of a view, whose reads are noted separately."""
+        assert self._writes.log is not None
+        other = copy.copy(view)
+        other.reads = self._writes.log.new_query(unused)
+        return other
 
     async def batch_get_in(self, view: QueryView, keys: Sequence[bytes]) -> dict[bytes, bytes]:
         """Return the pairs that exist, in any order. The keys are distinct."""

@@ -16,7 +16,7 @@ from collections.abc import Coroutine
 from typing import Any, Final, overload
 
 from pytikv.client.arguments import check_count
-from pytikv.client.txn.access import Reader, backend_of, has_written, snapshot_at
+from pytikv.client.txn.access import Reader, backend_of, has_written, is_serializable, snapshot_at
 from pytikv.client.txn.blocking import TransactionClient
 from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.client.txn.sharing.tracker import ADDS
@@ -95,7 +95,8 @@ class Counter:
 
     async def _value(self, txn: Reader) -> int:
         parts = await self._parts(txn)
-        if isinstance(txn, AsyncTransaction) and txn.is_pessimistic:
+        # A serializable transaction commits only if the parts that it has read are still the newest.
+        if isinstance(txn, AsyncTransaction) and txn.is_pessimistic and not is_serializable(txn):
             own = {key: value for key, value in parts.items() if has_written(txn, key)}
             if own:  # it was made from the newest value of its part, so it fits only the newest values of the others
                 parts = await self._parts(snapshot_at(backend_of(txn), None)) | own

@@ -27,7 +27,7 @@ import warnings
 from collections.abc import Awaitable, Callable, Coroutine
 from typing import Any, Final, overload
 
-from pytikv.client.txn.access import Reader, backend_of, conditions_of, now_ts, snapshot_at
+from pytikv.client.txn.access import Reader, backend_of, conditions_of, is_serializable, now_ts, snapshot_at
 from pytikv.client.txn.backend import TxnBackend
 from pytikv.client.txn.blocking import Transaction, TransactionClient
 from pytikv.client.txn.client import AsyncTransactionClient
@@ -316,7 +316,8 @@ class Lease:
         tenure = self._tenure
         if tenure.has(token) and tenure.since_ts <= txn.start_ts:
             return True
-        row = await _read(txn, self._key)
+        # Each renewal changes the row, which must be no conflict.
+        row = await _read(snapshot_at(backend_of(txn), txn.start_ts) if is_serializable(txn) else txn, self._key)
         if txn.is_pessimistic and tenure.has(token) and tenure.is_next_after(row, txn.start_ts.physical_ms):
             return True
         # With isolation RC, an older transaction reads the present too.

@@ -30,6 +30,7 @@ from pytikv.model.queries.settling import settled
 from pytikv.model.queries.shortcuts import Needs, may_drop_rows, needed_groups, needs_of
 from pytikv.model.queries.sorting import SortedRow, Sorter
 from pytikv.model.queries.ties import TiesByKey
+from pytikv.model.queries.usage import Usage, followed
 from pytikv.model.rows.by_key import Rows
 from pytikv.model.storage.walk import Found
 
@@ -86,6 +87,7 @@ class RowPages(Generic[R]):
         self._reads = reads
         self._stored: StoredPages | TiesByKey | None = None
         self._sorted: list[SortedRow] = []
+        self._usage: Usage | None = None
 
     @property
     def reads(self) -> Reads:
@@ -97,13 +99,24 @@ class RowPages(Generic[R]):
     @property
     def is_done(self) -> bool:
         """Whether the query has begun, and it is known without a request that no row is left."""
-        return self._stored is not None and (self._left == 0 or self._stored.is_done)
+        if self._stored is None:
+            return False
+        if self._left == 0:
+            return True
+        is_done = self._stored.is_done
+        if is_done and self._usage is not None:
+            self._usage.took(())
+        return is_done
 
     async def next_page(self) -> Sequence[object]:
         """Return the next rows. There are none only at the end."""
         page = await self._next_rows()
         self.rows_returned += len(page.rows)
         return page.rows
+
+    def one_by_one(self, results: Sequence[object]) -> Sequence[object]:
+        """Return a result for each row of the last page, for an iterator whose caller may stop at any of them."""
+        return results if self._usage is None else self._usage.counted(results)
 
     async def next_records(self) -> list[R]:
         """Like `next_page`, for a query without `fields`."""
@@ -187,6 +200,8 @@ class RowPages(Generic[R]):
         while (page := await self._next_in_order()).rows:
             page = self._within_slice(page)
             if page.rows:
+                if self._usage is not None:
+                    self._usage.returned(page.pairs)
                 return page if self._query.fields is None else Loaded(page.pairs, self._filter.in_form(page.rows))
         return _END
 
@@ -237,6 +252,8 @@ class RowPages(Generic[R]):
         if self.plan.index is not None and reads_newest(self.txn):
             await self._rows.catalog.require(self.txn, self.plan.index.name)
         self.rows_read += len(pairs)
+        if self._usage is not None:
+            self._usage.took(pairs)
         return pairs
 
     def _rows_wanted(self) -> int | None:
@@ -260,7 +277,7 @@ class RowPages(Generic[R]):
         """Settle on a plan, decide what to read of each row, and prepare the scans."""
         txn, rows, query = self.txn, self._rows, self._query
         plan = self.plan = await settled(txn, rows, self.plan, is_resumed=self._after is not None)
-        reads = self.reads
+        reads, self._usage = followed(self.reads, plan)
         self.needs = needs_of(rows, plan, query, trusts_entries=trusts_entries(txn))
         self._may_drop_rows = may_drop_rows(rows, plan, query)
         self._loader = Loader(txn, rows, plan, self.needs, reads)

@@ -66,7 +66,7 @@ class Queries(Generic[R]):
 
         async def next_results() -> Sequence[object]:
             rows = await pages.next_page()
-            return rows and await finish(pages.reads, rows)
+            return rows and pages.one_by_one(await finish(pages.reads, rows))
 
         source = page_source(pages, "query", next_results)
         if isinstance(reader, (Transaction, Snapshot)):

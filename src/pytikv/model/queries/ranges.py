@@ -18,7 +18,7 @@ from collections.abc import Awaitable, Callable, Coroutine, Sequence
 from typing import Any, Final
 
 from pytikv.client.pages import LARGE_PAGE_BYTES, Paging
-from pytikv.client.txn.access import ParallelReads, Reader, batch_get_as_of, reads_single_keys
+from pytikv.client.txn.access import ParallelReads, Reader, Unused, batch_get_as_of, reads_single_keys
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.model.queries.bridges import MAX_ENTRIES, Bridge, Density
 from pytikv.model.queries.merging import OpenGroup, OpenRange
@@ -48,10 +48,12 @@ Run = Callable[[Sequence[Job]], Awaitable[None]]
 class Reads:
     """What all reads of one query share."""
 
-    __slots__ = ("along", "has_points", "own", "parallel", "read", "run", "txn")
+    __slots__ = ("along", "has_points", "is_direct", "own", "parallel", "read", "run", "txn")
 
     def __init__(self, txn: Reader) -> None:
         self.txn = txn
+        self.is_direct = True
+        """False for the reads of `through`."""
         self.parallel = ParallelReads(txn)
         self.own = self.parallel.own
         """The transaction's writes before the query. None for a snapshot."""
@@ -66,10 +68,20 @@ class Reads:
         if self.own is not None and isinstance(txn, AsyncTransaction):
             self.read = functools.partial(batch_get_as_of, txn, self.own)
 
+    def apart(self, unused: Callable[[], Unused]) -> Reads:
+        """Return reads that a serializable transaction notes separately, and of which `unused` may take some back."""
+        other = copy.copy(self)
+        other.parallel = self.parallel.apart(unused)
+        # What is read in another way, together with other queries, always counts.
+        if self.is_direct and isinstance(self.txn, AsyncTransaction) and other.parallel.own is not None:
+            other.read = functools.partial(batch_get_as_of, self.txn, other.parallel.own)
+        return other
+
     def through(self, run: Run, read: Read) -> Reads:
         """Return the reads for a further query, which sees the same writes and sends its requests in another way."""
         other = copy.copy(self)
         other.run, other.read, other.along = run, read, {}
+        other.is_direct = False
         return other
 
 

@@ -21,13 +21,13 @@ from pytikv.model.storage.walk import Found
 T = TypeVar("T")
 
 
-def usage_of(reads: Reads, plan: Plan) -> Usage | None:
-    """Return the usage of a query that has not read yet. None if nothing is checked, or if every pair counts."""
+def followed(reads: Reads, plan: Plan) -> tuple[Reads, Usage | None]:
+    """Return what a query reads its own ranges and rows through, and its usage. That is None if every pair counts."""
     if reads.own is None or reads.own.reads is None or plan.sort is not None:
-        return None
+        return reads, None
+    # Related rows are read through `reads` too, and may lie in the same ranges.
     usage = Usage(plan)
-    reads.own.reads.unused = usage.unused
-    return usage
+    return reads.apart(usage.unused), usage
 
 
 class Usage:

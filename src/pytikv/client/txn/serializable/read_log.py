@@ -137,12 +137,12 @@ class Reads:
 
     __slots__ = ("_room", "_twice", "keys", "pages", "unused")
 
-    def __init__(self, room: _Room) -> None:
+    def __init__(self, room: _Room, unused: Callable[[], Unused] | None = None) -> None:
         self._room = room
         self._twice: set[bytes] = set()
         self.keys: dict[bytes, Seen] = {}
         self.pages: list[SeenPage] = []
-        self.unused: Callable[[], Unused] | None = None
+        self.unused = unused
 
     def note_key(self, key: bytes, value: bytes | None) -> None:
         """Note the value of a key, or None for a missing one."""
@@ -219,13 +219,13 @@ class ReadLog:
         self._room = _Room()
         self._queries: list[Reads] = []
         self.direct = Reads(self._room)
-        """The reads that belong to no query."""
+        """The reads that always count."""
         self.presences: set[tuple[bytes, bool]] = set()
         """Keys with whether they exist, from lock requests that left no lock. These saw a later timestamp."""
 
-    def new_query(self) -> Reads:
+    def new_query(self, unused: Callable[[], Unused]) -> Reads:
         """Return the place for the reads of a query."""
-        self._queries.append(Reads(self._room))
+        self._queries.append(Reads(self._room, unused))
         return self._queries[-1]
 
     def has_key(self, key: bytes) -> bool:
