@@ -48,9 +48,9 @@ from pytikv.model.records.hints import class_of, reachable
 from pytikv.model.records.kinds import records_of
 from pytikv.model.references.declaration import Refs, checked_refs
 from pytikv.model.references.relations import Relations
-from pytikv.model.rows.former_keys import rows_class
-from pytikv.model.rows.ids import Ids, IdSequence
-from pytikv.model.rows.revisions import Revisions
+from pytikv.model.rows.by_key import Rows
+from pytikv.model.rows.ids import IdSequence
+from pytikv.model.rows.new_rows import Encoder
 from pytikv.model.select import Select
 from pytikv.model.storage.dispatch import (
     AsyncReadable,
@@ -67,6 +67,7 @@ from pytikv.model.storage.dispatch import (
 )
 from pytikv.model.storage.layout import Layout
 from pytikv.model.storage.registry import register
+from pytikv.model.storage.stored_rows import StoredRows
 from pytikv.model.storage.table_schema import Index, KeySpec, TableSchema, index_list, table_schema, warn_of_tuple
 from pytikv.model.storage.text_layout import TextLayout, check_text
 from pytikv.model.storage.upgrades import UpgradeFunction, Upgrades
@@ -171,12 +172,9 @@ class Table(EarlierQueries[R], TableUpkeep[R], TakesFields):
             check_text(self.schema, records)
             layout = TextLayout
         self.upgrades = Upgrades(upgrade, self.schema, records, row_codec) if upgrade else None
-        rows = rows_class(self.schema, records)
-        self.rows = rows(records, row_codec, layout(self.schema, records, row_codec), self.upgrades)
-        if ids is not None:
-            self.rows.ids = Ids(ids, self.schema, records)
-        if revision is not None:
-            self.rows.revisions = Revisions.declared(revision, self.schema, records)
+        laid_out = layout(self.schema, records, row_codec)
+        encoder = Encoder(records, row_codec, laid_out, StoredRows(laid_out, records, row_codec, self.upgrades))
+        self.rows = Rows(encoder, None, ids, revision)
         self.version = version
         self.queries = Queries(self.rows, bytes(secret))
         self._registration = register(self.schema)
@@ -381,7 +379,7 @@ class Table(EarlierQueries[R], TableUpkeep[R], TakesFields):
         fit. If the table has a `revision`, raises StaleRow if the row was changed or deleted since the record was read.
         Nothing is written then, and the transaction stays usable.
         """
-        return writing(self.schema, "put", txn, self.rows.put_one, record, False)
+        return writing(self.schema, "put", txn, self.rows.writer.put_one, record, False)
 
     @overload  # generated
     def put_many(self, txn: Writable, records: Iterable[R]) -> list[R]: ...
@@ -392,7 +390,7 @@ class Table(EarlierQueries[R], TableUpkeep[R], TakesFields):
 
         The rows can exchange their unique values.
         """
-        return writing(self.schema, "put_many", txn, self.rows.put, listed("records", records), False)
+        return writing(self.schema, "put_many", txn, self.rows.writer.put, listed("records", records), False)
 
     @overload  # generated
     def insert(self, txn: Writable, record: R) -> R: ...
@@ -400,7 +398,7 @@ class Table(EarlierQueries[R], TableUpkeep[R], TakesFields):
     def insert(self, txn: AsyncWritable, record: R) -> Coroutine[Any, Any, R]: ...
     def insert(self, txn: object, record: R) -> object:
         """Write a new row and return it like `put`. Raises RowExists if its key exists, and the errors of `put`."""
-        return writing(self.schema, "insert", txn, self.rows.put_one, record, True)
+        return writing(self.schema, "insert", txn, self.rows.writer.put_one, record, True)
 
     @overload  # generated
     def insert_many(self, txn: Writable, records: Iterable[R]) -> list[R]: ...
@@ -408,7 +406,7 @@ class Table(EarlierQueries[R], TableUpkeep[R], TakesFields):
     def insert_many(self, txn: AsyncWritable, records: Iterable[R]) -> Coroutine[Any, Any, list[R]]: ...
     def insert_many(self, txn: object, records: Iterable[R]) -> object:
         """Write new rows like `insert`, with all reads in parallel."""
-        return writing(self.schema, "insert_many", txn, self.rows.put, listed("records", records), True)
+        return writing(self.schema, "insert_many", txn, self.rows.writer.put, listed("records", records), True)
 
     @overload  # generated
     def update(self, txn: Writable, key: object, /, **changes: object) -> R | None: ...
@@ -433,7 +431,7 @@ class Table(EarlierQueries[R], TableUpkeep[R], TakesFields):
         if key is ...:
             raise WrongType("update needs the key of a row: update(txn, key, field=value)")
         reusable = self.rows.records.reusable(changes)
-        return writing(self.schema, "update", txn, self.rows.update, key, reusable, fields=changes)
+        return writing(self.schema, "update", txn, self.rows.writer.update, key, reusable, fields=changes)
 
     @overload  # generated
     def delete(self, txn: Writable, key: object) -> bool: ...
@@ -444,7 +442,7 @@ class Table(EarlierQueries[R], TableUpkeep[R], TakesFields):
         return writing(self.schema, "delete", txn, self._delete_one, key)
 
     async def _delete_one(self, txn: AsyncTransaction, key: object) -> bool:
-        return await self.rows.delete(txn, (key,)) == 1
+        return await self.rows.writer.delete(txn, (key,)) == 1
 
     @overload  # generated
     def delete_many(self, txn: Writable, keys: Iterable[object]) -> int: ...
@@ -452,7 +450,7 @@ class Table(EarlierQueries[R], TableUpkeep[R], TakesFields):
     def delete_many(self, txn: AsyncWritable, keys: Iterable[object]) -> Coroutine[Any, Any, int]: ...
     def delete_many(self, txn: object, keys: Iterable[object]) -> object:
         """Delete rows. Return how many existed."""
-        return writing(self.schema, "delete_many", txn, self.rows.delete, listed("keys", keys))
+        return writing(self.schema, "delete_many", txn, self.rows.writer.delete, listed("keys", keys))
 
 
 class ReflectedTable(Table[dict[str, Any]]):

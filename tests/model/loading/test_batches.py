@@ -212,7 +212,7 @@ def test_a_row_has_one_place_and_counts_with_all_its_bytes(driver: Any, options:
     assert fill(driver, work).result.written == 20
     assert sorted(stored(driver, table), key=lambda row: row.id) == [user(n, age=50) for n in range(0, 20, 2)]
     assert driver.do(table.check(driver.db)).is_sound
-    operation = table.rows.put_operation(user(1, photo=b"photo"))
+    operation = table.rows.writer.put_operation(user(1, photo=b"photo"))
     assert operation.size == sum(len(key + value) for key, value in operation.row.puts.items())
 
 

@@ -166,7 +166,9 @@ def test_a_validator_of_a_nested_value(db):
 
 def test_only_code_of_the_class_or_an_index_that_looks_inside_can_make_rows_drift():
     def can_drift(hint, index, **members):
-        return release(("home", hint), index=[index], members={"text": property(str), **members}).rows.can_drift
+        return release(
+            ("home", hint), index=[index], members={"text": property(str), **members}
+        ).rows.writer.encoder.can_drift
 
     for index in (Index("id", where=bool), Index("id", covering=["home"]), "text"):
         assert (can_drift(Plain, index), can_drift(int, index)) == (True, False)

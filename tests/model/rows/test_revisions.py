@@ -242,4 +242,4 @@ def test_put_version_counts_in_the_revision_and_in_another_field_that_it_is_give
 def test_a_record_with_a_revision_needs_an_id_only_if_that_is_none():
     table = release(("line", int | None, 0), CENTS, key="line", ids=Sequence("line"), revision="cents")
     for line, revision, wanted in [(0, 0, True), (0, 1, False), (None, 1, True), (5, 0, False)]:
-        assert table.rows.needs_id(table.cls(1, line, revision)) == wanted
+        assert table.rows.writer.needs_id(table.cls(1, line, revision)) == wanted

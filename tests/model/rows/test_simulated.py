@@ -13,7 +13,7 @@ from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import CommitUndetermined, KeyExists, TikvError
 from pytikv.model import Index, Table, UniqueViolation
-from pytikv.model.rows.writes import Write
+from pytikv.model.rows.changes import Write
 from pytikv.model.storage.tuples import encode
 from pytikv.testing.sim import SimRuntime
 from tests.support.model_simulation import Work, run
@@ -166,7 +166,7 @@ def test_rows_match_their_entries(seed: int) -> None:
 
 def test_some_seed_finds_missing_checks_of_unique_values(monkeypatch: pytest.MonkeyPatch) -> None:
     """The planted mistake: writers treat every existing entry as their own."""
-    monkeypatch.setattr(Write, "_belongs_to_other", lambda self, entry, encoded_key: False)
+    monkeypatch.setattr(Write, "is_foreign", lambda self, entry, row: False)
 
     def run_all() -> None:
         for seed in SEEDS:

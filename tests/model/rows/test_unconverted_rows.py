@@ -146,7 +146,7 @@ def test_repair_leaves_a_row_whose_unique_value_belongs_to_another(db):
 def test_a_row_that_is_gone_counts_as_moved(db):
     problem = tiles.check(db).problems[0]
     tiles.delete(db, problem.row)
-    assert in_client(db, lambda core: core.run(tiles.rows.move, problem.key))
+    assert in_client(db, lambda core: core.run(tiles.rows.writer.move, problem.key))
     assert tiles.count(db) == 1
 
 

@@ -4,8 +4,8 @@ import pytest
 
 from pytikv.client.txn.access import core_of, has_written
 from pytikv.model import Index, RowError, RowExists, Sequence, UniqueViolation
-from pytikv.model.rows.changes import replacing
-from pytikv.model.rows.writes import SURELY_STORABLE
+from pytikv.model.rows.changes import PUT, decide
+from pytikv.model.rows.new_rows import SURELY_STORABLE
 from pytikv.model.storage.dispatch import in_client
 from tests.model.catalog.test_memory import CENTS, NAME, filled, release
 from tests.support.direct_writes import entry_of, write_pairs
@@ -55,9 +55,11 @@ def test_a_change_writes_and_claims_only_the_entries_that_differ():
     table = release(NAME, CENTS, unique=["name"], index=["cents"])
     old = table.rows.new_row(table.cls(1))
     for changes, claims in [({"name": "Ann"}, ["name"]), ({"cents": 1}, [])]:
-        planned = replacing(old.entries, table.rows.new_row(table.cls(1, **changes)))
-        assert (len(planned.puts), len(planned.deletes)) == (2, 1)
-        assert [entry.index_name for entry in planned.exclusive] == claims
+        write = table.rows.writer.request(PUT)
+        write.rows = [row := write.encoded(table.cls(1, **changes))]
+        row.compare(old.entries)
+        assert sorted(value is None for value in decide(write, ()).values()) == [False, False, True]
+        assert [entry.index_name for entry in row.claims] == claims
 
 
 @pytest.mark.parametrize("index", [[], ["name"]], ids=str)
@@ -66,7 +68,7 @@ def test_a_batch_learns_whether_its_rows_have_removed_entries(db, index):
 
     def put(*names):
         rows = [table.rows.new_row(table.cls(1, name)) for name in names]
-        return in_client(db, lambda core: core.run(table.rows.put_rows, rows))
+        return in_client(db, lambda core: core.run(table.rows.writer.put_rows, rows))
 
     assert [put(), put("a"), put("a"), put("b", "c")] == [False, False, False, bool(index)]
     assert (table.get(db, 1).name, len(entries(db, table))) == ("c", len(index))
@@ -110,12 +112,12 @@ def test_a_damaged_row_is_deleted_with_all_its_elements_and_no_others(db):
     assert (len(entries(db, table)), table.check(db).problems) == (2, [])
 
 
-def test_a_put_reads_groups_only_if_the_class_runs_code(db):
-    with db.begin() as txn:
-        for members, revision, count in [({}, None, 1), ({}, "cents", 1), ({"__post_init__": lambda _: None}, None, 2)]:
-            table = release(NAME, CENTS, members=members, groups={"large": ["name"]}, revision=revision)
-            row = table.rows.new_row(table.cls(1))
-            assert table.rows.keys_to_read(core_of(txn), [row]) == list(row.puts)[:count]
+def test_a_put_reads_groups_only_if_the_class_runs_code():
+    for members, revision, count in [({}, None, 1), ({}, "cents", 1), ({"__post_init__": lambda _: None}, None, 2)]:
+        table = release(NAME, CENTS, members=members, groups={"large": ["name"]}, revision=revision, index=["cents"])
+        write = table.rows.writer.request(PUT)
+        write.rows = [row := write.encoded(table.cls(1))]
+        assert set(table.rows.writer.way.steps.first_keys(write)) == set(list(row.new.puts)[:count])
 
 
 def test_only_revisions_and_keys_that_may_be_unset_make_a_put_depend_on_the_old_row():
@@ -126,7 +128,7 @@ def test_only_revisions_and_keys_that_may_be_unset_make_a_put_depend_on_the_old_
         ({"key": ("line", "cents")}, False),
         ({"key": "line", "ids": Sequence("line")}, False),
     ]:
-        assert release(CENTS, ("line", int | None, None), **options).rows.put_needs_old_row == wanted
+        assert release(CENTS, ("line", int | None, None), **options).rows.writer.put_needs_old_row == wanted
 
 
 def test_no_kind_of_write_replaces_a_row_through_an_unset_key(db):

@@ -341,7 +341,7 @@ def builder_that_reads_the_past(patch: pytest.MonkeyPatch) -> None:
 
 
 def writers_that_take_others_entries(patch: pytest.MonkeyPatch) -> None:
-    from pytikv.model.rows.writes import Write
+    from pytikv.model.rows.indexes import UnsettledValues
     from pytikv.model.upkeep.builds import Build
 
     async def ignore(self: Any, planned: Any) -> None:
@@ -350,16 +350,16 @@ def writers_that_take_others_entries(patch: pytest.MonkeyPatch) -> None:
     async def skip(self: Any, *step: Any) -> int:
         return 0
 
-    patch.setattr(Write, "_respect_owners", ignore)
+    patch.setattr(UnsettledValues, "takes_part", lambda self, duty: False)
     # A build that starts over or reads rows again would restore the entries.
     patch.setattr(Build, "_withdraw", ignore)
     patch.setattr(Build, "_step_again", skip)
 
 
 def writers_that_do_not_keep_the_index(patch: pytest.MonkeyPatch) -> None:
-    from pytikv.model.rows.by_key import Rows
+    from pytikv.model.rows.new_rows import Encoder
 
-    honest = Rows.new_row
+    honest = Encoder.new_row
 
     def new(self: Any, record: Any) -> Any:
         made = honest(self, record)
@@ -367,7 +367,7 @@ def writers_that_do_not_keep_the_index(patch: pytest.MonkeyPatch) -> None:
         made.puts = {key: value for key, value in made.puts.items() if key not in left_out}
         return made
 
-    patch.setattr(Rows, "new_row", new)
+    patch.setattr(Encoder, "new_row", new)
 
 
 @pytest.mark.long(after=1)

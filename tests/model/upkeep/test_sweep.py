@@ -14,7 +14,7 @@ from pytikv.client.txn.snapshot import AsyncSnapshot
 from pytikv.errors import InvalidArgument, WriteConflict, WrongType
 from pytikv.model import Index, SchemaError, Sweeper, apply, plan
 from pytikv.model.patterns import Lease
-from pytikv.model.rows.expiring import ExpiringRows
+from pytikv.model.rows.writer import Writer
 from pytikv.model.storage.dispatch import in_client
 from pytikv.model.storage.jobs import Pace
 from pytikv.model.upkeep.sweep import Position, Sweep
@@ -208,7 +208,7 @@ def test_the_sweeps_of_a_year_cross_each_deletion_a_few_times():
 
 @pytest.mark.parametrize("count", [1, 5])
 def test_a_row_that_is_extended_during_the_sweep_stays(db, at, count, monkeypatch):
-    table, older, delete = logins(), logins(expires=None), ExpiringRows.delete_expired
+    table, older, delete = logins(), logins(expires=None), Writer.delete_expired
     db.run(table.put_many, [Login(key, str(key), at(-1)) for key in range(count)])
 
     async def extend_meanwhile(self, txn, row_keys):
@@ -216,7 +216,7 @@ def test_a_row_that_is_extended_during_the_sweep_stays(db, at, count, monkeypatc
         await db._core.run(lambda txn: older.update(txn, 0, until=at(9)))
         return await delete(self, txn, row_keys)
 
-    monkeypatch.setattr(ExpiringRows, "delete_expired", extend_meanwhile)
+    monkeypatch.setattr(Writer, "delete_expired", extend_meanwhile)
     assert table.sweep(db).changed == count - 1
     assert table.by(db.snapshot(), token="0") == Login(0, "0", at(9))
     assert table.check(db).is_sound

@@ -113,8 +113,11 @@ class RowWriter(Protocol):
 
     async def insertions(
         self, txn: AsyncTransaction, rows: Sequence[Any]
-    ) -> tuple[Sequence[Mapping[bytes, bytes]], Collection[bytes]]:
-        """Return the pairs that store each of some new rows, and those of their keys that must not exist yet."""
+    ) -> tuple[Mapping[bytes, bytes], Collection[bytes]]:
+        """Return the pairs that store some new rows, and those of their keys that must not exist yet.
+
+        Raises KeyExists if the rows need `put_rows`.
+        """
         ...
 
     async def put_rows(self, txn: AsyncTransaction, rows: Sequence[Any]) -> bool:
@@ -126,14 +129,19 @@ class RowWriter(Protocol):
         ...
 
 
+class _Rows(Protocol):
+    @property
+    def writer(self) -> RowWriter: ...
+
+
 class TableLike(Protocol[R]):
     """A table of records of class R."""
 
     cls: type[R]
 
     @property
-    def rows(self) -> RowWriter:
-        """Writes the table's rows."""
+    def rows(self) -> _Rows:
+        """The table's rows, with their writer."""
         ...
 
 
@@ -192,12 +200,12 @@ class AsyncBatchWriter(AsyncWriter[Item]):
         Returns the table's name and the key, as in `result`. Raises RowError if the record does not fit the table.
         If the table has a `revision`, a stale record is not written, and the result lists its StaleRow.
         """
-        if table.rows.needs_id(record):
+        if table.rows.writer.needs_id(record):
             item = await self.add_with_id(table, record)
         else:
-            operation = table.rows.put_operation(record, None, self._is_load)
+            operation = table.rows.writer.put_operation(record, None, self._is_load)
             # The record's revision must be compared with the result of the earlier write, so that cannot be dropped.
-            if table.rows.put_needs_old_row and operation.place in self._waiting and not self._is_closed:
+            if table.rows.writer.put_needs_old_row and operation.place in self._waiting and not self._is_closed:
                 await self.flush()
             item = self._add(operation)
         if self.is_full:
@@ -206,12 +214,12 @@ class AsyncBatchWriter(AsyncWriter[Item]):
 
     def add(self, table: TableLike[R], record: R, id: int | None = None) -> Item:
         """Add a record, but write nothing. `id` fills its key."""
-        return self._add(table.rows.put_operation(record, id, self._is_load))
+        return self._add(table.rows.writer.put_operation(record, id, self._is_load))
 
     async def add_with_id(self, table: TableLike[R], record: R) -> Item:
         """Like `add`, with an id of the table's sequence that no waiting record has."""
         while True:
-            operation = table.rows.put_operation(record, await table.rows.next_id(self._db._backend))
+            operation = table.rows.writer.put_operation(record, await table.rows.writer.next_id(self._db._backend))
             if operation.place not in self._waiting:
                 return self._add(operation)
 
@@ -224,7 +232,7 @@ class AsyncBatchWriter(AsyncWriter[Item]):
 
     def add_delete(self, table: TableLike[Any], key: Any) -> Item:
         """Add a deletion, but write nothing."""
-        return self._add(table.rows.delete_operation(key))
+        return self._add(table.rows.writer.delete_operation(key))
 
     def _add(self, operation: Operation) -> Item:
         if self._is_closed:
@@ -338,11 +346,10 @@ async def _insert(txn: AsyncTransaction, tables: _Tables) -> bool:
     count = 0
     for writer, (rows, _) in tables.items():
         if rows:
-            pairs_of_rows, exclusive = await writer.insertions(txn, rows)
+            pairs, exclusive = await writer.insertions(txn, rows)
             new.update(exclusive)
-            count += sum(map(len, pairs_of_rows))
-            for pairs in pairs_of_rows:
-                writes |= pairs
+            count += len(pairs)
+            writes |= pairs
     if len(writes) < count:
         raise KeyExists("two records of the batch have the same value in a unique index")
     # Deletions come first, as in `_apply`.
@@ -377,7 +384,7 @@ class BatchWriter(Writer[AsyncBatchWriter, Item]):
         If the table has a `revision`, a stale record is not written, and the result lists its StaleRow.
         """
         # By hand: only ids, revisions and a full batch need the runtime.
-        if table.rows.needs_id(record) or table.rows.put_needs_old_row:
+        if table.rows.writer.needs_id(record) or table.rows.writer.put_needs_old_row:
             return self._rt.run(self._core.put(table, record))
         item = self._core.add(table, record)
         if self._core.is_full or self._rt.is_closed:

@@ -303,7 +303,7 @@ class EarlierQueries(Generic[R]):
             raise WrongType(f"update_where takes a dict of changes before its conditions, not {shown(changes)}")
         if not changes:
             raise self.rows.records.error("needs at least one change for update_where")
-        self.rows.check_changes(changes)
+        self.rows.writer.check_changes(changes)
         query = self._parser.parse("update_where", conditions, keywords)
         return self._change("update_where", db, query, self.rows.records.reusable(changes), keywords)
 

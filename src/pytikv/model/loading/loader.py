@@ -196,7 +196,7 @@ class Loader:
 
         Return _MORE if rows may be left, _ALL at the end of the source, and _STOP if the load must end.
         """
-        encode, latest, writer = self._table.rows.put_operation, self._latest, self._writer
+        encode, latest, writer = self._table.rows.writer.put_operation, self._latest, self._writer
         keys, held, self._held = self._keys, self._held, []
         try:
             for row in itertools.chain(held, rows):

@@ -14,12 +14,14 @@ every write count. `put_version` is then the same as `put`.
 
 from __future__ import annotations
 
+import functools
 from collections.abc import Coroutine
 from typing import Any, TypeVar, overload
 
 from pytikv.client.txn.transaction import AsyncTransaction
+from pytikv.model.rows.expiry import time_of
+from pytikv.model.rows.pending import read_to_write
 from pytikv.model.rows.revisions import Revisions
-from pytikv.model.rows.writes import read_to_write
 from pytikv.model.storage.dispatch import AsyncWritable, Writable, writing
 from pytikv.model.table import Table
 
@@ -43,18 +45,20 @@ def put_version(txn: Any, table: Table[R], record: R, *, field: str = "version")
 
 
 async def _put_version(txn: AsyncTransaction, table: Table[R], record: R, field: str) -> R:
-    rows = table.rows
-    if rows.revisions is not None and (field == rows.revisions.field or field not in rows.records.fields):
-        return await rows.put_one(txn, record)
+    rows, writer = table.rows, table.rows.writer
+    if writer.revisions is not None and (field == writer.revisions.field or field not in rows.records.fields):
+        return await writer.put_one(txn, record)
     rows.records.check_fields([field])
     versions = Revisions(field, rows.records)
     version = versions.of(record)
     row = rows.new_row(record)
-    seen = await read_to_write(txn, [row.row_key])
-    value, stored = seen.get(row.row_key), None
-    if value is not None and not await rows.expired_to_write(txn, seen):
-        stored = await rows.stored_revision(txn, field, row.row_key, value)
+    read = functools.partial(read_to_write, txn)
+    found, stored = rows.stored.all_at(await read([row.row_key])), None
+    is_expired = found and rows.schema.expires is not None and await rows.expired(read, found, await time_of(txn))
+    if found and not is_expired:
+        (old,) = await rows.stored.whole(read, found) if rows.stored.needs_groups(found[0], [field]) else found
+        stored = int(rows.stored.field(old, field) or 0)
     versions.refuse_stale(row.key, version, stored)
-    if value is not None:  # the versions match, so the record was made from this row
-        rows.other_versions.note(txn, row.row_key, value)
-    return await rows.put_one(txn, rows.records.replace(record, {field: version + 1}))
+    if found:  # the versions match, so the record was made from this row
+        rows.other_versions.note(txn, row.row_key, found[0].values[0])
+    return await writer.put_one(txn, rows.records.replace(record, {field: version + 1}))

@@ -104,8 +104,8 @@ class BulkChange(Generic[R]):
             keys = await self._still_matching(txn, plan, keys)
 
         if self._changes is None:
-            return _Step(plan, await rows.delete_at(txn, rows.layout.row_keys(keys)), position, [])
-        updated = await rows.update_rows(txn, keys, self._changes) if keys else []
+            return _Step(plan, await rows.writer.delete_at(txn, rows.layout.row_keys(keys)), position, [])
+        updated = await rows.writer.update_rows(txn, keys, self._changes) if keys else []
         moved = [row.encoded_key for row in updated if position is not None and _is_ahead(plan, row, position)]
         return _Step(plan, len(updated), position, moved)
 

@@ -4,11 +4,12 @@ from __future__ import annotations
 
 import dataclasses
 from collections.abc import Mapping, Sequence
-from typing import Any, NamedTuple, NoReturn
+from typing import NamedTuple, NoReturn
 
 from pytikv.client.txn.access import Reader
 from pytikv.client.txn.backend import TxnBackend
 from pytikv.client.txn.transaction import AsyncTransaction
+from pytikv.model.catalog.duties import Declaration
 from pytikv.model.catalog.index_forms import Form, described_index
 from pytikv.model.catalog.leases import Leases, View
 from pytikv.model.catalog.row import CatalogRow
@@ -18,7 +19,7 @@ from pytikv.model.errors import RowError, SchemaError, read_only
 from pytikv.model.records.framing import VERSION
 from pytikv.model.reflection.dicts import DictCodec, DictRecords, Row
 from pytikv.model.rows.by_key import Rows
-from pytikv.model.rows.expiring import ExpiringRows
+from pytikv.model.rows.new_rows import Encoder
 from pytikv.model.storage.layout import Layout
 from pytikv.model.storage.stored_rows import StoredRows
 from pytikv.model.storage.table_schema import IndexSchema, TableSchema
@@ -51,12 +52,10 @@ def reflected_rows(reflection: Reflection) -> Rows[Row]:
     records.plain_cells = frozenset(name for name, classes in seen.items() if _is_of_one_kind(classes))
     codec, schema = DictCodec(description, records), _schema(reflection, records)
     layout = (TextLayout if schema.is_text else Layout)(schema, records, codec)
-    rows = (_Rows if schema.expires is None else _ExpiringRows)(records, codec, layout)
-    rows.stored = _StoredDicts(layout, records, codec, range(waits_below, description.version + 1))
-    rows.catalog = _Catalog(rows.catalog, rows.stored, reflection)
-    # A row is judged as a whole, because its version decides how its fields are read.
-    rows.has_exact_fields = False
-    return rows
+    stored = _StoredDicts(layout, records, codec, range(waits_below, description.version + 1))
+    return Rows(
+        Encoder(records, codec, layout, stored), _Catalog(Declaration(layout, records, codec, 0), stored, reflection)
+    )
 
 
 def _is_of_one_kind(classes: Sequence[str]) -> bool:
@@ -113,6 +112,8 @@ class _StoredDicts(StoredRows[Row]):
         super().__init__(layout, records, codec, None)
         self._body = codec.dicts
         self._current = current
+        # A row is judged as a whole, because its version decides how its fields are read.
+        self.has_exact_fields = False
 
     def record(self, row_key: bytes, values: Sequence[bytes]) -> Row:
         codec, names = self._codec, self._schema.key_fields
@@ -128,27 +129,9 @@ class _StoredDicts(StoredRows[Row]):
         return row
 
 
-class _Rows(Rows[Row]):
-    async def get(self, txn: Reader, key: Any) -> Row | None:
-        return (await self.load(txn, [self.layout.encoded(key)]))[0]
-
-    def record(self, txn: Reader, row_key: bytes, values: Sequence[bytes]) -> Row:
-        return self.stored.record(row_key, values)
-
-    def put_operation(self, record: Row, id: int | None = None, replaces: bool = False) -> NoReturn:
-        raise read_only(self.schema.name)
-
-    def delete_operation(self, key: Any) -> NoReturn:
-        raise read_only(self.schema.name)
-
-
-class _ExpiringRows(_Rows, ExpiringRows[Row]):
-    pass
-
-
 class _Catalog(Catalog):
-    def __init__(self, usual: Catalog, stored: StoredRows[Row], reflection: Reflection) -> None:
-        super().__init__(usual.declaration, stored)
+    def __init__(self, declaration: Declaration, stored: StoredRows[Row], reflection: Reflection) -> None:
+        super().__init__(declaration, stored)
         self.comparisons.describe = lambda: reflection.description
         self._rows_form = reflection.catalog.rows
 

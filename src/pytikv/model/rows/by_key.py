@@ -1,281 +1,330 @@
-"""Read, write and delete rows with their index entries, in a transaction or snapshot. The asynchronous core of `Table`.
-
-`reads` reads rows, `new_rows` encodes them, `numbered` gives them ids and revisions, and `writes` makes the changes. A
-table that has no index to maintain is written without a read.
+"""The rows of a table, and their reads by key. The asynchronous core of `Table`; `rows.writer` makes the changes.
 
 Threads and tasks can share a table. `dispatch` lets the calls in one transaction take turns.
 """
 
 from __future__ import annotations
 
-import contextlib
-import dataclasses
-from collections.abc import Collection, Mapping, Sequence
-from typing import Any, TypeVar
+import functools
+import itertools
+from collections.abc import Callable, Sequence
+from typing import Any, Generic, TypeVar, cast
 
-from pytikv.client.txn.access import Reader, write_all, write_at_once
-from pytikv.client.txn.record_batches import Operation
+from pytikv._dates import datetime
+from pytikv.client.txn.access import Reader
 from pytikv.client.txn.transaction import AsyncTransaction
-from pytikv.errors import KeyExists
-from pytikv.model.catalog.duties import Duty
+from pytikv.model.catalog.duties import Declaration
+from pytikv.model.catalog.table_catalog import Catalog
 from pytikv.model.errors import RowError
-from pytikv.model.rows.changes import NewRow
-from pytikv.model.rows.numbered import NumberedRows
-from pytikv.model.rows.writes import SURELY_STORABLE, Write, read_to_write
-from pytikv.model.storage.layout import given_key
-from pytikv.model.storage.stored_rows import StoredRow
+from pytikv.model.rows.expiry import Expiry, is_expired, time_of
+from pytikv.model.rows.former_keys import FormerKeys, may_have_former_keys
+from pytikv.model.rows.ids import Ids, UnsetKeys
+from pytikv.model.rows.indexes import Indexes, UniqueValues, UnsettledValues
+from pytikv.model.rows.new_rows import Encoder, NewRow
+from pytikv.model.rows.other_versions import OtherVersions
+from pytikv.model.rows.participants import Participant
+from pytikv.model.rows.pending import Pending
+from pytikv.model.rows.revisions import Revisions
+from pytikv.model.rows.unset_keys import numbering_fields
+from pytikv.model.rows.writer import Writer
+from pytikv.model.storage.entry_pages import EntryPage
+from pytikv.model.storage.stored_rows import Read, StoredRow
 
 __all__ = ["NewRow", "Reader", "Rows"]
 
 R = TypeVar("R")
 
 
-class Rows(NumberedRows[R]):
-    """The rows of one table."""
+class Rows(Generic[R]):
+    """The rows of one table. Reads skip the expired ones.
 
-    _write: type[Write] = Write
+    `ids` and `revision` are the arguments of its `Table`, and `rules` are further participants that set fields.
+    """
 
-    async def put_one(self, txn: AsyncTransaction, record: R, must_be_new: bool = False) -> R:
-        """Like `put`, for one record."""
-        if self.ids is not None or self.revisions is not None:
-            return (await self.put(txn, (record,), must_be_new))[0]
-        row = self.given_row(record)
-        if row.unset_field and not must_be_new:
-            await self._refuse_unset_keys(txn, (row,))
-        await self._put_rows(txn, (row,), must_be_new)
-        return row.record
-
-    async def put(self, txn: AsyncTransaction, records: Sequence[R], must_be_new: bool = False) -> list[R]:
-        """Write rows and replace those with the same keys. If one is refused, none is written.
-
-        Return the records as they are stored. Raises UniqueViolation, RowError, StaleRow, and RowExists if
-        `must_be_new`.
-        """
-        if self.ids is None:
-            rows = [self.given_row(record) for record in records]
-        else:
-            rows = await self._with_free_ids(txn, self.ids, records)
-        if self.revisions is not None:
-            # A new record has revision 0, so it cannot replace a row even if its key is unset.
-            rows = await self._revised(txn, self.revisions, rows, must_be_new)
-        elif not must_be_new and any(row.unset_field for row in rows):
-            await self._refuse_unset_keys(txn, rows)
-        await self._put_rows(txn, rows, must_be_new)
-        return [row.record for row in rows]
-
-    async def replace(self, txn: AsyncTransaction, records: Sequence[R], *, are_changed: bool) -> None:
-        """Write the records of stored rows again. Only if they `are_changed`, this raises their revisions."""
-        rows = [self.new_row(record) for record in records]
-        if self.revisions is not None and are_changed:
-            rows = await self._revised(txn, self.revisions, rows, False)
-        await self._put_rows(txn, rows, False)
-
-    async def _put_rows(self, txn: AsyncTransaction, rows: Sequence[NewRow[R]], must_be_new: bool) -> bool:
-        """Write prepared rows like `put`. Return whether that removed index entries of older rows.
-
-        Only the result counts for unique indexes, so rows can exchange their values. Of several rows with one key, the
-        last is written.
-        """
-        if not rows:
-            return False
-        duty = self.catalog.known_duty(txn) or await self.catalog.duty(txn)
-        if self.other_versions.is_used and not must_be_new:
-            rows = await self._with_kept_versions(txn, duty, rows)
-        if duty.layout is not self.layout or duty.leaves_notes:
-            rows = self._for_duty(txn, duty, rows)
-        if not duty.layout.schema.indexes and not must_be_new:
-            writes = rows[0].puts if len(rows) == 1 else {key: value for row in rows for key, value in row.puts.items()}
-            if not write_at_once(txn, writes):
-                await write_all(txn, writes)
-            return False
-        seen = await read_to_write(txn, self.keys_to_read(txn, rows))
-        return await self._write(txn, self, duty, seen).put(rows, must_be_new=must_be_new)
-
-    async def _with_kept_versions(
-        self, txn: AsyncTransaction, duty: Duty, rows: Sequence[NewRow[R]]
-    ) -> Sequence[NewRow[R]]:
-        """Encode rows as `update` would, if the transaction has read them with another version (`other_versions`)."""
-        others = self.other_versions
-        read = {row.row_key: self.stored.places(row.encoded_key) for row in rows if others.was_read(txn, row.row_key)}
-        if not read:
-            return rows
-        seen = await read_to_write(txn, [place for places in read.values() for place in places])
-        kept = list(rows)
-        for at, row in enumerate(rows):
-            if row.row_key in seen and others.is_other(seen[row.row_key]):
-                places = read[row.row_key]
-                # A row that does not fit the class cannot be the source of the record, so it is replaced.
-                try:
-                    old, values = self._readable([seen.get(place) for place in places], {})
-                except RowError:
-                    continue
-                kept[at] = dataclasses.replace(row, puts=row.puts | self._merged(places, values, old, row.record, 0))
-                before = StoredRow(row.key, row.encoded_key, row.row_key, (seen[row.row_key],), old)
-                self._suit_other_releases(before, kept[at], seen, duty)
-        return kept
-
-    async def update(self, txn: AsyncTransaction, key: Any, changes: Mapping[str, Any]) -> R | None:
-        """Change fields of a row. Return the new row, or None if there is none.
-
-        Raises the errors of `put`, and RowError for a change of the key.
-        """
-        self.check_changes(changes)
-        places = self.stored.places(self.layout.encoded(key))
-        seen = await self._read_to_update(txn, places, changes)
-        found = await self._update_seen(txn, [places], seen, changes, 0, counts=True)
-        return found[0].record if found else None
-
-    async def _read_to_update(
-        self, txn: AsyncTransaction, places: Sequence[bytes], changes: Mapping[str, Any]
-    ) -> dict[bytes, bytes]:
-        """Return the values of a row. The same request has the unique entries that the changes alone determine.
-
-        The transaction remembers these for the write. A pessimistic one would lock them even if there is no row, so it
-        reads them later.
-        """
-        claimed = [] if txn.is_pessimistic else self._unique_keys(changes)
-        seen = await read_to_write(txn, [*places, *claimed])
-        for key in claimed:
-            seen.pop(key, None)
-        return seen
-
-    def _unique_keys(self, fields: Mapping[str, Any]) -> list[bytes]:
-        """Return the keys of the unique entries that a row with these fields will probably have."""
-        keys = []
-        for index in self.schema.indexes.values():
-            if index.is_unique and index.each is None and all(fields.get(name) is not None for name in index.fields):
-                # The check of the changed record reports a value that does not fit.
-                with contextlib.suppress(ValueError, OverflowError):
-                    values = [self.records.key_converter(name)(fields[name]) for name in index.fields]
-                    keys.append(self.layout.unique_key(index, values))
-        return [key for key in keys if len(key) <= SURELY_STORABLE]
-
-    def check_changes(self, changes: Mapping[str, Any]) -> None:
-        """Raise RowError if an update names an unknown field or the revision, or has an impossible value."""
-        self.records.refuse_unknown(changes)
-        self.records.refuse_impossible(changes)
-        if self.revisions is not None and self.revisions.field in changes:
-            text = "is the revision, which every write raises: leave it out. To save only an unchanged row, use put"
-            raise self.records.error(text, self.revisions.field)
-
-    async def update_rows(
-        self, txn: AsyncTransaction, encoded_keys: Sequence[bytes], changes: Mapping[str, Any], version: int = 0
-    ) -> Sequence[NewRow[R]]:
-        """Change fields of the rows that exist, and return these rows.
-
-        Even without changes, this stores upgrades, the defaults of missing fields and drifted values (`drift`).
-        Everything else keeps its bytes, since programs of several releases may run at once. A row also keeps its
-        version, so that `migrate` finds it, unless `version` is higher. Without changes it keeps its revision too.
-        """
-        places = [self.stored.places(encoded) for encoded in encoded_keys]
-        seen = await read_to_write(txn, [place for one in places for place in one])
-        return await self._update_seen(txn, places, seen, changes, version, counts=bool(changes))
-
-    async def _update_seen(
+    def __init__(
         self,
-        txn: AsyncTransaction,
-        places: Sequence[Sequence[bytes]],
-        seen: dict[bytes, bytes],
-        changes: Mapping[str, Any],
-        version: int,
-        *,
-        counts: bool,
-    ) -> Sequence[NewRow[R]]:
+        encoder: Encoder[R],
+        catalog: Catalog | None = None,
+        ids: object = None,
+        revision: str | None = None,
+        rules: Sequence[Participant] = (),
+    ) -> None:
+        self.schema = schema = encoder.schema
+        self.records = records = encoder.records
+        self.codec = codec = encoder.codec
+        self.layout = layout = encoder.layout
+        self.stored = stored = encoder.stored
+        self.new_row = encoder.new_row
+        self.has_exact_fields = stored.has_exact_fields
+        """Whether some fields may be read without the whole record."""
+        upgrades_to = stored.upgrades.version if stored.upgrades else 0
+        self.catalog = catalog or Catalog(Declaration(layout, records, codec, upgrades_to), stored)
+        self.other_versions = OtherVersions(schema.name, codec, upgrades_to, has_revisions=revision is not None)
+        self._is_reflected = records.kind == "reflected"
+        self._head = codec.head
+        """How the values of this version begin. With text keys, values have no version."""
+        has_former_keys = not self._is_reflected and may_have_former_keys(schema, records)
+        self._former_keys = FormerKeys(layout, records) if has_former_keys else None
+        self._expiry = None if schema.expires is None else Expiry(schema.expires, stored, self._delete_expired)
+
+        # Each rule relies on those above it: first where the rows are, then what they hold, then their entries.
+        participants = (
+            None if ids is None else Ids(ids, schema, records, revision),
+            self._former_keys,
+            Indexes(),
+            self._expiry,
+            None if revision is None else Revisions.declared(revision, schema, records),
+            # With revisions, a new record cannot replace a row anyway.
+            UnsetKeys() if revision is None and numbering_fields(schema, records) else None,
+            *rules,
+            self.other_versions,
+            UnsettledValues(),
+            UniqueValues(),
+        )
+        self.writer: Writer[R] = Writer(encoder, self.catalog, self.other_versions, tuple(filter(None, participants)))
+
+    async def _delete_expired(self, txn: AsyncTransaction, row_keys: Sequence[bytes], within: Pending) -> set[bytes]:
+        return await self.writer.delete_expired(txn, row_keys, within=within)
+
+    def encoded_of(self, record: R) -> bytes:
+        """Return the encoded key of a record."""
+        return self.layout.encoded_key(self.layout.key_of(record))
+
+    async def _encoded(self, txn: Reader, keys: Sequence[Any]) -> list[bytes]:
+        if self._former_keys is None:
+            return [self.layout.encoded(key) for key in keys]
+        return await self._former_keys.located(txn.batch_get, keys)
+
+    async def get(self, txn: Reader, key: Any) -> R | None:
+        """Return the row, or None."""
+        encoded = self.layout.encoded(key) if self._former_keys is None else (await self._encoded(txn, [key]))[0]
+        if self.schema.groups or self._is_reflected:
+            return (await self.load(txn, [encoded]))[0]
+        row_key = self.layout.row_key(encoded)
+        value = await txn.get(row_key)
+        if not self.catalog.may_read(txn):
+            await self.catalog.require_table(txn)
+        if value is None:
+            return None
+        if self._expiry is not None:
+            return self._if_alive(txn, row_key, (value,), self._expiry, await time_of(txn))
+        if value.startswith(self._head):
+            try:
+                return self.codec.decode_one(value)
+            except RowError:
+                pass  # the call below names the row
+        return self.record(txn, row_key, (value,))
+
+    def record(self, txn: Reader, row_key: bytes, values: Sequence[bytes]) -> R:
+        """Return the record of a row that the program reads, and may put back. Raises RowError."""
+        if not values[0].startswith(self._head) and not self._is_reflected:
+            self.other_versions.note(txn, row_key, values[0])
+        return self.stored.record(row_key, values)
+
+    def _if_alive(
+        self, txn: Reader, row_key: bytes, values: Sequence[bytes], expiry: Expiry, now: datetime.datetime
+    ) -> R | None:
+        try:
+            record = self.record(txn, row_key, values)
+        except RowError:
+            if is_expired(expiry.until(StoredRow((), b"", row_key, values)), now):
+                return None
+            raise
+        return None if is_expired(self.records.get(record, expiry.field), now) else record
+
+    def records_of(self, txn: Reader, found: Sequence[tuple[bytes, bytes]]) -> list[R]:
+        """Like `record`, for a page of stored keys and values of a table without groups."""
+        records = self.codec.decode_page([value for _, value in found])
+        return [self.record(txn, row_key, (value,)) for row_key, value in found] if records is None else records
+
+    async def get_many(self, txn: Reader, keys: Sequence[Any]) -> list[R | None]:
+        """Return rows in the order of their keys, None if missing."""
+        return await self.load(txn, await self._encoded(txn, keys))
+
+    async def load(self, txn: Reader, encoded_keys: Sequence[bytes], read: Read | None = None) -> list[R | None]:
+        """Return the rows of encoded keys, None if missing. `read` replaces `txn.batch_get`."""
+        if not encoded_keys:
+            return []
+        return await self._load(txn, read or txn.batch_get, encoded_keys)
+
+    async def _load(self, txn: Reader, read: Read, encoded_keys: Sequence[bytes]) -> list[R | None]:
         await self.catalog.require_table(txn)
-        old, rows = [], []
-        for one in places:
-            if one[0] in seen:
-                row, record = self._changed(one, seen, changes, version, counts)
-                values = [seen[place] for place in one if place in seen]
-                old.append(StoredRow(row.key, row.encoded_key, row.row_key, values, record))
-                rows.append(row)
-                if not seen[one[0]].startswith(self._head):
-                    self.other_versions.note(txn, one[0], seen[one[0]])
-        if rows:
-            duty = self.catalog.known_duty(txn) or await self.catalog.duty(txn)
-            if self.can_drift or duty.renamed:
-                for before, row in zip(old, rows, strict=True):
-                    self._suit_other_releases(before, row, seen, duty)
-            await self._write(txn, self, duty, seen).update(old, self._for_duty(txn, duty, rows))
+        row_keys = self.layout.row_keys(encoded_keys)
+        if self.schema.groups or self._expiry is not None:
+            rows = list(zip(row_keys, await self._values(read, encoded_keys), strict=True))
+            if self._expiry is None or not any(values for _, values in rows):
+                return [self.record(txn, key, values) if values else None for key, values in rows]
+            now = await time_of(txn)
+            return [self._if_alive(txn, key, values, self._expiry, now) if values else None for key, values in rows]
+        found = await read(row_keys)
+        records: list[Any] = self.records_of(txn, [(key, found[key]) for key in row_keys if key in found])
+        if len(records) == len(row_keys):
+            return records
+        rest = iter(records)
+        return [next(rest) if key in found else None for key in row_keys]
+
+    async def _values(self, read: Read, encoded_keys: Sequence[bytes]) -> list[Sequence[bytes]]:
+        """Return the values of rows, the main one first. A missing row has none."""
+        if not encoded_keys:
+            return []
+        places = [self.stored.places(key) for key in encoded_keys]
+        found = await read([place for row in places for place in row])
+        return [[found[place] for place in row if place in found] if row[0] in found else [] for row in places]
+
+    async def get_for_update(
+        self, txn: AsyncTransaction, keys: Sequence[Any], wait: float | None = None
+    ) -> list[R | None]:
+        """Return rows that the transaction will change, None if missing.
+
+        A pessimistic transaction locks them and reads their newest version. An optimistic one fails to commit if one of
+        them changes meanwhile.
+        """
+        encoded = await self._encoded(txn, keys)
+        if not txn.is_pessimistic:
+            rows = await self.load(txn, encoded)
+            await txn.lock_keys([self.layout.row_key(key) for key in encoded], wait=wait)
+            return rows
+        return await self._load(txn, functools.partial(txn.batch_get_for_update, wait=wait), encoded)
+
+    async def get_fields(self, txn: Reader, keys: Sequence[Any], fields: Sequence[str]) -> list[dict[str, Any] | None]:
+        """Return some fields of rows, and read only the values that contain them."""
+        self.records.check_fields(fields)
+        encoded = await self._encoded(txn, keys)
+        if self.has_exact_fields:
+            return await self.load_fields(txn, txn.batch_get, encoded, fields)
+        get, records = self.records.get, await self.load(txn, encoded)
+        return [None if record is None else {field: get(record, field) for field in fields} for record in records]
+
+    async def load_fields(
+        self, txn: Reader, read: Read, encoded: Sequence[bytes], fields: Sequence[str]
+    ) -> list[dict[str, Any] | None]:
+        """Like `get_fields`, by encoded keys."""
+        groups = self.groups_of(fields)
+        await self.catalog.require_table(txn)
+        if None in groups or self.stored.upgrades is not None or self.schema.expires is not None:
+            # Only the main value has the row's version, because a release does not rewrite groups that it lacks.
+            # It also has the time at which the row expires.
+            groups = [None, *filter(None, groups)]
+        if groups == [None]:
+            places = [[row_key] for row_key in self.layout.row_keys(encoded)]
+        else:
+            places = [self._places_of(key, groups) for key in encoded]
+        found = await read([place for row in places for place in row]) if places else {}
+        values = [[found[place] for place in row if place in found] for row in places]
+        return await self.fields_of(txn, read, encoded.__getitem__, values, fields, has_main=None in groups)
+
+    async def fields_of(
+        self,
+        txn: Reader,
+        read: Read,
+        encoded_key: Callable[[int], bytes],
+        values: Sequence[list[bytes]],
+        fields: Sequence[str],
+        *,
+        has_main: bool,
+    ) -> list[dict[str, Any] | None]:
+        """Return some fields of rows from the values that should hold them. None for missing rows.
+
+        All values of a row are read if it needs an upgrade, or if a field is not there: the row may have been stored
+        when the field belonged to another group or to none. `encoded_key` returns the key of the nth row, `has_main`
+        tells whether each row's values begin with the main one, which they must if the table has upgrades.
+        """
+        if self._expiry is None:
+            return await self._fields_of(read, encoded_key, values, fields, has_main)
+        field, now = self._expiry.field, await time_of(txn)
+        wanted = fields if field in fields else (*fields, field)
+        try:
+            rows = await self._fields_of(read, encoded_key, values, wanted, has_main)
+        except RowError:
+            # The row that does not fit may be expired.
+            keys = [self.layout.row_key(encoded_key(at)) for at in range(len(values))]
+            gone = await self.expired(read, self.stored.all_at(await read(keys)), now)
+            values = [[] if key in gone else held for key, held in zip(keys, values, strict=True)]
+            rows = await self._fields_of(read, encoded_key, values, wanted, has_main)
+        rows = [None if row is None or is_expired(row[field], now) else row for row in rows]
+        if wanted is not fields:
+            for row in filter(None, rows):
+                del row[field]
         return rows
 
-    async def delete(self, txn: AsyncTransaction, keys: Sequence[Any]) -> int:
-        """Delete rows with their entries. Return how many existed."""
-        return await self.delete_at(txn, self.layout.row_keys(map(self.layout.encoded, keys)))
+    async def _fields_of(
+        self,
+        read: Read,
+        encoded_key: Callable[[int], bytes],
+        values: Sequence[list[bytes]],
+        fields: Sequence[str],
+        has_main: bool,
+    ) -> list[dict[str, Any] | None]:
+        if has_main and set(map(len, values)) == {1}:
+            page: list[Any] | None = self.codec.decode_page_fields([held[0] for held in values], tuple(fields))
+            if page is not None:
+                return page
+        decode, defaults, stored = self.codec.stored_fields, self.codec.with_defaults, self.stored
+        groups, count = len(self.schema.groups), len(set(fields))
+        rows: list[dict[str, Any] | None] = [None] * len(values)
+        lacking = []
+        at = 0
+        try:
+            for at, held in enumerate(values):
+                if not held:
+                    if groups and not has_main:
+                        lacking.append(at)
+                elif len(held) > groups:
+                    rows[at] = defaults(decode(stored.upgraded(held) if stored.upgrades else held, fields), fields)
+                elif not stored.is_old(held[0]) and len(row := decode(held, fields)) == count:
+                    rows[at] = row
+                else:
+                    lacking.append(at)
+            for at, whole in zip(lacking, await self._values(read, list(map(encoded_key, lacking))), strict=True):
+                rows[at] = defaults(decode(stored.upgraded(whole), fields), fields) if whole else None
+        except RowError as error:
+            raise stored.named(error, self.layout.row_key(encoded_key(at))) from error.__cause__
+        return rows
 
-    async def delete_at(self, txn: AsyncTransaction, row_keys: Sequence[bytes]) -> int:
-        """Like `delete`, by the stored keys of the rows."""
-        return await self._delete_seen(txn, await read_to_write(txn, row_keys) if row_keys else {})
+    def groups_of(self, fields: Sequence[str]) -> list[str | None]:
+        """Return the groups that contain some fields. None stands for the main value."""
+        owner = {field: group for group, listed in self.schema.groups.items() for field in listed}
+        return list(dict.fromkeys(owner.get(field) for field in fields)) or [None]
 
-    async def _delete_seen(self, txn: AsyncTransaction, seen: dict[bytes, bytes]) -> int:
+    def _places_of(self, encoded_key: bytes, groups: Sequence[str | None]) -> list[bytes]:
+        layout = self.layout
+        return [
+            layout.row_key(encoded_key) if group is None else layout.group_key(encoded_key, group) for group in groups
+        ]
+
+    def fields_of_entries(self, entries: EntryPage, fields: tuple[str, ...]) -> list[dict[str, Any]]:
+        """Return fields from index entries alone (see `Plan.held`), in the order of `fields`."""
+        covered = tuple(filter(entries.index.covering.__contains__, fields))
+        rows = self._covered(entries, fields, covered) if covered else list(map(dict.fromkeys, [fields] * len(entries)))
+        for field, column in entries.columns(tuple(itertools.filterfalse(covered.__contains__, fields))).items():
+            for row, value in zip(rows, column, strict=True):
+                row[field] = value
+        return rows
+
+    def _covered(self, entries: EntryPage, fields: tuple[str, ...], covered: tuple[str, ...]) -> list[dict[str, Any]]:
+        """Return a dict of `fields` for each entry. Only the `covered` fields are filled in."""
+        values = entries.covered()
+        rows = self.codec.decode_page_fields(cast("list[bytes]", values), fields, covered) if all(values) else None
+        if rows is not None:
+            return rows
+        rows = []
+        for value, encoded_key in zip(values, entries.encoded_keys, strict=True):
+            try:
+                found = self.codec.decode_fields(() if value is None else (value,), covered)
+            except RowError as error:
+                raise self.stored.named(error, self.layout.row_key(encoded_key)) from error
+            rows.append(dict.fromkeys(fields) | found)
+        return rows
+
+    async def exists(self, txn: Reader, key: Any) -> bool:
+        """Tell whether the row exists."""
+        row_key = self.layout.row_key((await self._encoded(txn, [key]))[0])
+        value = await txn.get(row_key)
         await self.catalog.require_table(txn)
-        old = [self.stored.at(row_key, value) for row_key, value in seen.items()]
-        if old:
-            await Write(txn, self, await self.catalog.duty(txn), seen).delete(old)
-        return len(old)
+        if value is None or self._expiry is None:
+            return value is not None
+        return not await self.expired(txn.batch_get, self.stored.all_at({row_key: value}), await time_of(txn))
 
-    async def move(self, txn: AsyncTransaction, row_key: bytes) -> bool:
-        """Move a row from its former key to its proper one (`former_keys`). Return False if another row is there."""
-        seen = await read_to_write(txn, self.stored.places(self.layout.encoded_of_row(row_key)))
-        if row_key not in seen:
-            return True
-        old = self.stored.at(row_key, seen[row_key])._replace(values=list(seen.values()))
-        row = self.new_row(self.stored.record_of(old))
-        if await read_to_write(txn, [row.row_key]):
-            return False
-
-        # The stored values may have fields of other releases, so they move as they are unless they need an upgrade.
-        if not self.stored.is_old(seen[row_key]):
-            pairs = zip(self.stored.places(old.encoded_key), self.stored.places(row.encoded_key), strict=True)
-            row.puts.update((new, seen[former]) for former, new in pairs if former in seen)
-        await self.delete_at(txn, [row_key])
-        await self._put_rows(txn, [row], True)
-        return True
-
-    async def delete_expired(self, txn: AsyncTransaction, row_keys: Collection[bytes]) -> set[bytes]:
-        """Delete those of some rows that are expired, and return their stored keys. See `expiring`."""
-        return set()
-
-    # --- for batch writers --------------------------------------------------------------------------------------------
-
-    @property
-    def home(self) -> tuple[bytes, str]:
-        """Identifies the stored table, whichever object declares it."""
-        return self.schema.prefix, self.schema.name
-
-    def put_operation(self, record: R, id: int | None = None, replaces: bool = False) -> Operation:
-        """Check and encode a record, with a new `id` if it needs one. See `given_row`. Raises RowError."""
-        if id is None or self.ids is None:
-            row = self.given_row(record, replaces=replaces)
-        else:
-            row = self.given_row(self.ids.filled(record, id), replaces=replaces)
-            row.has_new_id = True
-        place = self.layout.unsharded_key(row.encoded_key)
-        return Operation(self, place, (self.schema.name, given_key(row.key)), row.size, row)
-
-    def delete_operation(self, key: Any) -> Operation:
-        """Check and encode the key of a row to delete. Raises RowError."""
-        encoded = self.layout.encoded(key)
-        return Operation(self, self.layout.unsharded_key(encoded), (self.schema.name, key), len(encoded))
-
-    async def put_rows(self, txn: AsyncTransaction, rows: Sequence[NewRow[R]]) -> bool:
-        """Write the rows of `put_operation` like `put`. Return whether that removed index entries of older rows."""
-        rows = self._as_encoded(await self.catalog.duty(txn), rows)
-        if self.ids is not None:
-            await self._refuse_taken_ids(txn, rows)
-        if self.revisions is not None:
-            rows = await self._revised(txn, self.revisions, rows, False)
-        elif any(row.unset_field for row in rows):
-            await self._refuse_unset_keys(txn, rows)
-        return await self._put_rows(txn, rows, False)
-
-    async def insertions(
-        self, txn: AsyncTransaction, rows: Sequence[NewRow[R]]
-    ) -> tuple[list[dict[bytes, bytes]], list[bytes]]:
-        """Return the pairs that store each of some new rows, and those of their keys that must not exist yet."""
-        if self.revisions is not None and any(row.revision for row in rows):
-            raise KeyExists("a record of the batch has been stored before")
-        duty = await self.catalog.duty(txn)
-        rows = self._for_duty(txn, duty, self._as_encoded(duty, rows))
-        unique = [entry.key for row in rows for entry in row.entries if entry.is_exclusive]
-        return [row.puts for row in rows], [row.row_key for row in rows] + unique
+    async def expired(self, read: Read, rows: Sequence[StoredRow], now: datetime.datetime) -> set[bytes]:
+        """Return the stored keys of the rows that are expired, even if they do not fit the class."""
+        return set() if self._expiry is None else await self._expiry.expired(read, rows, now)

@@ -1,68 +1,211 @@
-"""The keys to write and delete when a row changes. No I/O.
-
-Index entries that stay the same are not written again. `Changes.exclusive` holds the unique entries that are new to the
-row; the caller must check that no other row has them.
-"""
+"""A write as data, and the decision of what it changes: old and new rows in; changes or a refusal out. No I/O."""
 
 from __future__ import annotations
 
-import dataclasses
-import operator
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Any, Final, Generic, TypeVar
 
-from pytikv.model.storage.layout import Entry
+from pytikv.model.catalog.duties import Duty
+from pytikv.model.errors import RowError, RowExists, shown
+from pytikv.model.rows.new_rows import Encoder, NewRow
+from pytikv.model.rows.unset_keys import unset_field
+from pytikv.model.storage.layout import Entry, given_key
+from pytikv.model.storage.stored_rows import StoredRow
 
 R = TypeVar("R")
 
-_key_of: Final[Callable[[Entry], bytes]] = operator.attrgetter("key")
+PUT, INSERT, UPDATE, DELETE = "put", "insert", "update", "delete"
+PROGRAM: Final = "program"
+LOAD: Final = "load"
+CONVERT: Final = "convert"
+"""The source of a migration whose function changes the records."""
+UPKEEP: Final = "upkeep"
+"""The source of a write that stores the same records in another form or place."""
+
+Compute = Callable[[Any], Mapping[str, Any] | None]
+"""Returns further changes for an old record, or None to leave its row alone."""
 
 
-@dataclasses.dataclass(slots=True)
-class NewRow(Generic[R]):
-    """A row to write. `puts` has everything to store: the values of the row, and its index entries."""
+class RowChange(Generic[R]):
+    """One row of a write. The defaults are in the class, because every write makes such objects."""
 
-    record: R
-    key: tuple[Any, ...]
-    encoded_key: bytes
-    row_key: bytes
-    puts: dict[bytes, bytes]
-    entries: list[Entry]
-    size: int
-    """The bytes of its values and declared entries, with their keys."""
-    has_new_id: bool = False
-    """Whether its id comes from the table's sequence. Such a row never replaces another."""
-    revision: int | None = None
-    """The revision that the stored row must have (see `revisions`). None: any."""
-    unset_field: str = ""
-    """The field of the key that would number the row, if it still has its default None. Such a row replaces none."""
+    given: Any = None
+    """The key as the caller of an update or delete has passed it."""
+    old: StoredRow | None = None
+    is_expired = False
+    """Whether the old row is expired."""
+    was_read = False
+    """Whether the transaction has read the row while it had another version; see `other_versions`."""
+    before: Sequence[Entry] = ()
+    """The entries that the old row has."""
+    deletes: Sequence[bytes] = ()
+    """The keys of the entries that the row loses."""
+    kept: frozenset[bytes] = frozenset()
+    """The keys of its new entries that must not be written."""
+    claims: Sequence[Entry] = ()
+    """The unique entries that are new to the row. No other row may have them."""
+
+    def __init__(self, encoded_key: bytes, row_key: bytes, new: NewRow[R] | None = None) -> None:
+        self.encoded_key = encoded_key
+        self.row_key = row_key
+        self.new = new
+
+    def compare(self, before: Sequence[Entry]) -> None:
+        """Note how the entries of the new row differ from those of the old one."""
+        self.before = before
+        entries = () if self.new is None else self.new.entries
+        if not before:
+            self.claims = [entry for entry in entries if entry.is_exclusive]
+            return
+        held = {entry.key: entry.value for entry in before}
+        wanted = {entry.key for entry in entries}
+        self.deletes = [key for key in held if key not in wanted]
+        self.kept = frozenset([entry.key for entry in entries if held.get(entry.key) == entry.value])
+        self.claims = [entry for entry in entries if entry.is_exclusive and entry.key not in held]
 
 
-@dataclasses.dataclass(slots=True)
-class Changes:
-    """Keys to write and to delete for one row, and the entries that the row had before."""
+class Write(Generic[R]):
+    """One request to one table, with all that its steps have learned so far."""
 
-    encoded_key: bytes
-    before: Sequence[Entry]
-    puts: dict[bytes, bytes]
-    deletes: list[bytes]
-    exclusive: list[Entry]
+    records: Sequence[R] = ()
+    """The records of a put or insert that are not encoded yet."""
+    fields: Mapping[str, Any] = {}
+    """The changes of an update that are the same for all rows."""
+    compute: Compute | None = None
+    version = 0
+    """The lowest version that an update stores."""
+    judges_expiry = True
+    only_expired = False
+    is_unread = False
+    """Whether the rows are inserted without a read, so that the store must refuse keys that exist."""
+    start_ts = 0
+    """0 while a batch collects its records."""
+    now_ts = 0
+    """The timestamp by which rows expire, once it is needed."""
+    is_pessimistic = False
+
+    def __init__(self, kind: str, source: str, encoder: Encoder[R], duty: Duty, stamps: Sequence[Stamp]) -> None:
+        self.kind = kind
+        self.source = source
+        self.encoder = encoder
+        self.duty = duty
+        self.stamps = stamps
+        self.rows: list[RowChange[R]] = []
+        self.seen: dict[bytes, bytes | None] = {}
+        """The values that were read. None: the key does not exist."""
+        self.changes: dict[bytes, bytes | None] = {}
+        """The pairs that participants put or delete (None) beside the rows and their entries."""
+        self.locks: list[bytes] = []
+        """The keys that participants lock without writing them."""
+
+    def stamped(self, record: R) -> R:
+        """Return a record with the fields that the table sets itself."""
+        for stamp in self.stamps:
+            record = stamp(self, record)
+        return record
+
+    def encoded(self, record: R) -> RowChange[R]:
+        """Return the row of a record that is put or inserted. Raises RowError."""
+        new = self.encoder.new_row(self.stamped(record))
+        if None in new.key and self.source in (PROGRAM, LOAD):
+            unset_field(self.encoder.schema, self.encoder.records, new.key)
+        return RowChange(new.encoded_key, new.row_key, new)
+
+    def written(self) -> list[tuple[RowChange[R], NewRow[R]]]:
+        """Return the rows that are not deleted, each with its new form."""
+        return [(row, row.new) for row in self.rows if row.new is not None]
+
+    def owner(self, index: str, key: bytes, value: bytes) -> bytes:
+        """Return the encoded key of an entry's row. It is empty if the entry cannot be read."""
+        layout = self.duty.layout
+        try:
+            return layout.encoded_key(layout.read_entry(layout.schema.indexes[index], key, value)[0])
+        except RowError:
+            if index in self.duty.ready:
+                raise
+            return b""  # the entry was written for another declaration
+
+    def is_foreign(self, entry: Entry, row: RowChange[R]) -> bool:
+        """Tell whether a unique entry was read, and belongs to another row."""
+        value = self.seen.get(entry.key)
+        return value is not None and self.owner(entry.index_name, entry.key, value) != row.encoded_key
 
 
-def removing(encoded_key: bytes, places: Sequence[bytes], before: Sequence[Entry]) -> Changes:
-    """Return the changes that delete a row, with its values at `places` and the entries `before`."""
-    return Changes(encoded_key, before, {}, [*places, *map(_key_of, before)], [])
+Stamp = Callable[[Write[Any], Any], Any]
+Rule = Callable[[Write[Any]], None]
 
 
-def replacing(before: Sequence[Entry], new: NewRow[Any]) -> Changes:
-    """Return the changes that replace a row with the entries `before` by `new`. They may share `new.puts`."""
-    if not before:
-        return Changes(new.encoded_key, before, new.puts, [], [entry for entry in new.entries if entry.is_exclusive])
-    held = {entry.key: entry.value for entry in before}
-    return Changes(
-        new.encoded_key,
-        before,
-        {key: value for key, value in new.puts.items() if held.get(key) != value},
-        [key for key in held if key not in new.puts],
-        [entry for entry in new.entries if entry.is_exclusive and entry.key not in held],
-    )
+def apply_updates(write: Write[R]) -> None:
+    """Make the new rows of an update from the old ones, and leave out those that `compute` does not change."""
+    encoder, changed = write.encoder, []
+    for row in write.rows:
+        assert row.old is not None
+        changes = write.fields
+        if write.compute is not None:
+            # The function gets a record of its own, because it may change it.
+            computed = write.compute(encoder.stored.record(row.row_key, row.old.values))
+            if computed is None or not (computed or changes):
+                continue
+            changes = {**changes, **computed}
+        row.new, row.old = encoder.updated(row.old, write.seen, changes, write.version, write.stamped)
+        changed.append(row)
+    write.rows = changed
+
+
+def revise(write: Write[R], rules: Iterable[Rule]) -> list[NewRow[R]]:
+    """Make the new rows final, one for each key, or raise a refusal. Return them all in the order of the request."""
+    encoder, duty = write.encoder, write.duty
+    if write.kind == INSERT:
+        _refuse_existing(write)
+    for rule in rules:
+        rule(write)
+
+    requested = [row.new for row in write.rows if row.new is not None]
+    if len(write.rows) > 1:
+        write.rows = list({row.row_key: row for row in write.rows}.values())
+    if write.kind == UPDATE and (encoder.can_drift or duty.renamed):
+        for row, new in write.written():
+            assert row.old is not None
+            encoder.suit_other_releases(row.old, new, write.seen, duty)
+    follow_duty(write)
+    return requested
+
+
+def _refuse_existing(write: Write[R]) -> None:
+    taken = set()
+    for row, new in write.written():
+        if row.row_key in taken or (row.old is not None and not row.is_expired):
+            table = write.encoder.schema.name
+            text = f"table {table!r} already has a row with the key {shown(given_key(new.key))}"
+            raise RowExists(text, table=table, key=row.row_key)
+        taken.add(row.row_key)
+
+
+def follow_duty(write: Write[R]) -> None:
+    """Give the new rows the entries that the catalog asks for, if these are not the declared ones."""
+    if write.duty.layout is not write.encoder.layout:
+        for row, new in write.written():
+            row.new = write.encoder.with_entries(new, write.duty.layout)
+
+
+def decide(write: Write[R], rules: Iterable[Rule]) -> dict[bytes, bytes | None]:
+    """Return all pairs to put or delete (None), or raise a refusal. Only the result counts, so rows can swap values."""
+    for rule in rules:
+        rule(write)
+
+    pairs: dict[bytes, bytes | None] = {}
+    for row in write.rows:
+        if row.new is None:
+            pairs |= dict.fromkeys(write.encoder.all_places(row.encoded_key, write.duty))
+        if row.deletes:
+            pairs |= dict.fromkeys(row.deletes)
+    for row in write.rows:
+        if row.new is not None and row.kept:
+            pairs |= {key: value for key, value in row.new.puts.items() if key not in row.kept}
+        elif row.new is not None:
+            pairs |= row.new.puts
+    if write.duty.leaves_notes:
+        note_key = write.encoder.layout.note_key
+        pairs |= {note_key(row.row_key): write.start_ts.to_bytes(8) for row, _ in write.written()}
+    pairs |= write.changes
+    return pairs

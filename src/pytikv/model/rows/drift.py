@@ -9,16 +9,25 @@ from __future__ import annotations
 
 import contextlib
 from collections.abc import Mapping, Sequence
-from typing import Any, Final, NamedTuple
+from typing import Any, Final, NamedTuple, Protocol
 
 from pytikv.model.errors import RowError
-from pytikv.model.rows.reads import RowReads
+from pytikv.model.records.classes import Records
+from pytikv.model.records.codecs import RowCodec
 from pytikv.model.storage.layout import Entry, Layout
 from pytikv.model.storage.loose import Loose
-from pytikv.model.storage.stored_rows import StoredRow
+from pytikv.model.storage.stored_rows import StoredRow, StoredRows
+from pytikv.model.storage.table_schema import TableSchema
 from pytikv.model.storage.upgrades import plain_fields
 
 _UNFIT: Final = (RowError, AttributeError)
+
+
+class _Rows(Protocol):
+    schema: TableSchema
+    records: Records[Any]
+    codec: RowCodec[Any]
+    stored: StoredRows[Any]
 
 
 class Drift(NamedTuple):
@@ -33,14 +42,14 @@ class Drift(NamedTuple):
 _NONE: Final = Drift()
 
 
-def can_drift(rows: RowReads[Any]) -> bool:
+def can_drift(rows: _Rows) -> bool:
     """Tell whether the class runs code when it reads a row, or an index may depend on a nested class that does."""
     fields = rows.records.fields.keys()
     looks_inside = (one.where or one.covering or not fields >= set(one.fields) for one in rows.schema.indexes.values())
     return rows.records.runs_code or (rows.records.is_deep and any(looks_inside))
 
 
-def with_record(rows: RowReads[Any], row: StoredRow) -> StoredRow:
+def with_record(rows: _Rows, row: StoredRow) -> StoredRow:
     """Return a whole row with its record if its values give one, so that they are decoded only once."""
     if row.record is None:
         codec, values = rows.codec, row.values
@@ -52,7 +61,7 @@ def with_record(rows: RowReads[Any], row: StoredRow) -> StoredRow:
     return row
 
 
-def drift_of(rows: RowReads[Any], layout: Layout, row: StoredRow) -> Drift:
+def drift_of(rows: _Rows, layout: Layout, row: StoredRow) -> Drift:
     """Return how a row has drifted in the indexes of a layout. A row that does not fit its class has no drift."""
     try:
         record = rows.stored.as_stored(row)
@@ -62,7 +71,7 @@ def drift_of(rows: RowReads[Any], layout: Layout, row: StoredRow) -> Drift:
         return _NONE
 
 
-def _compare(rows: RowReads[Any], layout: Layout, row: StoredRow, record: Any, again: bytes) -> Drift:
+def _compare(rows: _Rows, layout: Layout, row: StoredRow, record: Any, again: bytes) -> Drift:
     fields = {name: getattr(record, name) for name in rows.records.fields if hasattr(record, name)}
     stored, read = (plain_fields(rows.codec, rows.records, [one], by_field=True) for one in (row.values[0], again))
     differing = [name for name in fields if name in stored and stored[name] != read.get(name)]
@@ -88,7 +97,7 @@ def _is_flat(plain: Any) -> bool:
     return all(map(_is_flat, plain)) if isinstance(plain, list) else not isinstance(plain, dict)
 
 
-def _typed(rows: RowReads[Any], name: str, plain: Any, read: Any) -> Any:
+def _typed(rows: _Rows, name: str, plain: Any, read: Any) -> Any:
     """Return a stored value with the type of its field, without running code of the class."""
     import msgspec
 

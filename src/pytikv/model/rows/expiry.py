@@ -2,16 +2,26 @@
 
 A row is expired if the time in that field is not after the time of the reader's timestamp. The program's clock does not
 matter, so a snapshot always shows the same rows. The field is read as a record has it: with its default and upgrades.
+
+A write that needs the key or a unique value of an expired row deletes that row in the same transaction, even if the row
+is one of those that it writes. So the stored rows always agree with their indexes, also for a release that does not
+declare the expiry and still sees every row.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+import collections
+from collections.abc import Awaitable, Callable, Iterable, Sequence
 from typing import Any, Final
 
 from pytikv._dates import datetime
 from pytikv.client.txn.access import read_ts
+from pytikv.model.errors import RowError
+from pytikv.model.rows.changes import Write
+from pytikv.model.rows.participants import Participant
+from pytikv.model.rows.pending import Pending
 from pytikv.model.storage.layout import Entry, Layout
+from pytikv.model.storage.stored_rows import Read, StoredRow, StoredRows
 from pytikv.model.storage.tuples import decode, encode
 from pytikv.types import Timestamp
 
@@ -44,7 +54,7 @@ async def time_of(txn: Any) -> datetime.datetime:
 
 
 def late_notes(layout: Layout, start_ts: int, entries: Iterable[Entry]) -> dict[bytes, bytes]:
-    """Return the notes that a transaction stores with new index entries (see `schema.sweep`).
+    """Return the notes that a transaction stores with new index entries (see `upkeep.sweep`).
 
     They list the entries of the index on the time that a sweep may have passed when the transaction commits.
     """
@@ -57,3 +67,75 @@ def late_notes(layout: Layout, start_ts: int, entries: Iterable[Entry]) -> dict[
 def noted_entries(note: bytes) -> tuple[bytes, ...]:
     """Return the stored keys of the entries in a late note."""
     return decode(note)
+
+
+class Expiry(Participant):
+    """Judges the stored rows of one table. Deletes the expired ones in a write's way, and leaves late notes."""
+
+    def __init__(
+        self, field: str, stored: StoredRows[Any], delete_expired: Callable[..., Awaitable[set[bytes]]]
+    ) -> None:
+        self.field = field
+        self._stored = stored
+        self._delete_expired = delete_expired
+
+    def until(self, row: StoredRow) -> object:
+        """Return the time of a stored row, even if its other fields do not fit the class. None if it is unreadable."""
+        try:
+            return self._stored.field(row, self.field)
+        except RowError:
+            return None
+
+    async def expired(self, read: Read, rows: Sequence[StoredRow], now: datetime.datetime) -> set[bytes]:
+        """Return the stored keys of the rows that are expired. Groups are read only if needed."""
+        partial = [row for row in rows if self._stored.needs_groups(row, (self.field,))]
+        whole = {row.row_key: row for row in await self._stored.whole(read, partial)}
+        return {row.row_key for row in rows if is_expired(self.until(whole.get(row.row_key, row)), now)}
+
+    async def examine(self, write: Write[Any], pending: Pending) -> None:
+        if write.judges_expiry and (old := [row.old for row in write.rows if row.old is not None]):
+            write.now_ts = await read_ts(pending.txn)
+            expired = await self.expired(pending.read, old, time_at(write.now_ts))
+            for row in write.rows:
+                row.is_expired = row.row_key in expired
+
+    async def read_more(self, write: Write[Any], pending: Pending) -> None:
+        """Delete the expired rows that have the unique values of new ones, unless these are expired too."""
+        if not any(entry.is_exclusive for _, new in write.written() for entry in new.entries):
+            return
+        write.now_ts = write.now_ts or await read_ts(pending.txn)
+        taken = {}
+        for row, new in write.written():
+            for entry in row.claims:
+                if (value := write.seen[entry.key]) is not None and not self._is_past(write, new.record):
+                    taken[entry.key] = write.owner(entry.index_name, entry.key, value)
+        owners = set(taken.values()) - {b"", *(row.encoded_key for row in write.rows)}
+        if await self._delete_expired(pending.txn, write.duty.layout.row_keys(sorted(owners)), within=pending):
+            write.seen |= {key: None for key in taken if key in pending.writes and pending.writes[key] is None}
+
+    def _is_past(self, write: Write[Any], record: Any) -> bool:
+        return is_expired(getattr(record, self.field), time_at(write.now_ts))
+
+    def decide(self, write: Write[Any]) -> None:
+        # Without a read or a unique value, no time was needed.
+        if write.now_ts:
+            self._give_way(write)
+        layout, written = write.encoder.layout, write.written()
+        entries = [entry for row, new in written for entry in new.entries if entry.key not in row.kept]
+        write.changes |= late_notes(layout, write.start_ts, entries)
+        # A row that replaces an expired one must not inherit the groups that only other releases write.
+        for group in write.duty.other_groups:
+            write.changes |= {layout.group_key(row.encoded_key, group): None for row, _ in written if row.is_expired}
+
+    def _give_way(self, write: Write[Any]) -> None:
+        """Delete the rows that are written with a past time, if another row has or gets one of their unique values."""
+        past = [(row, new) for row, new in write.written() if self._is_past(write, new.record)]
+        if not past:
+            return
+        wanted = collections.Counter(one.key for _, new in write.written() for one in new.entries if one.is_exclusive)
+        freed = {key for row in write.rows for key in row.deletes}
+        for row, new in past:
+            is_taken = any(entry.key not in freed and write.is_foreign(entry, row) for entry in row.claims)
+            if is_taken or any(wanted[entry.key] > 1 for entry in new.entries):
+                row.new = None
+                row.compare(row.before)

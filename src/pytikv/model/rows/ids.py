@@ -4,11 +4,16 @@ from __future__ import annotations
 
 from typing import Any, Generic, Protocol, TypeVar
 
+from pytikv.client.txn.access import backend_of
 from pytikv.client.txn.backend import TxnBackend
 from pytikv.errors import WrongType
-from pytikv.model.errors import RowError, SchemaError
+from pytikv.model.errors import RowExists, SchemaError, shown
 from pytikv.model.records.classes import Records
+from pytikv.model.rows.changes import PROGRAM, PUT, RowChange, Write
 from pytikv.model.rows.id_blocks import IdBlocks
+from pytikv.model.rows.participants import Participant
+from pytikv.model.rows.pending import Pending
+from pytikv.model.rows.unset_keys import replacement_refused, unset_field
 from pytikv.model.storage.table_schema import TableSchema
 
 R = TypeVar("R")
@@ -20,16 +25,19 @@ class IdSequence(Protocol):
     blocks: IdBlocks
 
 
-class Ids(Generic[R]):
+class Ids(Participant, Generic[R]):
     """Gives records the ids of a sequence. The id is the last field of the key."""
 
-    def __init__(self, sequence: object, schema: TableSchema, records: Records[R]) -> None:
+    sees_records = False
+
+    def __init__(self, sequence: object, schema: TableSchema, records: Records[R], revision: str | None) -> None:
         blocks = getattr(sequence, "blocks", None)
         if not isinstance(blocks, IdBlocks):
             raise WrongType(f"ids must be a pytikv.model.Sequence, not {type(sequence).__name__}")
         self.blocks = blocks
         self.field = schema.key_fields[-1]
         self._records = records
+        self._revision = revision
         classes = set(records.classes_of(self.field) or ())
         if classes - {type(None)} != {int}:
             raise SchemaError(f"table {schema.name!r}: ids= needs the type int | None for the key field {self.field!r}")
@@ -49,47 +57,84 @@ class Ids(Generic[R]):
         """Tell whether a record needs an id. One of another class does not: it is refused when it is encoded."""
         return isinstance(record, self._records.cls) and self._records.get(record, self.field) in self._unset
 
+    def is_needed(self, record: R) -> bool:
+        """Tell whether a put or insert gives a record an id."""
+        if not self.is_missing(record):
+            return False
+        # A record with a revision was read from a row, so a default such as 0 is its real id.
+        if self._revision is not None and self._records.get(record, self.field) is not None:
+            return not self._records.get(record, self._revision)
+        return True
+
     def filled(self, record: R, id: int) -> R:
         """Return a copy of a record with an id. Raises RowError."""
         return self._records.with_field(record, self.field, id)
 
+    async def prepare(self, write: Write[R], pending: Pending) -> None:
+        needs = [write.source == PROGRAM and self.is_needed(record) for record in write.records]
+        if count := sum(needs):
+            ids = iter(await self.take(backend_of(pending.txn), count))
+            for record, is_needed in zip(write.records, needs, strict=True):
+                write.rows.append(self._numbered(write, record, next(ids)) if is_needed else write.encoded(record))
 
-def numbering_fields(schema: TableSchema, records: Records[R]) -> list[str]:
-    """Return the fields of the key that would number its rows, and have the default None.
+    def _numbered(self, write: Write[R], record: R, id: int) -> RowChange[R]:
+        row = write.encoded(self.filled(record, id))
+        assert row.new is not None
+        row.new.has_new_id = True
+        return row
 
-    These are the last field, and one that is called `id`. None in another field, such as the parent of a folder, is a
-    value.
-    """
-    names = schema.key_fields
-    return [name for name in names if name in (names[-1], "id") and _defaults_to_none(records, name)]
+    def keys(self, write: Write[R]) -> list[bytes]:
+        return [row.row_key for row in write.rows if row.new is not None and row.new.has_new_id]
+
+    async def examine(self, write: Write[R], pending: Pending) -> None:
+        """Replace the new ids that a stored row or another record has. A batch has returned its ids, so they stay."""
+        backend, stride = backend_of(pending.txn), 0
+        while write.records and (taken := _taken(write)):
+            # Rows were stored with their own ids. Growing strides get past any number of them in a few steps.
+            await self.blocks.skip(backend, max(new.key[-1] for _, new in write.written() if new.has_new_id) + stride)
+            stride = 2 * stride + 1
+            for at, id in zip(taken, await self.take(backend, len(taken)), strict=True):
+                write.rows[at] = self._numbered(write, write.records[at], id)
+            await pending.read_rows(write, self.keys(write))
+
+    def revise(self, write: Write[R]) -> None:
+        for row in write.rows:
+            if row.old is not None and row.new is not None and row.new.has_new_id:
+                table = self._records.table
+                raise RowExists(
+                    f"table {table!r} already has a row with the new id {shown(row.new.key[-1])}: move its sequence "
+                    "past the stored ids with sequence.advance(db, highest_id)",
+                    table=table,
+                    key=row.row_key,
+                )
 
 
-def unset_field(schema: TableSchema, records: Records[R], key: tuple[Any, ...]) -> str:
-    """Return one of the `numbering_fields` that is None in a key, or an empty text.
-
-    Raises RowError if no field of the key is set.
-    """
-    names = schema.key_fields
-    unset = [name for name, value in zip(names, key, strict=True) if value is None and _defaults_to_none(records, name)]
-    if len(unset) == len(names):
-        raise records.error(
-            "is the key and still has its default None, so such records would replace each other: set it, or declare "
-            f"the table with ids=Sequence({schema.name!r})",
-            names[-1],
-        )
-    return next((name for name in unset if name in numbering_fields(schema, records)), "")
+def _taken(write: Write[R]) -> list[int]:
+    """Return the positions of the rows whose new id is not free."""
+    written = write.written()
+    given = {row.row_key for row, new in written if not new.has_new_id}
+    return [at for at, (row, new) in enumerate(written) if new.has_new_id and (row.old or row.row_key in given)]
 
 
-def _defaults_to_none(records: Records[R], name: str) -> bool:
-    default = records.fields[name].default
-    return default is not None and default() is None
+class UnsetKeys(Participant):
+    """Keeps a record from replacing a row through one of the `numbering_fields` that still has its default None."""
 
+    sees_records = False
 
-def replacement_refused(records: Records[R], field: str) -> RowError:
-    """Return the error for a record with an `unset_field` that would replace a row."""
-    return records.error(
-        f"is part of the key and still has its default None, so this record would replace another one: set it, or "
-        f"declare the table with ids=Sequence({records.table!r}). If None is a real value, remove the default or use "
-        "update",
-        field,
-    )
+    def _unset(self, write: Write[Any]) -> list[tuple[RowChange[Any], str]]:
+        # A load must take back the rows of an export, so it guards such keys itself; see `load_keys`.
+        if write.kind != PUT or write.source != PROGRAM:
+            return []
+        schema, records = write.encoder.schema, write.encoder.records
+        found = [(row, unset_field(schema, records, new.key)) for row, new in write.written() if None in new.key]
+        return [(row, field) for row, field in found if field]
+
+    def keys(self, write: Write[Any]) -> list[bytes]:
+        return [row.row_key for row, _ in self._unset(write)]
+
+    def revise(self, write: Write[Any]) -> None:
+        earlier = set()
+        for row, field in self._unset(write):
+            if row.row_key in earlier or (row.old is not None and not row.is_expired):
+                raise replacement_refused(write.encoder.records, field)
+            earlier.add(row.row_key)

@@ -14,8 +14,9 @@ from typing import Any, Final, Generic, TypeVar
 from pytikv.client.txn.backend import TxnBackend
 from pytikv.model.errors import RowError
 from pytikv.model.files.columns import Numbered
-from pytikv.model.rows.ids import Ids, numbering_fields, replacement_refused
-from pytikv.model.rows.new_rows import NewRows
+from pytikv.model.rows.by_key import Rows
+from pytikv.model.rows.ids import Ids
+from pytikv.model.rows.unset_keys import numbering_fields, replacement_refused
 from pytikv.transfer.csv_rows import BadRow
 from pytikv.transfer.duplicates import Duplicates
 
@@ -33,10 +34,10 @@ class LoadKeys(Generic[R]):
     A load cannot wait while it fills a wave. So it takes ids from a stock, and ends the wave when that is empty.
     """
 
-    def __init__(self, rows: NewRows[R], *, can_repeat: bool) -> None:
+    def __init__(self, rows: Rows[R], *, can_repeat: bool) -> None:
         self._rows = rows
         self._records = rows.records
-        self._ids = rows.ids
+        self._ids = rows.writer.ids
         self._can_repeat = can_repeat
         self._numbering = numbering_fields(rows.schema, rows.records)
         self._unset_keys = Duplicates()

@@ -7,32 +7,54 @@ import copy
 import dataclasses
 import functools
 import types
-from collections.abc import Collection, Mapping, Sequence
-from typing import Any, Final, TypeVar
+from collections.abc import Callable, Collection, Mapping, Sequence
+from typing import Any, Final, Generic, TypeVar
 
 from pytikv.client.txn.buffer import MAX_KEY_BYTES
-from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.model.catalog.duties import Duty
 from pytikv.model.errors import RowError, shown
-from pytikv.model.rows.changes import NewRow
+from pytikv.model.records.classes import Records
+from pytikv.model.records.codecs import RowCodec
 from pytikv.model.rows.drift import can_drift, drift_of, with_record
-from pytikv.model.rows.ids import Ids, unset_field
-from pytikv.model.rows.reads import RowReads
-from pytikv.model.rows.revisions import Revisions
 from pytikv.model.storage.layout import Entry, Layout, given_key
-from pytikv.model.storage.stored_rows import StoredRow
+from pytikv.model.storage.stored_rows import StoredRow, StoredRows
 
 R = TypeVar("R")
 
 MAX_KEY: Final = MAX_KEY_BYTES - 256
 """Size limit of stored keys. The difference leaves room for the name of a group and the shard."""
+SURELY_STORABLE: Final = 7000
+"""The length of a key that stays below TiKV's default `max-key-size` of 8 KiB when it is encoded."""
+
+Seen = Mapping[bytes, bytes | None]
 
 
-class NewRows(RowReads[R]):
-    """The part of `Rows` that prepares writes."""
+@dataclasses.dataclass(slots=True)
+class NewRow(Generic[R]):
+    """A row to write. `puts` has everything to store: the values of the row, and its index entries."""
 
-    ids: Ids[R] | None = None
-    revisions: Revisions[R] | None = None
+    record: R
+    key: tuple[Any, ...]
+    encoded_key: bytes
+    row_key: bytes
+    puts: dict[bytes, bytes]
+    entries: list[Entry]
+    size: int
+    """The bytes of its values and declared entries, with their keys."""
+    has_new_id: bool = False
+    """Whether its id comes from the table's sequence. Such a row never replaces another."""
+    is_loaded: bool = False
+
+
+class Encoder(Generic[R]):
+    """Turns the records of one table into rows."""
+
+    def __init__(self, records: Records[R], codec: RowCodec[R], layout: Layout, stored: StoredRows[R]) -> None:
+        self.schema = layout.schema
+        self.records = records
+        self.codec = codec
+        self.layout = layout
+        self.stored = stored
 
     @functools.cached_property
     def can_drift(self) -> bool:
@@ -42,38 +64,6 @@ class NewRows(RowReads[R]):
     def has_drifted(self, row: StoredRow) -> bool:
         """Tell whether a whole row must be written again, so that all releases compute its declared entries alike."""
         return self.can_drift and bool(drift_of(self, self.layout, with_record(self, row)).fields)
-
-    def given_row(self, record: R, *, replaces: bool = False) -> NewRow[R]:
-        """Like `new_row`, for a record that the program writes. It gets its next revision.
-
-        `replaces`: the record replaces the stored row, whatever the revision of that is.
-        """
-        if self.revisions is None:
-            row = self.new_row(record)
-        elif replaces:
-            # The write raises this revision further if the stored row has reached it.
-            row = self.new_row(self.revisions.changed(record, max(self.revisions.of(record), 1)))
-            row.revision = None
-        else:
-            revision = self.revisions.of(record)
-            row = self.new_row(self.revisions.changed(record, revision + 1))
-            row.revision = revision
-        if None in row.key:
-            unset = unset_field(self.schema, self.records, row.key)
-            # A load must take back the rows of an export, so it guards such keys itself; see `load_keys`.
-            if not replaces:
-                row.unset_field = unset
-        return row
-
-    def _as_encoded(self, duty: Duty, rows: Sequence[NewRow[R]]) -> Sequence[NewRow[R]]:
-        """Decode the records of a batch from its values, since the program may have changed them after `put`."""
-        is_needed = duty.layout is not self.layout or self.revisions is not None or self.schema.expires is not None
-        if not is_needed or self.codec.is_deep:  # `settled` has decoded deep records
-            return rows
-        decode, places = self.codec.decode, self.stored.places
-        for row in rows:
-            row.record = decode([row.puts[place] for place in places(row.encoded_key)])
-        return rows
 
     def new_row(self, record: R, key: tuple[Any, ...] | None = None) -> NewRow[R]:
         """Check a record and encode it with the entries of the declared indexes. Raises RowError.
@@ -102,25 +92,19 @@ class NewRows(RowReads[R]):
             self.check_lengths(key, row_key, entries)
         return NewRow(record, key, encoded, row_key, puts, entries, size)
 
-    def _for_duty(self, txn: AsyncTransaction, duty: Duty, rows: Sequence[NewRow[R]]) -> Sequence[NewRow[R]]:
-        """Return prepared rows with the entries and notes that a duty asks for."""
-        if duty.layout is not self.layout:
-            rows = self._with_entries(duty.layout, rows)
-        if duty.leaves_notes:
-            note, note_key = txn.start_ts.to_bytes(8), self.layout.note_key
-            rows = [dataclasses.replace(row, puts=row.puts | {note_key(row.row_key): note}) for row in rows]
-        return rows
+    def again(self, row: NewRow[R], record: R, key: tuple[Any, ...] | None = None) -> NewRow[R]:
+        """Encode a row anew, with a corrected record or under another key."""
+        new = self.new_row(record, key or row.key)
+        new.has_new_id = row.has_new_id
+        return new
 
-    def _with_entries(self, layout: Layout, rows: Sequence[NewRow[R]]) -> Sequence[NewRow[R]]:
-        """Return prepared rows with the entries of a layout, instead of the declared ones."""
-        changed = []
-        for row in rows:
-            entries = layout.entries(row.record, row.encoded_key, row.key)
-            self.check_lengths(row.key, row.row_key, entries)
-            puts = {place: row.puts[place] for place in self.stored.places(row.encoded_key)}
-            puts.update((entry.key, entry.value) for entry in entries)
-            changed.append(dataclasses.replace(row, puts=puts, entries=entries))
-        return changed
+    def with_entries(self, row: NewRow[R], layout: Layout) -> NewRow[R]:
+        """Return a row with the entries of a layout, instead of the declared ones."""
+        entries = layout.entries(row.record, row.encoded_key, row.key)
+        self.check_lengths(row.key, row.row_key, entries)
+        puts = {place: row.puts[place] for place in self.stored.places(row.encoded_key)}
+        puts.update((entry.key, entry.value) for entry in entries)
+        return dataclasses.replace(row, puts=puts, entries=entries)
 
     def check_lengths(self, key: tuple[Any, ...], row_key: bytes, entries: Sequence[Entry]) -> None:
         """Raise RowError if the key of the row or of an entry is too long."""
@@ -132,53 +116,76 @@ class NewRows(RowReads[R]):
                     f"the stored key would have {len(stored)} bytes, the limit is {MAX_KEY}"
                 )
 
-    def _suit_other_releases(self, old: StoredRow, row: NewRow[R], seen: Mapping[bytes, bytes], duty: Duty) -> None:
+    def all_places(self, encoded_key: bytes, duty: Duty) -> list[bytes]:
+        """Return the stored keys of a row's values, also in the groups that only other releases declare."""
+        others = [self.layout.group_key(encoded_key, group) for group in duty.other_groups]
+        return self.stored.places(encoded_key) + others
+
+    def old_row(
+        self, encoded_key: bytes, row_key: bytes, new: NewRow[R] | None, seen: Seen, decodes: bool
+    ) -> StoredRow:
+        """Return a row that exists, with those of its values that were read. `decodes`: most rules need its record."""
+        places = self.stored.places(encoded_key) if self.schema.groups else (row_key,)
+        values = [value for place in places if (value := seen.get(place)) is not None]
+        key = self.layout.key_of_row(row_key) if new is None else new.key
+        row = StoredRow(key, encoded_key, row_key, values)
+        if decodes and not self.schema.groups and not self.stored.is_old(values[0]):
+            return with_record(self, row)
+        return row
+
+    def suit_other_releases(self, old: StoredRow, row: NewRow[R], seen: Seen, duty: Duty) -> None:
         """Change the values of an updated row so that all releases read them alike."""
+        places = self.stored.places(row.encoded_key)
         # It must store the values that its new entries are computed from; see `drift`.
         if self.can_drift and duty.layout.schema.indexes and (fields := drift_of(self, duty.layout, old).fields):
-            places = self.stored.places(row.encoded_key)
             patch = self.codec.encode(row.record, fields, is_group=True)
             values: list[bytes | None] = [*(row.puts[place] for place in places), patch]
             row.puts.update(self._merged(places, values, row.record, row.record, 0))
         # A release that declares a field as renamed reads its old name first.
-        if duty.renamed:
-            for place in row.puts.keys() & seen.keys():
-                row.puts[place] = self.codec.mirrored(seen[place], row.puts[place], duty.renamed)
+        for place in places if duty.renamed else ():
+            if (value := seen.get(place)) is not None:
+                row.puts[place] = self.codec.mirrored(value, row.puts[place], duty.renamed)
 
-    def _changed(
-        self, places: Sequence[bytes], seen: dict[bytes, bytes], changes: Mapping[str, Any], version: int, counts: bool
-    ) -> tuple[NewRow[R], R | None]:
-        """Return a row after a change, and its old record if that is the stored one.
-
-        `seen` has the values at the row's `places`. `counts`: the change raises the revision.
-        """
-        stored = [seen.get(place) for place in places]
-        changes = self.records.typed_changes(changes)
+    def like_update(self, old: StoredRow, row: NewRow[R], seen: Seen, duty: Duty) -> NewRow[R]:
+        """Return the row of a put as an update would store it, with the version and the unknown fields of `old`."""
+        places = self.stored.places(row.encoded_key)
         try:
-            old, values = self._readable(stored, changes)
-        except RowError as error:
-            raise self.stored.named(error, places[0]) from error.__cause__
+            record, values = self._readable([seen.get(place) for place in places], {})
+        except RowError:
+            # A row that does not fit the class cannot be the source of the record, so it is replaced.
+            return row
+        row = dataclasses.replace(row, puts=row.puts | self._merged(places, values, record, row.record, 0))
+        self.suit_other_releases(old._replace(values=old.values[:1], record=record), row, seen, duty)
+        return row
+
+    def updated(
+        self, row: StoredRow, seen: Seen, changes: Mapping[str, Any], version: int, stamped: Callable[[R], R]
+    ) -> tuple[NewRow[R], StoredRow]:
+        """Return a row after a change, and the old row, with its record if that is the stored one."""
+        places = self.stored.places(row.encoded_key)
+        stored = values = [seen.get(place) for place in places]
+        changes, old = self.records.typed_changes(changes), row.record
+        if old is None:
+            try:
+                old, values = self._readable(stored, changes)
+            except RowError as error:
+                raise self.stored.named(error, row.row_key) from error.__cause__
         if self.records.runs_code:
             # That code may change values in place. `old` must stay as it is stored, and `changes` may serve more rows.
             second = self.codec.decode([value for value in values if value is not None])
-            new = self.records.replace(second, _copied(changes))
+            record = stamped(self.records.replace(second, _copied(changes)))
         else:
-            new = self.records.replace(old, changes)
-        if counts and self.revisions is not None:
-            new = self.revisions.changed(new, self.revisions.of(old) + 1)
-        row = self.new_row(new)
-        if row.row_key != places[0]:
-            stored_key = self.layout.key_of_row(places[0])
-            if not self.layout.is_former_key(stored_key, row.key):
-                raise self._key_change_refused(old, row.record, changes)
-            row = self.new_row(new, stored_key)
+            record = stamped(self.records.replace(old, changes))
+        new = self.new_row(record)
+        if new.row_key != row.row_key:
+            if not self.layout.is_former_key(row.key, new.key):
+                raise self._key_change_refused(old, new.record, changes)
+            new = self.new_row(record, row.key)
         # If this class would have stored the same bytes, the row has nothing else to keep.
         if len(values) > 1 or values[0] != self.codec.encode(old):
-            row.puts.update(self._merged(places, values, old, row.record, version, changes.keys()))
-        if values is not stored:
-            # An upgrade or a correction has made this record, so it does not tell which entries the row has.
-            return row, None
-        return row, old
+            new.puts.update(self._merged(places, values, old, new.record, version, changes.keys()))
+        # If an upgrade or a correction has made the old record, it does not tell which entries the row has.
+        return new, StoredRow(new.key, row.encoded_key, row.row_key, row.values, old if values is stored else None)
 
     def _merged(
         self,
@@ -219,10 +226,6 @@ class NewRows(RowReads[R]):
         was, wish = map(shown, next((pair for pair in pairs if pair[0] != pair[1]), pairs[0]))
         text = f"is part of the key, which cannot change from {was} to {wish}: delete the row and insert a new one"
         return self.records.error(text, field)
-
-    def encoded_of(self, record: R) -> bytes:
-        """Return the encoded key of a record."""
-        return self.layout.encoded_key(self.layout.key_of(record))
 
 
 def _copied(changes: Mapping[str, Any]) -> dict[str, Any]:

@@ -1,4 +1,4 @@
-"""Remember which rows of another version a transaction has read. No I/O.
+"""Remember which rows of another version a transaction has read.
 
 A row's version says which conversions its values have had. A record that was read has had the same conversions,
 whatever the version of its class. If `put` stored the record with the writer's version, a newer row would be converted
@@ -12,8 +12,12 @@ import weakref
 from typing import Any, Final
 
 from pytikv.client.txn.transaction import AsyncTransaction
+from pytikv.model.catalog.duties import Duty
 from pytikv.model.errors import RowError
 from pytikv.model.records.codecs import RowCodec
+from pytikv.model.rows.changes import PROGRAM, PUT, Write
+from pytikv.model.rows.participants import Participant
+from pytikv.model.rows.pending import Pending
 
 logger: Final = logging.getLogger("pytikv")
 
@@ -21,10 +25,13 @@ _MAX_KEYS: Final = 1_000_000
 """A transaction that has read more rows of other versions is treated as if it had read all."""
 
 
-class OtherVersions:
+class OtherVersions(Participant):
     """The rows of one table that open transactions have read. Threads and tasks may share it."""
 
-    def __init__(self, table: str, codec: RowCodec[Any], upgrades_to: int) -> None:
+    sees_records = False
+
+    def __init__(self, table: str, codec: RowCodec[Any], upgrades_to: int, *, has_revisions: bool) -> None:
+        self._has_revisions = has_revisions
         self._table = table
         self._codec = codec
         self._upgrades_to = upgrades_to
@@ -54,7 +61,9 @@ class OtherVersions:
             logger.warning(
                 "table %r has rows of version %d, and this program has version %d. If it reads such a row and puts it "
                 "in another transaction or a batch, the row is converted again: use one transaction, or update",
-                *(self._table, self._version(value), self._codec.version),
+                self._table,
+                self._version(value),
+                self._codec.version,
             )
         if isinstance(txn, AsyncTransaction):
             self.is_used = True
@@ -62,7 +71,26 @@ class OtherVersions:
             if len(keys) < _MAX_KEYS:
                 keys.add(row_key)
 
-    def was_read(self, txn: AsyncTransaction, row_key: bytes) -> bool:
-        """Tell whether a transaction has read a row while it had another version."""
-        keys = self._read.get(txn, ())
-        return row_key in keys or len(keys) >= _MAX_KEYS
+    def takes_part(self, duty: Duty) -> bool:
+        return self.is_used or self._has_revisions
+
+    async def examine(self, write: Write[Any], pending: Pending) -> None:
+        if write.kind != PUT:
+            return
+        # The put succeeds only if the revisions match, so the record was made from the row.
+        for row in write.rows if self._has_revisions and write.source == PROGRAM else ():
+            if row.old is not None and not row.is_expired:
+                self.note(pending.txn, row.row_key, row.old.values[0])
+        if self.is_used and (keys := self._read.get(pending.txn)):
+            places = []
+            for row in write.rows:
+                row.was_read = row.row_key in keys or len(keys) >= _MAX_KEYS
+                if row.was_read:
+                    places += write.encoder.stored.places(row.encoded_key)
+            await pending.read_rows(write, places)
+
+    def revise(self, write: Write[Any]) -> None:
+        for row in write.rows:
+            # A record cannot have been made from an expired row, so it must not inherit that row's version.
+            if row.was_read and row.old and row.new and not row.is_expired and self.is_other(row.old.values[0]):
+                row.new = write.encoder.like_update(row.old, row.new, write.seen, write.duty)

@@ -16,17 +16,21 @@ from typing import Generic, TypeVar
 
 from pytikv.model.errors import SchemaError, StaleRow, shown
 from pytikv.model.records.classes import Records
+from pytikv.model.rows.changes import INSERT, PROGRAM, PUT, UPKEEP, Write
+from pytikv.model.rows.participants import Participant
 from pytikv.model.storage.layout import given_key
 from pytikv.model.storage.table_schema import TableSchema
 
 R = TypeVar("R")
 
 
-class Revisions(Generic[R]):
+class Revisions(Participant, Generic[R]):
     """Reads and raises the revisions of records."""
 
     def __init__(self, field: str, records: Records[R]) -> None:
-        self.field = field
+        self.field = self.old_field = field
+        text = "is the revision, which every write raises: leave it out. To save only an unchanged row, use put"
+        self.owns = (field, text)
         self._records = records
 
     @classmethod
@@ -43,15 +47,39 @@ class Revisions(Generic[R]):
 
     def of(self, record: R) -> int:
         """Return the revision of a record. Raises RowError."""
-        self._records.check(record)
+        if type(record) is not self._records.cls or type(getattr(record, self.field, None)) is not int:
+            self._records.check(record)
         revision = self._records.get(record, self.field)
         if isinstance(revision, bool) or not isinstance(revision, int):
             raise self._records.error(f"must be an int, since it counts versions, not {shown(revision)}", self.field)
         return revision
 
-    def changed(self, record: R, revision: int) -> R:
-        """Return a copy of a record with another revision."""
+    def stamp(self, write: Write[R], record: R) -> R:
+        if write.source == UPKEEP:
+            return record
+        # A record that replaces any row keeps its revision, unless `revise` finds that the row has reached it.
+        revision = self.of(record) + 1 if write.source == PROGRAM else max(self.of(record), 1)
         return self._records.with_field(record, self.field, revision)
+
+    def may_skip_read(self, write: Write[R]) -> bool:
+        return write.source != PROGRAM or all(self.of(new.record) == 1 for _, new in write.written())
+
+    def revise(self, write: Write[R]) -> None:
+        if write.kind not in (PUT, INSERT) or write.source == UPKEEP:
+            return
+        earlier: dict[bytes, int] = {}
+        for row, new in write.written():
+            stored = 0 if row.old is None else int(write.encoder.stored.field(row.old, self.field) or 0)
+            exists = row.old is not None and not row.is_expired
+            if row.row_key in earlier:  # an earlier record of this call has the same key
+                stored, exists = earlier[row.row_key], True
+            revision = self.of(new.record)
+            if write.kind == PUT and write.source == PROGRAM:
+                self.refuse_stale(new.key, revision - 1, stored if exists else None)
+            if revision <= stored:
+                revision = stored + 1
+                row.new = write.encoder.again(new, self._records.with_field(new.record, self.field, revision))
+            earlier[row.row_key] = revision
 
     def refuse_stale(self, key: tuple[object, ...], given: int, stored: int | None) -> None:
         """Raise StaleRow unless a record with the revision `given` may replace the stored row (None: there is none)."""

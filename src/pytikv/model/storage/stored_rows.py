@@ -66,6 +66,8 @@ class StoredRows(Generic[R]):
         self._schema = layout.schema
         self._records = records
         self._codec = codec
+        self.has_exact_fields = records.has_exact_fields
+        """Whether some fields may be read without the whole record."""
 
     def places(self, encoded_key: bytes) -> list[bytes]:
         """Return the stored keys of a row's values, the main one first."""
@@ -117,6 +119,27 @@ class StoredRows(Generic[R]):
         """Like `record`, for a whole row that may have its record already."""
         found: R = self.record(row.row_key, row.values) if row.record is None else row.record
         return found
+
+    def needs_groups(self, row: StoredRow, names: Sequence[str]) -> bool:
+        """Tell whether `field` needs more than a row's main value, as for an upgrade or a field of a former group."""
+        if not self._schema.groups or len(row.values) > 1:
+            return False
+        return not self.has_exact_fields or self.is_old(row.values[0]) or self.lacks_fields(row, names)
+
+    def field(self, row: StoredRow, name: str) -> Any:
+        """Return a field as a record has it, even if other fields do not fit the class. Raises RowError.
+
+        It is None if the row lacks it and it has no default.
+        """
+        if row.record is not None or not self.has_exact_fields:
+            with contextlib.suppress(RowError):
+                return self._records.get(self.record_of(row), name)
+        try:
+            found = self._codec.stored_fields(self.upgraded(row.values), (name,))
+        except RowError as error:
+            raise self.named(error, row.row_key) from error.__cause__
+        default = self._records.fields[name].default
+        return found.get(name) if found or default is None else default()
 
     def untyped(self, values: Sequence[bytes]) -> dict[str, Any]:
         """Return the stored fields without their declared types, or none for protobuf. Raises RowError."""

@@ -27,8 +27,9 @@ from pytikv.model.catalog.row import BUILDING, READY, CatalogRow
 from pytikv.model.errors import RowError, SchemaError, UniqueViolation
 from pytikv.model.rows.by_key import Rows
 from pytikv.model.rows.expiry import time_of
+from pytikv.model.rows.indexes import violation
 from pytikv.model.rows.new_rows import MAX_KEY
-from pytikv.model.rows.writes import read_to_write, violation
+from pytikv.model.rows.pending import read_to_write
 from pytikv.model.storage.layout import Entry
 from pytikv.model.storage.stored_rows import Read, StoredRow
 from pytikv.model.storage.walk import Found, OnProgress, Pace, Progress, Walk
@@ -160,7 +161,7 @@ class Build(TableJob):
         """Store the values that the entries are computed from. Return the rows, and whether some were upgraded."""
         stored, index = self._stored, self._schema.indexes[self._name]
         rows: Sequence[StoredRow] = stored.all_at(dict(found))
-        if stored.upgrades is not None or self._rows.can_drift or not stored.is_in_main(index):
+        if stored.upgrades is not None or self._rows.writer.encoder.can_drift or not stored.is_in_main(index):
             rows = await stored.whole(functools.partial(read_to_write, txn), rows)
         elif not self._defaults:
             return rows, False
@@ -169,7 +170,7 @@ class Build(TableJob):
         if not due:
             return rows, False
         await self._catalog.duty(txn, is_upkeep=True)
-        updated = await self._rows.update_rows(txn, due, {})
+        updated = await self._rows.writer.update_rows(txn, due, {})
         written = {row.row_key: [row.puts[place] for place in stored.places(row.encoded_key)] for row in updated}
         if self._schema.expires is not None:
             # The update has deleted the expired rows that were in its way.
@@ -182,7 +183,7 @@ class Build(TableJob):
 
     def _is_unstable(self, row: StoredRow) -> bool:
         """Tell whether the entries of a row depend on a default or a validator, which differ between releases."""
-        return self._stored.lacks_fields(row, self._defaults) or self._rows.has_drifted(row)
+        return self._stored.lacks_fields(row, self._defaults) or self._rows.writer.encoder.has_drifted(row)
 
     async def _entries(self, read: Read, rows: Sequence[StoredRow]) -> list[list[Entry]]:
         """Return the entries of each row. Raises RowError if the index cannot hold one."""
@@ -191,7 +192,7 @@ class Build(TableJob):
             try:
                 entries = await self._entries_of_record(read, row) if held.is_guess else held.entries
                 if any(len(entry.key) > MAX_KEY for entry in entries):
-                    self._rows.check_lengths(row.key, row.row_key, entries)
+                    self._rows.writer.encoder.check_lengths(row.key, row.row_key, entries)
             except RowError as error:
                 raise self._stored.named(error, row.row_key) from error.__cause__
             found.append(entries)
@@ -224,7 +225,7 @@ class Build(TableJob):
                 row_keys.add(claims.owner(key, there[key]) or b"")
             if len(row_keys) > 1:
                 shared.append((entry, row_keys))
-        deleted = await self._rows.delete_expired(txn, {key for _, row_keys in shared for key in row_keys})
+        deleted = await self._rows.writer.delete_expired(txn, {key for _, row_keys in shared for key in row_keys})
         for entry, row_keys in shared:
             if len(row_keys - deleted) > 1:
                 raise violation(self._schema.name, entry)

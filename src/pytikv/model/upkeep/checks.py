@@ -37,7 +37,7 @@ from pytikv.model.catalog.shared_indexes import sharers
 from pytikv.model.errors import RowError, UniqueViolation, shown
 from pytikv.model.rows.by_key import Reader, Rows
 from pytikv.model.rows.expiry import late_notes
-from pytikv.model.rows.writes import read_to_write
+from pytikv.model.rows.pending import read_to_write
 from pytikv.model.storage.jobs import Spans, behind
 from pytikv.model.storage.layout import Entry, given_key
 from pytikv.model.storage.stored_rows import StoredRow
@@ -286,7 +286,7 @@ class Check(TableJob):
                 return False
         try:
             with txn.savepoint():
-                return await self._rows.move(txn, problem.key)
+                return await self._rows.writer.move(txn, problem.key)
         except (UniqueViolation, RowError):
             return False
 
@@ -297,7 +297,7 @@ class Check(TableJob):
         if there is not None and problem.index in self._shared:
             return False  # the entry may belong to the other table
         owners = [claims.owner(problem.key, value) for value in (there, problem.expected) if value is not None]
-        if self._rows.can_drift:
+        if self._rows.writer.encoder.can_drift:
             if not await self._end_drift(txn, await claims.rows_at(owners)):
                 return False
             there = (await read_to_write(txn, [problem.key])).get(problem.key)
@@ -315,7 +315,9 @@ class Check(TableJob):
         """Write those of some rows again that have drifted. Return False if an index refuses one."""
         whole = await self._stored.whole(functools.partial(read_to_write, txn), found)
         try:
-            await self._rows.update_rows(txn, [row.encoded_key for row in whole if self._rows.has_drifted(row)], {})
+            await self._rows.writer.update_rows(
+                txn, [row.encoded_key for row in whole if self._rows.writer.encoder.has_drifted(row)], {}
+            )
         except (UniqueViolation, RowError):
             return False
         return True

@@ -30,7 +30,7 @@ from pytikv.model.description.matching import TOP
 from pytikv.model.description.memory import Names
 from pytikv.model.errors import RowError, SchemaError, shown
 from pytikv.model.records.renames import resolved
-from pytikv.model.rows.writes import read_to_write
+from pytikv.model.rows.pending import read_to_write
 from pytikv.model.storage.stored_rows import StoredRow
 from pytikv.model.storage.upgrades import plain_fields
 from pytikv.model.storage.walk import Found, Pace, Progress, Walk, repeatable
@@ -163,9 +163,9 @@ class Maintenance(TableJob):
                 raise self._rows.records.error(f"cannot be migrated: convert changed a key ({fields}): {shown(record)}")
             records.append(record)
         if keeps_unknown:
-            await self._rows.update_rows(txn, [row.encoded_key for row in old], {}, self._declaration.version)
+            await self._rows.writer.update_rows(txn, [row.encoded_key for row in old], {}, self._declaration.version)
         else:
-            await self._rows.replace(txn, records, are_changed=convert is not None)
+            await self._rows.writer.replace(txn, records, are_changed=convert is not None)
         return changed
 
     async def _removed_names(self, row: CatalogRow) -> Names:
@@ -265,7 +265,7 @@ class Maintenance(TableJob):
         """Delete all rows with their entries."""
 
         async def step(txn: AsyncTransaction, found: Sequence[Found], position: bytes | None) -> int:
-            return await self._rows.delete_at(txn, [row_key for row_key, _ in found])
+            return await self._rows.writer.delete_at(txn, [row_key for row_key, _ in found])
 
         return await Walk(self._db, self._pace, self._on_progress).run(self._layout.ranges(None), step)
 

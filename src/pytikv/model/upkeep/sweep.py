@@ -31,7 +31,7 @@ from pytikv.errors import InvalidArgument
 from pytikv.model.catalog.row import READY
 from pytikv.model.rows.by_key import Rows
 from pytikv.model.rows.expiry import LATE_S, late_notes, noted_entries, time_at
-from pytikv.model.rows.writes import read_to_write
+from pytikv.model.rows.pending import read_to_write
 from pytikv.model.storage.layout import Span
 from pytikv.model.storage.walk import OnProgress, Pace, Progress, Steps, batches, repeatable
 from pytikv.model.upkeep.claims import Claims
@@ -143,7 +143,7 @@ class Sweep(TableJob):
         """Delete the expired rows of the first `size` entries. Return the number of entries and of deleted rows."""
         index = self._schema.indexes[self._name]
         owners = {entry: self._layout.row_of_timed_entry(index, entry) for entry in entries[:size]}
-        deleted = await self._rows.delete_expired(txn, sorted(set(owners.values())))
+        deleted = await self._rows.writer.delete_expired(txn, sorted(set(owners.values())))
         if left := await txn.batch_get(list(owners)):
             await self._correct(txn, {entry: owners[entry] for entry in left})
         return size, len(deleted)

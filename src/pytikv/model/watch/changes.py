@@ -13,7 +13,7 @@ from pytikv.model.errors import RowError
 from pytikv.model.storage.layout import given_key
 
 if TYPE_CHECKING:
-    from pytikv.model.rows.reads import RowReads
+    from pytikv.model.rows.by_key import Rows
     from pytikv.types import Timestamp
 
 R = TypeVar("R")
@@ -51,7 +51,7 @@ class RecordChange(Generic[R]):
 
     def __init__(
         self,
-        rows: RowReads[R],
+        rows: Rows[R],
         row_key: bytes,
         commit_ts: Timestamp,
         resume_ts: Timestamp,

@@ -20,7 +20,7 @@ from pytikv.client.watch.blocking import Watch
 from pytikv.client.watch.changes import Change
 from pytikv.client.watch.watch import AsyncWatch
 from pytikv.errors import WrongType
-from pytikv.model.rows.reads import RowReads
+from pytikv.model.rows.by_key import Rows
 from pytikv.model.storage.tuples import encode
 from pytikv.model.watch.changes import RecordChange, WatchOptions
 from pytikv.types import Timestamp
@@ -28,7 +28,7 @@ from pytikv.types import Timestamp
 R = TypeVar("R")
 
 
-def watch_rows(db: Any, rows: RowReads[Any], options: WatchOptions) -> Any:
+def watch_rows(db: Any, rows: Rows[Any], options: WatchOptions) -> Any:
     """Return the watch of `Table.watch` for a client of either kind."""
     if unknown := options.keys() - WatchOptions.__optional_keys__:
         raise WrongType(f"the watch of a table has no option {min(unknown)!r}")
@@ -46,7 +46,7 @@ class _RecordWatch(AsyncWatch[RecordChange[R]]):
     _started = None
     """For `__del__`, in case the options are refused."""
 
-    def __init__(self, db: AsyncTransactionClient, rows: RowReads[R], options: WatchOptions) -> None:
+    def __init__(self, db: AsyncTransactionClient, rows: Rows[R], options: WatchOptions) -> None:
         self._rows = rows
         self._backend = backend_of(db)
         # The groups come right after the rows.
@@ -156,7 +156,7 @@ def _is_void(change: RecordChange[Any]) -> bool:
     return change._new.get(change._row_key, b"") is None and change._old.get(change._row_key, b"") is None
 
 
-def _empty_row(rows: RowReads[Any]) -> bytes | None:
+def _empty_row(rows: Rows[Any]) -> bytes | None:
     """Return the stored key of the only row whose value can be empty. TiKV reports such an old value as missing."""
     if not rows.schema.is_text or rows.records.kind != "protobuf":
         return None

@@ -1,0 +1,140 @@
+"""Keep the index entries of rows right, and their unique values apart.
+
+A write reads the row and the unique entries that it will have, in one request. This shows which entries to delete and
+which unique values are taken. A pessimistic transaction locks the row first, and then only the entries that change.
+Otherwise two transactions that change the same row could deadlock.
+
+Two transactions that write the same unique value cannot both commit, because both write the key of the same entry. An
+optimistic transaction gets a WriteConflict, and its retry finds the value taken. A pessimistic one waits for the lock
+and then sees the new entry.
+
+While a unique index is not ready, older rows may share a value, and the entry belongs to one of them. Changes of the
+other rows do not touch it.
+"""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Iterator
+from typing import Any
+
+from pytikv.model.catalog.duties import Duty
+from pytikv.model.errors import UniqueViolation, shown
+from pytikv.model.rows.changes import UPDATE, Write
+from pytikv.model.rows.new_rows import SURELY_STORABLE
+from pytikv.model.rows.old_entries import OldEntries
+from pytikv.model.rows.participants import Participant
+from pytikv.model.rows.pending import Pending
+from pytikv.model.storage.layout import Entry, given_key
+
+
+def violation(table: str, entry: Entry) -> UniqueViolation:
+    """Return the error for a unique entry that belongs to another row."""
+    value = given_key(entry.values)
+    return UniqueViolation(
+        f"table {table!r} already has a row with {shown(value)} in unique index {entry.index_name!r}",
+        table=table,
+        index=entry.index_name,
+        value=entry.values,
+        key=entry.key,
+    )
+
+
+class Indexes(Participant):
+    """Finds out which entries each row loses, keeps and claims."""
+
+    sees_records = False
+
+    def takes_part(self, duty: Duty) -> bool:
+        return bool(duty.layout.schema.indexes)
+
+    def keys(self, write: Write[Any]) -> list[bytes]:
+        if write.is_pessimistic:
+            return []
+        if write.kind == UPDATE:
+            return list(_probable_claims(write))
+        return [entry.key for row in write.rows if row.new for entry in row.new.entries if entry.is_exclusive]
+
+    async def read_more(self, write: Write[Any], pending: Pending) -> None:
+        old = [row.old for row in write.rows if row.old is not None]
+        before = await OldEntries(write, pending).of(old) if old else {}
+        keys = []
+        for row in write.rows:
+            row.compare(before.get(row.row_key, ()))
+            keys += [entry.key for entry in row.claims if entry.key not in write.seen]
+        if not keys:
+            return
+        # A pessimistic transaction would lock the other entries with a request of their own.
+        for row, new in write.written() if write.is_pessimistic else ():
+            keys += [*row.deletes, *(key for key in new.puts if key not in row.kept)]
+        await pending.fetch(write, keys)
+
+
+def _probable_claims(write: Write[Any]) -> Iterator[bytes]:
+    """Yield the keys of the unique entries that the changes of an update alone determine."""
+    encoder, fields = write.encoder, write.fields
+    for index in encoder.schema.indexes.values():
+        if index.is_unique and index.each is None and all(fields.get(name) is not None for name in index.fields):
+            # The check of the changed record reports a value that does not fit.
+            with contextlib.suppress(ValueError, OverflowError):
+                values = [encoder.records.key_converter(name)(fields[name]) for name in index.fields]
+                if len(key := encoder.layout.unique_key(index, values)) <= SURELY_STORABLE:
+                    yield key
+
+
+class UniqueValues(Participant):
+    """Refuses a claim of a unique value that another row has or gets."""
+
+    sees_records = False
+
+    def takes_part(self, duty: Duty) -> bool:
+        return any(index.is_unique for index in duty.layout.schema.indexes.values())
+
+    def decide(self, write: Write[Any]) -> None:
+        freed = {key for row in write.rows for key in row.deletes}
+        owners: dict[bytes, bytes] = {}
+        for row in write.rows:
+            for entry in row.claims:
+                is_taken = entry.key in write.seen and entry.key not in freed and write.is_foreign(entry, row)
+                if is_taken or owners.setdefault(entry.key, row.encoded_key) != row.encoded_key:
+                    raise violation(write.encoder.schema.name, entry)
+
+
+class UnsettledValues(Participant):
+    """In unique indexes that are not ready, leaves the entries of other rows alone, and replaces stale ones."""
+
+    sees_records = False
+
+    def takes_part(self, duty: Duty) -> bool:
+        return bool(duty.unsettled)
+
+    async def read_more(self, write: Write[Any], pending: Pending) -> None:
+        names = write.duty.unsettled
+        shared = [one for row in write.rows for one in row.before if one.is_exclusive and one.index_name in names]
+        await pending.fetch(write, [entry.key for entry in shared])
+        for row in write.rows:
+            for entry in row.claims:
+                is_foreign = entry.index_name in names and write.is_foreign(entry, row)
+                if is_foreign and await _is_stale(write, pending, entry):
+                    write.seen[entry.key] = None
+
+    def decide(self, write: Write[Any]) -> None:
+        for row in write.rows:
+            shared = [one for one in row.before if one.is_exclusive and one.index_name in write.duty.unsettled]
+            if foreign := {entry.key for entry in shared if write.is_foreign(entry, row)}:
+                row.deletes = [key for key in row.deletes if key not in foreign]
+                row.kept |= foreign
+
+
+async def _is_stale(write: Write[Any], pending: Pending, entry: Entry) -> bool:
+    """Tell whether the row of a unique entry does not have it any more.
+
+    Such an entry remains if a program changes or deletes the row while the index is missing.
+    """
+    layout, stored = write.duty.layout, write.encoder.stored
+    owner = write.owner(entry.index_name, entry.key, write.seen[entry.key] or b"")
+    place = layout.row_key(owner)
+    value = owner and (await pending.read([place])).get(place)
+    rows = [stored.at(place, value)] if value else []
+    held = await stored.held(pending.read, layout, rows, [entry.index_name])
+    return not any(one.key == entry.key for of_row in held for one in of_row.entries)

@@ -1,0 +1,95 @@
+"""How a rule, such as indexes or revisions, takes part in the writes of a table. `writes` calls the hooks."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+from typing import Any
+
+from pytikv.model.catalog.duties import Duty
+from pytikv.model.rows.changes import DELETE, PUT, UPDATE, Write
+from pytikv.model.rows.pending import Pending
+
+
+class Participant:
+    """The hooks in the order of a write. Those that are not `async` do no I/O. Any of them may refuse by raising."""
+
+    old_field: str | None = None
+    """A field that the rule needs from the rows that a put replaces. `StoredRows.field` can then read it."""
+    owns: tuple[str, str] | None = None
+    """A field that an update may not name, and the reason."""
+    sees_records = True
+    """Whether the rule looks at new records. Those of a batch are then decoded from their bytes."""
+
+    def takes_part(self, duty: Duty) -> bool:
+        """Tell whether the writes for a state of the catalog need this rule."""
+        return True
+
+    def may_skip_read(self, write: Write[Any]) -> bool:
+        """Tell whether a batch may insert rows without a read. Then only `revise` and `decide` follow."""
+        return True
+
+    async def prepare(self, write: Write[Any], pending: Pending) -> None:
+        """Get what the records of a put or insert need before they can be encoded."""
+
+    def stamp(self, write: Write[Any], record: Any) -> Any:
+        """Return a record that is about to be encoded, with the fields that the rule sets."""
+        return record
+
+    def keys(self, write: Write[Any]) -> Iterable[bytes]:
+        """Return further keys for the one read. Without indexes or an `old_field`, a put reads no others.
+
+        An update or delete gets its duty only once it has found a row, so for them this is a mere prefetch.
+        """
+        return ()
+
+    async def examine(self, write: Write[Any], pending: Pending) -> None:
+        """Learn about the old rows."""
+
+    def revise(self, write: Write[Any]) -> None:
+        """Compare the new rows with the old ones, and correct them."""
+
+    async def read_more(self, write: Write[Any], pending: Pending) -> None:
+        """Read what only the final rows can tell."""
+
+    def decide(self, write: Write[Any]) -> None:
+        """Judge the final rows, and add to `write.changes` and `write.locks`."""
+
+    async def follow(self, write: Write[Any], pending: Pending) -> None:
+        """Make further writes `within` the call. `pending` has the changes of this one, and the transaction none."""
+
+
+class Steps:
+    """The hooks that the participants of a duty override, so that a write calls no others."""
+
+    def __init__(self, candidates: Sequence[Participant], duty: Duty) -> None:
+        self.duty = duty
+        self.participants = used = tuple(one for one in candidates if one.takes_part(duty))
+        self.old_fields = tuple(one.old_field for one in used if one.old_field is not None)
+        self.prepare = [one.prepare for one in used if type(one).prepare is not Participant.prepare]
+        self.stamp = [one.stamp for one in used if type(one).stamp is not Participant.stamp]
+        self.keys = [one.keys for one in used if type(one).keys is not Participant.keys]
+        self.examine = [one.examine for one in used if type(one).examine is not Participant.examine]
+        self.revise = [one.revise for one in used if type(one).revise is not Participant.revise]
+        self.read_more = [one.read_more for one in used if type(one).read_more is not Participant.read_more]
+        self.decide = [one.decide for one in used if type(one).decide is not Participant.decide]
+        self.follow = [one.follow for one in used if type(one).follow is not Participant.follow]
+        self.reads = bool(self.old_fields or self.keys or self.examine)
+
+    def first_keys(self, write: Write[Any]) -> list[bytes]:
+        """Return the keys of the one read: those of the old rows, and those that the participants name."""
+        encoder, keys = write.encoder, []
+        if write.kind != PUT or self.old_fields or self.duty.layout.schema.indexes:
+            keys = [row.row_key for row in write.rows]
+            if encoder.schema.groups and self._reads_groups(write):
+                keys += [place for row in write.rows for place in encoder.stored.places(row.encoded_key)[1:]]
+        for further in self.keys:
+            keys += further(write)
+        return keys
+
+    def _reads_groups(self, write: Write[Any]) -> bool:
+        if write.kind == UPDATE:
+            return True
+        if write.kind == DELETE or write.is_pessimistic:
+            return False
+        # The main value is not enough if the code of the class may change what a rule needs.
+        return write.encoder.records.runs_code or (bool(self.old_fields) and not write.encoder.stored.has_exact_fields)

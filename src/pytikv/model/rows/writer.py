@@ -1,0 +1,254 @@
+"""The calls that write the rows of a table: `table.rows.writer`. Each makes a request, and `writes` does the rest."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable, Mapping, Sequence
+from typing import Any, Generic, TypeVar, cast
+
+from pytikv.client.txn.backend import TxnBackend
+from pytikv.client.txn.record_batches import Operation
+from pytikv.client.txn.transaction import AsyncTransaction
+from pytikv.model.catalog.table_catalog import Catalog
+from pytikv.model.errors import read_only
+from pytikv.model.rows.changes import (
+    CONVERT,
+    DELETE,
+    INSERT,
+    LOAD,
+    PROGRAM,
+    PUT,
+    UPDATE,
+    UPKEEP,
+    Compute,
+    RowChange,
+    Write,
+)
+from pytikv.model.rows.ids import Ids, UnsetKeys
+from pytikv.model.rows.new_rows import Encoder, NewRow
+from pytikv.model.rows.other_versions import OtherVersions
+from pytikv.model.rows.participants import Participant
+from pytikv.model.rows.pending import Pending, read_to_write
+from pytikv.model.rows.revisions import Revisions
+from pytikv.model.rows.unset_keys import unset_field
+from pytikv.model.rows.writes import Way
+from pytikv.model.storage.layout import given_key
+
+R = TypeVar("R")
+
+
+class Writer(Generic[R]):
+    """Writes the rows of one table. Each call is all or none. With `within`, it is a part of another call."""
+
+    def __init__(
+        self, encoder: Encoder[R], catalog: Catalog, others: OtherVersions, participants: tuple[Participant, ...]
+    ) -> None:
+        self.encoder = encoder
+        self.way = Way(catalog, others, participants)
+        self.add = self.way.add
+        self.ids: Ids[R] | None = next((one for one in participants if isinstance(one, Ids)), None)
+        self.revisions: Revisions[R] | None = next((one for one in participants if isinstance(one, Revisions)), None)
+        self.home = (encoder.schema.prefix, encoder.schema.name)
+        """Identifies the stored table, whichever object declares it."""
+        may_be_unset = self.ids is None and any(isinstance(one, UnsetKeys) for one in participants)
+        self.put_needs_old_row = self.revisions is not None or may_be_unset
+        """Whether a put depends on the row that it replaces: by its revision, or because its key may be unset."""
+        self._layout = encoder.layout
+        self._others = others
+
+    def request(self, kind: str, source: str = PROGRAM) -> Write[R]:
+        """Return a write without rows."""
+        steps = self.way.steps
+        return Write(kind, source, self.encoder, steps.duty, steps.stamp)
+
+    def _of_keys(self, kind: str, keys: Iterable[Any]) -> Write[R]:
+        write = self.request(kind)
+        for key in keys:
+            encoded = self._layout.encoded(key)
+            row: RowChange[R] = RowChange(encoded, self._layout.row_key(encoded))
+            row.given = key
+            write.rows.append(row)
+        return write
+
+    def _of_rows(self, kind: str, source: str, rows: Iterable[NewRow[R]]) -> Write[R]:
+        write = self.request(kind, source)
+        write.rows = [RowChange(new.encoded_key, new.row_key, new) for new in rows]
+        return write
+
+    async def put_one(self, txn: AsyncTransaction, record: R, must_be_new: bool = False) -> R:
+        """Like `put`, for one record."""
+        write = self.request(INSERT if must_be_new else PUT)
+        write.records = (record,)
+        return (await self.way.run(txn, write))[0].record
+
+    async def put(self, txn: AsyncTransaction, records: Sequence[R], must_be_new: bool = False) -> list[R]:
+        """Write rows, and return the records as they are stored. Of several with one key, the last is written.
+
+        Raises UniqueViolation, RowError, StaleRow, and RowExists if `must_be_new`.
+        """
+        write = self.request(INSERT if must_be_new else PUT)
+        write.records = records
+        return [new.record for new in await self.way.run(txn, write)]
+
+    async def replace(self, txn: AsyncTransaction, records: Sequence[R], *, are_changed: bool) -> None:
+        """Write the records of stored rows again. Only if they `are_changed`, this raises their revisions."""
+        write = self.request(PUT, CONVERT if are_changed else UPKEEP)
+        write.records = records
+        await self.way.run(txn, write)
+
+    def check_changes(self, changes: Mapping[str, Any]) -> None:
+        """Raise RowError if an update names an unknown field or one that the table sets, or has an impossible value."""
+        records = self.encoder.records
+        records.refuse_unknown(changes)
+        records.refuse_impossible(changes)
+        for one in self.way.participants:
+            if one.owns is not None and one.owns[0] in changes:
+                raise records.error(one.owns[1], one.owns[0])
+
+    async def update(
+        self, txn: AsyncTransaction, key: Any, changes: Mapping[str, Any], compute: Compute | None = None
+    ) -> R | None:
+        """Change fields of a row. Return the new row, or None if there is none. Raises the errors of `put`."""
+        self.check_changes(changes)
+        updated = await self._update(txn, self._of_keys(UPDATE, (key,)), changes, compute, None)
+        return updated[0].record if updated else None
+
+    async def update_rows(
+        self,
+        txn: AsyncTransaction,
+        encoded_keys: Sequence[bytes],
+        changes: Mapping[str, Any],
+        version: int = 0,
+        *,
+        compute: Compute | None = None,
+        skips_expired: bool = False,
+        within: Pending | None = None,
+    ) -> list[NewRow[R]]:
+        """Change fields of the rows that exist, and return these rows.
+
+        Even without changes, this stores upgrades, the defaults of missing fields and drifted values (`drift`).
+        Everything else keeps its bytes, since programs of several releases may run at once. A row also keeps its
+        version, so that `migrate` finds it, unless `version` is higher. Without changes it keeps its revision too.
+        """
+        write = self.request(UPDATE, PROGRAM if changes or compute else UPKEEP)
+        write.rows = list(map(RowChange, encoded_keys, self._layout.row_keys(encoded_keys)))
+        write.version, write.judges_expiry = version, skips_expired
+        return await self._update(txn, write, changes, compute, within)
+
+    async def _update(
+        self,
+        txn: AsyncTransaction,
+        write: Write[R],
+        changes: Mapping[str, Any],
+        compute: Compute | None,
+        within: Pending | None,
+    ) -> list[NewRow[R]]:
+        write.fields = changes
+        if compute is not None:
+            write.compute = lambda record: self._checked(compute(record))
+        updated = await self.way.run(txn, write, within)
+        for row in write.rows:
+            assert row.old is not None
+            self._others.note(txn, row.row_key, row.old.values[0])
+        return updated
+
+    def _checked(self, changes: Mapping[str, Any] | None) -> Mapping[str, Any] | None:
+        if changes is not None:
+            self.check_changes(changes)
+        return changes
+
+    async def delete(self, txn: AsyncTransaction, keys: Sequence[Any]) -> int:
+        """Delete rows with their entries. Return how many existed and were not expired."""
+        write = self._of_keys(DELETE, keys)
+        await self.way.run(txn, write)
+        return sum([not row.is_expired for row in write.rows])
+
+    async def delete_at(
+        self, txn: AsyncTransaction, row_keys: Sequence[bytes], *, within: Pending | None = None
+    ) -> int:
+        """Like `delete`, by the stored keys of the rows. Expired ones count too."""
+        return len(await self._delete_at(txn, row_keys, False, within))
+
+    async def delete_expired(
+        self, txn: AsyncTransaction, row_keys: Collection[bytes], *, within: Pending | None = None
+    ) -> set[bytes]:
+        """Delete those of some rows that are expired, and return their stored keys."""
+        if not row_keys or self.encoder.schema.expires is None:
+            return set()
+        return {row.row_key for row in await self._delete_at(txn, row_keys, True, within)}
+
+    async def _delete_at(
+        self, txn: AsyncTransaction, row_keys: Collection[bytes], only_expired: bool, within: Pending | None
+    ) -> list[RowChange[R]]:
+        write = self.request(DELETE)
+        write.rows = [RowChange(self._layout.encoded_of_row(row_key), row_key) for row_key in row_keys]
+        write.judges_expiry = write.only_expired = only_expired
+        await self.way.run(txn, write, within)
+        return write.rows
+
+    async def move(self, txn: AsyncTransaction, row_key: bytes) -> bool:
+        """Move a row from its former key to its proper one (`former_keys`). Return False if another row is there."""
+        stored = self.encoder.stored
+        seen = await read_to_write(txn, stored.places(self._layout.encoded_of_row(row_key)))
+        if row_key not in seen:
+            return True
+        old = stored.at(row_key, seen[row_key])._replace(values=list(seen.values()))
+        new = self.encoder.new_row(stored.record_of(old))
+        if await read_to_write(txn, [new.row_key]):
+            return False
+
+        # The stored values may have fields of other releases, so they move as they are unless they need an upgrade.
+        if not stored.is_old(seen[row_key]):
+            pairs = zip(stored.places(old.encoded_key), stored.places(new.encoded_key), strict=True)
+            new.puts.update((place, seen[former]) for former, place in pairs if former in seen)
+        await self.delete_at(txn, [row_key])
+        await self.way.run(txn, self._of_rows(INSERT, UPKEEP, [new]))
+        return True
+
+    # --- for batch writers: `record_batches.RowWriter` describes these ------------------------------------------------
+
+    def needs_id(self, record: R) -> bool:
+        """Tell whether the table's sequence fills the key of a record."""
+        return self.ids is not None and self.ids.is_needed(record)
+
+    async def next_id(self, backend: TxnBackend) -> int:
+        """Return an id of the table's sequence."""
+        assert self.ids is not None
+        return (await self.ids.take(backend, 1))[0]
+
+    def put_operation(self, record: R, id: int | None = None, replaces: bool = False) -> Operation:
+        """Check and encode a record, with a new `id` if it needs one. `replaces`: it is loaded. Raises RowError."""
+        self._refuse_reflected()
+        if id is not None and self.ids is not None:
+            record = self.ids.filled(record, id)
+        if self.way.steps.stamp:
+            record = self.request(PUT, LOAD if replaces else PROGRAM).stamped(record)
+        new = self.encoder.new_row(record)
+        if None in new.key:
+            unset_field(self.encoder.schema, self.encoder.records, new.key)
+        new.has_new_id, new.is_loaded = id is not None, replaces
+        place = self._layout.unsharded_key(new.encoded_key)
+        return Operation(self, place, (self.home[1], given_key(new.key)), new.size, new)
+
+    def delete_operation(self, key: Any) -> Operation:
+        """Check and encode the key of a row to delete. Raises RowError."""
+        self._refuse_reflected()
+        encoded = self._layout.encoded(key)
+        return Operation(self, self._layout.unsharded_key(encoded), (self.home[1], key), len(encoded))
+
+    def _refuse_reflected(self) -> None:
+        if self.encoder.records.kind == "reflected":
+            raise read_only(self.home[1])
+
+    async def put_rows(self, txn: AsyncTransaction, rows: Sequence[NewRow[R]]) -> bool:
+        """Write the rows of `put_operation` like `put`. Return whether that removed index entries of older rows."""
+        write = self._of_rows(PUT, LOAD if rows and rows[0].is_loaded else PROGRAM, rows)
+        await self.way.run(txn, write)
+        return any(row.deletes for row in write.rows)
+
+    async def insertions(
+        self, txn: AsyncTransaction, rows: Sequence[NewRow[R]]
+    ) -> tuple[dict[bytes, bytes], list[bytes]]:
+        """Return the pairs that store some new rows, and those of their keys that must not exist yet."""
+        write = self._of_rows(PUT, LOAD if rows[0].is_loaded else PROGRAM, rows)
+        pairs = cast("dict[bytes, bytes]", await self.way.unread(txn, write))
+        return pairs, [row.row_key for row in write.rows] + [entry.key for row in write.rows for entry in row.claims]
