@@ -117,6 +117,10 @@ class _Collector(Sink):
         for step in record.steps:
             if step.kind == "rpc" and step.store:
                 self.stores[step.store].add(step.ended - step.began, is_failed=step.status != "ok")
+            elif step.kind == "phase" and step.name == "check":
+                self.report.checks.add(step.ended - step.began, is_failed=step.status != "ok")
+        if record.status == "ReadConflict" and record.method.startswith("txn_"):
+            self.report.read_conflicts += 1
 
     def finish(self) -> None:
         """Fill the report with all times, including those of running calls."""

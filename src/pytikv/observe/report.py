@@ -13,6 +13,7 @@ from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import Any
 
+from pytikv._pickles import loads_older_pickles, state_with_new_fields
 from pytikv.observe import flame as charts
 from pytikv.observe.attribution import Part, Shares, Slot
 from pytikv.observe.text_table import Column, render
@@ -48,6 +49,7 @@ class StoreStats(_Stats):
     """The RPCs to one store or PD."""
 
 
+@loads_older_pickles
 @dataclasses.dataclass(slots=True)
 class Report:
     """How a block of code spent its time."""
@@ -62,6 +64,13 @@ class Report:
     """Seconds by method, part, name and store. All other figures are sums of these."""
     methods: dict[str, MethodStats] = dataclasses.field(default_factory=dict)
     stores: dict[str, StoreStats] = dataclasses.field(default_factory=dict)
+    checks: MethodStats = dataclasses.field(default_factory=MethodStats)
+    """The checks with which serializable commits repeat their reads. Their time is a part of `txn_commit`."""
+    read_conflicts: int = 0
+    """The calls that raised ReadConflict. A pessimistic transaction may find one without a check."""
+
+    def __getstate__(self) -> object:
+        return state_with_new_fields(self, "checks", "read_conflicts")
 
     @property
     def parts(self) -> dict[Part, float]:
@@ -75,7 +84,7 @@ class Report:
         return sum(stats.count for stats in self.methods.values())
 
     def table(self, width: int = 100) -> str:
-        """Return three text tables of at most `width` columns: parts, methods, stores."""
+        """Return text tables of at most `width` columns: parts, methods, stores, and serializable checks."""
         blocks = [self._headline()]
         blocks += ["\n".join(render(columns, rows, width)) for columns, rows in self._tables(width)]
         return "\n\n".join(blocks)
@@ -93,7 +102,7 @@ class Report:
         return charts.page(self._tree(), self._headline(), self._tables(100))
 
     def to_dict(self) -> dict[str, Any]:
-        """Return plain data for JSON: `parts` by name, `methods`, `stores`, and `shares` as a list."""
+        """Return plain data for JSON: `parts` by name, `shares` as a list, and the other fields."""
         return {
             "seconds": self.seconds,
             "thread_cpu_seconds": self.thread_cpu_seconds,
@@ -101,6 +110,8 @@ class Report:
             "parts": {part.value: seconds for part, seconds in self.parts.items()},
             "methods": {name: dataclasses.asdict(stats) for name, stats in sorted(self.methods.items())},
             "stores": {name: dataclasses.asdict(stats) for name, stats in sorted(self.stores.items())},
+            "checks": dataclasses.asdict(self.checks),
+            "read_conflicts": self.read_conflicts,
             "shares": [
                 {"method": slot.method, "part": slot.part.value, "name": slot.name, "store": slot.store, "seconds": s}
                 for slot, s in sorted(self.shares.items(), key=lambda item: -item[1])
@@ -136,7 +147,7 @@ class Report:
 
     def _tables(self, width: int) -> list[tuple[Sequence[Column], list[list[str]]]]:
         """Return the tables that have rows."""
-        tables = [self._parts_table(width), self._methods_table(), self._stores_table()]
+        tables = [self._parts_table(width), self._methods_table(), self._stores_table(), self._checks_table()]
         return [(columns, rows) for columns, rows in tables if rows]
 
     def _parts_table(self, width: int) -> tuple[Sequence[Column], list[list[str]]]:
@@ -169,6 +180,12 @@ class Report:
             figures = [charts.duration(sums[store, Part.NETWORK]), charts.duration(server), *_times(stats)]
             rows.append([store, str(stats.count), str(stats.failed), *figures])
         return columns, rows
+
+    def _checks_table(self) -> tuple[Sequence[Column], list[list[str]]]:
+        checks = self.checks
+        columns = list(map(Column, ("checks of reads", "read conflicts", "time", "mean", "max")))
+        row = [str(checks.count), str(self.read_conflicts), charts.duration(checks.seconds), *_times(checks)]
+        return columns, [row] if checks.count or self.read_conflicts else []
 
     def _percent(self, seconds: float) -> str:
         return f"{100 * seconds / self.seconds:.1f}" if self.seconds else "0.0"

@@ -7,8 +7,8 @@ named ``tikv.*``. Keys, values and tokens never become attributes; an error's te
     span of a call   raw_get, or "raw_get shop" in the keyspace shop
         db.system.name=tikv  db.operation.name  db.namespace  server.address  server.port  db.operation.batch.size
         error.type  tikv.outcome  tikv.region_id(s)  tikv.store(s)  network.peer.address/port  tikv.retries
-        tikv.backoff_ms  tikv.phase.NAME_ms  tikv.start_ts  tikv.commit_ts  tikv.mode  tikv.tenant_id
-        tikv.request_source  tikv.resource_group
+        tikv.backoff_ms  tikv.phase.NAME_ms  tikv.start_ts  tikv.commit_ts  tikv.mode  tikv.isolation
+        tikv.tenant_id  tikv.request_source  tikv.resource_group
     span of a table operation   "table_query order" for the table order, around the spans of its calls
         as above, and db.collection.name; of a query: tikv.index  tikv.rows_read  db.response.returned_rows
     span of an RPC   tikvpb.Tikv/KvGet
@@ -33,7 +33,7 @@ MAX_TEXT: Final = 256
 
 Value = str | int | float | bool | Sequence[str] | Sequence[int]
 
-_FROM_RECORD: Final = ("start_ts", "commit_ts", "mode")
+_FROM_RECORD: Final = ("start_ts", "commit_ts", "mode", "isolation")
 _OF_TABLES: Final = {
     "table": "db.collection.name",
     "index": "tikv.index",

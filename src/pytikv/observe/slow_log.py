@@ -6,7 +6,7 @@ for people. The JSON form (`pytikv.logging.json`) has the fields of a call and t
     phases       milliseconds by what they were spent on: "client", "network s1:20160", "server s1:20160",
                  "lock wait read", "back-off regionMiss", "timestamps", ...; the sum is `duration_ms`
                  (`observe.attribution`)
-    txn_phases   milliseconds of prewrite, commit and rollback, whose details are in `phases`
+    txn_phases   milliseconds of prewrite, check, commit and rollback, whose details are in `phases`
     rpcs         number of requests; `retries`: number of waits before a retry
     causes       the distinct problems: failed RPCs as "KvGet s1:20160 UNAVAILABLE", back-offs by kind
     suppressed   number of slow calls since the last line that were not logged

@@ -48,10 +48,10 @@ class Step(NamedTuple):
     ``tso`` (name: wait, until the call has its timestamp; request, to PD, for all calls that wait),
     ``region_load`` (name: miss; reload, of a region that was known), ``connect``, ``queue`` (name: bulkhead, for a slot
     at a store; connection, for a connection from the pool), ``lock_wait`` (name: read, write, pessimistic: from the
-    first encounter of the lock until it was released or the wait ended), ``phase`` (of a transaction: prewrite, commit
-    of the primary key, rollback; after the call: secondaries, cleanup), ``hedge`` (a second request for a read was
-    sent; name: won or lost), ``forward`` (a request went through another store; name: that store's address),
-    ``divert`` (a read avoided the store that its `replica_read` prefers; name: slow or unreachable).
+    first encounter of the lock until it was released or the wait ended), ``phase`` (of a transaction: prewrite, check
+    of its reads, commit of the primary key, rollback; after the call: secondaries, cleanup), ``hedge`` (a second
+    request for a read was sent; name: won or lost), ``forward`` (a request went through another store; name: that
+    store's address), ``divert`` (a read avoided the store that its `replica_read` prefers; name: slow or unreachable).
     """
 
     kind: str

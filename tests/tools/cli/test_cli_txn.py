@@ -59,6 +59,14 @@ def test_all_or_nothing(run: Run) -> None:
     assert run("txn", "scan", "").out == "a\t1\n"
 
 
+@pytest.mark.parametrize(("flags", "checks"), [([], 0), (["--isolation", "serializable"], 1)])
+def test_isolation(run: Run, flags: list[str], checks: int) -> None:
+    run("txn", "put", "a", "1")
+    with pytikv.profile() as report:
+        assert run("txn", *flags, "get", "a", "put", "b", "2").out == "a\t1\n"
+    assert report.checks.count == checks
+
+
 def test_pessimistic(run: Run) -> None:
     run("txn", "put", "a", "1")
     assert run("txn", "--pessimistic", "lock", "a", "put", "a", "2").out == "a\t1\n"
@@ -71,6 +79,7 @@ def test_pessimistic(run: Run) -> None:
         (["gett", "a"], "unknown operation 'gett'"),
         (["put", "a"], "put needs KEY and VALUE"),
         (["-"], "specify an operation"),
+        (["--isolation", "strict", "get", "a"], "serializable"),
         (["--at", "5", "put", "a", "1"], "--at only works with"),
     ],
 )

@@ -4,9 +4,10 @@ Recorded calls: `txn_begin`, `txn_get`, `txn_batch_get`, `txn_scan` (each page),
 a lock), `txn_flush` (pipelined, before the commit), `txn_commit`, `txn_rollback`; `snapshot_begin`, `snapshot_get`,
 `snapshot_batch_get`, `snapshot_scan`. Writes to memory are not recorded.
 
-Every record has `start_ts`. Those of transactions have `mode` (optimistic, pessimistic, pipelined), and calls on
-several keys `keys`, their number. A commit has `outcome` (not_applied, applied, undetermined), also after a
-cancellation, and `commit_ts`. The calls within `run` and `attempts` have `retries_conflicts`.
+Every record has `start_ts`. Those of transactions have `mode` (optimistic, pessimistic, pipelined), and `isolation`
+unless it is SI. Calls on several keys have `keys`, their number. A commit has `outcome` (not_applied, applied,
+undetermined), also after a cancellation, and `commit_ts`. The calls within `run` and `attempts` have
+`retries_conflicts`.
 """
 
 # ruff: noqa: D102 (see the base classes)
@@ -74,7 +75,10 @@ class ObservedTransaction(AsyncTransaction):
     _is_observed = True
 
     def _facts(self) -> dict[str, Any]:
-        return {"start_ts": self._start_ts, "mode": mode_of(self._options)}
+        facts = {"start_ts": self._start_ts, "mode": mode_of(self._options)}
+        if self._options.isolation != "SI":
+            facts["isolation"] = self._options.isolation
+        return facts
 
     def _begin(self: _Self) -> CoroutineType[Any, Any, _Self]:
         return _record(self, "txn_begin", self._begin_and_note)

@@ -13,7 +13,7 @@ import re
 import sys
 from collections.abc import Iterable, Iterator
 from itertools import islice
-from typing import TYPE_CHECKING, Annotated, Any
+from typing import TYPE_CHECKING, Annotated, Any, Literal
 
 import typer
 
@@ -66,6 +66,10 @@ def txn(
         ),
     ],
     pessimistic: Annotated[bool, typer.Option("--pessimistic", help="Lock keys when they are written.")] = False,
+    isolation: Annotated[
+        Literal["SI", "serializable"] | None,
+        typer.Option(help="With serializable, start again if anything that was read has changed. Default: the URL's."),
+    ] = None,
     attempts: Annotated[
         int | None,
         typer.Option(min=1, help="Maximum number of attempts. Default: until the timeout."),
@@ -92,9 +96,12 @@ def txn(
     if at is not None and (deletes_range or writes):
         raise Failure("--at only works with get and scan", code=USAGE)
     check_at(at)
+    options: dict[str, Any] = {"attempts": attempts, "pessimistic": pessimistic}
+    if isolation is not None:
+        options["isolation"] = isolation
     if deletes_range:
         start, stop = _range(operations, flags.url, yes=yes)
-        deleted = _delete_range(flags.url, start, stop, attempts=attempts, pessimistic=pessimistic)
+        deleted = _delete_range(flags.url, start, stop, options)
         output.result({"deleted": deleted}, f"deleted {output.amount(deleted, 'key')}", as_json=flags.as_json)
         return
     with transaction_client(flags.url, reads=not writes) as client:
@@ -102,7 +109,7 @@ def txn(
             snapshot = client.snapshot(at)
             pairs, end = _run(snapshot, program), {"ts": at}
         else:
-            pairs, last = client.run(lambda one: (_run(one, program), one), attempts=attempts, pessimistic=pessimistic)
+            pairs, last = client.run(lambda one: (_run(one, program), one), **options)
             end = {"start_ts": last.start_ts, "commit_ts": last.commit_ts}
     for key, value in pairs:
         flags.show(key, value)
@@ -131,14 +138,14 @@ def _range(words: list[str], url: str, *, yes: bool) -> tuple[bytes, bytes]:
     return start, end
 
 
-def _delete_range(url: str, start: bytes, end: bytes, *, attempts: int | None, pessimistic: bool) -> int:
-    """Delete the keys of a range, and return their number."""
+def _delete_range(url: str, start: bytes, end: bytes, options: dict[str, Any]) -> int:
+    """Delete the keys of a range, and return their number. `options` are those of `run`."""
     from pytikv.client.txn.range_deletes import delete_first
 
     deleted = 0
     with transaction_client(url, reads=True) as client:
         try:
-            while keys := client.run(delete_first, start, end, attempts=attempts, pessimistic=pessimistic):
+            while keys := client.run(delete_first, start, end, **options):
                 deleted += len(keys)
                 start = keys[-1] + b"\0"
         except TikvError as error:
