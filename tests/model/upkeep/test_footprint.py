@@ -16,7 +16,7 @@ CATALOG = CatalogRow({"name": "ready"}, {"build age": b"key"}).encode()
 
 def test_a_copy_loses_positions_and_with_text_keys_its_indexes():
     assert CatalogRow.decode(renamed(footprint(TUPLES, CATALOG), "old_user").catalog) == CatalogRow(
-        {"name": "ready"}, {}
+        {"name": "ready"}, {}, original="user"
     )
     assert renamed(footprint(TUPLES, None), "idx").catalog is None
     copy = renamed(footprint(TEXTS, CATALOG), "old")
