@@ -139,4 +139,5 @@ nav:
           - decisions/0017-context-in-kvproto.md
           - decisions/0018-no-ahead-of-time-compilation.md
           - decisions/0019-one-line-calls-save-timestamps.md
+          - decisions/0020-serializable-by-reading-again.md
   - Changelog: changelog.md

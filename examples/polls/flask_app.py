@@ -19,7 +19,7 @@ def transactional(view: Callable[..., Any]) -> Callable[..., Any]:
 
     @functools.wraps(view)
     def run(**arguments: Any) -> Any:
-        return store.db.run(lambda txn: view(txn, **arguments), pessimistic=True)
+        return store.db.run(lambda txn: view(txn, **arguments), isolation="serializable")
 
     return run
 

@@ -27,7 +27,7 @@ polls = Table("poll", Poll, key="id", ids=Sequence("poll"))
 
 def vote(txn: Transaction, id: int) -> Poll | None:
     """Count a vote. Return None if there is no such open poll."""
-    poll = polls.get_for_update(txn, id)
+    poll = polls.get(txn, id)
     if poll is None or not poll.is_open:
         return None
     poll.votes += 1

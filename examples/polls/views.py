@@ -19,7 +19,7 @@ def transactional(view: Callable[..., Any]) -> Callable[..., Any]:
 
     @functools.wraps(view)
     def run(request: HttpRequest, **arguments: Any) -> Any:
-        return store.db.run(lambda txn: view(request, txn, **arguments), pessimistic=True)
+        return store.db.run(lambda txn: view(request, txn, **arguments), isolation="serializable")
 
     return run
 

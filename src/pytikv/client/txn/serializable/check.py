@@ -13,7 +13,7 @@ from __future__ import annotations
 
 import dataclasses
 import itertools
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from functools import partial
 from typing import Final, Protocol
 
@@ -64,15 +64,20 @@ def check_of(
     if locks is None:
         # A key that was inserted and deleted again must not exist, but gets no lock that would keep it so.
         keys += [(key, None) for key, _, flags in buffer.items() if is_only_checked(flags)]
-        guard_of = partial(_guard_of_prewrite, buffer)
+        guard_of = partial(_guard_of_prewrite, buffer, log.owners)
     else:
         guard_of = partial(_guard_of_lock, locks, read_ts)
-    reads = waves(unguarded(keys, guard_of, read_ts), stretches)
+    held = {*buffer.sorted_keys(), *log.owners}
+    reads = waves(unguarded(keys, held, guard_of, read_ts), stretches)
     return ReadCheck(backend, options, reads, read_ts, own_id) if reads else None
 
 
-def _guard_of_prewrite(buffer: WriteBuffer, key: bytes, seen: Seen) -> Guard:
-    return Guard.HOLDS if is_locked_by_prewrite(buffer.get(key).flags) else Guard.NONE
+def _guard_of_prewrite(buffer: WriteBuffer, owners: Mapping[bytes, bytes], key: bytes, seen: Seen) -> Guard:
+    if is_locked_by_prewrite(buffer.get(key).flags):
+        return Guard.HOLDS
+    if key in owners and is_locked_by_prewrite(buffer.get(owners[key]).flags):
+        return Guard.HOLDS
+    return Guard.NONE
 
 
 def _guard_of_lock(locks: HeldLocks, read_ts: int, key: bytes, seen: Seen) -> Guard:
@@ -132,7 +137,8 @@ class ReadCheck:
     async def _check_keys(self, reader: SnapshotReader, keys: Sequence[tuple[bytes, Seen]]) -> None:
         found = await reader.batch_get(list(dict(keys)))
         for key, seen in keys:
-            if not is_as_seen(seen, found.get(key)):
+            value = found.get(key)
+            if value != seen and not is_as_seen(seen, value):
                 raise conflicts.key_changed(key, self._read_ts)
 
     async def _check_stretch(self, reader: SnapshotReader, stretch: Stretch) -> None:

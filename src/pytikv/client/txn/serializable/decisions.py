@@ -13,7 +13,7 @@ should take. Giving up costs little: the holder is writing something that the tr
 from __future__ import annotations
 
 import enum
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Container, Iterable, Sequence
 from typing import Final, NamedTuple
 
 from pytikv.client.txn.plan import batches
@@ -37,6 +37,9 @@ class Guard(enum.Enum):
     BROKEN = "the key has changed"
 
 
+_NO_GUARD: Final = Guard.NONE  # looking up a member of an enum is slow
+
+
 class Wave(NamedTuple):
     """Reads that are repeated at the same time."""
 
@@ -45,24 +48,30 @@ class Wave(NamedTuple):
 
 
 def unguarded(
-    keys: Iterable[tuple[bytes, Seen]], guard_of: Callable[[bytes, Seen], Guard], start_ts: int
+    keys: Iterable[tuple[bytes, Seen]], held: Container[bytes], guard_of: Callable[[bytes, Seen], Guard], start_ts: int
 ) -> list[tuple[bytes, Seen]]:
-    """Return the keys that must be read again. Raises ReadConflict for one that is known to have changed."""
+    """Return the keys that must be read again. Raises ReadConflict for one that is known to have changed.
+
+    `held`: the keys that may have a guard.
+    """
     left = []
-    for key, seen in keys:
-        guard = guard_of(key, seen)
-        if guard is Guard.BROKEN:
-            raise key_changed(key, start_ts)
-        if guard is Guard.NONE:
-            left.append((key, seen))
+    for read in keys:
+        guard = guard_of(*read) if read[0] in held else _NO_GUARD
+        if guard is _NO_GUARD:
+            left.append(read)
+        elif guard is Guard.BROKEN:
+            raise key_changed(read[0], start_ts)
     return left
 
 
 def waves(keys: Sequence[tuple[bytes, Seen]], stretches: Sequence[Stretch]) -> list[Wave]:
     """Divide reads so that the responses to one wave fit into memory. A small transaction has a single wave."""
-    reads: list[tuple[bytes, Seen] | Stretch] = [*keys, *stretches]
-    if not reads:
+    if not keys and not stretches:
         return []
+    key_bytes = sum([len(key) + (len(seen) if type(seen) is bytes else size_of_seen(seen)) for key, seen in keys])
+    if key_bytes + PAIR_BYTES * len(keys) + sum([stretch.size for stretch in stretches]) < WAVE_BYTES:
+        return [Wave(keys, stretches)]
+    reads: list[tuple[bytes, Seen] | Stretch] = [*keys, *stretches]
     return [
         Wave([one for one in some if not isinstance(one, Stretch)], [one for one in some if isinstance(one, Stretch)])
         for some in batches(reads, _size_of, WAVE_BYTES)

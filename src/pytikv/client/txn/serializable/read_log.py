@@ -152,8 +152,12 @@ class Reads:
             # The query may have used the first read, and name only the second one as unused.
             self._twice.add(key)
 
-    def note_keys(self, keys: Iterable[bytes], found: Mapping[bytes, bytes]) -> None:
+    def note_keys(self, keys: Sequence[bytes], found: Mapping[bytes, bytes]) -> None:
         """Note that these keys were read, and which of them exist."""
+        if self.keys.keys().isdisjoint(keys) and self._room.keep_values(found.values()):
+            self.keys.update(dict.fromkeys(keys))
+            self.keys.update(found)
+            return
         for key in keys:
             self.note_key(key, found.get(key))
 
@@ -197,6 +201,14 @@ class _Room:
         self._value_bytes += len(value)
         return value
 
+    def keep_values(self, values: Collection[bytes]) -> bool:
+        """Make room for all of some values, or return False."""
+        size = sum(map(len, values))
+        if self._value_bytes + size > KEPT_BYTES:
+            return False
+        self._value_bytes += size
+        return True
+
     def keep_page(self, page: SeenPage) -> None:
         """Make room for a page by folding the oldest ones."""
         if not page.size:
@@ -212,7 +224,7 @@ class _Room:
 class ReadLog:
     """The reads of a transaction that reads at `read_ts`."""
 
-    __slots__ = ("_queries", "_room", "direct", "presences", "read_ts")
+    __slots__ = ("_queries", "_room", "direct", "owners", "presences", "read_ts")
 
     def __init__(self, read_ts: int) -> None:
         self.read_ts = read_ts
@@ -220,6 +232,8 @@ class ReadLog:
         self._queries: list[Reads] = []
         self.direct = Reads(self._room)
         """The reads that always count."""
+        self.owners: dict[bytes, bytes] = {}
+        """For a key that only changes together with another one: that other key."""
         self.presences: set[tuple[bytes, bool]] = set()
         """Keys with whether they exist, from lock requests that left no lock. These saw a later timestamp."""
 
