@@ -25,7 +25,7 @@ from pytikv.errors import InvalidArgument, KeyExists, format_key
 class TransactionWrites:
     """Every write and lock of one transaction goes through this object."""
 
-    __slots__ = ("_backend", "_tracker", "buffer", "locks", "log", "pipeline", "savepoints")
+    __slots__ = ("_backend", "_tracker", "buffer", "gives_way", "locks", "log", "pipeline", "savepoints")
 
     def __init__(self, backend: TxnBackend, buffer: WriteBuffer, tracker: Tracker | None) -> None:
         self._backend = backend
@@ -36,6 +36,8 @@ class TransactionWrites:
         self.savepoints: Savepoints | None = None
         self.log: ReadLog | None = None
         """What a serializable transaction has read."""
+        self.gives_way = False
+        """Whether an optimistic commit conflicts with pessimistic locks, instead of waiting for them."""
 
     # --- without a request: only if there are neither `locks` nor a `pipeline` ----------------------------------------
 

@@ -43,6 +43,7 @@ class Writes(Protocol):
     pipeline: Pipeline | None
     savepoints: Savepoints | None
     log: ReadLog | None
+    gives_way: bool
 
 
 @dataclasses.dataclass(slots=True, eq=False, repr=False)
@@ -98,6 +99,7 @@ class Ending:
         if committer is None:
             self.outcome = _APPLIED
             return
+        committer.prewrite.gives_way = writes.gives_way
         try:
             await committer.run(call, conditions)
         finally:

@@ -87,6 +87,8 @@ class Prewrite:
     one_pc_in_doubt: bool = False
     one_pc_commit_ts: int = 0
     min_commit_ts: int = 0
+    gives_way: bool = False
+    """See `access.give_way`."""
 
     @property
     def may_be_committed(self) -> bool:
@@ -176,15 +178,27 @@ class Prewrite:
         if any(error.HasField("commit_ts_too_large") for error in errors):
             terms.is_one_pc = terms.is_async_commit = False
             return
-        await settle_locks(self.backend, errors, terms.start_ts, call, may_wait_for_younger=terms.for_update_ts > 0)
+        is_pessimistic = terms.for_update_ts > 0
+        # With 1PC there is one request, so the transaction holds no lock while it waits.
+        gives_way = self.gives_way and not is_pessimistic and not terms.is_one_pc
+        await settle_locks(
+            self.backend, errors, terms.start_ts, call, may_wait_for_younger=is_pessimistic, gives_way=gives_way
+        )
 
 
 def settle_locks(
-    backend: TxnBackend, errors: Sequence[kvrpcpb.KeyError], start_ts: int, call: Call, *, may_wait_for_younger: bool
+    backend: TxnBackend,
+    errors: Sequence[kvrpcpb.KeyError],
+    start_ts: int,
+    call: Call,
+    *,
+    may_wait_for_younger: bool,
+    gives_way: bool = False,
 ) -> Coroutine[Any, Any, None]:
     """Resolve the locks that a write met, and wait for those whose transactions are alive. Raises all other errors.
 
-    Raises WriteConflict for the lock of a younger transaction, unless `may_wait_for_younger`.
+    Raises WriteConflict for the lock of a younger transaction, unless `may_wait_for_younger`. With `gives_way`, it does
+    so for a pessimistic lock too, if there would be a wait.
     """
     for error in errors:
         if not error.HasField("locked"):
@@ -192,22 +206,30 @@ def settle_locks(
     locks = locks_met(errors)
     for lock in locks:
         if lock.lock_version > start_ts and not may_wait_for_younger:
-            key = backend.codec.decode_key(lock.key)
-            raise WriteConflict(
-                f"key {format_key(key)} is locked by transaction {lock.lock_version}, which began after this one "
-                f"({start_ts}): retry the transaction",
-                key=key,
-                start_ts=start_ts,
-                conflict_start_ts=lock.lock_version,
-                reason="Optimistic",
-            )
-    return as_step(backend.rt.now, "lock_wait", "write", _settle(backend, locks, start_ts, call))
+            raise _conflict(backend, lock, start_ts, f"began after this one ({start_ts})")
+    return as_step(backend.rt.now, "lock_wait", "write", _settle(backend, locks, start_ts, call, gives_way))
 
 
-async def _settle(backend: TxnBackend, locks: Sequence[kvrpcpb.LockInfo], start_ts: int, call: Call) -> None:
+def _conflict(backend: TxnBackend, lock: kvrpcpb.LockInfo, start_ts: int, reason: str) -> WriteConflict:
+    key = backend.codec.decode_key(lock.key)
+    return WriteConflict(
+        f"key {format_key(key)} is locked by transaction {lock.lock_version}, which {reason}: retry the transaction",
+        key=key,
+        start_ts=start_ts,
+        conflict_start_ts=lock.lock_version,
+        reason="Optimistic",
+    )
+
+
+async def _settle(
+    backend: TxnBackend, locks: Sequence[kvrpcpb.LockInfo], start_ts: int, call: Call, gives_way: bool
+) -> None:
     resolver = LockResolver.of(backend)
     wait_ms = await resolver.resolve_for_write(locks, start_ts, call, resolve_pessimistic_region=True)
     if wait_ms > 0:
+        for lock in locks if gives_way else ():
+            if lock.lock_type == kvrpcpb.PessimisticLock:
+                raise _conflict(backend, lock, start_ts, "is pessimistic")
         key = format_key(backend.codec.decode_key(locks[0].key))
         met = "a lock" if len(locks) == 1 else f"{len(locks)} locks, the first"
         cause = f"a write met {met} on {key} of transaction {locks[0].lock_version}"
