@@ -47,6 +47,7 @@ from pytikv.model.records.codecs import RowCodec
 from pytikv.model.records.hints import class_of, reachable
 from pytikv.model.records.kinds import records_of
 from pytikv.model.references.declaration import Refs, checked_refs
+from pytikv.model.references.participant import References
 from pytikv.model.references.relations import Relations
 from pytikv.model.rows.by_key import Rows
 from pytikv.model.rows.ids import IdSequence
@@ -183,6 +184,7 @@ class Table(EarlierQueries[R], TableUpkeep[R], TakesFields):
         self._options.update(codec=codec, compress=compress, secret=secret, ids=ids, revision=revision)
         self._options["refs"] = {} if refs is None else checked_refs(refs, self.rows)
         self.references = Relations(self, self._options["refs"])
+        self.rows.writer.add(References(self.references))
         self.rows.catalog.comparisons.describe = describer(self.schema, records, row_codec, self._options)
 
     def __getstate__(self) -> dict[str, Any]:

@@ -7,7 +7,7 @@ such as the delete of a row that keeps getting children.
 from __future__ import annotations
 
 import weakref
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Mapping
 from typing import Any, Final, Protocol, TypeVar
 
 from pytikv.client.txn.attempts import Attempts
@@ -16,13 +16,13 @@ from pytikv.client.txn.transaction import AsyncTransaction
 
 T = TypeVar("T")
 
-_OPTIMISTIC: Final = TxnOptions(causal=True)
-_PESSIMISTIC: Final = TxnOptions(causal=True, pessimistic=True)
 _asking: Final[weakref.WeakSet[AsyncTransaction]] = weakref.WeakSet()
 
 
 class Runner(Protocol):
     """What this module needs of the transaction client, which imports it."""
+
+    def _txn_options(self, pessimistic: bool, options: Mapping[str, Any]) -> TxnOptions: ...
 
     def _attempts(self, limit: int | None, options: TxnOptions) -> Attempts: ...
 
@@ -36,9 +36,9 @@ def ask_for_locks(txn: AsyncTransaction) -> None:
     _asking.add(txn)
 
 
-async def run_escalating(db: Runner, work: Callable[..., Awaitable[T]], *args: object) -> T:
-    """Like `db.run` with `causal`, for work that locks what it reads if its transaction is pessimistic."""
-    options = _OPTIMISTIC
+async def run_escalating(db: Runner, work: Callable[..., Awaitable[T]], *args: object, **given: object) -> T:
+    """Like `db.run`, for work that locks what it reads if its transaction is pessimistic."""
+    options = db._txn_options(False, given)
 
     async def attempt(txn: AsyncTransaction) -> T:
         nonlocal options
@@ -46,6 +46,6 @@ async def run_escalating(db: Runner, work: Callable[..., Awaitable[T]], *args: o
             return await work(txn, *args)
         finally:
             if txn in _asking:
-                options = _PESSIMISTIC
+                options = db._txn_options(True, given)
 
-    return await db._run(attempt, (), db._attempts(None, _OPTIMISTIC), lambda: options)
+    return await db._run(attempt, (), db._attempts(None, options), lambda: options)

@@ -28,6 +28,9 @@ Source: TiDB pkg/session/session.go (doCommit, for autocommit).
 If a flush is interrupted (KeyboardInterrupt, cancellation, a closed client), the result lists the records that were
 sent but not reported as unprocessed, with an undetermined outcome.
 
+Tables with references are written in *stages*: puts with parents first, then deletions with children first. Within a
+table, a record that is refused because of another row is tried again with the others of its kind.
+
 A batch is not one transaction: readers may see some records before others. To write all or nothing, use a transaction.
 
 The client knows tables only as `TableLike`, which `pytikv.model.Table` satisfies.
@@ -47,6 +50,7 @@ from pytikv.client.batch_result import BatchResult, unanswered
 from pytikv.client.batch_writers import AsyncWriter, Writer
 from pytikv.client.txn import engine
 from pytikv.client.txn.backend import TxnBackend
+from pytikv.client.txn.escalation import Runner, run_escalating
 from pytikv.client.txn.shared_state import Slot
 from pytikv.client.txn.step_size import check_step
 from pytikv.client.txn.transaction import AsyncTransaction
@@ -59,6 +63,7 @@ _LOST_COMMITS: Final = 5
 _ROOM: Final = 0.75  # share of a prewrite request; the encoding of keys needs the rest
 _KNOWN: Final = 3
 _SHARED: Final[Slot[Counter[_Home]]] = Slot()
+_OPTIONS: Final = {"causal": True, "isolation": "SI"}
 _REFUSALS: Final = (KeyExists, InvalidArgument, TransactionTooLarge)
 
 Item = tuple[str, Any]
@@ -93,6 +98,15 @@ class RowWriter(Protocol):
     @property
     def put_needs_old_row(self) -> bool:
         """Whether a put depends on the row that it replaces."""
+        ...
+
+    @property
+    def rank(self) -> int:
+        """0 for a table without references. Otherwise higher for a child than for its parent, except in cycles."""
+        ...
+
+    def depends_on_others(self, error: TikvError) -> bool:
+        """Tell whether a record was refused because of a row that the batch may still write or delete."""
         ...
 
     def needs_id(self, record: Any) -> bool:
@@ -145,13 +159,11 @@ class TableLike(Protocol[R]):
         ...
 
 
-class _Client(Protocol):
+class _Client(Runner, Protocol):
     """What a batch writer needs of the transaction client, which imports this module."""
 
     _backend: TxnBackend
     _connection: Any
-
-    def run(self, fn: Any, /, *args: Any, causal: bool) -> Coroutine[Any, Any, Any]: ...
 
 
 _Tables = dict[RowWriter, tuple[list[Any], list[Any]]]
@@ -160,6 +172,7 @@ _Work = Callable[[AsyncTransaction, _Tables], Coroutine[Any, Any, bool]]
 """Writes operations in a transaction. Returns whether that removed index entries."""
 
 _size_of: Final[Callable[[Operation], int]] = operator.attrgetter("size")
+_writer_of: Final[Callable[[Operation], RowWriter]] = operator.attrgetter("writer")
 
 
 class AsyncBatchWriter(AsyncWriter[Item]):
@@ -190,9 +203,9 @@ class AsyncBatchWriter(AsyncWriter[Item]):
         self._known_most = _KNOWN if expect_new else 1
         self._is_load = expect_new  # a load records its own operations
         self._met: set[_Home] = set()
-        self._refused: dict[_Place, KeyExists] = {}  # in this flush, by others' unique values
+        self._refused: dict[_Place, TikvError] = {}  # in this flush, by others' unique values or references
         self._lost: Counter[_Place] = Counter()  # in this flush, the undetermined commits of each row
-        self._has_released = False  # whether a transaction since then has removed index entries
+        self._has_released = False  # whether a transaction since then may have removed such a reason
 
     async def put(self, table: TableLike[R], record: R) -> Item:
         """Add a record, which replaces the row with the same key. If the batch is full, write it.
@@ -247,11 +260,14 @@ class AsyncBatchWriter(AsyncWriter[Item]):
         self._sent, self._waiting, self.waiting_bytes, self.is_full = self._waiting, {}, 0, False
         operations = list(map(self._sent.__getitem__, sorted(self._sent)))
         backend = self._db._backend
-        pieces = engine.batches(operations, _size_of, int(backend.prewrite_bytes * _ROOM)) if operations else []
-        if pieces:
+        if operations:
             try:
-                jobs = [partial(self._write, piece) for piece in pieces]
-                await engine.run_bounded(backend.rt, jobs, self._concurrency)
+                for stage in _stages(operations):
+                    pieces = engine.batches(stage, _size_of, int(backend.prewrite_bytes * _ROOM))
+                    jobs = [partial(self._write, piece) for piece in pieces]
+                    await engine.run_bounded(backend.rt, jobs, self._concurrency)
+                # Rows that refer to each other in a cycle can only be written together.
+                self._has_released |= not all(isinstance(error, KeyExists) for error in self._refused.values())
                 while self._refused and self._has_released:
                     self._has_released = False
                     again, self._refused = [self._sent[place] for place in self._refused], {}
@@ -270,7 +286,8 @@ class AsyncBatchWriter(AsyncWriter[Item]):
         try:
             await self._recorded(operations, self._commit(operations))
         except TikvError as error:
-            if len(operations) == 1 and isinstance(error, KeyExists):
+            may_pass_later = isinstance(error, KeyExists) or operations[0].writer.depends_on_others(error)
+            if len(operations) == 1 and may_pass_later:
                 self._refused[operations[0].place] = error
                 return
             if len(operations) == 1 or not isinstance(error, _REFUSALS):
@@ -308,14 +325,27 @@ class AsyncBatchWriter(AsyncWriter[Item]):
     async def _run(self, work: _Work, tables: _Tables, operations: Sequence[Operation]) -> None:
         for lost in range(_LOST_COMMITS):
             try:
-                has_released = await self._db.run(_bounded, work, tables, len(operations), causal=True, isolation="SI")
+                has_released = await run_escalating(self._db, _bounded, work, tables, len(operations), **_OPTIONS)
             except CommitUndetermined:
                 self._lost.update(operation.place for operation in operations)
                 if lost == _LOST_COMMITS - 1:
                     raise
             else:
-                self._has_released |= has_released or lost > 0
+                self._has_released |= has_released or lost > 0 or any(writer.rank for writer in tables)
                 return
+
+
+def _stages(operations: Sequence[Operation]) -> list[Sequence[Operation]]:
+    """Divide operations into groups that must be written one after the other."""
+    ranks = {writer: writer.rank for writer in set(map(_writer_of, operations))}
+    if not any(ranks.values()):
+        return [operations]
+    stages: dict[tuple[bool, int], list[Operation]] = defaultdict(list)
+    for operation in operations:
+        rank = ranks[operation.writer]
+        is_late = rank > 0 and operation.row is None
+        stages[is_late, -rank if is_late else rank].append(operation)
+    return [stages[order] for order in sorted(stages)]
 
 
 def _by_table(operations: Sequence[Operation]) -> _Tables:

@@ -31,7 +31,8 @@ class Relations:
         self._table = weakref.ref(table)
         self._refs = refs
         self._resolved: dict[tuple[str, ...], Reference] = {}
-        self._children: weakref.WeakValueDictionary[Place, Relations] = weakref.WeakValueDictionary()
+        self.children: weakref.WeakValueDictionary[Place, Relations] = weakref.WeakValueDictionary()
+        """The tables that declare a reference to this one."""
         self._awaited = {ref.parent for ref in refs.values() if isinstance(ref.parent, str)} - {table.schema.name}
         """The names of parents that were not declared after this table. An earlier namesake may stand in."""
 
@@ -62,23 +63,6 @@ class Relations:
         """Whether the table declares a reference."""
         return bool(self._refs)
 
-    def declared_child(self, place: Place) -> Relations | None:
-        """Return the table at a place that declares a reference to this one."""
-        if place == self.rows.schema.place:
-            return self
-        return self._children.get(place)
-
-    def ancestors(self) -> set[Place]:
-        """Return the tables that this one refers to, directly or not."""
-        found: set[Place] = set()
-        waiting = list(self._resolved.values())
-        while waiting:
-            parent = _relations_of(waiting.pop().parent)
-            if parent.rows.schema.place not in found:
-                found.add(parent.rows.schema.place)
-                waiting += parent._resolved.values()
-        return found
-
     def _refusal(self) -> SchemaError | None:
         return next(filter(None, [refusal_of(reference) for _, reference, _ in self._connections()]), None)
 
@@ -105,7 +89,7 @@ class Relations:
 
     def _connect(self, reference: Reference, parent: Relations) -> None:
         self._resolved[reference.fields] = reference
-        parent._children[self.rows.schema.place] = self
+        parent.children[self.rows.schema.place] = self
         self.rows.catalog.add_link(reference.link, parent.rows.catalog)
 
 

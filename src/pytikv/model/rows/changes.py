@@ -83,6 +83,7 @@ class Write(Generic[R]):
     now_ts = 0
     """The timestamp by which rows expire, once it is needed."""
     is_pessimistic = False
+    is_serializable = False
 
     def __init__(self, kind: str, source: str, encoder: Encoder[R], duty: Duty, stamps: Sequence[Stamp]) -> None:
         self.kind = kind

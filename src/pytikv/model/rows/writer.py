@@ -8,8 +8,9 @@ from typing import Any, Generic, TypeVar, cast
 from pytikv.client.txn.backend import TxnBackend
 from pytikv.client.txn.record_batches import Operation
 from pytikv.client.txn.transaction import AsyncTransaction
+from pytikv.errors import TikvError
 from pytikv.model.catalog.table_catalog import Catalog
-from pytikv.model.errors import read_only
+from pytikv.model.errors import ReferenceViolation, read_only
 from pytikv.model.rows.changes import (
     CONVERT,
     DELETE,
@@ -52,6 +53,7 @@ class Writer(Generic[R]):
         may_be_unset = self.ids is None and any(isinstance(one, UnsetKeys) for one in participants)
         self.put_needs_old_row = self.revisions is not None or may_be_unset
         """Whether a put depends on the row that it replaces: by its revision, or because its key may be unset."""
+        self._declaration = catalog.declaration
         self._layout = encoder.layout
         self._others = others
 
@@ -205,6 +207,20 @@ class Writer(Generic[R]):
         return True
 
     # --- for batch writers: `record_batches.RowWriter` describes these ------------------------------------------------
+
+    @property
+    def rank(self) -> int:
+        """The number of tables that this one refers to, directly or not, with itself. 0 if it has no references."""
+        if not self._declaration.relatives:
+            return 0
+        found = [self._declaration]
+        for one in found:
+            found += {parent for parent in one.parents.values() if parent not in found}
+        return len(found)
+
+    def depends_on_others(self, error: TikvError) -> bool:
+        """Tell whether a record was refused because of its parent or its children."""
+        return isinstance(error, ReferenceViolation)
 
     def needs_id(self, record: R) -> bool:
         """Tell whether the table's sequence fills the key of a record."""

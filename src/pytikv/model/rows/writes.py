@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from typing import Any, TypeVar
 
-from pytikv.client.txn.access import backend_of, has_written, snapshot_at
+from pytikv.client.txn.access import backend_of, has_written, is_serializable, snapshot_at
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import KeyExists
 from pytikv.model.catalog.duties import Duty
@@ -94,6 +94,7 @@ class Way:
 
     async def _read(self, write: Write[R], steps: Steps, pending: Pending) -> None:
         """Read the old rows and all keys that the participants name, in one request."""
+        write.is_serializable = is_serializable(pending.txn)
         await pending.read_rows(write, steps.first_keys(write))
         replaces = write.kind in (PUT, INSERT)
         if not replaces and not self._catalog.may_read(pending.txn):

@@ -165,7 +165,7 @@ def writing(
     # The transaction begins within the call, so its start_ts already orders it after all calls that have returned.
     if operation.startswith("delete"):
         # The delete of a row with children asks for locks if it must be repeated.
-        running = run_escalating(core_of(txn), attempt)
+        running = run_escalating(core_of(txn), attempt, causal=True)
     else:
         running = core_of(txn).run(attempt, causal=True)
     return runtime_of(txn).run(running) if isinstance(txn, TransactionClient) else running

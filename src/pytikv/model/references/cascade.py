@@ -1,0 +1,180 @@
+"""The parent's half of the rule: what a delete does to the rows that refer to the deleted ones.
+
+A cascade goes level by level: it takes all guards of the deleted rows, searches their children, and deletes or changes
+these by nested writes, which may report further deleted rows. A row that is already deleted is not found again, so
+cycles end. `restrict` is checked last, so a child that the same call deletes does not count.
+
+An expired child is deleted whatever `on_delete` says. If it stayed, an older transaction could extend its time.
+"""
+
+from __future__ import annotations
+
+import collections
+from collections.abc import Mapping, Sequence
+from typing import Any, Final, NamedTuple
+
+from pytikv.client.txn.escalation import ask_for_locks
+from pytikv.errors import TransactionTooLarge
+from pytikv.model.catalog.links import CASCADE, RESTRICT
+from pytikv.model.catalog.referrers import Referrer, referrers
+from pytikv.model.catalog.table_catalog import Catalog
+from pytikv.model.errors import ReferenceViolation, shown
+from pytikv.model.references.children import Child, ChildSearch, Hit, children_at
+from pytikv.model.references.declaration import nullable_fields
+from pytikv.model.references.guards import all_guards, mark_key, refuse_unguarded
+from pytikv.model.references.parents import violation
+from pytikv.model.references.relations import Relations
+from pytikv.model.rows.by_key import Rows
+from pytikv.model.rows.pending import Pending
+from pytikv.model.storage.layout import given_key
+from pytikv.model.storage.place import Place
+from pytikv.model.storage.stored_rows import StoredRow
+
+# With these limits, the changes of a cascade fit into the default buffer of a watch.
+MAX_ROWS = 20_000
+MAX_BYTES = 32 << 20
+
+_PAGE: Final = 1024
+_FIRST_PAGE_TO_REFUSE: Final = 8
+"""One live child is enough for a refusal, and a pessimistic transaction locks the rows that it looks at."""
+
+
+class ParentTable(NamedTuple):
+    """A table whose rows may have children, and the child tables that this program declares."""
+
+    catalog: Catalog
+    children: Mapping[Place, Relations]
+
+
+class _Search(NamedTuple):
+    """The children of some deleted rows by one reference. `rows` is None if this program does not declare it."""
+
+    referrer: Referrer
+    rows: Rows[Any] | None
+    parents: Sequence[tuple[Any, ...]]
+
+
+class Cascade:
+    """The consequences of the deletes of one call."""
+
+    def __init__(self, pending: Pending, table: str) -> None:
+        self._pending = pending
+        self._txn = pending.txn
+        self._table = table
+        self._deleted: collections.deque[tuple[ParentTable, list[StoredRow]]] = collections.deque()
+        self._guards: list[bytes] = []
+        self._rows = 0
+        self._bytes = 0
+
+    def add(self, table: ParentTable, rows: Sequence[StoredRow]) -> None:
+        """Note deleted rows of a table that may have children."""
+        if not self._deleted or self._deleted[-1][0] is not table:
+            self._deleted.append((table, []))
+        self._deleted[-1][1].extend(rows)
+
+    async def run(self) -> None:
+        """Add the consequences to the pending writes. Raises ReferenceViolation and TransactionTooLarge."""
+        restricting: list[_Search] = []
+        while self._deleted:
+            for search in await self._searches(*self._deleted.popleft()):
+                if search.rows is None or search.referrer.link.on_delete == RESTRICT:
+                    restricting.append(search)
+                else:
+                    await self._follow(search, _PAGE)
+        for search in restricting:
+            await self._follow(search, _FIRST_PAGE_TO_REFUSE)
+        # An optimistic transaction takes its guards last, so that a refusal leaves nothing to conflict with.
+        if self._guards:
+            await self._txn.lock_keys(self._guards)
+
+    async def _searches(self, table: ParentTable, rows: Sequence[StoredRow]) -> list[_Search]:
+        """Keep new children away from deleted rows, and return the searches for the existing ones."""
+        found = await referrers(table.catalog, self._txn)
+        if not found:
+            return []
+        await self._guard(table.catalog.declaration.schema.place, rows)
+        keys = [row.key for row in rows]
+        searches = []
+        for referrer in found:
+            child = table.children.get(referrer.link.child) if referrer.is_declared else None
+            searches.append(_Search(referrer, None if child is None else child.rows, keys))
+        return searches
+
+    async def _guard(self, table: Place, rows: Sequence[StoredRow]) -> None:
+        refuse_unguarded(self._txn, table.name)
+        # Under steady inserts, an optimistic attempt would never commit.
+        ask_for_locks(self._txn)
+        marks = [mark_key(table, row.row_key) for row in rows]
+        spread = await self._pending.read(marks)
+        self._pending.writes.update(dict.fromkeys(spread))
+        guards = all_guards(marks, spread)
+        if self._txn.is_pessimistic:
+            await self._txn.lock_keys(guards)
+        else:
+            self._guards += marks + guards
+
+    async def _follow(self, search: _Search, first: int) -> None:
+        """Do to each child what its reference says."""
+        referrer, rows, parents = search
+        if rows is not None and rows.stored.upgrades is not None and referrer.index in rows.schema.indexes:
+            # An upgrade may change the field, and then the entries do not tell which parent a row has.
+            await rows.catalog.require(self._txn, referrer.index)
+        pages = ChildSearch(self._txn, referrer, parents, first)
+        encoded = {referrer.link.target.encoded(key) for key in parents}
+        while page := await pages.next_page():
+            hits = [hit for hit in page if self._pending.writes.get(hit.key, b"") is not None]
+            if rows is None:
+                if hits:
+                    raise _undeclared(referrer, hits[0])
+                continue
+            for at in range(0, len(hits), first):
+                children = await children_at(self._pending, rows, referrer, hits[at : at + first], encoded)
+                await self._change(rows, referrer, children)
+
+    async def _change(self, rows: Rows[Any], referrer: Referrer, children: Sequence[Child]) -> None:
+        link, pending = referrer.link, self._pending
+        deleted = [one.row.row_key for one in children if one.is_expired or link.on_delete == CASCADE]
+        staying = [one for one in children if not one.is_expired and link.on_delete != CASCADE]
+        if staying and link.on_delete == RESTRICT:
+            raise _restricted(referrer, staying[0])
+
+        self._count(rows, children)
+        if deleted:
+            await rows.writer.delete_at(self._txn, deleted, within=pending)
+        if staying:
+            changes = dict.fromkeys(nullable_fields(rows, link.fields))
+            await rows.writer.update_rows(self._txn, [one.row.encoded_key for one in staying], changes, within=pending)
+
+    def _count(self, rows: Rows[Any], children: Sequence[Child]) -> None:
+        self._rows += len(children)
+        self._bytes += sum(len(one.row.values[0]) for one in children)
+        if self._rows > MAX_ROWS or self._bytes > MAX_BYTES:
+            limit = f"{MAX_ROWS:,} rows" if self._rows > MAX_ROWS else f"{MAX_BYTES:,} bytes of rows"
+            raise TransactionTooLarge(
+                f"the delete in table {self._table!r} would cascade to more than {limit}, so nothing was written: "
+                f"first remove the rows of table {rows.schema.name!r} that refer to it, with delete_where or "
+                "update_where, which use many small transactions"
+            )
+
+
+def _cannot_delete(referrer: Referrer, parent: tuple[Any, ...]) -> str:
+    return f"cannot delete the row {shown(given_key(parent))} of table {referrer.link.target.place.name!r}"
+
+
+def _restricted(referrer: Referrer, child: Child) -> ReferenceViolation:
+    link = referrer.link
+    text = (
+        f"{_cannot_delete(referrer, child.parent)}, because the row {shown(given_key(child.row.key))} of table "
+        f"{link.child.name!r} refers to it in {link.name!r}"
+    )
+    return violation(link, child.parent, text)
+
+
+def _undeclared(referrer: Referrer, hit: Hit) -> ReferenceViolation:
+    link = referrer.link
+    text = (
+        f"{_cannot_delete(referrer, hit.parent)}, because rows of table {link.child.name!r} refer to it in "
+        f"{link.name!r}. This program does not declare that reference (on_delete={link.on_delete!r}), so it leaves "
+        "these rows alone: import that table with its refs, or delete the rows first"
+    )
+    return violation(link, hit.parent, text)

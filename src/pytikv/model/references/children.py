@@ -1,0 +1,138 @@
+"""Search for the rows that refer to some parents, by the key or index that begins with the reference's fields.
+
+An optimistic transaction searches its snapshot. A child that commits later makes its commit conflict at a guard. A
+pessimistic transaction has waited for such children, so it searches at a new timestamp. It must hold the guards by
+then. Both see their own writes.
+"""
+
+from __future__ import annotations
+
+import collections
+import functools
+from collections.abc import Container, Sequence
+from typing import Any, Final, NamedTuple
+
+from pytikv.client.pages import Pages, Paging
+from pytikv.client.txn.access import ParallelReads, backend_of, now_ts, snapshot_at
+from pytikv.client.txn.transaction import AsyncTransaction
+from pytikv.model.catalog import link_refusals
+from pytikv.model.catalog.links import Link
+from pytikv.model.catalog.referrers import Referrer
+from pytikv.model.rows.by_key import Rows
+from pytikv.model.rows.expiry import time_of
+from pytikv.model.rows.pending import Pending
+from pytikv.model.storage.layout import Layout
+from pytikv.model.storage.stored_rows import Held, StoredRow
+
+_SCANS_AT_ONCE: Final = 256
+_OWN_CHUNK: Final = 256
+
+
+class Hit(NamedTuple):
+    """The key of a parent, and the index entry of a child. Without an index: its stored key, and no value."""
+
+    parent: tuple[Any, ...]
+    key: bytes
+    value: bytes
+
+
+class ChildSearch:
+    """One search. `first` is the size of the first page for each parent."""
+
+    def __init__(
+        self, txn: AsyncTransaction, referrer: Referrer, parents: Sequence[tuple[Any, ...]], first: int
+    ) -> None:
+        self._txn = txn
+        self._keys_only = referrer.index is None
+        self._paging = Paging(first=first, growth=max(1, 1024 // first), long_after=None)
+        self._waiting = collections.deque((key, *span) for key in parents for span in referrer.ranges(key))
+        self._open: list[tuple[tuple[Any, ...], Pages]] = []
+        self._reads: ParallelReads | None = None
+        self._own = ParallelReads(txn).own if txn.is_pessimistic else None
+        """The writes that a scan at a new timestamp does not see."""
+
+    async def next_page(self) -> list[Hit]:
+        """Return further children, in no particular order. There are none only at the end."""
+        hits: list[Hit] = []
+        while not hits and (self._open or self._waiting):
+            reads = self._reads or await self._begin()
+            while self._waiting and len(self._open) < _SCANS_AT_ONCE:
+                parent, start, end = self._waiting.popleft()
+                hits += self._own_hits(parent, start, end)
+                pages = reads.scan(start, end, reverse=False, keys_only=self._keys_only, paging=self._paging)
+                self._open.append((parent, pages))
+            hits += await self._fetch(reads)
+        return hits
+
+    async def _begin(self) -> ParallelReads:
+        backend = backend_of(self._txn)
+        reader = snapshot_at(backend, await now_ts(backend)) if self._txn.is_pessimistic else self._txn
+        self._reads = ParallelReads(reader)
+        return self._reads
+
+    def _own_hits(self, parent: tuple[Any, ...], start: bytes, end: bytes) -> list[Hit]:
+        hits: list[Hit] = []
+        if self._own:
+            view = self._own.view(start, end, reverse=False)
+            while chunk := view.chunk(_OWN_CHUNK):
+                hits += [Hit(parent, key, entry.value) for key, entry in chunk if entry.found is not None]
+        return hits
+
+    async def _fetch(self, reads: ParallelReads) -> list[Hit]:
+        """Fetch a page of each open scan."""
+        scans, self._open = self._open, []
+        own = self._own or ()
+        hits: list[Hit] = []
+
+        async def fetch(parent: tuple[Any, ...], pages: Pages) -> None:
+            page = await pages.next_page()
+            hits.extend(Hit(parent, key, value) for key, value in page if key not in own)
+            if page and not pages.is_done:
+                self._open.append((parent, pages))
+
+        await reads.run([functools.partial(fetch, *scan) for scan in scans])
+        return hits
+
+
+class Child(NamedTuple):
+    """A row that refers to the parent with this key."""
+
+    parent: tuple[Any, ...]
+    row: StoredRow
+    is_expired: bool
+
+
+async def children_at(
+    pending: Pending, rows: Rows[Any], referrer: Referrer, hits: Sequence[Hit], parents: Container[bytes]
+) -> list[Child]:
+    """Read the rows of hits, and return those that still refer to one of the `parents`, which are encoded keys.
+
+    The call itself may have changed a row since the search, and in a pessimistic transaction so may others.
+    """
+    layout = (await rows.catalog.duty(pending.txn)).layout
+    if referrer.index is not None and referrer.index not in layout.schema.indexes:
+        # The index is another release's, and this one has just taken it out of use.
+        raise link_refusals.no_index(referrer.link)
+    parent_of = {_row_key(layout, referrer.index, hit): hit.parent for hit in hits}
+    stored = rows.stored.all_at(await pending.read(list(parent_of)))
+    if referrer.index is not None:
+        held = await rows.stored.held(pending.read, layout, stored, [referrer.index])
+        stored = [row for row, one in zip(stored, held, strict=True) if _refers(referrer.link, one, parents)]
+    expired: Container[bytes] = ()
+    if stored and rows.schema.expires is not None:
+        expired = await rows.expired(pending.read, stored, await time_of(pending.txn))
+    return [Child(parent_of[row.row_key], row, row.row_key in expired) for row in stored]
+
+
+def _row_key(layout: Layout, index: str | None, hit: Hit) -> bytes:
+    if index is None:
+        return hit.key
+    key, _ = layout.read_entry(layout.schema.indexes[index], hit.key, hit.value)
+    return layout.row_key(layout.encoded_key(key))
+
+
+def _refers(link: Link, held: Held, parents: Container[bytes]) -> bool:
+    # If the row's entries cannot be computed, the one that led to it is all that is known.
+    if held.unknown:
+        return True
+    return any(link.target.encoded(entry.values[: len(link.fields)]) in parents for entry in held.entries)

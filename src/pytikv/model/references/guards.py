@@ -1,0 +1,147 @@
+"""Guard keys, by which the write of a child and the delete of its parent meet.
+
+    mark     (table, 6[, shard], *key)          has a value if the row's guards are *spread*
+    guard    (table, 6[, shard], *key, slot)    is only locked, and never has a value
+
+A transaction that adds a child locks one guard of the parent, and one that deletes the parent locks the mark and all
+guards. So the two conflict, while an update of the parent conflicts with neither, and children rarely with each other.
+
+A row has `FEW` guards, which keeps deletes cheap. After children have met at one of them, the next child writes the
+mark instead of taking a guard, and the row has `MANY` from then on. Only a delete of the row removes the mark.
+
+`docs/decisions/0021-references.md` has the argument.
+"""
+
+from __future__ import annotations
+
+import itertools
+import sys
+import weakref
+from collections.abc import Callable, Container, Iterable
+from typing import Final
+
+from pytikv.client.txn.access import backend_of, conditions_of, has_given_start, shared_service
+from pytikv.client.txn.backend import TxnBackend
+from pytikv.client.txn.transaction import AsyncTransaction
+from pytikv.errors import InvalidArgument, WriteConflict
+from pytikv.model.storage.place import GUARDS, Place
+from pytikv.model.storage.tuples import encode
+from pytikv.types import MAX_TIMESTAMP
+
+# These are part of the table format.
+FEW: Final = 8
+MANY: Final = 64
+SPREAD: Final = b"\x01"
+"""The value of a mark."""
+
+_SLOTS: Final = [encode((slot,)) for slot in range(MANY)]
+_REMEMBERED: Final = 1024
+
+
+def mark_key(table: Place, row_key: bytes) -> bytes:
+    """Return the key of a row's mark."""
+    return table.head + GUARDS + row_key[len(table.rows_head) :]
+
+
+def all_guards(marks: Iterable[bytes], spread: Container[bytes]) -> list[bytes]:
+    """Return the guards of the rows with these marks."""
+    return [mark + slot for mark in marks for slot in _SLOTS[: MANY if mark in spread else FEW]]
+
+
+def refuse_unguarded(txn: AsyncTransaction, table: str) -> None:
+    """Raise InvalidArgument if guards cannot protect a transaction."""
+    if txn.is_pipelined:
+        reason = "a pipelined transaction cannot lock keys: use a batch"
+    elif has_given_start(txn):
+        reason = "a transaction with a given start_ts would miss the changes since then: leave that option out"
+    else:
+        return
+    raise InvalidArgument(f"this write to table {table!r} must keep a reference valid, and {reason}")
+
+
+class _Connection:
+    """Gives the transactions of one connection different slots, and remembers where they met others."""
+
+    def __init__(self, backend: TxnBackend) -> None:
+        self._numbers = itertools.count(backend.rt.rng.randrange(MANY))
+        self._holders: list[Callable[[], AsyncTransaction | None]] = [lambda: None] * FEW
+        self.contended: set[bytes] = set()
+        """The marks to write. Losing one only costs another conflict."""
+
+    def slot_for(self, txn: AsyncTransaction) -> int:
+        """Return the next slot. Skip those that an open transaction has among the few, unless all are taken."""
+        for _ in range(FEW + 1):
+            slot = next(self._numbers) % MANY
+            holder = self._holders[slot % FEW]()
+            if holder is None or not holder.is_open:
+                break
+        self._holders[slot % FEW] = weakref.ref(txn)
+        return slot
+
+    def note(self, mark: bytes) -> None:
+        """Remember that children have met under a row."""
+        if len(self.contended) >= _REMEMBERED:
+            self.contended.clear()
+        self.contended.add(mark)
+
+
+class Guards:
+    """The guards that one transaction takes for its children.
+
+    It is a condition of the commit that always holds, in order to learn of conflicts.
+    """
+
+    def __init__(self, txn: AsyncTransaction) -> None:
+        self._connection = shared_service(backend_of(txn), _Connection, _Connection)
+        self._slot = self._connection.slot_for(txn)
+        self.held: set[bytes] = set()
+        """The marks of the rows that the transaction has guarded and found. Like locks, they outlast a savepoint."""
+
+    @staticmethod
+    def of(txn: AsyncTransaction) -> Guards:
+        """Return the guards of a transaction."""
+        found = conditions_of(txn).get(Guards)
+        if not isinstance(found, Guards):
+            found = conditions_of(txn)[Guards] = Guards(txn)
+        return found
+
+    def choose(self, mark: bytes, *, is_spread: bool) -> bytes:
+        """Return the key to lock for a row. If that is the mark itself, the caller also writes it."""
+        if is_spread:
+            self._connection.contended.discard(mark)
+            return mark + _SLOTS[self._slot]
+        if mark in self._connection.contended:
+            return mark
+        return self._among_few(mark)
+
+    def _among_few(self, mark: bytes) -> bytes:
+        return mark + _SLOTS[self._slot % FEW]
+
+    def needs_spread(self, mark: bytes, guard: bytes) -> bool:
+        """Tell whether a delete locks a chosen key only if the row has its mark."""
+        return guard not in (mark, self._among_few(mark))
+
+    def note_conflict(self, key: bytes | None, marks: Container[bytes]) -> None:
+        """Remember to spread the guards of a row, if `key` is this transaction's guard for one of the `marks`."""
+        slot = _SLOTS[self._slot % FEW]
+        if key is not None and key.endswith(slot) and (mark := key.removesuffix(slot)) in marks:
+            self._connection.note(mark)
+
+    # --- the condition ------------------------------------------------------------------------------------------------
+
+    def begin_commit(self) -> bool:
+        """See `Condition`."""
+        return True
+
+    def holds_until(self) -> int:
+        """See `Condition`."""
+        return MAX_TIMESTAMP
+
+    async def renew(self) -> None:
+        """See `Condition`."""
+
+    def end_commit(self) -> None:
+        """Note the conflict that ended the commit, if any. The transaction calls this while it raises that error."""
+        error = sys.exception()
+        if isinstance(error, WriteConflict):
+            self.note_conflict(error.key, self.held)

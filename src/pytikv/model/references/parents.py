@@ -1,0 +1,135 @@
+"""The child's half of the rule: the parents that a write refers to exist, and stay until its commit.
+
+An optimistic transaction reads a parent in its snapshot. A later delete makes its commit conflict at the guard. A
+pessimistic transaction waits for the guard instead, so it must read the parent afterwards, at a new timestamp.
+
+A parent that the transaction has written needs no guard, because a delete would meet it at the row itself.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable, Mapping, Sequence
+from typing import Any, NamedTuple
+
+from pytikv.client.txn.access import backend_of, has_written, is_serializable, snapshot_at
+from pytikv.client.txn.transaction import AsyncTransaction
+from pytikv.errors import KeyLocked
+from pytikv.model.catalog.links import Link
+from pytikv.model.errors import ReferenceViolation, shown
+from pytikv.model.references.guards import SPREAD, Guards, mark_key, refuse_unguarded
+from pytikv.model.storage.layout import given_key
+
+
+class Parent(NamedTuple):
+    """A row that a child refers to: its key as values and as stored, and the key of its mark."""
+
+    link: Link
+    key: tuple[Any, ...]
+    row_key: bytes
+    mark: bytes
+
+
+def parent_at(link: Link, key: tuple[Any, ...]) -> Parent | None:
+    """Return the parent for the values of a reference's fields. If one of them is None, there is none."""
+    if any(part is None for part in key):
+        return None
+    row_key = link.target.row_key(link.target.encoded(key))
+    return Parent(link, key, row_key, mark_key(link.target.place, row_key))
+
+
+def keys_to_read(parents: Iterable[Parent]) -> list[bytes]:
+    """Return the keys that `hold_parents` reads."""
+    return list(dict.fromkeys(key for parent in parents for key in (parent.row_key, parent.mark)))
+
+
+def violation(link: Link, key: tuple[Any, ...], text: str) -> ReferenceViolation:
+    """Return the error for a reference to the parent row with this key."""
+    child, parent = link.child.name, link.target.place.name
+    return ReferenceViolation(text, table=child, field=link.name, parent=parent, key=given_key(key))
+
+
+def missing(parent: Parent) -> ReferenceViolation:
+    """Return the error for a parent that does not exist."""
+    link = parent.link
+    text = (
+        f"table {link.child.name!r} cannot store {shown(given_key(parent.key))} in {link.name!r}, because table "
+        f"{link.target.place.name!r} has no row with that key"
+    )
+    return violation(link, parent.key, text)
+
+
+async def hold_parents(txn: AsyncTransaction, parents: Sequence[Parent]) -> dict[bytes, bytes]:
+    """Keep others from deleting some parents, and return the marks to write. Raises ReferenceViolation."""
+    if not parents:
+        return {}
+    refuse_unguarded(txn, parents[0].link.child.name)
+    guards = Guards.of(txn)
+    own = [one for one in parents if has_written(txn, one.row_key)]
+    if own:
+        await _require(txn, own, await txn.batch_get([one.row_key for one in own]))
+
+    others = [one for one in parents if not has_written(txn, one.row_key)]
+    # Around the moment when a reference is added, a delete may not have known of guards.
+    young = [one.row_key for one in others if one.link.is_young(txn.start_ts)]
+    wanted = [one for one in others if one.mark not in guards.held]
+    if txn.is_pessimistic:
+        await txn.lock_keys(young)
+        chosen = await _lock_and_read(txn, guards, wanted)
+    else:
+        chosen = await _read_and_lock(txn, guards, wanted)
+        await txn.lock_keys(young)
+    guards.held.update(chosen)
+    return {mark: SPREAD for mark, guard in chosen.items() if guard == mark}
+
+
+async def _require(txn: AsyncTransaction, parents: Iterable[Parent], found: Collection[bytes]) -> None:
+    for parent in parents:
+        if parent.row_key not in found:
+            if is_serializable(txn):
+                # The program may act on the error, so the commit must check that the row is still missing.
+                await txn.get(parent.row_key)
+            raise missing(parent)
+
+
+def _choose(guards: Guards, parents: Iterable[Parent], found: Collection[bytes]) -> dict[bytes, bytes]:
+    """Return the key to lock for each mark."""
+    return {one.mark: guards.choose(one.mark, is_spread=one.mark in found) for one in parents}
+
+
+async def _read_and_lock(txn: AsyncTransaction, guards: Guards, parents: Sequence[Parent]) -> dict[bytes, bytes]:
+    if not parents:
+        return {}
+    # The guard protects this read, so a serializable transaction need not check it, and conflict with updates.
+    reader = snapshot_at(backend_of(txn), txn.start_ts) if is_serializable(txn) else txn
+    found = await reader.batch_get(keys_to_read(parents))
+    await _require(txn, parents, found)
+    chosen = _choose(guards, parents, found)
+    await txn.lock_keys(chosen.values())
+    return chosen
+
+
+async def _lock_and_read(txn: AsyncTransaction, guards: Guards, parents: Sequence[Parent]) -> dict[bytes, bytes]:
+    if not parents:
+        return {}
+    found = await snapshot_at(backend_of(txn), txn.start_ts).batch_get([one.mark for one in parents])
+    while True:
+        chosen = await _lock(txn, guards, parents, found)
+        found = await snapshot_at(backend_of(txn), None).batch_get(keys_to_read(parents))
+        await _require(txn, parents, found)
+        # A parent that was deleted and inserted again meanwhile has lost its mark, and has few guards.
+        if all(mark in found or not guards.needs_spread(mark, guard) for mark, guard in chosen.items()):
+            return chosen
+
+
+async def _lock(
+    txn: AsyncTransaction, guards: Guards, parents: Sequence[Parent], found: Mapping[bytes, bytes]
+) -> dict[bytes, bytes]:
+    """Lock a guard of each parent. The first attempt does not wait, so that it notices contention."""
+    chosen = _choose(guards, parents, found)
+    try:
+        await txn.lock_keys(chosen.values(), wait=0)
+    except KeyLocked as error:
+        guards.note_conflict(error.key, chosen)
+        chosen = _choose(guards, parents, found)
+        await txn.lock_keys(chosen.values())
+    return chosen

@@ -1,0 +1,127 @@
+"""The participant of writes that keeps references valid. `parents` and `cascade` have the two halves of the rule.
+
+It takes part only if the catalog or the declaration has a reference from or to the table. A write that leaves a row's
+reference alone needs no check: a delete of the parent finds that row, and then refuses or writes it too.
+"""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Iterable, Sequence
+from typing import Any
+
+from pytikv.client.txn.access import give_way
+from pytikv.model.catalog.duties import Duty
+from pytikv.model.catalog.links import Link
+from pytikv.model.references.cascade import Cascade, ParentTable
+from pytikv.model.references.guards import mark_key
+from pytikv.model.references.parents import Parent, hold_parents, keys_to_read, missing, parent_at
+from pytikv.model.references.relations import Relations
+from pytikv.model.rows.changes import DELETE, UPDATE, Write
+from pytikv.model.rows.participants import Participant
+from pytikv.model.rows.pending import Pending
+from pytikv.model.storage.layout import Entry
+from pytikv.model.storage.table_schema import TableSchema
+
+
+class _Consequences:
+    """What a call and its nested writes must check and do, once their own changes are decided."""
+
+    def __init__(self, pending: Pending, table: str) -> None:
+        self._pending = pending
+        self.cascade = Cascade(pending, table)
+        self.parents: list[Parent] = []
+
+    async def run(self) -> None:
+        await self.cascade.run()
+        writes = self._pending.writes
+        for parent in self.parents:
+            if parent.row_key in writes and writes[parent.row_key] is None:
+                raise missing(parent)
+        stored = [parent for parent in self.parents if parent.row_key not in writes]
+        writes.update(await hold_parents(self._pending.txn, stored))
+
+
+class References(Participant):
+    """Keeps the references from and to one table."""
+
+    sees_records = False
+
+    def __init__(self, relations: Relations) -> None:
+        # The rows hold this object, so it must not hold them.
+        self._table = ParentTable(relations.rows.catalog, relations.children)
+        self._place = relations.rows.schema.place
+
+    def takes_part(self, duty: Duty) -> bool:
+        """See `Participant`."""
+        return bool(duty.links or duty.children)
+
+    def may_skip_read(self, write: Write[Any]) -> bool:
+        """See `Participant`."""
+        return not write.duty.links
+
+    def keys(self, write: Write[Any]) -> Iterable[bytes]:
+        """Return the keys that `follow` will probably read, which saves it a round trip."""
+        # A pessimistic transaction would lock them, and a serializable one would check them at its commit.
+        if write.is_pessimistic or write.is_serializable:
+            return ()
+        if write.kind == DELETE:
+            return [mark_key(self._place, row.row_key) for row in write.rows] if write.duty.children else ()
+        if write.kind == UPDATE:
+            return keys_to_read(filter(None, [self._parent_in(link, write) for link in write.duty.links]))
+        return keys_to_read(self._new_parents(write))
+
+    async def follow(self, write: Write[Any], pending: Pending) -> None:
+        """Check the parents of written rows, and handle the children of deleted ones. Raises ReferenceViolation."""
+        # A nested write only reports to the write that runs the cascade, so a long chain needs no recursion.
+        running: _Consequences | None = pending.shared.get(_Consequences)
+        consequences = running or _Consequences(pending, self._place.name)
+        consequences.parents += self._new_parents(write)
+        if write.duty.children and (deleted := [row.old for row in write.rows if row.old and row.new is None]):
+            consequences.cascade.add(self._table, deleted)
+        if running is None:
+            # A pessimistic child or delete reads after it has taken its guards, so it waits for others' commits.
+            give_way(pending.txn)
+            pending.shared[_Consequences] = consequences
+            try:
+                await consequences.run()
+            finally:
+                del pending.shared[_Consequences]
+
+    def _parent_in(self, link: Link, write: Write[Any]) -> Parent | None:
+        """Return the parent that the changes of an update name by themselves."""
+        if all(write.fields.get(field) is not None for field in link.fields):
+            # The check of the changed record reports a value that does not fit.
+            with contextlib.suppress(ValueError, OverflowError):
+                convert = write.encoder.records.key_converter
+                return parent_at(link, tuple(convert(field)(write.fields[field]) for field in link.fields))
+        return None
+
+    def _new_parents(self, write: Write[Any]) -> list[Parent]:
+        """Return the parents that the written rows refer to, unless they did so before."""
+        found: list[Parent] = []
+        schema, written = write.duty.layout.schema, write.written()
+        for link in write.duty.links:
+            keys: dict[tuple[Any, ...], None] = {}
+            for row, new in written:
+                key = _stored_reference(schema, link, new.key, new.entries)
+                if key is None:
+                    key = write.encoder.records.key_picker(link.fields)(new.record)
+                # A row that replaces an expired one is new.
+                if row.old is None or row.is_expired or key != _stored_reference(schema, link, row.old.key, row.before):
+                    keys[key] = None
+            found += filter(None, [parent_at(link, key) for key in keys])
+        return found
+
+
+def _stored_reference(
+    schema: TableSchema, link: Link, key: tuple[Any, ...], entries: Sequence[Entry]
+) -> tuple[Any, ...] | None:
+    """Return the values of a row's reference from its key or its entries, or None if these do not have them."""
+    size = len(link.fields)
+    if schema.key_fields[:size] == link.fields:
+        return key[:size]
+    for entry in entries:
+        if entry.values and schema.indexes[entry.index_name].fields[:size] == link.fields:
+            return entry.values[:size]
+    return None

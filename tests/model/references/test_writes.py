@@ -1,0 +1,278 @@
+"""Every way to write keeps references valid, and cascades are ordinary writes of their rows."""
+
+import dataclasses
+import datetime
+import enum
+import gc
+
+import pytest
+
+from pytikv import TransactionTooLarge, WriteConflict
+from pytikv.model import Ref, ReferenceViolation, Table, bulk
+from pytikv.model.references import cascade
+from tests.support.expiry import at, stored_ids
+from tests.support.racing_references import Row
+
+__all__ = ["at"]
+
+both_kinds = pytest.mark.parametrize("pessimistic", [False, True])
+
+
+@dataclasses.dataclass
+class Rich:
+    id: int
+    parent: int | None = None
+    until: datetime.datetime | None = None
+    changed: datetime.datetime | None = None
+    revision: int = 0
+    photo: bytes = b""
+
+
+def family(on_delete="restrict", cls=Row, **options):
+    users = Table("user", Row, key="id")
+    options = {"key": "id", "index": ["parent"]} | options
+    return users, Table("post", cls, refs={"parent": Ref(users, on_delete)}, **options)
+
+
+def tree(on_delete):
+    return Table("folder", Row, key="id", index=["parent"], refs={"parent": Ref("folder", on_delete)})
+
+
+@both_kinds
+def test_a_violation_names_the_reference_and_leaves_the_transaction_as_it_was(driver, pessimistic):
+    do, db = driver.do, driver.db
+    users, posts = family()
+    txn = driver.begin(pessimistic=pessimistic)
+    do(users.put_many(txn, [Row(1), Row(2)]))
+    do(posts.put_many(txn, [Row(10, 1), Row(11, None)]))
+    calls = {
+        7: (lambda: posts.put_many(txn, [Row(12, 1), Row(13, 7)]), "table 'user' has no row with that key"),
+        1: (lambda: users.delete_many(txn, [2, 1]), "the row 10 of table 'post' refers to it in 'parent'"),
+    }
+    for key, (call, text) in calls.items():
+        with pytest.raises(ReferenceViolation, match=text) as caught:
+            do(call())
+        error = caught.value
+        assert (error.table, error.field, error.parent, error.key) == ("post", "parent", "user", key)
+    do(txn.commit())
+    assert driver.rows(users.query(db)) == [Row(1), Row(2)]
+    assert driver.rows(posts.query(db)) == [Row(10, 1), Row(11)]
+
+
+def in_batch(db, table, row):
+    with db.batch() as writer:
+        writer.put(table, row)
+
+
+WAYS = {
+    "put": lambda db, posts: posts.put(db, Row(1, 7)),
+    "insert": lambda db, posts: posts.insert(db, Row(2, 7)),
+    "update": lambda db, posts: posts.update(db, 1, parent=7),
+    "update_where": lambda db, posts: posts.update_where(db, {"parent": 7}, parent=1),
+}
+
+
+@pytest.mark.parametrize("way", WAYS)
+def test_no_call_writes_an_orphan(db, way):
+    users, posts = family()
+    users.put(db, Row(1))
+    posts.put(db, Row(1, 1))
+    with pytest.raises(ReferenceViolation):
+        WAYS[way](db, posts)
+    assert list(posts.query(db)) == [Row(1, 1)]
+    users.put(db, Row(7))
+    WAYS[way](db, posts)
+    assert posts.count(db, parent=7) == 1
+
+
+def delete_in_batch(db, users):
+    with db.batch() as writer:
+        writer.delete(users, 1)
+
+
+@pytest.mark.parametrize(
+    "delete",
+    [
+        lambda db, users: users.delete_where(db, id=1),
+        delete_in_batch,
+    ],
+)
+def test_every_delete_cascades(db, delete):
+    users, posts = family("cascade")
+    users.put_many(db, [Row(1), Row(2)])
+    posts.put_many(db, [Row(1, 1), Row(2, 2)])
+    delete(db, users)
+    assert list(posts.query(db)) == [Row(2, 2)]
+
+
+def test_a_migration_cannot_write_an_orphan(db):
+    users, posts = family()
+    users.put(db, Row(1))
+    posts.put(db, Row(1, 1))
+    posts = Table("post", Row, key="id", index=["parent"], refs={"parent": Ref(users)}, version=1)
+    with pytest.raises(ReferenceViolation):
+        posts.migrate(db, convert=lambda row: dataclasses.replace(row, parent=7))
+    assert list(posts.query(db)) == [Row(1, 1)]
+
+
+def test_a_load_skips_the_rows_without_a_parent(db):
+    users, posts = family()
+    users.put(db, Row(1))
+    report = bulk.load(db, posts, [Row(1, 1), Row(2, 7), Row(3, 1)], max_errors=1)
+    assert [(line, "has no row" in reason) for line, reason in report.errors] == [(2, True)]
+    assert [row.id for row in posts.query(db)] == [1, 3]
+
+
+def test_a_batch_writes_parents_first_and_deletes_them_last(db, monkeypatch):
+    monkeypatch.setattr(type(db._core._backend), "prewrite_bytes", 400)
+    users, posts = family()
+    with db.batch() as writer:
+        for id in range(30):
+            writer.put(posts, Row(id, id))
+            writer.put(users, Row(id))
+    assert posts.count(db) == 30
+    with db.batch() as writer:
+        for id in range(1, 30):
+            writer.delete(users, id)
+        for id in range(1, 30):
+            writer.delete(posts, id) if id % 2 else writer.put(posts, Row(id, 0))
+    assert (users.count(db), posts.count(db, parent=0)) == (1, 15)
+
+
+def test_the_rows_of_a_batch_may_refer_to_each_other_in_any_order(db, monkeypatch):
+    monkeypatch.setattr(type(db._core._backend), "prewrite_bytes", 400)
+    folders = tree("restrict")
+    with db.batch() as writer:
+        for id in range(30):
+            writer.put(folders, Row(id, (id + 1) % 30))
+    assert folders.count(db) == 30
+
+
+@both_kinds
+def test_a_long_chain_needs_no_recursion(db, pessimistic):
+    folders = tree("cascade")
+    folders.put_many(db, [Row(id, (id + 1) % 300) for id in range(300)])
+    assert db.run(folders.delete, 5, pessimistic=pessimistic)
+    assert folders.count(db) == 0
+
+
+@both_kinds
+def test_set_null_is_an_update_of_the_child(db, pessimistic):
+    users, posts = family("set_null", Rich, revision="revision", groups={"photo": ["photo"]})
+    users.put(db, Row(1))
+    before = posts.put(db, Rich(1, 1, photo=b"x"))
+    with db.begin(pessimistic=pessimistic) as txn:
+        users.delete(txn, 1)
+        assert posts.count(txn, parent=None) == 1
+    after = posts.get(db, 1)
+    assert after == dataclasses.replace(before, parent=None, revision=2, changed=after.changed)
+    assert posts.check(db).is_sound
+
+
+def test_set_null_keeps_the_fields_of_a_reference_that_are_in_the_key(db):
+    users = Table("user", Row, key=("note", "id"))
+    refs = {("note", "parent"): Ref(users, "set_null")}
+    posts = Table("post", Row, key=("note", "id"), unique=[("note", "parent")], refs=refs, shards=2)
+    users.put_many(db, [Row(1, note=5), Row(1, note=6)])
+    posts.put_many(db, [Row(1, 1, note=5), Row(1, 1, note=6)])
+    users.delete(db, (5, 1))
+    assert list(posts.query(db)) == [Row(1, None, note=5), Row(1, 1, note=6)]
+
+
+class Colour(enum.Enum):
+    RED = "red"
+    BLUE = "blue"
+
+
+@dataclasses.dataclass
+class Painted:
+    id: int
+    colour: Colour
+
+
+def test_a_reference_has_the_type_of_its_key(db):
+    colours = Table("colour", Painted, key="colour")
+    things = Table("thing", Painted, key="id", index=["colour"], refs={"colour": Ref(colours, "cascade")})
+    colours.put(db, Painted(0, Colour.RED))
+    things.put(db, Painted(1, Colour.RED))
+    with pytest.raises(ReferenceViolation):
+        things.update(db, 1, colour=Colour.BLUE)
+    colours.delete(db, Colour.RED)
+    assert things.count(db) == 0
+
+
+def test_a_watch_sees_a_cascade_at_the_commit_of_the_delete(db):
+    users, posts = family("cascade")
+    users.put(db, Row(1))
+    posts.put(db, Row(1, 1))
+    with posts.watch(db, start_ts=db.current_timestamp()) as watch:
+        with db.begin() as txn:
+            users.delete(txn, 1)
+        change = next(iter(watch))
+    assert (change.old_record, change.record, change.commit_ts) == (Row(1, 1), None, txn.commit_ts)
+
+
+@pytest.mark.parametrize("limit", [("MAX_ROWS", 3), ("MAX_BYTES", 150)])
+@pytest.mark.parametrize("on_delete", ["cascade", "set_null"])
+def test_a_cascade_that_is_too_large_writes_nothing(db, monkeypatch, limit, on_delete):
+    monkeypatch.setattr(cascade, *limit)
+    users, posts = family(on_delete)
+    users.put_many(db, [Row(1), Row(2)])
+    posts.put_many(db, [Row(0, 2), *(Row(id, 1) for id in range(1, 5))])
+    with db.begin() as txn:
+        with pytest.raises(TransactionTooLarge, match=r"first remove the rows of table 'post'.*delete_where"):
+            users.delete(txn, 1)
+        users.delete(txn, 2)
+    assert (list(users.query(db)), posts.count(db, parent=1), posts.count(db, parent=2)) == ([Row(1)], 4, 0)
+
+
+@pytest.mark.parametrize("on_delete", ["restrict", "cascade", "set_null"])
+def test_a_program_that_has_not_imported_the_child_leaves_no_orphans(db, on_delete):
+    users, posts = family(on_delete)
+    users.put_many(db, [Row(1), Row(2)])
+    posts.put(db, Row(1, 1))
+    del users, posts
+    gc.collect()
+    users = Table("user", Row, key="id")
+    with pytest.raises(ReferenceViolation, match="import that table"):
+        users.delete(db, 1)
+    assert users.delete(db, 2)
+    assert list(users.query(db)) == [Row(1)]
+
+
+def test_a_release_without_the_reference_keeps_it_from_the_catalog(db):
+    users, posts = family()
+    users.put(db, Row(1))
+    posts.put(db, Row(1, 1))
+    del users, posts
+    gc.collect()
+    posts = Table("post", Row, key="id", index=["parent"])
+    posts.put(db, Row(2, 1))
+    with pytest.raises(ReferenceViolation):
+        posts.put(db, Row(3, 7))
+
+
+@both_kinds
+@pytest.mark.parametrize("on_delete", ["restrict", "cascade", "set_null"])
+def test_an_expired_child_goes_with_its_parent_and_cannot_be_extended(db, at, on_delete, pessimistic):
+    users, posts = family(on_delete, Rich, expires="until")
+    users.put(db, Row(1))
+    posts.put_many(db, [Rich(id, 1, at(10)) for id in range(20)])
+    extending = db.begin()
+    assert posts.update(extending, 1, until=at(100))
+    at.now = 11
+    assert db.run(users.delete, 1, pessimistic=pessimistic)
+    with pytest.raises(WriteConflict):
+        extending.commit()
+    assert stored_ids(db, posts) == []
+
+
+def test_a_live_child_behind_expired_ones_still_restricts_and_a_sweep_needs_no_parent(db, at):
+    users, posts = family("restrict", Rich, expires="until")
+    users.put(db, Row(1))
+    posts.put_many(db, [Rich(id, 1, at(10 if id < 20 else 100)) for id in range(21)])
+    at.now = 11
+    with pytest.raises(ReferenceViolation, match="the row 20 "):
+        users.delete(db, 1)
+    posts.sweep(db)
+    assert stored_ids(db, posts) == [20]
