@@ -1,4 +1,4 @@
-"""Sign up, log in and log out."""
+"""Sign up, log in, log out, and close an account."""
 
 import asyncio
 import secrets
@@ -10,7 +10,7 @@ from fastapi import APIRouter, Depends, HTTPException
 from fastapi.security import HTTPAuthorizationCredentials, HTTPBearer
 from pydantic import BaseModel, Field, SecretStr, StringConstraints
 
-from pytikv.model import UniqueViolation
+from pytikv.model import ReferenceViolation, UniqueViolation
 
 from .hashes import hash_password, hash_token, is_password
 from .tables import Customer, Login, customers, logins
@@ -69,3 +69,12 @@ async def logged_in(db: Db, bearer: Bearer) -> UUID:
 
 
 CustomerId = Annotated[UUID, Depends(logged_in)]
+
+
+@router.delete("/customers/current", status_code=204)
+async def close_account(db: Db, customer: CustomerId) -> None:
+    """Delete the account with all its logins, unless it has orders."""
+    try:
+        await customers.delete(db, customer)
+    except ReferenceViolation:
+        raise HTTPException(409, "an account with orders cannot be closed") from None

@@ -5,7 +5,7 @@ from uuid import UUID
 
 from pydantic import AwareDatetime, BaseModel, NonNegativeInt
 
-from pytikv.model import Desc, Table
+from pytikv.model import Desc, Ref, Table
 
 
 class Customer(BaseModel):
@@ -45,6 +45,19 @@ class Order(BaseModel):
 
 
 customers = Table("customer", Customer, key="id", unique=["email"])
-logins = Table("login", Login, key="token_hash", expires="until")
+logins = Table(
+    "login",
+    Login,
+    key="token_hash",
+    index=["customer"],
+    expires="until",
+    refs={"customer": Ref(customers, on_delete="cascade")},
+)
 products = Table("product", Product, key="sku")
-orders = Table("order", Order, key=("customer", "id"), index=[("customer", Desc("placed")), "status"])
+orders = Table(
+    "order",
+    Order,
+    key=("customer", "id"),
+    index=[("customer", Desc("placed")), "status"],
+    refs={"customer": Ref(customers)},
+)

@@ -78,6 +78,15 @@ def test_a_login_ends_when_it_expires_or_at_logout(shop, monkeypatch):
     assert shop.get("/orders").status_code == 401
 
 
+def test_a_closed_account_loses_its_logins_and_one_with_orders_stays(shop):
+    assert shop.delete("/customers/current").status_code == 204
+    assert shop.get("/orders").status_code == 401
+    log_in(shop)
+    buy(shop)
+    assert shop.delete("/customers/current").status_code == 409
+    assert len(shop.get("/orders").json()["rows"]) == 1
+
+
 def test_passwords_and_tokens_are_not_stored(shop):
     async def everything():
         return b"".join([key + value async for key, value in shop.app_state["db"].snapshot().scan()])

@@ -11,7 +11,7 @@ from fastapi.responses import JSONResponse
 
 import pytikv
 from pytikv import AsyncTransactionClient, Outcome, TikvError
-from pytikv.model import CursorError
+from pytikv.model import CursorError, ReferenceViolation
 
 REQUEST_TIME_S = 5.0
 
@@ -62,6 +62,8 @@ async def error_response(request: Request, error: TikvError) -> Response:
         status, detail, headers = 503, "nothing was changed; try again", {"Retry-After": "1"}
     elif isinstance(error, CursorError):
         status, detail = 400, "the cursor does not belong to this list"
+    elif isinstance(error, ReferenceViolation):
+        status, detail = 409, f"the {error.parent} does not exist any more"
     else:
         status, detail = 500, "internal error"
     if status >= 500:
