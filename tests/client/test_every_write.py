@@ -279,6 +279,12 @@ WRITES: dict[str, list[Write]] = {
     "Table.update_where": [
         Write(lambda db: ROWS.update_where(db, {"age": 99}, ROWS.c.age < 99, batch=1), rows_of(ROWS))
     ],
+    "Select.update": [Write(lambda db: ROWS.select(ROWS.c.age < 99).update(db, age=ROWS.c.age + 1), rows_of(ROWS))],
+    "Select.delete": [Write(lambda db: ROWS.select(ROWS.c.age < 99).delete(db), rows_of(ROWS))],
+    "Select.backfill": [Write(lambda db: ROWS.select().backfill(db, lambda _: {"age": 99}, batch=1), rows_of(ROWS))],
+    "Select.delete_in_steps": [
+        Write(lambda db: ROWS.select(ROWS.c.age < 99).delete_in_steps(db, batch=1), rows_of(ROWS))
+    ],
     "Counter.add_now": [Write(lambda db: Counter("visits", shards=1).add_now(db, 1))],
     "Sequence.next": [Write(lambda db: Sequence("ids").next(db))],
     "Sequence.next_many": [Write(lambda db: Sequence("ids").next_many(db, 3))],

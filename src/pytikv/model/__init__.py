@@ -27,6 +27,7 @@ from pytikv.model.errors import (
 from pytikv.model.queries.columns import Column, Columns
 from pytikv.model.queries.conditions import Condition
 from pytikv.model.queries.explaining import Explanation
+from pytikv.model.queries.formulas import Formula
 from pytikv.model.queries.query import QueryWarning
 from pytikv.model.references.declaration import Ref
 from pytikv.model.select import Select
@@ -54,6 +55,7 @@ __all__ = [
     "CursorError",
     "Desc",
     "Explanation",
+    "Formula",
     "Index",
     "IndexStatus",
     "Not",

@@ -11,7 +11,6 @@ It checks its arguments and collects them in a `Query`. The package `queries` do
 
 from __future__ import annotations
 
-import functools
 from collections.abc import AsyncIterator, Callable, Coroutine, Iterator, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, Generic, NoReturn, Protocol, TypeVar, TypeVarTuple, overload
 
@@ -21,8 +20,8 @@ from pytikv.client.txn.blocking import Snapshot, TransactionClient
 from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.client.txn.snapshot import AsyncSnapshot
 from pytikv.errors import InvalidArgument, WrongType
-from pytikv.model.errors import RowMissing, shown
-from pytikv.model.queries.arguments import checked_conditions, checked_fields, checked_order, equality, name_of
+from pytikv.model.errors import shown
+from pytikv.model.queries.arguments import checked_fields, checked_order, functions_of, name_of, with_conditions
 from pytikv.model.queries.columns import Column
 from pytikv.model.queries.conditions import Condition
 from pytikv.model.queries.explaining import Explanation
@@ -32,14 +31,16 @@ from pytikv.model.queries.ranges import Reads
 from pytikv.model.queries.related import Children, Parent, Relative, Source, with_relatives
 from pytikv.model.queries.spelling import spelled_query
 from pytikv.model.queries.subqueries import Subquery
+from pytikv.model.records.values import ValueType
 from pytikv.model.references.choosing import reference_between
 from pytikv.model.references.relations import Relations
-from pytikv.model.storage.dispatch import AsyncReadable, Readable, Work, reading
-from pytikv.model.storage.table_schema import verdict
+from pytikv.model.storage.dispatch import AsyncReadable, AsyncWritable, Readable, Work, Writable, reading
 from pytikv.model.storage.tuples import Desc
+from pytikv.model.storage.walk import BATCH, OnProgress, Pace, Progress
 
 if TYPE_CHECKING:
     from pytikv.model.arrow.rows import ArrowRows, AsyncArrowRows
+    from pytikv.model.queries.writing.calls import Writes
 
 __all__ = ["Select"]
 
@@ -47,7 +48,7 @@ T = TypeVar("T")
 P = TypeVar("P")
 Ts = TypeVarTuple("Ts")
 
-_Function = Callable[[Any], object]
+_Backfill = Callable[[T], Mapping[str, object] | None]
 _Via = str | Column | tuple[str | Column, ...] | None
 
 
@@ -72,7 +73,6 @@ class Select(Subquery, Generic[T]):
 
     # The defaults select all rows. `_with` copies what an instance has set.
     _query = Query(is_select=True)
-    _functions: tuple[_Function, ...] = ()
     _value: str | None = None
     """The field of `values`."""
     _relatives: tuple[Relative, ...] = ()
@@ -91,7 +91,7 @@ class Select(Subquery, Generic[T]):
         return changed
 
     def __repr__(self) -> str:
-        calls = spelled_query(self._query, self._functions, gives_values=self._value is not None)
+        calls = spelled_query(self._query, functions_of(self._query.where), gives_values=self._value is not None)
         return ".".join([self._queries.rows.schema.name, calls, *(one.source.spelled for one in self._relatives)])
 
     # Type checkers must go on reporting a loop over a query.
@@ -111,21 +111,7 @@ class Select(Subquery, Generic[T]):
             conditions: Expressions on the fields of `Table.c`, or functions of a record, which no index can search.
             fields: The value that each of these fields must equal. A keyword has no other meaning.
         """
-        types = self._queries.types
-        found, functions = list(self._query.conditions), self._functions
-        for given in conditions:
-            if isinstance(given, Condition):
-                found += checked_conditions(types.records, given)
-            elif callable(given):
-                functions += (given,)
-            else:
-                raise WrongType(
-                    f"a condition must compare a field of table.c, as in table.c.age >= 18, but this is {shown(given)}."
-                    " A client or transaction goes to the ending, as in select(...).all(db)"
-                )
-        found += [equality(types, field, value) for field, value in fields.items()]
-        where = functools.partial(_meets_all, functions) if functions else None
-        return self._with(self._query._replace(conditions=tuple(found), where=where), _functions=functions)
+        return self._with(with_conditions(self._queries.types, self._query, conditions, fields))
 
     def order_by(self, *fields: str | Column | Desc) -> Select[T]:
         """Replace the order. `Desc(field)` sorts downward. None is below all values, and ties go by the table's key.
@@ -273,16 +259,7 @@ class Select(Subquery, Generic[T]):
     def one(self, txn: AsyncReadable) -> Coroutine[Any, Any, T]: ...
     def one(self, txn: object) -> object:
         """Return the only row. Raises RowMissing if there is none, and RowError if there are several."""
-        return self._read("one", txn, self._one)
-
-    async def _one(self, txn: Reader) -> object:
-        records = self._queries.rows.records
-        found = await self._queries.all(txn, self._query.in_any_order().at_most(2), self._finish)
-        if not found:
-            raise RowMissing(f"table {records.table!r} has no row for {shown(self)}", table=records.table)
-        if len(found) > 1:
-            raise records.error(f"has more than one row for {shown(self)}")
-        return found[0]
+        return self._read("one", txn, self._queries.one, self._query, self._finish, self)
 
     @overload  # generated
     def exists(self, txn: Readable) -> bool: ...
@@ -307,7 +284,7 @@ class Select(Subquery, Generic[T]):
     def count_by(self, txn: object, field: str | Column) -> object:
         """Return the number of rows for each value of a field or property, in any order: `{"open": 3}`.
 
-        If the field is a list or another collection, a row counts once for each distinct element.
+        If the field is a collection, a row counts once for each distinct element. A tuple of fixed length is one value.
         """
         name = self._queries.columns[name_of(field)].name
         return self._read("count_by", txn, self._queries.count_by, self._query.in_any_order(), name)
@@ -371,12 +348,117 @@ class Select(Subquery, Generic[T]):
             return rows
         return [row[self._value] for row in rows]
 
+    # --- endings that write -------------------------------------------------------------------------------------------
+
+    @overload  # generated
+    def update(self, txn: Writable, /, **changes: object) -> int: ...
+    @overload
+    def update(self, txn: AsyncWritable, /, **changes: object) -> Coroutine[Any, Any, int]: ...
+    def update(self, txn: object, /, **changes: object) -> object:
+        """Change fields of all rows, or of none if one is refused. Return the number of rows.
+
+        A row must meet the conditions in the version that is replaced, and a value such as `c.stock - 1` is computed
+        from that version. Without a condition, the query needs `allow_scan`. Raises the errors of `Table.update`, and
+        TransactionTooLarge if the rows take more than `max_txn_bytes`: `backfill` has no such limit.
+        """
+        return self._writes("update").update(txn, changes)
+
+    @overload  # generated
+    def delete(self, txn: Writable) -> int: ...
+    @overload
+    def delete(self, txn: AsyncWritable) -> Coroutine[Any, Any, int]: ...
+    def delete(self, txn: object) -> object:
+        """Delete all rows or none, by the rules of `update`. Return their number."""
+        return self._writes("delete").delete(txn)
+
+    @overload  # generated
+    def backfill(
+        self,
+        db: TransactionClient,
+        function: _Backfill[T],
+        *,
+        batch: int = BATCH,
+        on_progress: OnProgress | None = None,
+        jobs: int = 1,
+        rate: float | None = None,
+    ) -> Progress: ...
+    @overload
+    def backfill(
+        self,
+        db: AsyncTransactionClient,
+        function: _Backfill[T],
+        *,
+        batch: int = BATCH,
+        on_progress: OnProgress | None = None,
+        jobs: int = 1,
+        rate: float | None = None,
+    ) -> Coroutine[Any, Any, Progress]: ...
+    def backfill(
+        self,
+        db: object,
+        function: _Backfill[T],
+        *,
+        batch: int = BATCH,
+        on_progress: OnProgress | None = None,
+        jobs: int = 1,
+        rate: float | None = None,
+    ) -> object:
+        """Store the changes that `function` returns for each record, in many transactions. None leaves a row as it is.
+
+        The table may be in use, but rows that others write meanwhile may be missed. After an error, call it again: it
+        starts from the beginning. A transaction may also be repeated, so `function` must be safe to apply twice, unless
+        the conditions exclude finished rows. The options are those of `Table.build_index`.
+        """
+        return self._writes("backfill").backfill(db, function, Pace(batch, jobs, rate), on_progress)
+
+    @overload  # generated
+    def delete_in_steps(
+        self,
+        db: TransactionClient,
+        *,
+        batch: int = BATCH,
+        on_progress: OnProgress | None = None,
+        jobs: int = 1,
+        rate: float | None = None,
+    ) -> Progress: ...
+    @overload
+    def delete_in_steps(
+        self,
+        db: AsyncTransactionClient,
+        *,
+        batch: int = BATCH,
+        on_progress: OnProgress | None = None,
+        jobs: int = 1,
+        rate: float | None = None,
+    ) -> Coroutine[Any, Any, Progress]: ...
+    def delete_in_steps(
+        self,
+        db: object,
+        *,
+        batch: int = BATCH,
+        on_progress: OnProgress | None = None,
+        jobs: int = 1,
+        rate: float | None = None,
+    ) -> object:
+        """Delete any number of rows, in the way of `backfill`. Without a condition, the query needs `allow_scan`."""
+        return self._writes("delete_in_steps").delete_in_steps(db, Pace(batch, jobs, rate), on_progress)
+
+    def _writes(self, method: str) -> Writes:
+        # The import is here because many programs write only by key.
+        from pytikv.model.queries.writing.calls import Writes
+
+        self._refuse_relatives(method)
+        return Writes(self._queries, self._query)
+
     # --- as the argument of `in_` -------------------------------------------------------------------------------------
 
     def _check_as_subquery(self) -> None:
         if self._value is None:
             raise WrongType('a query in in_ must give one field: call values("field") on it')
         self._queries.planner.plan(self._query.in_any_order())
+
+    def _value_type(self) -> ValueType:
+        return self._queries.types.of(self._value or "")
 
     async def _read_values(self, txn: Reader) -> Sequence[object]:
         return await self._queries.all(txn, self._query.in_any_order(), self._finish)
@@ -394,7 +476,3 @@ def _names_of(via: _Via) -> tuple[str, ...] | None:
     if via is None:
         return None
     return tuple(map(name_of, via if isinstance(via, tuple) else (via,)))
-
-
-def _meets_all(functions: Sequence[_Function], record: object) -> bool:
-    return all(verdict(function, record) for function in functions)

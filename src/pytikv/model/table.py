@@ -40,6 +40,7 @@ from pytikv.model.earlier_queries.methods import EarlierQueries
 from pytikv.model.errors import read_only
 from pytikv.model.queries.columns import Columns
 from pytikv.model.queries.conditions import Condition
+from pytikv.model.queries.formulas import Assignments
 from pytikv.model.queries.per_table import Page, Queries
 from pytikv.model.queries.unique import row_by, row_by_for_update
 from pytikv.model.records.classes import require_msgspec
@@ -422,6 +423,8 @@ class Table(EarlierQueries[R], TableUpkeep[R], TakesFields):
     def update(self, txn: object = ..., key: object = ..., /, **changes: object) -> object:  # pyright: ignore[reportInconsistentOverload] (as above)
         """Change fields of a row and return the new row, or None if there is none.
 
+        A value such as `table.c.views + 1` is computed from the row that is replaced.
+
         Stored fields that the class does not have stay as they are. A program of another release may need them. `put`
         removes them. A named field is stored even if a validator already shows its new value.
 
@@ -432,8 +435,10 @@ class Table(EarlierQueries[R], TableUpkeep[R], TakesFields):
         key = changes.pop("key", ...) if key is ... else key
         if key is ...:
             raise WrongType("update needs the key of a row: update(txn, key, field=value)")
-        reusable = self.rows.records.reusable(changes)
-        return writing(self.schema, "update", txn, self.rows.writer.update, key, reusable, fields=changes)
+        new, update = Assignments(self.rows.records, changes), self.rows.writer.update
+        return writing(
+            self.schema, "update", txn, update, key, new.given, new.compute, fields=new.given, computed=new.formulas
+        )
 
     @overload  # generated
     def delete(self, txn: Writable, key: object) -> bool: ...
@@ -481,7 +486,7 @@ class ReflectedTable(Table[dict[str, Any]]):
         self.cls = dict
         self.upgrades = None
         self.version = reflection.description.version
-        self.queries = Queries(self.rows, b"")
+        self.queries = Queries(self.rows, b"", is_read_only=True)
 
     def __reduce__(self) -> tuple[Any, ...]:
         return ReflectedTable, (self._reflection,)

@@ -3,7 +3,7 @@
 Each class has a table without indexes and one with drawn indexes. Both get the same writes.
 """
 
-import enum
+import contextlib
 import operator
 import random
 
@@ -11,23 +11,18 @@ import pytest
 
 from pytikv.model import Desc, Index, Table
 from tests.model.queries.class_grammar import draw_class
+from tests.model.select.chains import change_in_steps, change_some, compare_chain, plain, value_of
 
 IDS = range(8)
 COMPARISONS = [operator.eq, operator.ne, operator.lt, operator.le, operator.gt, operator.ge]
 
 
-def value_of(record, name):
-    if hasattr(record, "HasField") and not record.HasField(name):
-        return None
-    return getattr(record, name)
-
-
-def plain(value):
-    return value.value if isinstance(value, enum.Enum) else value
-
-
 def is_even(record):
     return record.id % 2 == 0 or value_of(record, "f1") is None
+
+
+class Undo(Exception):
+    pass
 
 
 class Scene:
@@ -112,6 +107,44 @@ class Scene:
             for table in self.tables:
                 assert [record.id for record in table.query(txn, scan=True, **{name: None})] == empty
 
+    def select(self, records):
+        """Return a function that makes a query of a table, its rows, and an order."""
+        drawn, names = self.drawn, self.rng.choice([0, 1, 1, 2])
+        terms = [self.condition(records, name) for name in self.rng.sample(drawn.indexable + drawn.lists, names)]
+        matching = [record for record in records if all(test(record) for _, test in terms)]
+        order = [
+            self.rng.choice([name, Desc(name)]) for name in self.rng.sample(drawn.indexable, self.rng.randrange(3))
+        ]
+        return (lambda table: table.select(*(make(table.c) for make, _ in terms))), matching, order
+
+    def compare_chains(self, txn):
+        for _ in range(3):
+            query_of, matching, order = self.select(self.records(txn))
+            seed = self.rng.random()
+            for table in self.tables:
+                names = self.drawn.indexable, self.drawn.lists
+                compare_chain(random.Random(seed), txn, query_of(table), matching, order, *names)
+
+    def change(self, txn, *, in_steps=False):
+        """Change the rows of a query. The same changes by key, which are undone, give the expected result."""
+        before = self.records(txn)
+        query_of, matching, order = self.select(before)
+        changes, seed = self.values([self.rng.choice(list(self.drawn.values))]), self.rng.random()
+        with contextlib.ExitStack() as stack:
+            trial = stack.enter_context(self.db.begin()) if txn is self.db else txn
+            with contextlib.suppress(Undo), trial.savepoint():
+                for record in matching:
+                    self.bare.update(trial, record.id, **changes)
+                updated = self.bare.get_many(trial, IDS)
+                raise Undo
+        for table in self.tables:
+            if in_steps:
+                hit, deletes = change_in_steps(random.Random(seed), txn, query_of(table), matching, lambda _: changes)
+            else:
+                hit, deletes = change_some(random.Random(seed), txn, query_of(table), matching, order, changes)
+        kept = [record for record in before if not deletes or record not in hit]
+        assert self.records(txn) == [updated[record.id] if record in hit else record for record in kept]
+
     def delete_some(self):
         records = self.records(self.db)
         make, test = self.condition(records, self.rng.choice(self.drawn.indexable + self.drawn.lists))
@@ -122,6 +155,7 @@ class Scene:
     def play(self, is_pessimistic):
         self.fill()
         self.compare(self.db.snapshot())
+        self.compare_chains(self.db)
         with self.db.begin(pessimistic=is_pessimistic) as txn:
             for id in self.rng.sample(IDS, 6):
                 # A pessimistic transaction takes over what another one has written since its start.
@@ -129,6 +163,9 @@ class Scene:
                     self.write(self.db, id)
                 self.write(txn, id)
             self.compare(txn)
+            self.change(txn)
+            self.compare_chains(txn)
+        self.change(self.db, in_steps=True)
         self.delete_some()
         assert self.indexed.check(self.db).problems == []
 

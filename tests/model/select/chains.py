@@ -92,3 +92,22 @@ def compare_counts(txn, query, wanted, name, lists):
     assert query.count(txn) == len(wanted)
     assert query.exists(txn) is bool(wanted)
     assert query.count_by(txn, name) == counts(wanted, name, by_element=name in lists), name
+
+
+def change_some(rng, txn, query, matching, order, changes):
+    """Update or delete a drawn slice of a query. Return the records that it must have hit, and whether it deleted."""
+    offset, limit = rng.choice([0, 0, 0, 2]), rng.choice([None, None, 1, 3])
+    query = query.order_by(*order).offset(offset).limit(limit).allow_sort().allow_scan()
+    wanted, deletes = in_order(matching, order)[offset:][:limit], rng.random() < 0.3
+    count = query.delete(txn) if deletes else query.update(txn, **changes)
+    assert count == len(wanted), query
+    return wanted, deletes
+
+
+def change_in_steps(rng, db, query, matching, function):
+    """Like `change_some`, as a job for all rows."""
+    options, deletes = {"batch": rng.choice([1, 2, 256]), "jobs": rng.choice([1, 3])}, rng.random() < 0.3
+    query = query.allow_scan()
+    done = query.delete_in_steps(db, **options) if deletes else query.backfill(db, function, **options)
+    assert done.changed == len(matching), (query, options)
+    return matching, deletes

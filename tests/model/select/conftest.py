@@ -1,3 +1,34 @@
+import dataclasses
+
+import pytest
+
+from pytikv.model import Index, Table
 from tests.model.queries.conftest import db, new_prefix
 
 __all__ = ["db", "new_prefix"]
+
+
+@dataclasses.dataclass
+class Item:
+    id: int
+    shelf: int
+    stock: int | None = 3
+    place: int | None = None
+    note: str = ""
+    tags: list[str] = dataclasses.field(default_factory=list)
+
+
+def items_table(prefix, **options):
+    index = ["shelf", "stock", Index("tags", each="tags")]
+    return Table("item", Item, key="id", unique=["place"], index=index, prefix=prefix, **options)
+
+
+def six_items():
+    return [Item(id, id % 2, place=id, tags=["new"]) for id in range(6)]
+
+
+@pytest.fixture
+def items(db, new_prefix):
+    table = items_table(new_prefix())
+    table.put_many(db, six_items())
+    return table

@@ -41,7 +41,7 @@ def some_posts(count, body=""):
     return [Post(id, id % 200, id, tags=["tea"], body=body) for id in range(count)]
 
 
-def test_the_trips_of_list_pages_and_counts():
+def test_the_trips_of_pages_counts_and_writes():
     posts, follows = posts_table(b"trips/"), Table("follow", Follow, key=("user", "author"), prefix=b"trips/")
     c, opened = posts.c, posts.select(status="open")
     followed = c.author.in_(follows.select(user=7).values("author"))
@@ -55,6 +55,9 @@ def test_the_trips_of_list_pages_and_counts():
 
     async def ids(rows):
         return [post.id for post in await rows]
+
+    async def views(row):
+        return (await row).views
 
     async def work(db, rt):
         await posts.put_many(db, some_posts(ROWS))
@@ -73,6 +76,10 @@ def test_the_trips_of_list_pages_and_counts():
             ),
             "offset by the key": (lambda: ids(posts.select().offset(1000).limit(20).all(db)), [*range(1000, 1020)]),
             "feed": (lambda: ids(posts.select(followed).order_by(Desc("created")).limit(20).all(db)), newest),
+            "update by key": (lambda: posts.select(c.views < 9, id=7).update(db, views=c.views + 1), 1),
+            "update of the table": (lambda: views(posts.update(db, 7, views=c.views + 1)), 2),
+            "delete by key": (lambda: posts.select(id=8, views=0).delete(db), 1),
+            "update by an index": (lambda: posts.select(author=9).update(db, views=c.views + 1), 10),
         }
         await opened.exists(db)
         await follows.select().exists(db)
@@ -88,7 +95,7 @@ def test_the_trips_of_list_pages_and_counts():
         return trips
 
     trips = simulate(work, interceptors=(measure,))
-    assert trips == {name: 2 if "count" in name else 3 for name in trips} | {"feed": 5}
+    assert trips == {name: 2 if "count" in name else 3 for name in trips} | {"feed": 5, "update by an index": 4}
 
 
 def calls_of(function):
@@ -142,6 +149,9 @@ def test_ten_times_the_rows_take_ten_times_the_work(embedded, new_prefix):
             "sort": lambda: opened.order_by(Desc("views")).allow_sort().all(db),
             "list": lambda: posts.select(c.created.in_(range(rows)), status="open").all(db),
             "subquery": lambda: posts.select(c.id.in_(opened.values("id"))).all(db),
+            "update": lambda: opened.update(db, views=c.views + 1),
+            "backfill": lambda: opened.backfill(db, lambda post: {"views": 0}),
+            "delete": lambda: opened.delete(db),
         }
         return {name: calls_of(call) for name, call in calls.items()}
 

@@ -7,7 +7,7 @@ import random
 import pytest
 
 from pytikv.model import Desc, Index, Table
-from tests.model.select.chains import compare_chain, in_order
+from tests.model.select.chains import change_in_steps, change_some, compare_chain, in_order
 
 PAST = datetime.datetime(2001, 1, 1, tzinfo=datetime.UTC)
 VALUES = {
@@ -104,7 +104,8 @@ class Scene:
         ]
         return rng.choices(choices, [3, 3, 2, 1, 1])[0]
 
-    def compare(self, txn):
+    def drawn(self):
+        """Return a query, its rows and an order."""
         # Most queries follow a path, since all others are simply sorted in memory.
         rng = self.rng
         path = list(dict.fromkeys(map(name_of, (*rng.choice(self.paths), *self.key))))
@@ -117,7 +118,28 @@ class Scene:
             query, matching = query.where(condition), [row for row in matching if test(getattr(row, name))]
         if rng.random() < 0.1:
             query, matching = query.where(lambda row: row.id != 3), [row for row in matching if row.id != 3]
-        compare_chain(rng, txn, query, matching, order, SCALARS, ["tags"])
+        return query, matching, order
+
+    def compare(self, txn):
+        compare_chain(self.rng, txn, *self.drawn(), SCALARS, ["tags"])
+
+    def change(self, txn, *, in_steps=False):
+        """Change indexed fields, so that rows move within the ranges that are read. A second change would show."""
+        rng, c, (query, matching, order) = self.rng, self.table.c, self.drawn()
+        given = {"size": rng.choice(VALUES["size"]), "tags": rng.sample("xyz", 2)}
+
+        def changes(row):
+            return given | {"note": row.note + row.shop}
+
+        if in_steps:
+            hit, deletes = change_in_steps(rng, txn, query, matching, changes)
+        else:
+            hit, deletes = change_some(rng, txn, query, matching, order, given | {"note": c.note + c.shop})
+        for row in hit:
+            self.rows[self.key_of(row)] = dataclasses.replace(row, **changes(row))
+            if deletes:
+                del self.rows[self.key_of(row)]
+        assert sorted(self.table.select().all(txn), key=self.key_of) == sorted(self.live(), key=self.key_of), query
 
     def play(self, db):
         self.write(db, 30)
@@ -125,8 +147,14 @@ class Scene:
             self.compare(db)
         with db.begin(pessimistic=self.rng.random() < 0.5) as txn:
             self.write(txn, 5)
-            for _ in range(4):
+            for _ in range(2):
                 self.compare(txn)
+                self.change(txn)
+                self.compare(txn)
+        for in_steps in (False, True, True):
+            self.write(db, 5)
+            self.change(db, in_steps=in_steps)
+        assert self.table.check(db).problems == []
 
 
 @pytest.mark.parametrize(

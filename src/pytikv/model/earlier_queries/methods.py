@@ -20,6 +20,7 @@ from pytikv.model.earlier_queries.parser import Parser
 from pytikv.model.errors import shown
 from pytikv.model.queries.conditions import Condition
 from pytikv.model.queries.explaining import Explanation
+from pytikv.model.queries.formulas import Assignments
 from pytikv.model.queries.per_table import Page, Queries
 from pytikv.model.queries.query import Query
 from pytikv.model.rows.by_key import Rows
@@ -303,9 +304,13 @@ class EarlierQueries(Generic[R]):
             raise WrongType(f"update_where takes a dict of changes before its conditions, not {shown(changes)}")
         if not changes:
             raise self.rows.records.error("needs at least one change for update_where")
+        assignments = Assignments(self.rows.records, changes)
+        for field in assignments.formulas:
+            # After a lost commit it repeats its step, which would count twice.
+            raise self.rows.records.error("cannot be computed by update_where: call select(...).update", field)
         self.rows.writer.check_changes(changes)
         query = self._parser.parse("update_where", conditions, keywords)
-        return self._change("update_where", db, query, self.rows.records.reusable(changes), keywords)
+        return self._change("update_where", db, query, assignments.given, keywords)
 
     @overload  # generated
     def delete_where(
@@ -343,7 +348,7 @@ class EarlierQueries(Generic[R]):
     def _change(
         self, name: str, db: object, query: Query, changes: Mapping[str, object] | None, keywords: Mapping[str, object]
     ) -> object:
-        from pytikv.model.queries.changing import BulkChange
+        from pytikv.model.earlier_queries.changing import BulkChange
 
         change = BulkChange(self.rows, self.queries.planner.plan(query), query, changes)
         batch, on_progress = keywords.get("batch", BATCH), keywords.get("on_progress")

@@ -56,7 +56,7 @@ class Parser(Generic[R]):
         self._types = types
         self._records = types.records
         self._is_text = schema.is_text
-        self._partial = {name for name, index in schema.indexes.items() if index.where is not None}
+        self._schema = schema
         options = {name for method in METHODS.values() for name in method.options}
         self._like_options = frozenset(name for name in options if types.records.part(name) is not None)
 
@@ -124,8 +124,7 @@ class Parser(Generic[R]):
     def _check_change(self, name: str, query: Query) -> None:
         if query.limit is not None or query.fields is not None:
             raise self._records.error(f"takes neither limit= nor fields= in {name}: it changes all rows that match")
-        is_partial = query.named in self._partial
-        if query.where is None and not is_partial and all(condition.constant() for condition in query.conditions):
+        if not query.may_exclude_rows(self._schema):
             everything = "use truncate" if name == "delete_where" else "pass where=lambda row: True"
             raise self._records.error(
                 f"needs conditions for {name}, and this call has none that could exclude a row: for all rows, "

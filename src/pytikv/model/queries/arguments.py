@@ -3,14 +3,15 @@
 from __future__ import annotations
 
 import functools
-from collections.abc import Callable, Iterable, Sequence
-from typing import ClassVar, TypeVar
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from typing import Any, ClassVar, NamedTuple, TypeVar
 
 from pytikv.errors import WrongType
 from pytikv.model.errors import RowError, shown
 from pytikv.model.queries.columns import Column, FieldTypes, has_elements
 from pytikv.model.queries.conditions import AllOf, Condition
 from pytikv.model.queries.formulas import check_subjects
+from pytikv.model.queries.query import Query
 from pytikv.model.queries.subqueries import Subquery
 from pytikv.model.records.classes import Records
 from pytikv.model.records.values import ValueType
@@ -33,6 +34,40 @@ def checked_conditions(records: Records[R], given: Condition) -> tuple[Condition
     given = given.resolved()
     check_subjects(records, given.subjects(), "a condition on")
     return given.parts if isinstance(given, AllOf) else (given,)
+
+
+def with_conditions(
+    types: FieldTypes[R], query: Query, conditions: Sequence[object], fields: Mapping[str, object]
+) -> Query:
+    """Return a query with the arguments of `Select.where` added."""
+    found, where = list(query.conditions), query.where
+    for given in conditions:
+        if isinstance(given, Condition):
+            found += checked_conditions(types.records, given)
+        elif callable(given):
+            where = Functions((*functions_of(where), given))
+        else:
+            raise WrongType(
+                f"a condition must compare a field of table.c, as in table.c.age >= 18, but this is {shown(given)}."
+                " A client or transaction goes to the ending, as in select(...).all(db)"
+            )
+    found += [equality(types, field, value) for field, value in fields.items()]
+    return query._replace(conditions=tuple(found), where=where)
+
+
+class Functions(NamedTuple):
+    """The functions of a `Select`, as one filter."""
+
+    each: tuple[Callable[[Any], object], ...]
+
+    def __call__(self, record: object) -> bool:
+        """Tell whether a record meets them all."""
+        return all(verdict(function, record) for function in self.each)
+
+
+def functions_of(where: object) -> tuple[Callable[[Any], object], ...]:
+    """Return the functions that the filter of a `Select` was made of."""
+    return where.each if isinstance(where, Functions) else ()
 
 
 def equality(types: FieldTypes[R], field: str, value: object) -> Condition:

@@ -160,16 +160,14 @@ class Assignments(Generic[R]):
             records.refuse_unknown(self.formulas)
 
     @property
-    def changes(self) -> Mapping[str, object] | Callable[[R], Mapping[str, object]]:
-        """The form that `Rows.update` takes: the values, or a function if they depend on the row."""
-        if self.formulas:
-            return self.for_row
-        return self.given
+    def compute(self) -> Callable[[R], Mapping[str, object]] | None:
+        """The function that gives the other values for a row, or None if there are none."""
+        return self.computed_for if self.formulas else None
 
-    def for_row(self, record: R) -> dict[str, object]:
-        """Return the values for one row. All formulas see it as it was before the update. Raises RowError."""
+    def computed_for(self, record: R) -> dict[str, object]:
+        """Return the values of the formulas. They all see the row as it was before the update. Raises RowError."""
         read = functools.partial(self._records.get, record)
-        return self.given | {name: self._computed(name, formula, read) for name, formula in self.formulas.items()}
+        return {name: self._computed(name, formula, read) for name, formula in self.formulas.items()}
 
     def _computed(self, name: str, formula: Operand, read: Read) -> object:
         try:

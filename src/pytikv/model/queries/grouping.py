@@ -8,6 +8,7 @@ from __future__ import annotations
 import collections
 import dataclasses
 import enum
+import typing
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Any, Generic, TypeVar, cast
 
@@ -20,6 +21,8 @@ from pytikv.model.queries.planner import KEPT_BY_KEYS, Planner
 from pytikv.model.queries.plans import Plan
 from pytikv.model.queries.query import Query
 from pytikv.model.queries.settling import settled, with_subqueries
+from pytikv.model.records.fields import Field
+from pytikv.model.records.hints import arms_but_none, is_a
 from pytikv.model.rows.by_key import Rows
 from pytikv.model.storage.entry_pages import EntryPage
 from pytikv.model.storage.table_schema import IndexSchema
@@ -35,7 +38,7 @@ class Grouping(Generic[R]):
         self._types = types
         self._planner = planner
         self._field = field
-        self._is_by_element = has_elements(types.of(field))
+        self._is_by_element = has_elements(types.of(field)) and not _is_fixed_tuple(rows.records.part(field))
         self._kind = types.of_element(field) if self._is_by_element else types.of(field)
 
     async def count(self, txn: Reader, query: Query) -> dict[Any, int]:
@@ -58,10 +61,18 @@ class Grouping(Generic[R]):
         while page := await pages.next_page():
             values = [read(row, self._field) for row in page]
             try:
-                counts.update(_elements(values) if self._is_by_element else values)
+                counts.update(self._counted(values))
             except TypeError as error:
                 raise self._kind.subject.error(f"has values that count_by cannot use as keys: {error}") from error
         return dict(counts)
+
+    def _counted(self, values: Sequence[object]) -> Iterable[object]:
+        if self._is_by_element:
+            return _elements(values)
+        if self._kind.classes is None:
+            # Without a type, each row's value decides whether it has elements.
+            return _elements([one if isinstance(one, (list, set, frozenset, dict)) else [one] for one in values])
+        return values
 
     # --- from entries -------------------------------------------------------------------------------------------------
 
@@ -114,6 +125,17 @@ class Grouping(Generic[R]):
             pages.accept(len(pairs))
         # Keys hold the values of an enum's members.
         return {self._kind.typed(value): count for value, count in counts.items()}
+
+
+def _is_fixed_tuple(field: Field | None) -> bool:
+    """Tell whether a field has tuples of a fixed length, such as points. These are one value each."""
+    assert field is not None
+    return any(is_a(arm, tuple) and _has_fixed_length(arm) for arm in arms_but_none(field.hint))
+
+
+def _has_fixed_length(arm: object) -> bool:
+    members = typing.get_args(arm)
+    return hasattr(arm, "_fields") or (bool(members) and ... not in members)
 
 
 def _elements(values: Sequence[object]) -> Iterator[object]:

@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Any, Generic, NamedTuple, TypeVar
 
 from pytikv.client.txn.access import Reader, core_of
 from pytikv.client.txn.blocking import Snapshot, Transaction
+from pytikv.model.errors import RowMissing, shown
 from pytikv.model.queries.columns import Columns, FieldTypes
 from pytikv.model.queries.explaining import explain_plan, explain_run
 from pytikv.model.queries.observing import noted, page_source
@@ -43,7 +44,8 @@ class Page(NamedTuple, Generic[R]):
 class Queries(Generic[R]):
     """Plans and runs the queries of one table. Threads may share it. `secret` signs its cursors."""
 
-    def __init__(self, rows: Rows[R], secret: bytes) -> None:
+    def __init__(self, rows: Rows[R], secret: bytes, *, is_read_only: bool = False) -> None:
+        self.is_read_only = is_read_only
         self.types = FieldTypes(rows.schema, rows.records)
         self.columns = Columns(self.types.column, rows.records.fields)
         self.planner = Planner(rows.layout, self.types)
@@ -92,6 +94,16 @@ class Queries(Generic[R]):
         """Return the first result, or None."""
         found = await self.all(txn, query.at_most(1), finish)
         return found[0] if found else None
+
+    async def one(self, txn: Reader, query: Query, finish: Finish, spelled: object) -> object:
+        """Return the only result. Raises RowMissing and RowError, which show `spelled`."""
+        records = self.rows.records
+        found = await self.all(txn, query.in_any_order().at_most(2), finish)
+        if not found:
+            raise RowMissing(f"table {records.table!r} has no row for {shown(spelled)}", table=records.table)
+        if len(found) > 1:
+            raise records.error(f"has more than one row for {shown(spelled)}")
+        return found[0]
 
     async def count(self, txn: Reader, query: Query) -> int:
         """Return the number of rows."""

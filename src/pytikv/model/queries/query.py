@@ -6,7 +6,7 @@ from collections.abc import Callable
 from typing import NamedTuple
 
 from pytikv.model.queries.conditions import Condition
-from pytikv.model.storage.table_schema import Part
+from pytikv.model.storage.table_schema import Part, TableSchema
 
 
 class QueryWarning(UserWarning):
@@ -51,6 +51,13 @@ class Query(NamedTuple):
             return False
         # Whoever names an index has chosen its order.
         return bool(self.order) or (self.is_sliced and self.named is None)
+
+    def may_exclude_rows(self, schema: TableSchema) -> bool:
+        """Tell whether the query has a condition that is not true by its form. A named partial index is one."""
+        index = None if self.named is None else schema.indexes.get(self.named)
+        if self.where is not None or (index is not None and index.where is not None):
+            return True
+        return not all(condition.constant() for condition in self.conditions)
 
     def at_most(self, rows: int) -> Query:
         """Return the query with a limit of `rows`, unless its own is lower."""

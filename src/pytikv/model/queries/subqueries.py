@@ -30,6 +30,10 @@ class Subquery:
         """Raise an error unless the query can run, and gives the values of one field."""
 
     @abstractmethod
+    def _value_type(self) -> ValueType:
+        """Return the type of that field."""
+
+    @abstractmethod
     async def _read_values(self, txn: Any) -> Sequence[object]:
         """Return these values."""
 
@@ -43,6 +47,10 @@ class InQuery(Leaf):
 
     def __post_init__(self) -> None:
         self.source._check_as_subquery()  # noqa: SLF001 (it is hidden only from the users of `Select`)
+
+    def may_have_none(self) -> bool:
+        """Tell whether None can be one of the values."""
+        return self.kind.allows_none and self.source._value_type().allows_none  # noqa: SLF001 (as above)
 
     async def read(self, txn: object) -> list[object]:
         """Return the values in the type of the field. Raises RowError if one does not fit."""

@@ -1,4 +1,4 @@
-"""Update or delete the rows of a query, in many small transactions.
+"""Update or delete the rows of a query, in many small transactions, for `update_where` and `delete_where`.
 
 Each transaction finds its rows itself and judges their whole records, so a row is changed only if it meets the
 conditions at that moment. An optimistic one conflicts if somebody else writes the row meanwhile, and is repeated. A
@@ -8,20 +8,18 @@ pessimistic one locks the rows and judges their newest versions again.
 from __future__ import annotations
 
 import dataclasses
-import functools
 from collections.abc import Mapping
 from typing import Generic, NamedTuple, TypeVar
 
-from pytikv.client.txn.access import reads_newest
 from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.client.txn.transaction import AsyncTransaction
+from pytikv.model.queries.loading import keys_of_rows
 from pytikv.model.queries.pages import RowPages
 from pytikv.model.queries.plans import Plan
 from pytikv.model.queries.query import Query
 from pytikv.model.queries.shortcuts import may_drop_rows
+from pytikv.model.queries.writing.judging import Judge, entries_in
 from pytikv.model.rows.by_key import NewRow, Rows
-from pytikv.model.storage.entry_pages import EntryPage
-from pytikv.model.storage.layout import EncodedKey
 from pytikv.model.storage.walk import OnProgress, Progress, Steps
 
 R = TypeVar("R")
@@ -95,13 +93,9 @@ class BulkChange(Generic[R]):
         pages = RowPages(txn, rows, self._plan, self._query, after=self._position)
         pairs, _, position = await pages.take(size)
         plan = pages.plan
-        if plan.index is None or not pairs:
-            keys = [rows.layout.encoded_of_row(row_key) for row_key, _ in pairs]
-        else:
-            keys = list(EntryPage(rows.layout, plan.index, pairs, plan.head_size).encoded_keys)
-        keys = [key for key in keys if key not in self._moved]
+        keys = [key for key in keys_of_rows(plan, pairs) if key not in self._moved]
         if txn.is_pessimistic:
-            keys = await self._still_matching(txn, plan, keys)
+            keys = list(await Judge(rows, plan, self._query).accepted(txn, keys))
 
         if self._changes is None:
             return _Step(plan, await rows.writer.delete_at(txn, rows.layout.row_keys(keys)), position, [])
@@ -109,36 +103,9 @@ class BulkChange(Generic[R]):
         moved = [row.encoded_key for row in updated if position is not None and _is_ahead(plan, row, position)]
         return _Step(plan, len(updated), position, moved)
 
-    async def _still_matching(self, txn: AsyncTransaction, plan: Plan, keys: list[bytes]) -> list[bytes]:
-        """Lock some rows, and return those that meet the conditions in their newest version."""
-        rows, layout = self._rows, self._rows.layout
-        row_keys = layout.row_keys(keys)
-        # An unchanged main value proves nothing if a group may have changed, or if this read is newer than the query.
-        judged = {} if rows.schema.groups or reads_newest(txn) else await txn.batch_get(row_keys)
-        newest = await txn.batch_get_for_update(row_keys)
-        kept = []
-        for key, row_key in zip(keys, row_keys, strict=True):
-            if row_key in newest and newest[row_key] == judged.get(row_key):
-                kept.append(key)
-                continue
-            (record,) = await rows.get_for_update(txn, [EncodedKey(key)])
-            if record is not None and self._matches(plan, record):
-                kept.append(key)
-        return kept
-
-    def _matches(self, plan: Plan, record: R) -> bool:
-        layout, query = self._rows.layout, self._query
-        read = functools.partial(self._rows.records.get, record)
-        if not all(condition.matches(read) for condition in plan.conditions):
-            return False
-        if query.where is not None and not query.where(record):
-            return False
-        # A named index may be partial.
-        return plan.index is None or layout.is_wanted(plan.index, record)
-
 
 def _is_ahead(plan: Plan, row: NewRow[R], position: bytes) -> bool:
     """Tell whether an updated row has an entry in the part of the ranges that is still to be read."""
     reached = plan.rank(position)
-    ranks = [plan.rank(entry.key[plan.head_size :]) for entry in row.entries if plan.holds(entry.key)]
+    ranks = [plan.rank(key[plan.head_size :]) for key in entries_in(plan, row)]
     return any(rank < reached if plan.reverse else rank > reached for rank in ranks)

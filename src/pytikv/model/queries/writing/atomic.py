@@ -1,0 +1,109 @@
+"""Update or delete the rows of a query in one transaction, for `Select.update` and `Select.delete`.
+
+The rows are chosen first, page by page, and only their keys are kept. One write then changes them all. So either all
+are changed or none is, no row is met twice, and rows can exchange their unique values.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable, Sequence
+from typing import Generic, TypeVar
+
+from pytikv.client.txn.access import max_txn_bytes
+from pytikv.client.txn.transaction import AsyncTransaction
+from pytikv.errors import TransactionTooLarge
+from pytikv.model.queries.formulas import Assignments
+from pytikv.model.queries.observing import noted
+from pytikv.model.queries.page_sizes import MAX_FETCHED
+from pytikv.model.queries.pages import RowPages
+from pytikv.model.queries.plans import Plan
+from pytikv.model.queries.query import Query
+from pytikv.model.queries.settling import with_subqueries
+from pytikv.model.queries.writing.judging import Judge
+from pytikv.model.rows.by_key import Rows
+
+R = TypeVar("R")
+
+_NextKeys = Callable[[], Awaitable[Sequence[bytes]]]
+
+
+class AtomicChange(Generic[R]):
+    """One call that changes the rows of a query. Without `assignments`, it deletes them. It may run several times."""
+
+    def __init__(self, rows: Rows[R], plan: Plan, query: Query, assignments: Assignments[R] | None) -> None:
+        self._rows = rows
+        self._plan = plan
+        self._query = query._replace(fields=())
+        self._assignments = assignments
+
+    async def run(self, txn: AsyncTransaction) -> int:
+        """Change the rows, and return their number. Raises TransactionTooLarge, and the errors of an update."""
+        rows = self._rows
+        keys = await self._chosen(txn)
+        if not keys:
+            return 0
+        try:
+            if self._assignments is None:
+                return await rows.writer.delete_at(txn, rows.layout.row_keys(keys))
+            given, compute = self._assignments.given, self._assignments.compute
+            return len(await rows.writer.update_rows(txn, keys, given, compute=compute))
+        except TransactionTooLarge as error:
+            if len(keys) == 1:
+                raise
+            raise self._too_large(str(error)) from None
+
+    async def _chosen(self, txn: AsyncTransaction) -> list[bytes]:
+        """Return the encoded keys of the rows to change."""
+        plan, query = await with_subqueries(txn, self._plan), self._query
+        named = None if query.is_sliced else self._named_keys(plan)
+        if named is not None:
+            # These rows need no search, so a pessimistic transaction judges only their newest versions.
+            await self._rows.catalog.require_table(txn)
+            return await self._accepted(txn, plan, named, _no_more_keys)
+
+        # Others may have changed the first rows since the snapshot. The next ones then take their places.
+        search = query._replace(limit=None) if txn.is_pessimistic and query.limit else query
+        pages = RowPages(txn, self._rows, plan, search, reads_all=search.limit == query.limit)
+        first = await noted(pages, pages.next_keys())
+        return await self._accepted(txn, pages.plan, first, lambda: noted(pages, pages.next_keys()))
+
+    def _named_keys(self, plan: Plan) -> list[bytes] | None:
+        """Return the encoded keys of the rows if the query names each by its whole key."""
+        spans = [span for group in plan.spans for span in group]
+        if plan.index is not None or not all(span.start in plan.points for span in spans):
+            return None
+        return [self._rows.layout.encoded_of_row(span.head + span.start) for span in spans]
+
+    async def _accepted(
+        self, txn: AsyncTransaction, plan: Plan, found: Sequence[bytes], next_keys: _NextKeys
+    ) -> list[bytes]:
+        """Judge the rows `found` and those that follow, up to the limit. It locks no more rows than it must."""
+        judge, limit, most_bytes = Judge(self._rows, plan, self._query), self._query.limit, max_txn_bytes(txn)
+        chosen: dict[bytes, int] = {}
+        size_bytes = at = 0
+        while found and len(chosen) != limit:
+            count = MAX_FETCHED if limit is None else min(MAX_FETCHED, limit - len(chosen))
+            sizes = await judge.accepted(txn, found[at : at + count])
+            chosen.update(sizes)
+            # The write holds the old values in memory, so they count even if the rows are deleted.
+            size_bytes += sum(sizes.values())
+            if size_bytes > most_bytes:
+                raise self._too_large(f"the rows take more than max_txn_bytes, which is {most_bytes}")
+            at += count
+            if at >= len(found) and len(chosen) != limit:
+                found, at = await next_keys(), 0
+        return list(chosen)
+
+    def _too_large(self, reason: str) -> TransactionTooLarge:
+        if self._assignments is None:
+            call, instead = "delete", "delete_in_steps(db)"
+        else:
+            call, instead = "update", "backfill(db, function)"
+        return TransactionTooLarge(
+            f"{call} has changed no row of table {self._rows.schema.name!r}, because they do not fit into one "
+            f"transaction: call {instead}, which works in many ({reason})"
+        )
+
+
+async def _no_more_keys() -> Sequence[bytes]:
+    return ()

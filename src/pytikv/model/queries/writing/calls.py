@@ -1,0 +1,81 @@
+"""Check the endings of `Select` that write, and run them with a client or transaction of either kind."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from typing import Any
+
+from pytikv.client.txn.blocking import Transaction
+from pytikv.client.txn.transaction import AsyncTransaction
+from pytikv.errors import InvalidArgument, WrongType
+from pytikv.model.errors import read_only, shown
+from pytikv.model.queries.formulas import Assignments
+from pytikv.model.queries.per_table import Queries
+from pytikv.model.queries.query import Query
+from pytikv.model.queries.writing.atomic import AtomicChange
+from pytikv.model.queries.writing.stepwise import StepwiseChange
+from pytikv.model.storage.dispatch import on_whole_table, writing
+from pytikv.model.storage.walk import OnProgress, Pace
+
+
+class Writes:
+    """The calls that change the rows of one query. Raises WrongType if the table is read-only."""
+
+    def __init__(self, queries: Queries[Any], query: Query) -> None:
+        if queries.is_read_only:
+            raise read_only(queries.rows.schema.name)
+        self._rows = queries.rows
+        self._planner = queries.planner
+        self._query = query.in_any_order()
+
+    def update(self, txn: object, changes: Mapping[str, object]) -> object:
+        """See `Select.update`."""
+        rows, query = self._rows, self._query
+        if not changes:
+            raise rows.records.error("needs at least one change for update, as in update(txn, field=value)")
+        assignments = Assignments(rows.records, changes)
+        rows.writer.check_changes(assignments.given)
+        self._require_condition("update")
+        run = AtomicChange(rows, self._planner.plan(query), query, assignments).run
+        return writing(rows.schema, "update", txn, run, fields=assignments.given, computed=assignments.formulas)
+
+    def delete(self, txn: object) -> object:
+        """See `Select.delete`."""
+        self._require_condition("delete")
+        run = AtomicChange(self._rows, self._planner.plan(self._query), self._query, None).run
+        return writing(self._rows.schema, "delete", txn, run)
+
+    def backfill(self, db: object, function: Callable[[Any], object], pace: Pace, report: OnProgress | None) -> object:
+        """See `Select.backfill`."""
+        if not callable(function):
+            raise WrongType(f"backfill takes a function that returns the changes for a record, not {shown(function)}")
+        if self._query.fields is not None:
+            raise InvalidArgument("backfill gives whole records to its function: leave out only() and values()")
+        return self._in_steps("backfill", db, function, pace, report)
+
+    def delete_in_steps(self, db: object, pace: Pace, report: OnProgress | None) -> object:
+        """See `Select.delete_in_steps`."""
+        self._require_condition("delete_in_steps")
+        return self._in_steps("delete_in_steps", db, None, pace, report)
+
+    def _in_steps(
+        self, name: str, db: object, function: Callable[[Any], object] | None, pace: Pace, report: OnProgress | None
+    ) -> object:
+        if isinstance(db, (Transaction, AsyncTransaction)):
+            raise WrongType(
+                f"{name} runs many transactions, so it takes the client. In a transaction, call update or delete"
+            )
+        if self._query.is_sliced:
+            raise InvalidArgument(f"{name} changes all rows that match: leave out limit() and offset()")
+        if report is not None and not callable(report):
+            raise WrongType(f"on_progress must be a function, not {type(report).__name__}")
+        change = StepwiseChange(self._rows, self._planner.plan(self._query), self._query, function)
+        return on_whole_table(self._rows.schema, name, db, change.run, pace, report)
+
+    def _require_condition(self, name: str) -> None:
+        query, schema = self._query, self._rows.schema
+        if not query.scan and not query.may_exclude_rows(schema):
+            raise self._rows.records.error(
+                f"needs a condition for {name}, and this query has none that could exclude a row: for all rows, call "
+                "allow_scan()"
+            )

@@ -1,0 +1,72 @@
+"""Decide which of the rows that a query has found may be changed.
+
+A query reads a snapshot, and may trust index entries. So the whole records are judged again, in the version that the
+write will replace. A pessimistic transaction locks the rows and gets their newest versions. An optimistic one fails to
+commit if somebody else writes one of them meanwhile.
+"""
+
+from __future__ import annotations
+
+import functools
+from collections.abc import Sequence
+from typing import Generic, TypeVar
+
+from pytikv.client.txn.transaction import AsyncTransaction
+from pytikv.model.queries.plans import Plan
+from pytikv.model.queries.query import Query
+from pytikv.model.queries.shortcuts import may_drop_rows
+from pytikv.model.rows.by_key import NewRow, Rows
+
+R = TypeVar("R")
+
+
+class Judge(Generic[R]):
+    """The conditions of one query. Its plan must have the results of its subqueries."""
+
+    def __init__(self, rows: Rows[R], plan: Plan, query: Query) -> None:
+        self._rows = rows
+        self._plan = plan
+        self._where = query.where
+        # If the ranges of the key alone decide, even a row that cannot be read is changed.
+        self._needs_records = plan.index is not None or may_drop_rows(rows, plan, query)
+
+    def accepts(self, record: R) -> bool:
+        """Tell whether a record meets all conditions."""
+        index = self._plan.index
+        read = functools.partial(self._rows.records.get, record)
+        if not all(condition.matches(read) for condition in self._plan.conditions):
+            return False
+        if self._where is not None and not self._where(record):
+            return False
+        # A named index may be partial.
+        return index is None or self._rows.layout.is_wanted(index, record)
+
+    async def accepted(self, txn: AsyncTransaction, keys: Sequence[bytes]) -> dict[bytes, int]:
+        """Return the encoded keys of those rows that exist and meet the conditions, each with its stored bytes."""
+        rows = self._rows
+        stored: dict[bytes, bytes] = {}
+
+        async def read(places: Sequence[bytes]) -> dict[bytes, bytes]:
+            found = await (txn.batch_get_for_update(places) if txn.is_pessimistic else txn.batch_get(places))
+            stored.update(found)
+            return found
+
+        if not keys:
+            return {}
+        if self._needs_records:
+            records = zip(keys, await rows.load(txn, keys, read), strict=True)
+            keys = [key for key, record in records if record is not None and self.accepts(record)]
+        else:
+            await read([place for key in keys for place in rows.stored.places(key)])
+
+        sizes = {}
+        for key in keys:
+            places = rows.stored.places(key)
+            if places[0] in stored:
+                sizes[key] = sum(len(place) + len(stored[place]) for place in places if place in stored)
+        return sizes
+
+
+def entries_in(plan: Plan, row: NewRow[R]) -> list[bytes]:
+    """Return the keys of those entries of an updated row that lie in the ranges of a plan."""
+    return [entry.key for entry in row.entries if plan.holds(entry.key)]
