@@ -42,7 +42,7 @@ markdown_extensions:
 nav:
   - Home: index.md
   - Tutorial: tutorial.md
-  - Coming from another client: howto/migrate.md
+  - Coming from another library: howto/migrate.md
   - How to:
       - Connect and configure: howto/connect.md
       - Reach a cluster in Docker: howto/docker.md
@@ -89,6 +89,7 @@ nav:
   - Reference:
       - Clients: reference/api.md
       - Tables: reference/tables.md
+      - Earlier query calls: reference/earlier-queries.md
       - Backups: reference/backup.md
       - Followers: reference/followers.md
       - Kubernetes: reference/kubernetes.md
