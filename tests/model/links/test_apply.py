@@ -5,7 +5,7 @@ import datetime
 
 import pytest
 
-from pytikv.model import Index, Ref, SchemaError, Table, apply, plan
+from pytikv.model import Desc, Index, Ref, SchemaError, Table, apply, plan
 from pytikv.model.catalog.linking import Linking
 from pytikv.model.description.changes import Change
 from pytikv.model.description.differences import differences
@@ -197,3 +197,47 @@ def test_a_table_that_refers_to_itself_can_be_dropped(db):
     tree.put_many(db, [Post(1), Post(2, 1)])
     assert drop(db, tree) == 2
     assert list(db.snapshot().scan()) == []
+
+
+@pytest.mark.parametrize("on_delete", [None, "cascade"])
+def test_a_table_is_truncated_only_if_no_other_row_refers_to_it(db, on_delete):
+    filled(db, *release("cascade"))
+    users, posts = release(on_delete)
+    with pytest.raises(SchemaError, match=r"'user' was not truncated, .* first empty table 'post'"):
+        users.truncate(db)
+    assert (users.count(db), posts.count(db)) == (2, 3)
+    posts.delete_many(db, [1, 2])
+    assert (users.truncate(db).rows, posts.truncate(db).rows, states(db, posts)) == (2, 1, {"author": True})
+
+
+@pytest.mark.parametrize("index", [("title", "author"), (Desc("title"), Desc("author"))], ids=["up", "down"])
+def test_a_reference_with_one_none_does_not_hold_its_parent(db, index):
+    users = Table("user", User, key=("name", "id"), prefix=b"pairs/")
+    posts = Table(
+        "post", Post, key="id", index=[index], shards=2, prefix=b"pairs/", refs={("title", "author"): Ref(users)}
+    )
+    users.put(db, User(1))
+    posts.put_many(db, [Post(1), Post(2, 1)])
+    with pytest.raises(SchemaError, match="not truncated"):
+        users.truncate(db)
+    posts.delete(db, 2)
+    assert users.truncate(db).rows == 1
+
+
+@pytest.mark.parametrize("on_delete", ["restrict", "cascade", "set_null"])
+def test_a_table_that_refers_to_itself_can_be_truncated(db, on_delete):
+    tree = Table("tree", Post, key="id", index=["author"], refs={"author": Ref("tree", on_delete)})
+    tree.put_many(db, [Post(id, (id + 6) % 7) for id in range(7)])
+    assert (tree.truncate(db, batch=2).rows, tree.count(db), tree.check(db).entries) == (7, 0, 0)
+
+
+def test_a_reference_to_itself_that_cannot_be_none_must_cascade_for_that(db):
+    def tree(on_delete):
+        return Table("tree", Node, key="id", index=["up"], refs={"up": Ref("tree", on_delete)})
+
+    Node = dataclasses.make_dataclass("Node", [("id", int), ("up", int)])
+    tree("restrict").put_many(db, [Node(id, id // 2) for id in range(7)])
+    with pytest.raises(SchemaError, match="first delete the children"):
+        tree("restrict").truncate(db)
+    tree("cascade").truncate(db, batch=2)
+    assert tree("cascade").count(db) == 0

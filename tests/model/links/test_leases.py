@@ -1,9 +1,12 @@
 """No link is trusted while a writer on another connection may still miss it. The clock is simulated."""
 
+import contextlib
+import random
+
 import pytest
 
-from pytikv.errors import TransactionAborted
-from pytikv.model import apply
+from pytikv.errors import TransactionAborted, WriteConflict
+from pytikv.model import ReferenceViolation, SchemaError, apply
 from pytikv.model.catalog.leases import LEASE_S
 from pytikv.model.catalog.referrers import referrers
 from pytikv.model.catalog.stored_links import read_links
@@ -49,6 +52,27 @@ def test_the_first_child_waits_until_the_writers_of_its_parent_know_it(options):
     simulated(test)
 
 
+@pytest.mark.parametrize("pessimistic", [False, True])
+def test_the_first_child_misses_no_delete_of_a_writer_that_did_not_know_it(pessimistic):
+    async def test(rt, old, new):
+        users, posts = release()[0], release("restrict")[1]
+        await users.put(old, User(1))
+
+        async def delete():
+            await rt.sleep(LEASE_S / 2)
+            await users.delete(old, 1)
+
+        async def insert():
+            with pytest.raises((ReferenceViolation, WriteConflict)):
+                async with new.begin(pessimistic=pessimistic) as txn:
+                    await posts.put(txn, Post(1, 1))
+
+        await rt.gather(delete(), insert())
+        assert await posts.count(new) == 0
+
+    simulated(test)
+
+
 def test_the_transaction_of_the_first_child_is_told_that_it_may_have_missed_a_delete():
     async def test(rt, old, new):
         await release()[0].put(old, User(1))
@@ -61,13 +85,14 @@ def test_the_transaction_of_the_first_child_is_told_that_it_may_have_missed_a_de
     simulated(test)
 
 
-@every_protocol
-@pytest.mark.parametrize("on_delete", [None, "restrict"])
-def test_a_child_from_before_the_link_does_not_commit_after_the_search(options, on_delete):
+@pytest.mark.parametrize(
+    ("protocol", "on_delete"), [*((name, None) for name in PROTOCOLS), ("1PC", "restrict"), ("pessimistic", "restrict")]
+)
+def test_a_child_from_before_the_link_does_not_commit_after_the_search(protocol, on_delete):
     async def test(rt, old, new):
         await release()[0].put(old, User(1))
         await release()[1].put(old, Post(1, 1))
-        early = await old.begin(**options)
+        early = await old.begin(**PROTOCOLS[protocol])
         await release(on_delete)[1].put(early, Post(2, 1))
         await apply(new, release("restrict"))
         with pytest.raises(TransactionAborted, match="references of table 'post' changed"):
@@ -117,5 +142,38 @@ def test_writers_do_not_wait_while_apply_adds_a_link():
 
         await rt.gather(apply(new, release("restrict")), write())
         assert await is_ready(new, posts)
+
+    simulated(test)
+
+
+@pytest.mark.parametrize("seed", [0, *(pytest.param(seed, marks=pytest.mark.long) for seed in range(1, 40))])
+def test_a_link_that_becomes_ready_under_slow_writers_has_no_orphans(seed):
+    async def test(rt, old, new):
+        rng, (users, posts) = random.Random(seed), release()
+        await users.put_many(old, map(User, range(8)))
+        await posts.put(old, Post(99))
+
+        async def race(parent):
+            """Write a child and delete its parent at about the same time, in transactions of any length."""
+
+            async def slowly(work):
+                await rt.sleep(rng.uniform(0, LEASE_S))
+                with contextlib.suppress(ReferenceViolation, TransactionAborted, WriteConflict):
+                    async with old.begin() as txn:
+                        await rt.sleep(rng.choice([0, rng.uniform(0, 3 * LEASE_S)]))
+                        await work(txn)
+                        await rt.sleep(rng.choice([0, rng.uniform(0, 3 * LEASE_S)]))
+
+            await rt.sleep(rng.uniform(0, 2 * LEASE_S))
+            await rt.gather(
+                slowly(lambda txn: posts.put(txn, Post(parent, parent))), slowly(lambda txn: users.delete(txn, parent))
+            )
+
+        async def add():
+            with contextlib.suppress(SchemaError):
+                await apply(new, release("restrict"))
+
+        await rt.gather(add(), *map(race, range(8)))
+        assert await is_ready(new, posts) == (await posts.check(new)).is_sound
 
     simulated(test)

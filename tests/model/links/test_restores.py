@@ -16,6 +16,10 @@ from tests.model.links.support import Post, User, catalog, duty, filled, referre
 
 LINK = [("link", "post.author")]
 
+pytestmark = pytest.mark.parametrize(
+    "place", ["embedded", pytest.param("served v2", marks=pytest.mark.long(on_tikv=True))], indirect=True
+)
+
 
 @pytest.fixture
 def tables(db, tmp_path):

@@ -66,8 +66,24 @@ def test_a_delete_that_cascades_needs_a_confirmation(run):
     assert run("table", "delete", "owner", "1", "--yes", *BOTH).code == 0
 
 
-@pytest.mark.parametrize("words", [("drop", "owner"), ("drop", "owner", *BOTH)])
+@pytest.mark.parametrize("words", [("drop", "owner"), ("drop", "owner", *BOTH), ("truncate", "owner", *BOTH)])
 def test_a_parent_with_children_is_not_emptied(run, words):
     done = run("table", *words, "--yes")
     assert (done.code > 0, "the reference 'owner' of table 'pet' refers to its rows" in done.err) == (True, True)
+    assert run("table", "query", "owner", "--count").out == "2\n"
+
+
+@pytest.mark.parametrize("module", [__name__, f"{__name__}:UNRELATED"])
+def test_no_command_writes_an_orphan(run, tmp_path, module):
+    (tmp_path / "pets.csv").write_text("id,owner\n7,7\n")
+    commands = [("put", "pet", '{"id": 7, "owner": 7}'), ("update", "pet", "1", "--set", "owner=7")]
+    for words in (*commands, ("load", "pet", str(tmp_path / "pets.csv"))):
+        done = run("table", *words, "--tables", module)
+        assert (done.code > 0, "table 'owner'" in done.err) == (True, True)
+    assert run("table", "query", "pet", "--json").json_lines() == [{"id": 1, "owner": 1}]
+
+
+def test_a_module_without_the_reference_cannot_delete_a_parent(run):
+    done = run("table", "delete", "owner", "1", "--yes", "--tables", f"{__name__}:UNRELATED")
+    assert (done.code > 0, "table 'pet'" in done.err) == (True, True)
     assert run("table", "query", "owner", "--count").out == "2\n"

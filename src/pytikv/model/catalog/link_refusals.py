@@ -40,7 +40,7 @@ def needed_index(link: Link, index: str) -> SchemaError:
 def parent_in_use(link: Link, done: str) -> SchemaError:
     """A table is truncated or dropped, and rows refer to it. `done` is the participle."""
     child, parent = link.child.name, link.target.place.name
-    first = "delete the rows that refer to others" if link.child == link.target.place else f"empty table {child!r}"
+    first = "delete the children" if link.child == link.target.place else f"empty table {child!r}"
     return SchemaError(
         f"table {parent!r} was not {done}, because {_reference(link)} refers to its rows: first {first}, or remove "
         "the reference and run pytikv table apply"

@@ -1,4 +1,4 @@
-"""Maintenance of tables in use: build and drop indexes, and rewrite or delete rows. `checks` compares and repairs.
+"""Maintenance of tables in use: build and drop indexes, and rewrite rows. `checks` compares and repairs.
 
 All of these walk over the table in batches (`walk`) and can be interrupted and continued.
 
@@ -6,7 +6,6 @@ All of these walk over the table in batches (`walk`) and can be interrupted and 
 * **migrate** rewrites each row that was written with an older schema version, and builds the marks which say that none
   is left. A continued migration ends with the rows before its position, because an older release may have written some
   of them since.
-* **truncate** deletes all rows with their entries.
 * **drop** deletes the entries of an index that is no longer declared.
 
 Each step of a drop also locks the catalog row, so it conflicts with any change of state.
@@ -260,14 +259,6 @@ class Maintenance(TableJob):
             await txn.batch_delete([key for key, _ in found])
             await txn.lock_keys([self._catalog.key])
         return len(found)
-
-    async def truncate(self) -> Progress:
-        """Delete all rows with their entries."""
-
-        async def step(txn: AsyncTransaction, found: Sequence[Found], position: bytes | None) -> int:
-            return await self._rows.writer.delete_at(txn, [row_key for row_key, _ in found])
-
-        return await Walk(self._db, self._pace, self._on_progress).run(self._layout.ranges(None), step)
 
     async def drop_index(self, name: str) -> Progress:
         """Delete the entries of an index that is no longer declared. Raises InvalidArgument if it still is."""

@@ -195,9 +195,13 @@ class TableUpkeep(Generic[R]):
     def truncate(self, db: Any, *, batch: int = BATCH, on_progress: OnProgress | None = None) -> Any:
         """Delete all rows with their index entries, in transactions of `batch` rows.
 
-        Rows that are written meanwhile may remain.
+        Rows that are written meanwhile may remain. Raises SchemaError if rows of another table refer to this one. A
+        reference within the table is first set to None in all rows. If it cannot be, it needs `on_delete="cascade"`.
         """
-        return self._maintain("truncate", db, Pace(batch), on_progress, lambda job: job.truncate())
+        from pytikv.model.upkeep.truncating import Truncation
+
+        pace = Pace(batch)
+        return self._run_job("truncate", db, lambda core: Truncation(core, self.rows, pace, on_progress).run())
 
     @overload  # generated
     def sweep(

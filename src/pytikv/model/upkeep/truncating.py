@@ -1,0 +1,56 @@
+"""Delete all rows of a table with their entries, as ordinary writes do. No step leaves a row without its parent."""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Sequence
+
+from pytikv.client.txn.transaction import AsyncTransaction
+from pytikv.model.catalog import link_refusals
+from pytikv.model.catalog.links import CASCADE, Link
+from pytikv.model.errors import RowError
+from pytikv.model.references.declaration import nullable_fields
+from pytikv.model.storage.walk import Found, Progress, Walk
+from pytikv.model.upkeep.referred import links_in_use
+from pytikv.model.upkeep.table_job import TableJob
+
+
+class Truncation(TableJob):
+    """One truncation of a table."""
+
+    async def run(self) -> Progress:
+        """Raises SchemaError, before any change, if rows refer to the table and cannot be released from it."""
+        links = await links_in_use(await self._db.snapshot(), self._declaration)
+        for link, is_declared in links.items():
+            if link.child != self._schema.place or not (self._nullable(link) or _cascades(link, is_declared)):
+                raise link_refusals.parent_in_use(link, "truncated")
+        for link in filter(self._nullable, links):
+            await self._clear(link)
+
+        async def step(txn: AsyncTransaction, found: Sequence[Found], position: bytes | None) -> int:
+            return await self._rows.writer.delete_at(txn, [row_key for row_key, _ in found])
+
+        return await Walk(self._db, self._pace, self._on_progress).run(self._layout.ranges(None), step)
+
+    def _nullable(self, link: Link) -> list[str]:
+        has_fields = self._rows.records.fields.keys() >= set(link.fields)
+        return nullable_fields(self._rows, link.fields) if has_fields else []
+
+    async def _clear(self, link: Link) -> None:
+        """Set a reference within the table to None in all rows, since a parent may come before its children."""
+        pick, changes = self._rows.records.key_picker(link.fields), dict.fromkeys(self._nullable(link))
+
+        async def step(txn: AsyncTransaction, found: Sequence[Found], position: bytes | None) -> int:
+            keys = []
+            for row in await self._stored.whole(txn.batch_get, self._stored.all_at(dict(found))):
+                # A row that does not fit its class cannot be updated, but it can be deleted.
+                with contextlib.suppress(RowError):
+                    if None not in pick(self._stored.record_of(row)):
+                        keys.append(row.encoded_key)
+            return len(await self._rows.writer.update_rows(txn, keys, changes)) if keys else 0
+
+        await Walk(self._db, self._pace).run(self._layout.ranges(None), step)
+
+
+def _cascades(link: Link, is_declared: bool) -> bool:
+    return is_declared and link.on_delete == CASCADE
