@@ -42,18 +42,19 @@ class Pair:
         self.lead = ("tenant",) if rng.random() < 0.3 else ()
         self.key = (*self.lead, "id")
         self.outcomes = collections.Counter()
+        self.parents = {}
         names = [f"t{number}" for number in range(rng.randint(1, 4))]
         sql.execute("PRAGMA foreign_keys = ON")
         self.tables = [self._declare(name, names, prefix) for name in names]
 
     def _declare(self, name, names, prefix):
         rng, refs, indexes, clauses = self.rng, {}, ["note"], []
-        for field, share in (("id", 0.15), ("a", 0.9), ("b", 0.5)):
+        for field, share in (("id", 0.1), ("a", 0.9), ("b", 0.5)):
             if rng.random() < share:
                 # SQLite would set the tenant to NULL too.
-                actions = ["restrict", "cascade", "cascade"] + ["set_null"] * (field != "id" and not self.lead)
+                actions = ["restrict", "cascade"] + ["set_null"] * (field != "id" and not self.lead)
                 fields, parent, action = (*self.lead, field), rng.choice(names), rng.choice(actions)
-                refs[fields] = Ref(parent, action)
+                refs[fields], self.parents[name, field] = Ref(parent, action), parent
                 clauses.append(f", FOREIGN KEY ({', '.join(fields)}) REFERENCES {parent} ON DELETE {ACTIONS[action]}")
                 if field != "id":
                     tails = [(field,), (Desc(field), "note"), (field, Desc("note"))]
@@ -63,20 +64,29 @@ class Pair:
         key = (*self.lead, rng.choice(["id", Desc("id")]))
         return Table(name, Row, key=key, index=indexes, refs=refs, shards=rng.choice([0, 0, 3]), prefix=prefix)
 
-    def _value(self):
-        return self.rng.choice([None, None, *IDS[:4], *IDS])
+    def _value(self, table, field, tenant):
+        """Return mostly the id of an existing parent, so that the tables fill up."""
+        parent, present = self.parents.get((table.name, field)), []
+        if parent is not None and self.rng.random() < 0.9:
+            present = [id for (id,) in self.sql.execute(f"SELECT id FROM {parent} WHERE tenant = {tenant}")]
+            present.append(None)
+        return self.rng.choice(present or IDS)
 
-    def _rows(self, most):
-        tenant = self.rng.randrange(2) if self.lead else 0
-        ids = self.rng.sample(IDS, self.rng.randint(1, most))
-        return [Row(tenant, id, self._value(), self._value(), self.rng.randrange(3)) for id in ids]
+    def _rows(self, table, most):
+        tenant = int(self.rng.random() < 0.2) if self.lead else 0
+        rows = []
+        for id in self.rng.sample(IDS, self.rng.randint(1, most)):
+            a, b = (self._value(table, field, tenant) for field in "ab")
+            rows.append(Row(tenant, id, a, b, self.rng.randrange(3)))
+        return rows
 
     def _key_of(self, row):
         return (row.tenant, row.id) if self.lead else row.id
 
     def call(self, txn):
         """Make one call on both sides."""
-        table, rows = self.rng.choice(self.tables), self._rows(self.rng.choice([1, 1, 4]))
+        table = self.rng.choice(self.tables)
+        rows = self._rows(table, self.rng.choice([1, 1, 4]))
         name, first = table.name, rows[0]
         values = [part for row in rows for part in dataclasses.astuple(row)]
         insert = f"INSERT INTO {name} VALUES {', '.join(['(?, ?, ?, ?, ?)'] * len(rows))}"
@@ -95,9 +105,12 @@ class Pair:
         else:
             ours, theirs = (lambda: table.delete_many(txn, map(self._key_of, rows))), (f"DELETE FROM {name} {where}",)
 
+        changes = self.sql.total_changes
         expected = self._refusal_of_sqlite(*theirs)
         assert _refusal_of(ours) == expected, (kind, name, rows)
         self.outcomes[kind, expected] += 1
+        if kind == "delete" and expected is None and self.sql.total_changes - changes > len(rows):
+            self.outcomes["cascade"] += 1
 
     def _refusal_of_sqlite(self, *statement):
         try:
@@ -138,8 +151,8 @@ def _refusal_of(call):
     return None
 
 
-@pytest.mark.long(after=2)
-@pytest.mark.parametrize("first", range(0, 120, 6))
+@pytest.mark.long(after=1)
+@pytest.mark.parametrize("first", range(0, 60, 6))
 def test_rows_and_refusals_are_those_of_sqlite(db, first):
     outcomes = collections.Counter()
     for seed in range(first, first + 6):
@@ -153,3 +166,4 @@ def test_rows_and_refusals_are_those_of_sqlite(db, first):
             assert all(table.check(db).is_sound for table in pair.tables)
             outcomes += pair.outcomes
     assert {(kind, end) for kind in ("put", "delete") for end in (None, ReferenceViolation)} <= outcomes.keys()
+    assert outcomes["cascade"]

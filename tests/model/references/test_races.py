@@ -132,6 +132,7 @@ def test_a_conflict_spreads_the_guards_until_the_parent_is_deleted(db):
         loser.commit()
     family.add_child(db, parent)
     assert family.is_spread(parent)
+    assert family.users.check(db).is_sound
     family.users.delete(db, parent)
     assert not family.is_spread(parent)
 

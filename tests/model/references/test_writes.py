@@ -68,7 +68,10 @@ WAYS = {
     "put": lambda db, posts: posts.put(db, Row(1, 7)),
     "insert": lambda db, posts: posts.insert(db, Row(2, 7)),
     "update": lambda db, posts: posts.update(db, 1, parent=7),
+    "formula": lambda db, posts: posts.update(db, 1, parent=posts.c.parent + 6),
     "update_where": lambda db, posts: posts.update_where(db, {"parent": 7}, parent=1),
+    "select": lambda db, posts: posts.select(parent=1).update(db, parent=7),
+    "backfill": lambda db, posts: posts.select(parent=1).backfill(db, lambda post: {"parent": 7}),
 }
 
 
@@ -94,6 +97,7 @@ def delete_in_batch(db, users):
     "delete",
     [
         lambda db, users: users.delete_where(db, id=1),
+        lambda db, users: users.select(id=1).delete(db),
         delete_in_batch,
     ],
 )

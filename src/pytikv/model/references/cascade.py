@@ -113,13 +113,13 @@ class Cascade:
         else:
             self._guards += marks + guards
 
-    async def _follow(self, search: _Search, first: int) -> None:
-        """Do to each child what its reference says."""
+    async def _follow(self, search: _Search, size: int) -> None:
+        """Do to each child what its reference says. `size`: how many rows to read first."""
         referrer, rows, parents = search
         if rows is not None and rows.stored.upgrades is not None and referrer.index in rows.schema.indexes:
             # An upgrade may change the field, and then the entries do not tell which parent a row has.
             await rows.catalog.require(self._txn, referrer.index)
-        pages = ChildSearch(self._txn, referrer, parents, first)
+        pages = ChildSearch(self._txn, referrer, parents, size)
         encoded = {referrer.link.target.encoded(key) for key in parents}
         while page := await pages.next_page():
             hits = [hit for hit in page if self._pending.writes.get(hit.key, b"") is not None]
@@ -127,9 +127,10 @@ class Cascade:
                 if hits:
                     raise _undeclared(referrer, hits[0])
                 continue
-            for at in range(0, len(hits), first):
-                children = await children_at(self._pending, rows, referrer, hits[at : at + first], encoded)
+            while hits:
+                children = await children_at(self._pending, rows, referrer, hits[:size], encoded)
                 await self._change(rows, referrer, children)
+                hits, size = hits[size:], min(2 * size, _PAGE)
 
     async def _change(self, rows: Rows[Any], referrer: Referrer, children: Sequence[Child]) -> None:
         link, pending = referrer.link, self._pending
