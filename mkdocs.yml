@@ -141,4 +141,5 @@ nav:
           - decisions/0018-no-ahead-of-time-compilation.md
           - decisions/0019-one-line-calls-save-timestamps.md
           - decisions/0020-serializable-by-reading-again.md
+          - decisions/0021-references.md
   - Changelog: changelog.md
