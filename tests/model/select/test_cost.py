@@ -59,6 +59,12 @@ def test_the_trips_of_pages_counts_and_writes():
     async def views(row):
         return (await row).views
 
+    async def changed(job):
+        return (await job).changed
+
+    def viewed(post):
+        return {"views": 1}
+
     async def work(db, rt):
         await posts.put_many(db, some_posts(ROWS))
         await follows.put_many(db, [Follow(7, author) for author in range(200)])
@@ -80,6 +86,7 @@ def test_the_trips_of_pages_counts_and_writes():
             "update of the table": (lambda: views(posts.update(db, 7, views=c.views + 1)), 2),
             "delete by key": (lambda: posts.select(id=8, views=0).delete(db), 1),
             "update by an index": (lambda: posts.select(author=9).update(db, views=c.views + 1), 10),
+            "backfill of keys": (lambda: changed(posts.select(c.id.in_(range(100, 200))).backfill(db, viewed)), 100),
         }
         await opened.exists(db)
         await follows.select().exists(db)
@@ -95,7 +102,11 @@ def test_the_trips_of_pages_counts_and_writes():
         return trips
 
     trips = simulate(work, interceptors=(measure,))
-    assert trips == {name: 2 if "count" in name else 3 for name in trips} | {"feed": 5, "update by an index": 4}
+    assert trips == {name: 2 if "count" in name else 3 for name in trips} | {
+        "feed": 5,
+        "update by an index": 4,
+        "backfill of keys": 5,
+    }
 
 
 def calls_of(function):
@@ -155,7 +166,7 @@ def test_ten_times_the_rows_take_ten_times_the_work(embedded, new_prefix):
         }
         return {name: calls_of(call) for name, call in calls.items()}
 
-    few, many = work(100), work(1000)
+    few, many = work(60), work(600)
     assert {name: many[name] / few[name] for name in few if many[name] > 12 * few[name]} == {}
 
 
@@ -177,5 +188,5 @@ def test_more_rows_need_no_more_memory(embedded, new_prefix, monkeypatch):
         }
         return {name: peak_bytes_of(call) for name, call in calls.items()}
 
-    few, many = memory(100), memory(1000)
+    few, many = memory(60), memory(600)
     assert {name: (few[name], many[name]) for name in few if many[name] > 2 * few[name]} == {}

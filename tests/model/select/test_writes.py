@@ -231,3 +231,13 @@ def test_a_field_may_have_the_name_of_an_argument_or_option(db, new_prefix):
     table.put_many(db, [cls(1, 1, 1, 1), cls(2, 2, 2, 2)])
     assert table.select(limit=2, self=2, txn=2).allow_scan().update(db, txn=table.c.txn + 1, self=4, limit=5) == 1
     assert table.select().all(db) == [cls(1, 1, 1, 1), cls(2, 3, 4, 5)]
+
+
+def test_a_list_or_subquery_may_have_any_length(db, items):
+    many = Table("many", Box, key="size", prefix=items.schema.prefix)
+    many.put_many(db, map(Box, range(1, 1100)))
+    for values in (range(1, 1100), many.select().values("size")):
+        query = items.select(items.c.shelf.in_(values))
+        assert query.order_by(Desc("id")).limit(2).values("id").all(db) == [5, 3]
+        assert query.update(db, stock=items.c.stock + 1) == 3
+    assert stocks(items, db) == [3, 5] * 3

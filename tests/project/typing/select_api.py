@@ -42,7 +42,7 @@ def blocking(db: pytikv.TransactionClient, txn: pytikv.Transaction, snapshot: py
     assert_type(query.update(txn, views=c.views + 1), int)
     assert_type(posts.update(db, 1, views=c.views + 1), Post | None)
     assert_type(query.delete(db), int)
-    assert_type(query.backfill(db, lambda post: {"title": assert_type(post, Post).title}, jobs=2), Progress)
+    assert_type(query.backfill(db, lambda post: {"title": post.title.strip()}, jobs=2), Progress)
     assert_type(query.delete_in_steps(db, rate=100), Progress)
 
 

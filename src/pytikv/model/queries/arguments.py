@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import functools
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from typing import Any, ClassVar, NamedTuple, TypeVar
+from typing import Any, ClassVar, TypeVar
 
 from pytikv.errors import WrongType
 from pytikv.model.errors import RowError, shown
@@ -55,10 +55,11 @@ def with_conditions(
     return query._replace(conditions=tuple(found), where=where)
 
 
-class Functions(NamedTuple):
+class Functions:
     """The functions of a `Select`, as one filter."""
 
-    each: tuple[Callable[[Any], object], ...]
+    def __init__(self, each: tuple[Callable[[Any], object], ...]) -> None:
+        self.each = each
 
     def __call__(self, record: object) -> bool:
         """Tell whether a record meets them all."""

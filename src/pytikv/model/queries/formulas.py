@@ -123,7 +123,7 @@ class Formula(Operand):
     __hash__ = object.__hash__
 
 
-def _value_of(side: object, read: Read) -> object:
+def _value_of(side: object, read: Read) -> Any:
     if isinstance(side, Operand):
         return side._value(read)  # noqa: SLF001 (it is hidden only from users)
     return side

@@ -65,6 +65,9 @@ Step = Callable[[AsyncTransaction, Sequence[Found], bytes | None], Awaitable[int
 """Processes some rows in a transaction and stores the position in it, unless that is None. Returns the number of
 changes."""
 
+ReadStep = Callable[[AsyncTransaction, Spans, int], Awaitable[tuple[list[Found], bytes | None]]]
+"""Returns so many first pairs of some ranges, and the position after them. None: the ranges have no more."""
+
 
 class Steps:
     """Runs the transactions of one job. Each takes up to `batch` rows, and fewer if they are large (`step_size`).
@@ -115,14 +118,19 @@ class Steps:
 class Walk:
     """Passes over the pairs of some ranges at one pace. `rows` and `changed` count for all of them together.
 
-    Without `locks_pairs`, a pessimistic step gets the pairs of its start, and must lock what it changes itself.
+    A pessimistic step gets locked pairs, unless they come from the caller's own function `read`.
     """
 
     def __init__(
-        self, db: AsyncTransactionClient, pace: Pace, on_progress: OnProgress | None = None, *, locks_pairs: bool = True
+        self,
+        db: AsyncTransactionClient,
+        pace: Pace,
+        on_progress: OnProgress | None = None,
+        *,
+        read: ReadStep | None = None,
     ) -> None:
         self._db = db
-        self._locks_pairs = locks_pairs
+        self._read = read or _rows_of_step
         self._pace = pace
         self._on_progress = on_progress
         self._steps = Steps(db, pace.step_rows)
@@ -171,10 +179,7 @@ class Walk:
         save_at = now() + _SAVE_EVERY_S
 
         async def attempt(part: Spans, txn: AsyncTransaction, size: int) -> tuple[Stepped, int]:
-            found = await read_batch(txn, part, None, size)
-            position = found[-1][0] if len(found) == size else None
-            if txn.is_pessimistic and self._locks_pairs:
-                found = await _locked(txn, found)
+            found, position = await self._read(txn, part, size)
             await self._turns.take()
             return Stepped(len(found), position), await step(txn, found, position if is_first and is_alone else None)
 
@@ -212,10 +217,13 @@ class Walk:
         return progress
 
 
-async def _locked(txn: AsyncTransaction, found: list[Found]) -> list[Found]:
-    """Lock some pairs and return their newest versions. A scan reads those of the transaction's start."""
-    newest = await txn.batch_get_for_update([key for key, _ in found]) if found else {}
-    return [(key, newest[key]) for key, _ in found if key in newest]
+async def _rows_of_step(txn: AsyncTransaction, spans: Spans, size: int) -> tuple[list[Found], bytes | None]:
+    found = await read_batch(txn, spans, None, size)
+    position = found[-1][0] if len(found) == size else None
+    if txn.is_pessimistic and found:  # the scan read the versions of the transaction's start
+        newest = await txn.batch_get_for_update([key for key, _ in found])
+        found = [(key, newest[key]) for key, _ in found if key in newest]
+    return found, position
 
 
 async def repeatable(

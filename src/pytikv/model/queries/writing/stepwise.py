@@ -6,11 +6,13 @@ changes the rows of some pairs, so it never overwrites what others have written 
 
 from __future__ import annotations
 
+import dataclasses
 import functools
 import inspect
 from collections.abc import Callable, Mapping, Sequence
 from typing import Generic, TypeVar, cast
 
+from pytikv.client.pages import Paging
 from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import WrongType
@@ -19,9 +21,12 @@ from pytikv.model.queries.formulas import Assignments
 from pytikv.model.queries.loading import keys_of_rows
 from pytikv.model.queries.plans import Plan
 from pytikv.model.queries.query import Query
+from pytikv.model.queries.ranges import Reads, StoredPages
 from pytikv.model.queries.settling import settled
 from pytikv.model.queries.writing.judging import Judge, entries_in
 from pytikv.model.rows.by_key import Rows
+from pytikv.model.storage.jobs import Spans
+from pytikv.model.storage.layout import Span
 from pytikv.model.storage.walk import Found, OnProgress, Pace, Progress, Walk
 
 R = TypeVar("R")
@@ -42,8 +47,22 @@ class StepwiseChange(Generic[R]):
         """Change all rows."""
         plan = self._plan = await settled(await db.snapshot(), self._rows, self._plan, is_resumed=False)
         spans = sorted((head + start, head + end) for group in plan.spans for head, start, end in group)
-        # Writers lock a row before its entries, so a step must not lock the entries that it has found.
-        return await Walk(db, pace, on_progress, locks_pairs=False).run(spans, self._step)
+        return await Walk(db, pace, on_progress, read=self._read).run(spans, self._step)
+
+    async def _read(self, txn: AsyncTransaction, spans: Spans, size: int) -> tuple[list[Found], bytes | None]:
+        """Read like a query, with many ranges at once. It locks no entries, because writers lock their rows first."""
+        found: list[Found] = []
+        if not spans:
+            return found, None
+        cut = self._plan.head_size
+        groups = [[Span(low[:cut], low[cut:], high[cut:])] for low, high in spans if low < high]
+        part = dataclasses.replace(self._plan, spans=groups)
+        # The step reads the rows by their keys, so it needs no values but those of entries.
+        paging, keys_only = Paging(size, wanted=size), part.index is None
+        pages = StoredPages(Reads(txn), part, None, paging, keys_only=keys_only, along=None)
+        while len(found) < size and (page := await pages.next_page(size - len(found))):
+            found += page
+        return found, found[-1][0] if len(found) == size else None
 
     async def _step(self, txn: AsyncTransaction, pairs: Sequence[Found], _: bytes | None) -> int:
         rows = self._rows
