@@ -8,7 +8,7 @@ import gc
 import pytest
 
 from pytikv import TransactionTooLarge, WriteConflict
-from pytikv.model import Ref, ReferenceViolation, Table, bulk
+from pytikv.model import Ref, ReferenceViolation, SchemaError, Table, bulk
 from pytikv.model.references import cascade
 from tests.support.expiry import at, stored_ids
 from tests.support.racing_references import Row
@@ -117,6 +117,19 @@ def test_a_migration_cannot_write_an_orphan(db):
     with pytest.raises(ReferenceViolation):
         posts.migrate(db, convert=lambda row: dataclasses.replace(row, parent=7))
     assert list(posts.query(db)) == [Row(1, 1)]
+
+
+def test_a_parent_is_not_deleted_while_an_upgrade_changes_the_references_to_it(db):
+    users, posts = family("cascade")
+    users.put_many(db, [Row(1), Row(2)])
+    posts.put(db, Row(1, 1))
+    options = {"version": 1, "upgrade": {0: lambda row: row | {"parent": 2}}}
+    posts = Table("post", Row, key="id", index=["parent"], refs={"parent": Ref(users, "cascade")}, **options)
+    with pytest.raises(SchemaError, match="not migrated"):
+        users.delete(db, 2)
+    posts.migrate(db)
+    users.delete(db, 2)
+    assert posts.count(db) == 0
 
 
 def test_a_load_skips_the_rows_without_a_parent(db):

@@ -80,9 +80,9 @@ class Cascade:
                 if search.rows is None or search.referrer.link.on_delete == RESTRICT:
                     restricting.append(search)
                 else:
-                    await self._follow(search, _PAGE)
+                    await self._follow(search, search.rows)
         for search in restricting:
-            await self._follow(search, _FIRST_PAGE_TO_REFUSE)
+            await self._restrict(search)
         # An optimistic transaction takes its guards last, so that a refusal leaves nothing to conflict with.
         if self._guards:
             await self._txn.lock_keys(self._guards)
@@ -97,8 +97,15 @@ class Cascade:
         searches = []
         for referrer in found:
             child = table.children.get(referrer.link.child) if referrer.is_declared else None
+            if child is not None:
+                await self._require_index(child.rows, referrer.index)
             searches.append(_Search(referrer, None if child is None else child.rows, keys))
         return searches
+
+    async def _require_index(self, rows: Rows[Any], index: str | None) -> None:
+        """Raise SchemaError if an upgrade changes the index. Its entries then do not tell which parent a row has."""
+        if rows.stored.upgrades is not None and index is not None and index in rows.schema.indexes:
+            await rows.catalog.require(self._txn, index)
 
     async def _guard(self, table: Place, rows: Sequence[StoredRow]) -> None:
         refuse_unguarded(self._txn, table.name)
@@ -113,44 +120,48 @@ class Cascade:
         else:
             self._guards += marks + guards
 
-    async def _follow(self, search: _Search, size: int) -> None:
-        """Do to each child what its reference says. `size`: how many rows to read first."""
-        referrer, rows, parents = search
-        if rows is not None and rows.stored.upgrades is not None and referrer.index in rows.schema.indexes:
-            # An upgrade may change the field, and then the entries do not tell which parent a row has.
-            await rows.catalog.require(self._txn, referrer.index)
-        pages = ChildSearch(self._txn, referrer, parents, size)
-        encoded = {referrer.link.target.encoded(key) for key in parents}
+    async def _follow(self, search: _Search, rows: Rows[Any]) -> None:
+        """Delete or change the children. All are found first, so that too many are refused before any is locked."""
+        pages = ChildSearch(self._pending, search.referrer, search.parents, _PAGE)
+        hits: list[Hit] = []
         while page := await pages.next_page():
-            hits = [hit for hit in page if self._pending.writes.get(hit.key, b"") is not None]
-            if rows is None:
-                if hits:
-                    raise _undeclared(referrer, hits[0])
-                continue
+            hits += page
+            self._check_size(rows, len(hits))
+        for at in range(0, len(hits), _PAGE):
+            await self._change(search, rows, hits[at : at + _PAGE])
+
+    async def _restrict(self, search: _Search) -> None:
+        """Raise ReferenceViolation at the first child that is not expired."""
+        size = _FIRST_PAGE_TO_REFUSE
+        pages = ChildSearch(self._pending, search.referrer, search.parents, size)
+        while hits := await pages.next_page():
+            if search.rows is None:
+                raise _undeclared(search.referrer, hits[0])
             while hits:
-                children = await children_at(self._pending, rows, referrer, hits[:size], encoded)
-                await self._change(rows, referrer, children)
+                await self._change(search, search.rows, hits[:size])
                 hits, size = hits[size:], min(2 * size, _PAGE)
 
-    async def _change(self, rows: Rows[Any], referrer: Referrer, children: Sequence[Child]) -> None:
-        link, pending = referrer.link, self._pending
+    async def _change(self, search: _Search, rows: Rows[Any], hits: Sequence[Hit]) -> None:
+        """Do to some children what their reference says."""
+        referrer, link, pending = search.referrer, search.referrer.link, self._pending
+        children = await children_at(pending, rows, referrer, hits)
         deleted = [one.row.row_key for one in children if one.is_expired or link.on_delete == CASCADE]
         staying = [one for one in children if not one.is_expired and link.on_delete != CASCADE]
         if staying and link.on_delete == RESTRICT:
             raise _restricted(referrer, staying[0])
 
-        self._count(rows, children)
+        self._rows += len(children)
+        self._bytes += sum(len(one.row.values[0]) for one in children)
+        self._check_size(rows, 0)
         if deleted:
             await rows.writer.delete_at(self._txn, deleted, within=pending)
         if staying:
             changes = dict.fromkeys(nullable_fields(rows, link.fields))
             await rows.writer.update_rows(self._txn, [one.row.encoded_key for one in staying], changes, within=pending)
 
-    def _count(self, rows: Rows[Any], children: Sequence[Child]) -> None:
-        self._rows += len(children)
-        self._bytes += sum(len(one.row.values[0]) for one in children)
-        if self._rows > MAX_ROWS or self._bytes > MAX_BYTES:
-            limit = f"{MAX_ROWS:,} rows" if self._rows > MAX_ROWS else f"{MAX_BYTES:,} bytes of rows"
+    def _check_size(self, rows: Rows[Any], further_rows: int) -> None:
+        if self._rows + further_rows > MAX_ROWS or self._bytes > MAX_BYTES:
+            limit = f"{MAX_BYTES:,} bytes of rows" if self._bytes > MAX_BYTES else f"{MAX_ROWS:,} rows"
             raise TransactionTooLarge(
                 f"the delete in table {self._table!r} would cascade to more than {limit}, so nothing was written: "
                 f"first remove the rows of table {rows.schema.name!r} that refer to it, with delete_where or "

@@ -14,15 +14,14 @@ from typing import Any, Final, NamedTuple
 
 from pytikv.client.pages import Pages, Paging
 from pytikv.client.txn.access import ParallelReads, backend_of, now_ts, snapshot_at
-from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.model.catalog import link_refusals
-from pytikv.model.catalog.links import Link
 from pytikv.model.catalog.referrers import Referrer
 from pytikv.model.rows.by_key import Rows
 from pytikv.model.rows.expiry import time_of
 from pytikv.model.rows.pending import Pending
 from pytikv.model.storage.layout import Layout
 from pytikv.model.storage.stored_rows import Held, StoredRow
+from pytikv.model.storage.tuples import encode
 
 _SCANS_AT_ONCE: Final = 256
 _OWN_CHUNK: Final = 256
@@ -39,10 +38,9 @@ class Hit(NamedTuple):
 class ChildSearch:
     """One search. `first` is the size of the first page for each parent."""
 
-    def __init__(
-        self, txn: AsyncTransaction, referrer: Referrer, parents: Sequence[tuple[Any, ...]], first: int
-    ) -> None:
-        self._txn = txn
+    def __init__(self, pending: Pending, referrer: Referrer, parents: Sequence[tuple[Any, ...]], first: int) -> None:
+        self._txn = txn = pending.txn
+        self._decided = pending.writes
         self._keys_only = referrer.index is None
         self._paging = Paging(first=first, growth=max(1, 1024 // first), long_after=None)
         self._waiting = collections.deque((key, *span) for key in parents for span in referrer.ranges(key))
@@ -62,6 +60,8 @@ class ChildSearch:
                 pages = reads.scan(start, end, reverse=False, keys_only=self._keys_only, paging=self._paging)
                 self._open.append((parent, pages))
             hits += await self._fetch(reads)
+            # The call itself may have deleted a row or an entry.
+            hits = [hit for hit in hits if self._decided.get(hit.key, b"") is not None]
         return hits
 
     async def _begin(self) -> ParallelReads:
@@ -102,10 +102,8 @@ class Child(NamedTuple):
     is_expired: bool
 
 
-async def children_at(
-    pending: Pending, rows: Rows[Any], referrer: Referrer, hits: Sequence[Hit], parents: Container[bytes]
-) -> list[Child]:
-    """Read the rows of hits, and return those that still refer to one of the `parents`, which are encoded keys.
+async def children_at(pending: Pending, rows: Rows[Any], referrer: Referrer, hits: Sequence[Hit]) -> list[Child]:
+    """Read the rows of hits, and return those that still refer to their parent.
 
     The call itself may have changed a row since the search, and in a pessimistic transaction so may others.
     """
@@ -117,7 +115,7 @@ async def children_at(
     stored = rows.stored.all_at(await pending.read(list(parent_of)))
     if referrer.index is not None:
         held = await rows.stored.held(pending.read, layout, stored, [referrer.index])
-        stored = [row for row, one in zip(stored, held, strict=True) if _refers(referrer.link, one, parents)]
+        stored = [row for row, one in zip(stored, held, strict=True) if _refers(one, parent_of[row.row_key])]
     expired: Container[bytes] = ()
     if stored and rows.schema.expires is not None:
         expired = await rows.expired(pending.read, stored, await time_of(pending.txn))
@@ -131,8 +129,8 @@ def _row_key(layout: Layout, index: str | None, hit: Hit) -> bytes:
     return layout.row_key(layout.encoded_key(key))
 
 
-def _refers(link: Link, held: Held, parents: Container[bytes]) -> bool:
+def _refers(held: Held, parent: tuple[Any, ...]) -> bool:
     # If the row's entries cannot be computed, the one that led to it is all that is known.
     if held.unknown:
         return True
-    return any(link.target.encoded(entry.values[: len(link.fields)]) in parents for entry in held.entries)
+    return any(encode(entry.values[: len(parent)]) == encode(parent) for entry in held.entries)
