@@ -10,7 +10,7 @@ one operation at a time.
 from __future__ import annotations
 
 import types
-from collections.abc import Callable, Coroutine, Generator, Sequence
+from collections.abc import Callable, Coroutine, Generator, Mapping, Sequence
 from typing import Any, NamedTuple, TypeVar
 
 from pytikv.model.queries.ranges import Job, Reads
@@ -50,7 +50,7 @@ async def in_lockstep(reads: Reads, queries: Sequence[Callable[[Reads], Coroutin
             one.close()
 
 
-async def _next_answers(reads: Reads, stops: Sequence[_Stop]) -> dict[int, object]:
+async def _next_answers(reads: Reads, stops: Sequence[_Stop]) -> Mapping[int, object]:
     """Send the next requests, and return their answers by the places of their queries."""
     # Scans go first, because the keys of their rows can then join the keys that are waiting.
     if scanning := {at: stop.jobs for at, stop in enumerate(stops) if isinstance(stop, _Jobs)}:

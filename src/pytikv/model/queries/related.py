@@ -17,6 +17,7 @@ from pytikv.model.queries.per_table import Finish, Queries
 from pytikv.model.queries.query import Query
 from pytikv.model.queries.ranges import Reads
 from pytikv.model.queries.settling import with_results
+from pytikv.model.storage.layout import given_key
 
 _PARENTS_AT_ONCE: Final = 512
 
@@ -42,7 +43,7 @@ class Parent(NamedTuple):
     async def read(self, keys: Sequence[Key], reads: Reads) -> list[object]:
         """Return the parent for each key."""
         rows, shown = self.source.queries.rows, self.source.query.fields
-        encoded = {key: rows.layout.encoded(key if len(key) > 1 else key[0]) for key in keys if None not in key}
+        encoded = {key: rows.layout.encoded(given_key(key)) for key in keys if None not in key}
         records = await rows.load(reads.txn, list(encoded.values()), reads.read)
         found = {key: record for key, record in zip(encoded, records, strict=True) if record is not None}
         if shown is not None:
