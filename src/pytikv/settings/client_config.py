@@ -273,8 +273,8 @@ class ClientConfig(kinds.Checked):
     isolation: DefaultIsolation = field(
         default="SI", metadata=kinds.kind(kinds.choice(*get_args(DefaultIsolation)), view="all")
     )
-    """Isolation of the transactions that name none: those of `begin`, `run` and `attempts`, and a table's calls that
-    are given the client."""
+    """Isolation of the transactions that name none: those of `begin`, `run` and `attempts`, and the `update` and
+    `delete` of a query that is given the client. A table's write by key is serializable with either."""
 
     def __repr__(self) -> str:
         """Show the options that differ from their defaults. A function may hold a secret, so only its name is shown."""

@@ -10,14 +10,14 @@ import random
 import pytest
 
 from pytikv import ReadConflict
-from pytikv.model import Desc, Index, Ref, Sequence, Table
+from pytikv.model import Desc, Index, Ref, ReferenceViolation, Sequence, Table
 
 
 @dataclasses.dataclass
 class Job:
     id: int | None
     queue: int
-    due: int
+    due: int | None
     size: int = 0
     name: str | None = None
     tags: list[str] = dataclasses.field(default_factory=list)
@@ -172,6 +172,8 @@ READS = {
     "page": lambda jobs, txn: jobs.select(due=1).limit(5).page(txn),
     "count_by": lambda jobs, txn: jobs.select().count_by(txn, "due"),
     "subquery": lambda jobs, txn: jobs.select(jobs.c.queue.in_(jobs.select(due=1).values("queue"))).count(txn),
+    "update of nothing": lambda jobs, txn: jobs.select(due=1, size=7).update(txn, size=8),
+    "delete of nothing": lambda jobs, txn: jobs.select(due=1, size=7).delete(txn),
 }
 
 
@@ -203,6 +205,43 @@ def test_the_error_names_table_and_index(db, keys):
     jobs.update(db, 1, size=1)
     error = conflict_of(txn)
     assert (error.table, error.index) == (f"{keys}job", None)
+
+
+def test_a_delete_that_a_child_has_prevented_is_a_read_of_the_child(db):
+    jobs = Table("tree", Job, key="id", index=["due"], refs={"due": Ref("tree")})
+    jobs.put_many(db, [Job(1, 0, due=None), Job(2, 0, due=1)])
+    txn = db.begin(isolation="serializable")
+    with pytest.raises(ReferenceViolation):
+        jobs.delete(txn, 1)
+    jobs.delete(db, 2)
+    assert conflict_of(txn)
+
+
+def test_a_unique_entry_counts_again_if_the_write_of_its_row_is_undone(db):
+    jobs = jobs_of("plain")
+    jobs.put(db, Job(1, 0, 0, name="one"))
+    txn = db.begin(isolation="serializable")
+    with txn.savepoint() as savepoint:
+        jobs.put(txn, jobs.by(txn, name="one"))
+        savepoint.rollback()
+    jobs.update(db, 1, name="other")
+    assert conflict_of(txn)
+
+
+@pytest.mark.parametrize("method", ["update", "delete"])
+def test_the_change_of_a_query_has_the_isolation_of_its_client(new_place, method):
+    jobs, place, calls = jobs_of("plain"), new_place("served v2"), []
+
+    def lets_a_row_in(job):
+        if not calls:
+            jobs.put(other, Job(2, 0, due=1))
+        calls.append(job)
+        return True
+
+    change = getattr(jobs.select(due=1).where(lets_a_row_in), method)
+    with place.connect(isolation="serializable") as db, place.connect() as other:
+        jobs.put(db, Job(1, 0, due=1))
+        assert change(db, **({"size": 1} if method == "update" else {})) == 2
 
 
 def test_the_catalog_and_the_ids_add_no_conflict(db):

@@ -286,6 +286,12 @@ def show_unchanged(txn: AsyncTransaction, key: bytes, value: bytes) -> None:
     txn._buffer.show(key, value)
 
 
+def guard_read(txn: AsyncTransaction, key: bytes, owner: bytes) -> None:
+    """Tell a serializable transaction that a key changes only together with `owner`, so a write of that guards it."""
+    if txn._writes.log is not None:
+        txn._writes.log.owners[key] = owner
+
+
 def conditions_of(txn: AsyncTransaction) -> dict[object, Condition]:
     """Return the conditions of the commit by their owners. An owner may add, replace and remove its own."""
     return txn._conditions

@@ -18,6 +18,7 @@ import contextlib
 from collections.abc import Iterator
 from typing import Any
 
+from pytikv.client.txn.access import guard_read
 from pytikv.model.catalog.duties import Duty
 from pytikv.model.errors import UniqueViolation, shown
 from pytikv.model.rows.changes import UPDATE, Write
@@ -62,12 +63,22 @@ class Indexes(Participant):
         for row in write.rows:
             row.compare(before.get(row.row_key, ()))
             keys += [entry.key for entry in row.claims if entry.key not in write.seen]
+        if write.is_serializable:
+            _guard_kept_entries(write, pending)
         if not keys:
             return
         # A pessimistic transaction would lock the other entries with a request of their own.
         for row, new in write.written() if write.is_pessimistic else ():
             keys += [*row.deletes, *(key for key in new.puts if key not in row.kept)]
         await pending.fetch(write, keys)
+
+
+def _guard_kept_entries(write: Write[Any], pending: Pending) -> None:
+    """Spare the commit a check of the unique entries that were read, and turned out to be the rows' own."""
+    for row in write.rows:
+        for entry in row.before:
+            if entry.index_name in write.duty.ready and write.seen.get(entry.key) == entry.value:
+                guard_read(pending.txn, entry.key, row.row_key)
 
 
 def _probable_claims(write: Write[Any]) -> Iterator[bytes]:

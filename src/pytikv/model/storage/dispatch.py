@@ -17,7 +17,7 @@ The functions that take a table and the name of an operation also record it for 
 from __future__ import annotations
 
 from collections.abc import AsyncIterator, Callable, Coroutine, Iterable, Iterator, Sequence
-from typing import Any, Final, TypeVar
+from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 from pytikv.calls.outcome import counted
 from pytikv.client.txn.access import core_of, in_turn, is_observed, record_call, runtime_of, telemetry_of, unwrap
@@ -31,6 +31,9 @@ from pytikv.errors import WrongType
 from pytikv.model.errors import shown
 from pytikv.model.storage.table_schema import TableSchema
 from pytikv.observe.tables import METHOD_PREFIX
+
+if TYPE_CHECKING:
+    from pytikv.client.txn.option_types import TransactionOptions
 
 T = TypeVar("T")
 
@@ -143,10 +146,11 @@ def writing(
     *args: object,
     fields: Iterable[str] | None = None,
     computed: Iterable[str] = (),
+    is_query: bool = False,
 ) -> Any:
     """Like `reading`, for `work` that writes whole rows, or only `fields` and those that are `computed` from the row.
 
-    With a client, it may run several times.
+    With a client, it may run several times. `is_query`: it finds its rows by conditions, and not by their keys.
     """
     if isinstance(txn, AsyncTransaction):
         given = None if fields is None else frozenset(fields)
@@ -163,11 +167,15 @@ def writing(
         return recorded(table, operation, own, work, *args)
 
     # The transaction begins within the call, so its start_ts already orders it after all calls that have returned.
+    options: TransactionOptions = {"causal": True}
+    if not is_query:
+        # A write by key locks all that it relies on, so a check of its reads would only cost time.
+        options["isolation"] = "SI"
     if operation.startswith("delete"):
         # The delete of a row with children asks for locks if it must be repeated.
-        running = run_escalating(core_of(txn), attempt, causal=True)
+        running = run_escalating(core_of(txn), attempt, **options)
     else:
-        running = core_of(txn).run(attempt, causal=True)
+        running = core_of(txn).run(attempt, **options)
     return runtime_of(txn).run(running) if isinstance(txn, TransactionClient) else running
 
 

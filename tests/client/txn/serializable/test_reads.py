@@ -139,7 +139,7 @@ def test_an_asyncio_scan_covers_the_pairs_that_it_handed_out_and_the_gaps_before
 
 
 def test_pages_that_were_read_ahead_do_not_count(new_place):
-    with new_place("served").connect() as db:
+    with new_place("served v2").connect() as db:
         write(db, {b"k%05d" % number: b"old" for number in range(6000)})
         for changed, expected in ((b"k02999", False), (b"k03000", True), (b"k05999", True)):
             txn = begin(db)

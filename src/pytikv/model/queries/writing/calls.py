@@ -37,13 +37,15 @@ class Writes:
         rows.writer.check_changes(assignments.given)
         self._require_condition("update")
         run = AtomicChange(rows, self._planner.plan(query), query, assignments).run
-        return writing(rows.schema, "update", txn, run, fields=assignments.given, computed=assignments.formulas)
+        return writing(
+            rows.schema, "update", txn, run, fields=assignments.given, computed=assignments.formulas, is_query=True
+        )
 
     def delete(self, txn: object) -> object:
         """See `Select.delete`."""
         self._require_condition("delete")
         run = AtomicChange(self._rows, self._planner.plan(self._query), self._query, None).run
-        return writing(self._rows.schema, "delete", txn, run)
+        return writing(self._rows.schema, "delete", txn, run, is_query=True)
 
     def backfill(self, db: object, function: Callable[[Any], object], pace: Pace, report: OnProgress | None) -> object:
         """See `Select.backfill`."""
