@@ -27,6 +27,7 @@ class ViewOptions(TypedDict, total=False):
     batch_concurrency: int | None
     sync: bool | None
     isolation: DefaultIsolation | None
+    strict: bool | None
 
 
 class RawViewOptions(ViewOptions, total=False):
@@ -92,3 +93,4 @@ class ConnectOptions(TypedDict, total=False):
     forwarding: bool
     addresses: Mapping[str, str] | Sequence[tuple[str, str]] | str
     isolation: DefaultIsolation
+    strict: bool

@@ -28,6 +28,7 @@ from pytikv.rt.tls import TLS
 from pytikv.settings import kinds, places, policies
 from pytikv.settings.addresses import Addresses, addresses_kind
 from pytikv.settings.kinds import Labels
+from pytikv.settings.strictness import IMPLIED_OPTIONS, implied_options
 
 ReplicaRead = Literal["leader", "follower", "mixed", "prefer_leader", "closest", "learner"]
 Priority = Literal["low", "normal", "high"]
@@ -61,9 +62,18 @@ _INTERCEPTORS: Final = kinds.Kind(_INTERCEPTOR.allowed, _read_interceptors)
 _PROVIDER: Final = kinds.function("a callable that returns the user token")
 
 
+class _RemembersGiven(kinds.Checked):
+    """Has the one attribute of `ClientConfig` that is no option."""
+
+    __slots__ = ("_given",)
+
+    _given: frozenset[str]
+    """Those of `IMPLIED_OPTIONS` that were given explicitly, so that `strict` does not change them."""
+
+
 @loads_older_pickles
 @dataclasses.dataclass(frozen=True, slots=True, kw_only=True, repr=False)
-class ClientConfig(kinds.Checked):
+class ClientConfig(_RemembersGiven):
     """All options of a client. Each is a keyword of `connect`, a parameter of the URL and a key of the TOML file.
 
     Raises `ConfigError` for a value of the wrong type or out of range.
@@ -276,20 +286,46 @@ class ClientConfig(kinds.Checked):
     """Isolation of the transactions that name none: those of `begin`, `run` and `attempts`, and the `update` and
     `delete` of a query that is given the client. A table's write by key is serializable with either."""
 
+    strict: bool = field(default=False, metadata=kinds.kind(kinds.boolean, view="all"))
+    """Whether the client raises an error where others warn and go on to wrong data. Recommended for new programs.
+
+    It implies `isolation="serializable"`, `atomic=True` and `retry_lost_writes=False`, unless these are given."""
+
     def __repr__(self) -> str:
         """Show the options that differ from their defaults. A function may hold a secret, so only its name is shown."""
-        default = ClientConfig()
+        default = _defaults()
         values = {option.name: getattr(self, option.name) for option in dataclasses.fields(self)}
         changed = [f"{name}={_shown(value)}" for name, value in values.items() if value != getattr(default, name)]
         return f"ClientConfig({', '.join(changed)})"
 
     def replace(self, **options: Any) -> ClientConfig:
-        """Return a copy with `options` changed. Raises ConfigError for an unknown or invalid option."""
+        """Return a copy with `options` changed. Raises ConfigError for an unknown or invalid option.
+
+        The options that `strict` implies change with it, unless they are given now or were given before.
+        """
         known = frozenset(_schema().checks)
         for name in options:
             if name not in known:
                 raise ConfigError(f"unknown option {name!r} in the options{kinds.relatives(name, known)}")
-        return dataclasses.replace(self, **options)
+        given = self._given_options() | (options.keys() & IMPLIED_OPTIONS.keys())
+        if "strict" in options:
+            options |= implied_options(kinds.boolean("strict", options["strict"]), given, _defaults())
+        changed = dataclasses.replace(self, **options)
+        object.__setattr__(changed, "_given", given)
+        return changed
+
+    def _given_options(self) -> frozenset[str]:
+        if hasattr(self, "_given"):
+            return self._given
+        # In a configuration that was constructed or unpickled, only the values tell.
+        usual = implied_options(self.strict, (), _defaults())
+        return frozenset(name for name, value in usual.items() if getattr(self, name) != value)
+
+
+@functools.cache
+def _defaults() -> ClientConfig:
+    """Return the defaults, for reading only: `sla` can be changed, so no client may share it."""
+    return ClientConfig()
 
 
 def _shown(value: object) -> str:
@@ -320,8 +356,8 @@ def check_config(config: ClientConfig) -> ClientConfig:
 class GatheredConfig(NamedTuple):
     """A configuration and the sources of its values.
 
-    `sources` maps options, and fields of tables (`tls.ca`), to ``argument``, ``URL query``, ``environment PYTIKV_X`` or
-    ``file PATH:LINE``. Other options have their defaults.
+    `sources` maps options, and fields of tables (`tls.ca`), to ``argument``, ``URL query``, ``environment PYTIKV_X``,
+    ``file PATH:LINE`` or ``implied by strict``. Other options have their defaults.
     """
 
     config: ClientConfig
@@ -348,7 +384,9 @@ def gather_config(
     if path:
         found.insert(0, places.from_file(schema, path))
     place = places.merged(schema, found)
-    return GatheredConfig(ClientConfig(**places.checked(schema, place)), places.sources(place))
+    config = ClientConfig().replace(**places.checked(schema, place))
+    implied = dict.fromkeys(IMPLIED_OPTIONS if config.strict else (), "implied by strict")
+    return GatheredConfig(config, {**implied, **places.sources(place)})
 
 
 @functools.cache

@@ -86,6 +86,13 @@ def backend_of(one: AsyncTransactionClient | Reader) -> TxnBackend:
     return one._backend
 
 
+def is_strict(one: object) -> bool:
+    """Return whether this is a strict client, or a transaction or snapshot of one. See `settings.strictness`."""
+    if isinstance(one, (TransactionClient, Transaction, Snapshot)):
+        one = one._core
+    return isinstance(one, (AsyncTransactionClient, AsyncTransaction, AsyncSnapshot)) and one._backend.config.strict
+
+
 def own_store(backend: TxnBackend) -> object | None:
     """Return an object that identifies the embedded store, or None if other processes can use the store."""
     return backend.shared.get(OWN_STORE)

@@ -1,0 +1,99 @@
+"""What `strict=True` means: the options that it implies, and the hazards for which it raises. No I/O.
+
+A hazard is a situation in which a call could go on, but would give or store wrong data. The place that notices one
+makes the error and calls `report`, which alone decides what follows. A strict client raises the error. Any other client
+goes on, after the `Signal` of the hazard.
+
+A table is declared without a client, and several clients may use it. So a hazard of a declaration is reported at the
+first use, and code that has no client is told by an argument `strict`.
+"""
+
+from __future__ import annotations
+
+import enum
+import logging
+import warnings
+from collections.abc import Collection, Mapping
+from types import MappingProxyType
+from typing import Any, Final
+
+logger: Final = logging.getLogger("pytikv")
+
+IMPLIED_OPTIONS: Final[Mapping[str, Any]] = MappingProxyType(
+    {"isolation": "serializable", "atomic": True, "retry_lost_writes": False}
+)
+"""The values that a strict client has for the options that were not given."""
+
+
+def implied_options(strict: bool, given: Collection[str], defaults: object) -> dict[str, Any]:
+    """Return the values of the options that follow `strict`. `defaults` has those of other clients as attributes."""
+    open_names = [name for name in IMPLIED_OPTIONS if name not in given]
+    return {name: IMPLIED_OPTIONS[name] if strict else getattr(defaults, name) for name in open_names}
+
+
+class Signal(enum.Enum):
+    """How a client that is not strict tells of a hazard."""
+
+    WARNING = enum.auto()
+    LOG = enum.auto()
+    NONE = enum.auto()
+    """Not at all, or in the result of the call."""
+
+
+@enum.unique
+class Hazard(enum.Enum):
+    """The situations in which only a strict client raises."""
+
+    # --- queries ---
+    UNCLEAR_KEYWORD = "a keyword of a query can mean two things, or cannot match", Signal.WARNING
+    PAIR_AS_RANGE = "a pair of numbers in a keyword is taken as a range", Signal.NONE
+    UNTYPED_RANGE = "the bounds of a range cannot be checked, because a property has no type", Signal.WARNING
+
+    # --- writes ---
+    IGNORED_CHANGE = "an update names a field that the class computes", Signal.WARNING
+    UNSTORED_RELATIONSHIP = "a record has a related record, but not its key", Signal.WARNING
+    UNCHECKED_UNIQUE = "a unique index is not built, so it cannot check a write", Signal.LOG
+    DROPPED_ITEMS = "a batch has ended without writing all its items", Signal.LOG
+
+    # --- loads ---
+    INCOMPLETE_LOAD = "a load has stopped at a bad row, or skipped rows", Signal.LOG
+    DROPPED_COLUMN = "a load leaves out a column of its source", Signal.NONE
+    RESET_FIELD = "a load resets stored fields that its source lacks", Signal.NONE
+
+    # --- declarations ---
+    IGNORED_DECLARATION = "a class declares a rule that its table does not keep", Signal.WARNING
+
+    # --- changed classes and stored values ---
+
+    # --- the client ---
+    SWALLOWED_FAILURE = "the program would go on after a failed transaction of `attempts`", Signal.NONE
+    SHARED_LEASE = "two holders use one Lease", Signal.WARNING
+    NO_TIMESTAMP = "the timestamp of a snapshot is read before it has one", Signal.WARNING
+
+    def __init__(self, meaning: str, signal: Signal) -> None:
+        self.meaning = meaning
+        self.signal = signal
+
+
+def report(
+    hazard: Hazard,
+    error: Exception,
+    *,
+    strict: bool,
+    text: str | None = None,
+    category: type[Warning] = UserWarning,
+    stacklevel: int = 1,
+    log: logging.Logger = logger,
+) -> None:
+    """Raise `error` for a strict client. For others, give the signal of the hazard and return.
+
+    The error must say what happened to the write, and what to write instead. `text` is the warning or the line of the
+    log, if it differs from the error's. `category` and `stacklevel` are those of `warnings.warn`, seen from the caller.
+    """
+    if strict:
+        raise error
+    said = str(error) if text is None else text
+    if hazard.signal is Signal.WARNING:
+        warnings.warn(said, category, stacklevel=stacklevel + 1)
+    elif hazard.signal is Signal.LOG:
+        log.warning("%s", said, stacklevel=2)
