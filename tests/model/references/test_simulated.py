@@ -9,7 +9,7 @@ import pytest
 from pytikv import AsyncTransactionClient
 from pytikv.client.resilience.admission import gather_parts
 from pytikv.model import Ref, ReferenceViolation, Table
-from pytikv.model.references import cascade
+from pytikv.model.references import cascade, guards
 from pytikv.model.storage.tuples import encode
 from tests.model.rows.test_round_trips import TRIP_S, simulate, trips_of
 from tests.support.model_simulation import Work, run
@@ -95,6 +95,7 @@ def test_the_trips_of_calls():
             "delete of a child": lambda: comments.delete(db, (0, 1)),
             "delete of a parent without children": lambda: users.delete(db, 2),
             "cascade through two levels": lambda: users.delete(db, 0),
+            "serializable insert": lambda: posts.insert(db.with_options(isolation="serializable"), Row(14, 1)),
             "pessimistic insert": lambda: db.run(posts.insert, Row(13, 1), pessimistic=True),
         }
         return {name: await trips_of(rt, call()) for name, call in calls.items()}
@@ -109,6 +110,7 @@ def test_the_trips_of_calls():
         "delete of a child": 3,
         "delete of a parent without children": 4,
         "cascade through two levels": 8,
+        "serializable insert": 4,
         "pessimistic insert": 9,
     }
 
@@ -146,6 +148,7 @@ def test_sixteen_writers_under_a_parent_that_is_being_updated_rarely_repeat(conn
 
         async with programs(rt, connections) as clients:
             await gather_parts(rt, updater(), *(writer(n, clients[n % connections]) for n in range(16)))
+        assert await (await db.snapshot()).get(encode(("user", 6, 0))) == guards.SPREAD
 
     simulate(work)
     assert len(attempts) <= 1.3 * 16 * each

@@ -70,11 +70,12 @@ class _Connection:
 
     def slot_for(self, txn: AsyncTransaction) -> int:
         """Return the next slot. Skip those that an open transaction has among the few, unless all are taken."""
-        for _ in range(FEW + 1):
-            slot = next(self._numbers) % MANY
+        slot = next(self._numbers) % MANY
+        for _ in range(FEW):
             holder = self._holders[slot % FEW]()
             if holder is None or not holder.is_open:
                 break
+            slot = next(self._numbers) % MANY
         self._holders[slot % FEW] = weakref.ref(txn)
         return slot
 
