@@ -63,9 +63,9 @@ class BufferMachine(RuleBasedStateMachine):
     @rule(writes=st.dictionaries(KEYS, st.none() | st.binary(max_size=3)), new=st.sets(KEYS))
     def fill(self, writes: Written, new: set[bytes]) -> None:
         if self.buffer.fill(writes, new):
-            assert not self.twin
+            assert self.twin.keys().isdisjoint(writes)
             self.twin.update(writes)
-            flagged = {key for key, _, flags in self.buffer.items() if flags & MUST_NOT_EXIST}
+            flagged = {key for key, _, flags in self.buffer.items() if flags & MUST_NOT_EXIST and key in writes}
             assert flagged == {key for key in new if writes.get(key) is not None}
 
     @rule(key=KEYS)
@@ -192,7 +192,9 @@ def test_a_buffer_is_not_filled_beyond_a_limit() -> None:
     assert not buffer(entry=4).fill({b"a": b"123", b"b": b""}, ())
     assert not buffer(whole=4).fill({b"a": b"123", b"b": b""}, ())
     assert not buffer().fill({b"k" * 65_536: b""}, ())
-    assert buffer(whole=5).fill({b"a": b"123", b"b": b""}, ())
+    assert (own := buffer(whole=6)).fill({b"a": b"123", b"b": b""}, ())
+    assert not own.fill({b"c": b"1"}, ())
+    assert own.fill({b"c": b""}, ())
 
 
 def test_a_fixed_series_of_operations_matches_the_dictionary():

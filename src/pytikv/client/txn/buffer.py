@@ -152,11 +152,11 @@ class WriteBuffer:
         self.byte_count = total
 
     def fill(self, writes: Mapping[bytes, bytes | None], new: Container[bytes]) -> bool:
-        """Put or delete (None) many keys of an empty buffer at once. Keys that are put and in `new` must not exist.
+        """Put or delete (None) keys that the buffer does not know yet. Those put and in `new` must not exist.
 
         Do nothing and return False if that needs more than one step, or if a limit may be exceeded.
         """
-        if self._values or self._stages or self._views:
+        if self._stages or self._views or not self._values.keys().isdisjoint(writes):
             return False
         values: dict[bytes, Any] = dict(writes)
         flags = dict.fromkeys(filter(new.__contains__, values), MUST_NOT_EXIST) if new else {}
@@ -166,12 +166,15 @@ class WriteBuffer:
                     values[key], flags[key] = b"", DELETED
         key_bytes = sum(map(len, values))
         size = key_bytes + sum(map(len, values.values()))
-        if size > self._max_entry_bytes or size > self._max_bytes:
+        if size > self._max_entry_bytes or self.byte_count + size > self._max_bytes:
             return False
         if key_bytes > MAX_KEY_BYTES and max(map(len, values)) > MAX_KEY_BYTES:
             return False
-        self._values, self._flags, self._unsorted = values, flags, list(values)
-        self.byte_count = size
+        # No call separates these steps, so that Ctrl-C leaves all of the keys or none.
+        self._values |= values
+        self._flags |= flags
+        self._unsorted += values
+        self.byte_count += size
         return True
 
     def delete(self, key: bytes) -> None:

@@ -15,6 +15,7 @@ from __future__ import annotations
 import collections
 import contextlib
 import copy
+import copyreg
 import functools
 import operator
 import re
@@ -66,6 +67,9 @@ class Records(ABC, Generic[R]):
         self._only_floats = {one.name for one in fields if float in arms(one.hint) and int not in arms(one.hint)}
         checked = () if self.checks_itself else fields
         self._exact = [(one.name, self._exact_classes(one)) for one in checked]
+        # With one name, `attrgetter` would not return a tuple.
+        self._checked_values = operator.attrgetter(*[name for name, _ in self._exact], "__class__")
+        self._exact_sets = [exact for _, exact in self._exact]
         self._moments = [one.name for one in checked if {datetime.datetime, datetime.time} & set(one.classes or ())]
 
     def _exact_classes(self, field: Field) -> frozenset[type]:
@@ -123,7 +127,7 @@ class Records(ABC, Generic[R]):
         Return True if every codec keeps all values as they are. For a deep class, the result proves nothing.
         """
         is_ordinary = type(record) is self.cls or self._check_class(record)
-        for name, exact in self._exact:
+        for name, exact in () if self._has_exact_values(record) else self._exact:
             value = getattr(record, name, _MISSING)
             if type(value) not in exact:
                 self._check_value(name, value)
@@ -134,6 +138,14 @@ class Records(ABC, Generic[R]):
             if getattr(value, "tzinfo", None) not in (None, datetime.UTC):
                 is_ordinary = False
         return is_ordinary
+
+    def _has_exact_values(self, record: R) -> bool:
+        try:
+            return not self._exact or all(
+                map(operator.contains, self._exact_sets, map(type, self._checked_values(record)))
+            )
+        except AttributeError:
+            return False
 
     def _check_class(self, record: R) -> bool:
         if not isinstance(record, self.cls):
@@ -305,7 +317,7 @@ class Records(ABC, Generic[R]):
 
     def with_field(self, record: R, name: str, value: object) -> R:
         """Return a shallow copy in which one field is set. Unlike `replace`, this runs none of the class's code."""
-        changed = copy.copy(record)
+        changed = _copier(type(record))(record)
         object.__setattr__(changed, name, value)
         # A cached property may have been computed from the former value.
         for cached in _cached_properties(type(record)):
@@ -350,6 +362,21 @@ _CONTAINERS: Final = (list, tuple, set, frozenset, collections.deque)
 def _added_fields(subclass: type, base: type) -> list[str]:
     inherited = member_hints(base)
     return [name for name in member_hints(subclass) if name not in inherited]
+
+
+@per_class
+def _copier(cls: type) -> Callable[[Any], Any]:
+    """Return `copy.copy`, or a quicker function with its result if instances are nothing but their `__dict__`."""
+    hooks = {"__copy__", "__reduce__", "__reduce_ex__", "__getstate__", "__setstate__", "__slots__", "__new__"}
+    if cls in copyreg.dispatch_table or any(hooks & vars(base).keys() for base in cls.__mro__[:-1]):
+        return copy.copy
+    return _copy_of_dict
+
+
+def _copy_of_dict(record: Any) -> Any:
+    copied = object.__new__(type(record))
+    vars(copied).update(vars(record))
+    return copied
 
 
 @per_class

@@ -115,4 +115,5 @@ def _detached(record: R) -> R:
 
 
 def _differing(one: Any, other: Any, names: Iterable[str]) -> list[str]:
-    return [name for name in names if not is_kept(getattr(one, name), getattr(other, name))]
+    pairs = [(name, old, new) for name in names if (old := getattr(one, name)) is not (new := getattr(other, name))]
+    return [name for name, old, new in pairs if not is_kept(old, new)]

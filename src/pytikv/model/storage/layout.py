@@ -304,8 +304,11 @@ class Layout:
         for index in self._indexes if names is None else map(self.schema.indexes.__getitem__, names):
             if index.where is not None and not self.is_wanted(index, record):
                 continue
-            for values in self._values(index, record):
-                found.append(self._entry(index, record, values, encoded_key, key))  # noqa: PERF401 (quicker)
+            # Text keys have no entries for None, so they need `_values` too.
+            if index.each is None and not self.schema.is_text:
+                found.append(self._entry(index, record, self.pickers[index.name](record), encoded_key, key))
+            else:
+                found += [self._entry(index, record, one, encoded_key, key) for one in self._values(index, record)]
         return found
 
     def entry_keys(self, name: str, record: Any, encoded_key: bytes, key: tuple[Any, ...]) -> list[bytes]:
