@@ -181,5 +181,5 @@ def load(
 def _release_of(table: Table[Any], note: Callable[[str], None]) -> Release:
     rows = table.rows
     oldest = (rows.stored.upgrades or rows.codec).version
-    revision = rows.writer.revisions.field if rows.writer.revisions else None
-    return Release(rows.records, note, rows.codec.renamed, oldest, table.schema.key_fields, revision)
+    own = [one.owns[0] for one in rows.writer.way.participants if one.owns is not None]
+    return Release(rows.records, note, rows.codec.renamed, oldest, table.schema.key_fields, own)

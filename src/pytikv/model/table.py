@@ -24,7 +24,6 @@ of its own, with retries.
 
 from __future__ import annotations
 
-import contextlib
 import inspect
 from collections.abc import Callable, Collection, Coroutine, Iterable, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, Final, TypeVar, overload
@@ -45,7 +44,7 @@ from pytikv.model.queries.per_table import Page, Queries
 from pytikv.model.queries.unique import row_by, row_by_for_update
 from pytikv.model.records.classes import require_msgspec
 from pytikv.model.records.codecs import RowCodec
-from pytikv.model.records.hints import class_of, reachable
+from pytikv.model.records.hints import forget_decoders
 from pytikv.model.records.kinds import records_of
 from pytikv.model.references.declaration import Refs, checked_refs
 from pytikv.model.references.participant import References
@@ -53,6 +52,7 @@ from pytikv.model.references.relations import Relations
 from pytikv.model.rows.by_key import Rows
 from pytikv.model.rows.ids import IdSequence
 from pytikv.model.rows.new_rows import Encoder
+from pytikv.model.rows.updated import Updated
 from pytikv.model.select import Select
 from pytikv.model.storage.dispatch import (
     AsyncReadable,
@@ -67,11 +67,10 @@ from pytikv.model.storage.dispatch import (
     reading,
     writing,
 )
-from pytikv.model.storage.layout import Layout
 from pytikv.model.storage.registry import register
 from pytikv.model.storage.stored_rows import StoredRows
 from pytikv.model.storage.table_schema import Index, KeySpec, TableSchema, index_list, table_schema, warn_of_tuple
-from pytikv.model.storage.text_layout import TextLayout, check_text
+from pytikv.model.storage.text_layout import declared_layout
 from pytikv.model.storage.upgrades import UpgradeFunction, Upgrades
 from pytikv.model.upkeep.whole_table import TableUpkeep
 
@@ -126,6 +125,7 @@ class Table(EarlierQueries[R], TableUpkeep[R], TakesFields):
         revision: An int field that every write of a row raises. `put` then refuses a record that is out of date.
         refs: Maps a field, or a tuple of fields, to a `Ref` to the key of another table. The key or an index must
             begin with these fields. A write that would leave a row without its parent raises ReferenceViolation.
+        updated: A datetime field that every write of a row sets to PD's time. Maintenance keeps it.
 
     Raises:
         SchemaError: The declaration contradicts itself or another table of this name.
@@ -154,6 +154,7 @@ class Table(EarlierQueries[R], TableUpkeep[R], TakesFields):
         ids: IdSequence | None = None,
         revision: str | None = None,
         refs: Refs | None = None,
+        updated: str | None = None,
     ) -> None:
         if not isinstance(secret, (bytes, bytearray, memoryview)):
             raise WrongType(f"the secret of a table must be bytes, not {type(secret).__name__}")
@@ -169,31 +170,25 @@ class Table(EarlierQueries[R], TableUpkeep[R], TakesFields):
         row_codec = RowCodec(
             records, chosen, version=version, renamed=renamed, compress=compress, plain=self.schema.is_text
         )
-        layout = Layout
-        if self.schema.is_text:
-            check_text(self.schema, records)
-            layout = TextLayout
+        layout = declared_layout(self.schema, records, row_codec)
         self.upgrades = Upgrades(upgrade, self.schema, records, row_codec) if upgrade else None
-        laid_out = layout(self.schema, records, row_codec)
-        encoder = Encoder(records, row_codec, laid_out, StoredRows(laid_out, records, row_codec, self.upgrades))
-        self.rows = Rows(encoder, None, ids, revision)
+        stored = StoredRows(layout, records, row_codec, self.upgrades)
+        self.rows = Rows(Encoder(records, row_codec, layout, stored), None, ids, revision)
+        if updated is not None:
+            self.rows.writer.add(Updated(updated, self.schema, records))
         self.version = version
         self.queries = Queries(self.rows, bytes(secret))
         self._registration = register(self.schema)
         # A pickle needs all arguments, and copies of those that the caller may change later.
         self._options.update(groups=self.schema.groups, renamed=row_codec.renamed, upgrade=dict(upgrade or {}))
-        self._options.update(codec=codec, compress=compress, secret=secret, ids=ids, revision=revision)
+        self._options.update(codec=codec, compress=compress, secret=secret, ids=ids, revision=revision, updated=updated)
         self._options["refs"] = {} if refs is None else checked_refs(refs, self.rows)
         self.references = Relations(self, self._options["refs"])
         self.rows.writer.add(References(self.references))
         self.rows.catalog.comparisons.describe = describer(self.schema, records, row_codec, self._options)
 
     def __getstate__(self) -> dict[str, Any]:
-        # cloudpickle copies the classes of a script, and fails on msgspec's cache. Decoders do not need it any more.
-        for arm in reachable(self.cls):
-            if isinstance(cls := class_of(arm), type) and "__msgspec_cache__" in vars(cls):
-                with contextlib.suppress(AttributeError):
-                    delattr(cls, "__msgspec_cache__")
+        forget_decoders(self.cls)
         state = {name: value for name, value in vars(self).items() if name not in _DERIVED}
         # An earlier release can load a table that uses none of the newer options.
         state["_options"] = {name: value for name, value in self._options.items() if value not in (None, {})}

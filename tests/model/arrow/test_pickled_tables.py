@@ -26,6 +26,7 @@ class New:
     photo: bytes = b""
     until: datetime.datetime | None = None
     rev: int = 0
+    changed: datetime.datetime | None = None
 
 
 def shout(row):
@@ -42,17 +43,21 @@ def test_an_unpickled_table_has_every_option(db):
     layout = {"key": Desc("id"), "codec": "msgpack", "groups": {"apart": ["photo"]}, "shards": 2, "prefix": b"p"}
     options = layout | {"unique": iter(["title"]), "index": Index("title", "id"), "keys": "tuple", "version": 1}
     options |= {"renamed": {"name": "title"}, "upgrade": {0: shout}, "expires": "until", "compress": True}
-    options |= {"secret": b"s", "ids": Sequence("row", first=7), "revision": "rev"}
+    options |= {"secret": b"s", "ids": Sequence("row", first=7), "revision": "rev", "refs": {}}
+    options |= {"updated": "changed"}
     assert {"name", "cls", *options} == set(inspect.signature(Table).parameters)
     table = Table("row", New, **options)
-    db.run(table.put_many, [New(1, "a"), New(2, "b")])
+    stored = db.run(table.put_many, [New(1, "a"), New(2, "b")])
     first = table.page(db.snapshot(), limit=1)
 
     copy = pickle.loads(pickle.dumps(table))
     assert copy.schema.fingerprint == table.schema.fingerprint
     assert len(copy.schema.indexes) == 3
-    assert copy.page(db.snapshot(), limit=1, cursor=first.cursor).rows == [New(1, "a", rev=1)]
-    assert copy.insert(db, New(None, "c")) == New(7, "c", rev=1)
+    assert copy.page(db.snapshot(), limit=1, cursor=first.cursor).rows == [
+        New(1, "a", rev=1, changed=stored[0].changed)
+    ]
+    third = copy.insert(db, New(None, "c"))
+    assert (third.id, third.rev, third.changed >= stored[0].changed) == (7, 1, True)
     long = New(3, "c" * 500)
     assert copy.rows.codec.encode(long) == table.rows.codec.encode(long)
     assert copy.upgrades.version == 1
@@ -61,7 +66,7 @@ def test_an_unpickled_table_has_every_option(db):
 def test_the_classes_of_a_script_or_notebook_are_pickled_with_the_table(db):
     size = enum.Enum("Size", {"SMALL": "s"})
     part = dataclasses.make_dataclass("Part", [("size", size)])
-    table = Table("row", dataclasses.make_dataclass("Row", [("id", int), ("parts", list[part])]), key="id")
+    table = Table("row", dataclasses.make_dataclass("Row", [("id", int | None), ("parts", list[part])]), key="id")
     record = table.cls(1, [part(size.SMALL)])
     db.run(table.put, record)
     copy = pickle.loads(cloudpickle.dumps(table))

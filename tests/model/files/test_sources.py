@@ -25,7 +25,7 @@ class Row:
 
 
 def source_of(rows, notes, cls=Row, **options):
-    return row_source(Release(records_of(cls, "row"), notes.append, {}, 0, ["id"], "rev"), rows, Reading(**options))
+    return row_source(Release(records_of(cls, "row"), notes.append, {}, 0, ["id"], ["rev"]), rows, Reading(**options))
 
 
 def read(rows, cls=Row, **options):

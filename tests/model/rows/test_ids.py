@@ -14,7 +14,7 @@ from pytikv.client.txn.access import backend_of
 from pytikv.errors import StorageError
 from pytikv.model import RowError, RowExists, SchemaError, Sequence, Table, bulk
 from pytikv.model.export import export
-from pytikv.model.rows.load_keys import LoadKeys
+from pytikv.model.loading.load_keys import LoadKeys
 from pytikv.model.storage.dispatch import in_client
 from pytikv.model.storage.tuples import encode
 from pytikv.model.upkeep.footprint import sequence_key
@@ -327,7 +327,7 @@ def test_a_load_moves_its_sequence_by_the_last_part_of_its_keys(db):
 
 
 def test_a_load_decides_once_by_its_first_rows_and_passes_all_rows_on(monkeypatch):
-    monkeypatch.setattr("pytikv.model.rows.load_keys._LOOK_AHEAD", 3)
+    monkeypatch.setattr("pytikv.model.loading.load_keys._LOOK_AHEAD", 3)
     table = release(("line", int, 0), key=("id", "line"), ids=Sequence("line"))
     for given, fills, notes in [
         ([(1, 0), (2, 0), (3, 5), (4, 0)], False, 0),

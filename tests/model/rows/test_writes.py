@@ -1,5 +1,8 @@
 """What a write reads, locks and changes, also if the entries that it meets are newer, stale or another row's."""
 
+import dataclasses
+import itertools
+
 import pytest
 
 from pytikv.client.txn.access import core_of, has_written
@@ -129,6 +132,12 @@ def test_only_revisions_and_keys_that_may_be_unset_make_a_put_depend_on_the_old_
         ({"key": "line", "ids": Sequence("line")}, False),
     ]:
         assert release(CENTS, ("line", int | None, None), **options).rows.writer.put_needs_old_row == wanted
+
+
+def test_a_declaration_takes_no_value_from_the_factory_of_its_key():
+    numbers = itertools.count(1)
+    table = release(("line", int, dataclasses.field(default_factory=numbers.__next__)), key="line")
+    assert table.cls(0).line == 1
 
 
 def test_no_kind_of_write_replaces_a_row_through_an_unset_key(db):

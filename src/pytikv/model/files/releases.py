@@ -14,8 +14,8 @@ from pytikv.model.records.framing import BODY, VERSION
 class Release:
     """The release that loads rows.
 
-    `oldest` is the lowest version that needs no upgrade. `key` has the fields of the key, and `revision` names the
-    field that the table sets itself. `note` may get the same remark many times.
+    `oldest` is the lowest version that needs no upgrade. `key` has the fields of the key, and `own` those
+    that the table sets itself. `note` may get the same remark many times.
     """
 
     records: Records[Any]
@@ -23,7 +23,7 @@ class Release:
     renamed: Mapping[str, str]
     oldest: int
     key: Sequence[str]
-    revision: str | None
+    own: Sequence[str]
 
     def __post_init__(self) -> None:
         self.names = frozenset((VERSION, BODY, *self.renamed))
@@ -57,7 +57,7 @@ class Release:
 
     def note_missing(self, given: Collection[str]) -> None:
         """Report the fields that a source does not give, because a load resets them in stored rows."""
-        known = {*given, *self.key, self.revision}
+        known = {*given, *self.key, *self.own}
         fields = self.records.fields.items()
         missing = [repr(name) for name, one in fields if name not in known and one.is_argument and not one.is_required]
         if missing:

@@ -19,8 +19,8 @@ from pytikv.client.txn.record_batches import Operation
 from pytikv.errors import InvalidArgument, KeyExists, Outcome, TikvError, TransactionTooLarge
 from pytikv.model.batch import AsyncBatchWriter
 from pytikv.model.files.row_source import Numbered, OpenedRows, RowStream
+from pytikv.model.loading.load_keys import LoadKeys
 from pytikv.model.loading.presplit import borders_of, sample_of
-from pytikv.model.rows.load_keys import LoadKeys
 from pytikv.model.storage.dispatch import recorded_in_client
 from pytikv.model.table import Table
 from pytikv.transfer.checkpoint import Checkpoint

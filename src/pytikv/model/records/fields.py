@@ -148,7 +148,10 @@ def _dataclass_fields(cls: Any, fields: Mapping[str, Field]) -> list[Field]:
             # The standard library takes `pydantic.Field(...)` itself for the default.
             found.append(_with_pydantic_default(field, cls.__pydantic_fields__[field.name]))
         else:
-            found.append(_with_default(field, declared.default, declared.default_factory, dataclasses.MISSING))
+            # A class that cloudpickle has copied has its own copy of MISSING, which one of these two is.
+            both = (declared.default, declared.default_factory)
+            missing = next(one for one in both if isinstance(one, type(dataclasses.MISSING)))
+            found.append(_with_default(field, declared.default, declared.default_factory, missing))
     return found
 
 

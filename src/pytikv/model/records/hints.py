@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import dataclasses
 import enum
 import inspect
@@ -273,3 +274,14 @@ def reachable(hint: Any) -> Iterator[Any]:
             continue
         for part in (*typing.get_args(arm), *member_hints(arm).values()):
             waiting += arms(part)
+
+
+def forget_decoders(cls: type) -> None:
+    """Remove msgspec's cache from a class and those within it. Decoders that exist do not need it any more.
+
+    cloudpickle copies the classes of a script, and fails on that cache.
+    """
+    for arm in reachable(cls):
+        if isinstance(found := class_of(arm), type) and "__msgspec_cache__" in vars(found):
+            with contextlib.suppress(AttributeError):
+                delattr(found, "__msgspec_cache__")

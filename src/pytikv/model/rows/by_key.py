@@ -18,14 +18,13 @@ from pytikv.model.catalog.table_catalog import Catalog
 from pytikv.model.errors import RowError
 from pytikv.model.rows.expiry import Expiry, is_expired, time_of
 from pytikv.model.rows.former_keys import FormerKeys, may_have_former_keys
-from pytikv.model.rows.ids import Ids, UnsetKeys
+from pytikv.model.rows.ids import Ids
 from pytikv.model.rows.indexes import Indexes, UniqueValues, UnsettledValues
 from pytikv.model.rows.new_rows import Encoder, NewRow
 from pytikv.model.rows.other_versions import OtherVersions
-from pytikv.model.rows.participants import Participant
 from pytikv.model.rows.pending import Pending
 from pytikv.model.rows.revisions import Revisions
-from pytikv.model.rows.unset_keys import numbering_fields
+from pytikv.model.rows.unset_keys import UnsetKeys, numbering_fields
 from pytikv.model.rows.writer import Writer
 from pytikv.model.storage.entry_pages import EntryPage
 from pytikv.model.storage.stored_rows import Read, StoredRow
@@ -36,18 +35,10 @@ R = TypeVar("R")
 
 
 class Rows(Generic[R]):
-    """The rows of one table. Reads skip the expired ones.
-
-    `ids` and `revision` are the arguments of its `Table`, and `rules` are further participants that set fields.
-    """
+    """The rows of one table. Reads skip the expired ones. `ids` and `revision` are the arguments of its `Table`."""
 
     def __init__(
-        self,
-        encoder: Encoder[R],
-        catalog: Catalog | None = None,
-        ids: object = None,
-        revision: str | None = None,
-        rules: Sequence[Participant] = (),
+        self, encoder: Encoder[R], catalog: Catalog | None = None, ids: object = None, revision: str | None = None
     ) -> None:
         self.schema = schema = encoder.schema
         self.records = records = encoder.records
@@ -56,7 +47,6 @@ class Rows(Generic[R]):
         self.stored = stored = encoder.stored
         self.new_row = encoder.new_row
         self.has_exact_fields = stored.has_exact_fields
-        """Whether some fields may be read without the whole record."""
         upgrades_to = stored.upgrades.version if stored.upgrades else 0
         self.catalog = catalog or Catalog(Declaration(layout, records, codec, upgrades_to), stored)
         self.other_versions = OtherVersions(schema.name, codec, upgrades_to, has_revisions=revision is not None)
@@ -66,6 +56,7 @@ class Rows(Generic[R]):
         has_former_keys = not self._is_reflected and may_have_former_keys(schema, records)
         self._former_keys = FormerKeys(layout, records) if has_former_keys else None
         self._expiry = None if schema.expires is None else Expiry(schema.expires, stored, self._delete_expired)
+        numbering = [name for name in numbering_fields(schema, records) if ids is None or name != schema.key[-1].field]
 
         # Each rule relies on those above it: first where the rows are, then what they hold, then their entries.
         participants = (
@@ -74,10 +65,7 @@ class Rows(Generic[R]):
             Indexes(),
             self._expiry,
             None if revision is None else Revisions.declared(revision, schema, records),
-            # With revisions, a new record cannot replace a row anyway.
-            UnsetKeys() if revision is None and numbering_fields(schema, records) else None,
-            *rules,
-            self.other_versions,
+            UnsetKeys(numbering, schema, records, revision is not None) if numbering else None,
             UnsettledValues(),
             UniqueValues(),
         )
@@ -206,9 +194,10 @@ class Rows(Generic[R]):
             # It also has the time at which the row expires.
             groups = [None, *filter(None, groups)]
         if groups == [None]:
-            places = [[row_key] for row_key in self.layout.row_keys(encoded)]
+            places = [[place] for place in self.layout.row_keys(encoded)]
         else:
-            places = [self._places_of(key, groups) for key in encoded]
+            row_key, group_key = self.layout.row_key, self.layout.group_key
+            places = [[group_key(key, group) if group else row_key(key) for group in groups] for key in encoded]
         found = await read([place for row in places for place in row]) if places else {}
         values = [[found[place] for place in row if place in found] for row in places]
         return await self.fields_of(txn, read, encoded.__getitem__, values, fields, has_main=None in groups)
@@ -285,12 +274,6 @@ class Rows(Generic[R]):
         """Return the groups that contain some fields. None stands for the main value."""
         owner = {field: group for group, listed in self.schema.groups.items() for field in listed}
         return list(dict.fromkeys(owner.get(field) for field in fields)) or [None]
-
-    def _places_of(self, encoded_key: bytes, groups: Sequence[str | None]) -> list[bytes]:
-        layout = self.layout
-        return [
-            layout.row_key(encoded_key) if group is None else layout.group_key(encoded_key, group) for group in groups
-        ]
 
     def fields_of_entries(self, entries: EntryPage, fields: tuple[str, ...]) -> list[dict[str, Any]]:
         """Return fields from index entries alone (see `Plan.held`), in the order of `fields`."""

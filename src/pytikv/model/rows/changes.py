@@ -2,13 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from typing import Any, Final, Generic, TypeVar
 
 from pytikv.model.catalog.duties import Duty
 from pytikv.model.errors import RowError, RowExists, shown
 from pytikv.model.rows.new_rows import Encoder, NewRow
-from pytikv.model.rows.unset_keys import unset_field
 from pytikv.model.storage.layout import Entry, given_key
 from pytikv.model.storage.stored_rows import StoredRow
 
@@ -21,9 +20,6 @@ CONVERT: Final = "convert"
 """The source of a migration whose function changes the records."""
 UPKEEP: Final = "upkeep"
 """The source of a write that stores the same records in another form or place."""
-
-Compute = Callable[[Any], Mapping[str, Any] | None]
-"""Returns further changes for an old record, or None to leave its row alone."""
 
 
 class RowChange(Generic[R]):
@@ -38,9 +34,9 @@ class RowChange(Generic[R]):
     """Whether the transaction has read the row while it had another version; see `other_versions`."""
     before: Sequence[Entry] = ()
     """The entries that the old row has."""
-    deletes: Sequence[bytes] = ()
+    deletes: Collection[bytes] = ()
     """The keys of the entries that the row loses."""
-    kept: frozenset[bytes] = frozenset()
+    kept: Collection[bytes] = ()
     """The keys of its new entries that must not be written."""
     claims: Sequence[Entry] = ()
     """The unique entries that are new to the row. No other row may have them."""
@@ -52,32 +48,29 @@ class RowChange(Generic[R]):
 
     def compare(self, before: Sequence[Entry]) -> None:
         """Note how the entries of the new row differ from those of the old one."""
-        self.before = before
-        entries = () if self.new is None else self.new.entries
-        if not before:
-            self.claims = [entry for entry in entries if entry.is_exclusive]
-            return
-        held = {entry.key: entry.value for entry in before}
-        wanted = {entry.key for entry in entries}
-        self.deletes = [key for key in held if key not in wanted]
-        self.kept = frozenset([entry.key for entry in entries if held.get(entry.key) == entry.value])
-        self.claims = [entry for entry in entries if entry.is_exclusive and entry.key not in held]
+        held = {entry.key: entry.value for entry in before} if before else {}
+        kept, claims = set(), []
+        for entry in () if self.new is None else self.new.entries:
+            value = held.pop(entry.key, None)
+            if value == entry.value:
+                kept.add(entry.key)
+            elif value is None and entry.is_exclusive:
+                claims.append(entry)
+        self.before, self.deletes, self.kept, self.claims = before, held, kept, claims
 
 
 class Write(Generic[R]):
     """One request to one table, with all that its steps have learned so far."""
 
-    records: Sequence[R] = ()
-    """The records of a put or insert that are not encoded yet."""
     fields: Mapping[str, Any] = {}
     """The changes of an update that are the same for all rows."""
-    compute: Compute | None = None
+    compute: Callable[[R], Mapping[str, Any] | None] | None = None
+    """Returns further changes for an old record, or None to leave its row alone."""
     version = 0
     """The lowest version that an update stores."""
     judges_expiry = True
-    only_expired = False
-    is_unread = False
-    """Whether the rows are inserted without a read, so that the store must refuse keys that exist."""
+    if_expired: bool | None = None
+    """Limits an update or delete to the rows that are expired (True), or are not (False)."""
     start_ts = 0
     """0 while a batch collects its records."""
     now_ts = 0
@@ -85,12 +78,16 @@ class Write(Generic[R]):
     is_pessimistic = False
     is_serializable = False
 
-    def __init__(self, kind: str, source: str, encoder: Encoder[R], duty: Duty, stamps: Sequence[Stamp]) -> None:
+    def __init__(
+        self, kind: str, source: str, encoder: Encoder[R], duty: Duty, stamps: Sequence[Stamp], records: Sequence[R]
+    ) -> None:
         self.kind = kind
         self.source = source
         self.encoder = encoder
         self.duty = duty
         self.stamps = stamps
+        self.records = records
+        """The records of a put or insert, unless its rows come encoded."""
         self.rows: list[RowChange[R]] = []
         self.seen: dict[bytes, bytes | None] = {}
         """The values that were read. None: the key does not exist."""
@@ -105,12 +102,23 @@ class Write(Generic[R]):
             record = stamp(self, record)
         return record
 
-    def encoded(self, record: R) -> RowChange[R]:
+    def encoded(self, record: R, has_new_id: bool = False) -> RowChange[R]:
         """Return the row of a record that is put or inserted. Raises RowError."""
-        new = self.encoder.new_row(self.stamped(record))
-        if None in new.key and self.source in (PROGRAM, LOAD):
-            unset_field(self.encoder.schema, self.encoder.records, new.key)
+        new = self.encoder.new_row(self.stamped(record) if self.stamps else record)
+        new.has_new_id = has_new_id
         return RowChange(new.encoded_key, new.row_key, new)
+
+    def find_old_rows(self) -> None:
+        """Give each row whose key was read its old form."""
+        encoder, decodes = self.encoder, bool(self.duty.layout.schema.indexes)
+        for row in self.rows:
+            if self.seen.get(row.row_key) is None:
+                continue
+            # An update gets the key with its new row.
+            key = () if row.new is None else row.new.key
+            if self.kind == DELETE:
+                key = encoder.layout.key_of_row(row.row_key)
+            row.old = encoder.old_row(key, row.encoded_key, row.row_key, self.seen, decodes)
 
     def written(self) -> list[tuple[RowChange[R], NewRow[R]]]:
         """Return the rows that are not deleted, each with its new form."""
@@ -168,25 +176,25 @@ def revise(write: Write[R], rules: Iterable[Rule]) -> list[NewRow[R]]:
         for row, new in write.written():
             assert row.old is not None
             encoder.suit_other_releases(row.old, new, write.seen, duty)
-    follow_duty(write)
+    if duty.layout is not encoder.layout:
+        follow_duty(write)
     return requested
 
 
 def _refuse_existing(write: Write[R]) -> None:
     taken = set()
-    for row, new in write.written():
-        if row.row_key in taken or (row.old is not None and not row.is_expired):
+    for row in write.rows:
+        if row.new is not None and (row.row_key in taken or (row.old is not None and not row.is_expired)):
             table = write.encoder.schema.name
-            text = f"table {table!r} already has a row with the key {shown(given_key(new.key))}"
+            text = f"table {table!r} already has a row with the key {shown(given_key(row.new.key))}"
             raise RowExists(text, table=table, key=row.row_key)
         taken.add(row.row_key)
 
 
 def follow_duty(write: Write[R]) -> None:
-    """Give the new rows the entries that the catalog asks for, if these are not the declared ones."""
-    if write.duty.layout is not write.encoder.layout:
-        for row, new in write.written():
-            row.new = write.encoder.with_entries(new, write.duty.layout)
+    """Give the new rows the entries that the catalog asks for, instead of the declared ones."""
+    for row, new in write.written():
+        row.new = write.encoder.with_entries(new, write.duty.layout)
 
 
 def decide(write: Write[R], rules: Iterable[Rule]) -> dict[bytes, bytes | None]:

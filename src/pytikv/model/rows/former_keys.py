@@ -80,4 +80,5 @@ class FormerKeys(Participant):
             if row.new is not None:
                 row.new = write.encoder.again(row.new, row.new.record, self._unconverted(row.new.record))
         if keys:
-            await pending.read_rows(write, keys)
+            await pending.fetch(write, keys)
+            write.find_old_rows()

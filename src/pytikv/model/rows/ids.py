@@ -2,18 +2,17 @@
 
 from __future__ import annotations
 
-from typing import Any, Generic, Protocol, TypeVar
+from typing import Generic, Protocol, TypeVar
 
 from pytikv.client.txn.access import backend_of
 from pytikv.client.txn.backend import TxnBackend
 from pytikv.errors import WrongType
 from pytikv.model.errors import RowExists, SchemaError, shown
 from pytikv.model.records.classes import Records
-from pytikv.model.rows.changes import PROGRAM, PUT, RowChange, Write
+from pytikv.model.rows.changes import PROGRAM, Write
 from pytikv.model.rows.id_blocks import IdBlocks
 from pytikv.model.rows.participants import Participant
 from pytikv.model.rows.pending import Pending
-from pytikv.model.rows.unset_keys import replacement_refused, unset_field
 from pytikv.model.storage.table_schema import TableSchema
 
 R = TypeVar("R")
@@ -75,13 +74,7 @@ class Ids(Participant, Generic[R]):
         if count := sum(needs):
             ids = iter(await self.take(backend_of(pending.txn), count))
             for record, is_needed in zip(write.records, needs, strict=True):
-                write.rows.append(self._numbered(write, record, next(ids)) if is_needed else write.encoded(record))
-
-    def _numbered(self, write: Write[R], record: R, id: int) -> RowChange[R]:
-        row = write.encoded(self.filled(record, id))
-        assert row.new is not None
-        row.new.has_new_id = True
-        return row
+                write.rows.append(write.encoded(self.filled(record, next(ids)) if is_needed else record, is_needed))
 
     def keys(self, write: Write[R]) -> list[bytes]:
         return [row.row_key for row in write.rows if row.new is not None and row.new.has_new_id]
@@ -94,8 +87,9 @@ class Ids(Participant, Generic[R]):
             await self.blocks.skip(backend, max(new.key[-1] for _, new in write.written() if new.has_new_id) + stride)
             stride = 2 * stride + 1
             for at, id in zip(taken, await self.take(backend, len(taken)), strict=True):
-                write.rows[at] = self._numbered(write, write.records[at], id)
-            await pending.read_rows(write, self.keys(write))
+                write.rows[at] = write.encoded(self.filled(write.records[at], id), has_new_id=True)
+            await pending.fetch(write, self.keys(write))
+            write.find_old_rows()
 
     def revise(self, write: Write[R]) -> None:
         for row in write.rows:
@@ -111,30 +105,8 @@ class Ids(Participant, Generic[R]):
 
 def _taken(write: Write[R]) -> list[int]:
     """Return the positions of the rows whose new id is not free."""
+    if len(write.rows) == 1 and write.rows[0].old is None:
+        return []
     written = write.written()
     given = {row.row_key for row, new in written if not new.has_new_id}
     return [at for at, (row, new) in enumerate(written) if new.has_new_id and (row.old or row.row_key in given)]
-
-
-class UnsetKeys(Participant):
-    """Keeps a record from replacing a row through one of the `numbering_fields` that still has its default None."""
-
-    sees_records = False
-
-    def _unset(self, write: Write[Any]) -> list[tuple[RowChange[Any], str]]:
-        # A load must take back the rows of an export, so it guards such keys itself; see `load_keys`.
-        if write.kind != PUT or write.source != PROGRAM:
-            return []
-        schema, records = write.encoder.schema, write.encoder.records
-        found = [(row, unset_field(schema, records, new.key)) for row, new in write.written() if None in new.key]
-        return [(row, field) for row, field in found if field]
-
-    def keys(self, write: Write[Any]) -> list[bytes]:
-        return [row.row_key for row, _ in self._unset(write)]
-
-    def revise(self, write: Write[Any]) -> None:
-        earlier = set()
-        for row, field in self._unset(write):
-            if row.row_key in earlier or (row.old is not None and not row.is_expired):
-                raise replacement_refused(write.encoder.records, field)
-            earlier.add(row.row_key)

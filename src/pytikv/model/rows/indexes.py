@@ -21,7 +21,7 @@ from typing import Any
 from pytikv.client.txn.access import guard_read
 from pytikv.model.catalog.duties import Duty
 from pytikv.model.errors import UniqueViolation, shown
-from pytikv.model.rows.changes import UPDATE, Write
+from pytikv.model.rows.changes import DELETE, UPDATE, Write
 from pytikv.model.rows.new_rows import SURELY_STORABLE
 from pytikv.model.rows.old_entries import OldEntries
 from pytikv.model.rows.participants import Participant
@@ -50,7 +50,7 @@ class Indexes(Participant):
         return bool(duty.layout.schema.indexes)
 
     def keys(self, write: Write[Any]) -> list[bytes]:
-        if write.is_pessimistic:
+        if write.is_pessimistic or write.kind == DELETE:
             return []
         if write.kind == UPDATE:
             return list(_probable_claims(write))
@@ -59,12 +59,11 @@ class Indexes(Participant):
     async def read_more(self, write: Write[Any], pending: Pending) -> None:
         old = [row.old for row in write.rows if row.old is not None]
         before = await OldEntries(write, pending).of(old) if old else {}
-        keys = []
         for row in write.rows:
             row.compare(before.get(row.row_key, ()))
-            keys += [entry.key for entry in row.claims if entry.key not in write.seen]
         if write.is_serializable:
             _guard_kept_entries(write, pending)
+        keys = [entry.key for row in write.rows for entry in row.claims if entry.key not in write.seen]
         if not keys:
             return
         # A pessimistic transaction would lock the other entries with a request of their own.
@@ -85,7 +84,9 @@ def _probable_claims(write: Write[Any]) -> Iterator[bytes]:
     """Yield the keys of the unique entries that the changes of an update alone determine."""
     encoder, fields = write.encoder, write.fields
     for index in encoder.schema.indexes.values():
-        if index.is_unique and index.each is None and all(fields.get(name) is not None for name in index.fields):
+        if not index.is_unique or index.each is not None or index.parts[0].field not in fields:
+            continue
+        if all(fields.get(name) is not None for name in index.fields):
             # The check of the changed record reports a value that does not fit.
             with contextlib.suppress(ValueError, OverflowError):
                 values = [encoder.records.key_converter(name)(fields[name]) for name in index.fields]
@@ -102,11 +103,13 @@ class UniqueValues(Participant):
         return any(index.is_unique for index in duty.layout.schema.indexes.values())
 
     def decide(self, write: Write[Any]) -> None:
-        freed = {key for row in write.rows for key in row.deletes}
+        freed: set[bytes] = set()
+        for row in write.rows:
+            freed.update(row.deletes)
         owners: dict[bytes, bytes] = {}
         for row in write.rows:
             for entry in row.claims:
-                is_taken = entry.key in write.seen and entry.key not in freed and write.is_foreign(entry, row)
+                is_taken = write.seen and entry.key not in freed and write.is_foreign(entry, row)
                 if is_taken or owners.setdefault(entry.key, row.encoded_key) != row.encoded_key:
                     raise violation(write.encoder.schema.name, entry)
 
@@ -134,7 +137,7 @@ class UnsettledValues(Participant):
             shared = [one for one in row.before if one.is_exclusive and one.index_name in write.duty.unsettled]
             if foreign := {entry.key for entry in shared if write.is_foreign(entry, row)}:
                 row.deletes = [key for key in row.deletes if key not in foreign]
-                row.kept |= foreign
+                row.kept = foreign.union(row.kept)
 
 
 async def _is_stale(write: Write[Any], pending: Pending, entry: Entry) -> bool:

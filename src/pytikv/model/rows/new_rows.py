@@ -121,17 +121,18 @@ class Encoder(Generic[R]):
         others = [self.layout.group_key(encoded_key, group) for group in duty.other_groups]
         return self.stored.places(encoded_key) + others
 
-    def old_row(
-        self, encoded_key: bytes, row_key: bytes, new: NewRow[R] | None, seen: Seen, decodes: bool
-    ) -> StoredRow:
-        """Return a row that exists, with those of its values that were read. `decodes`: most rules need its record."""
-        places = self.stored.places(encoded_key) if self.schema.groups else (row_key,)
-        values = [value for place in places if (value := seen.get(place)) is not None]
-        key = self.layout.key_of_row(row_key) if new is None else new.key
-        row = StoredRow(key, encoded_key, row_key, values)
-        if decodes and not self.schema.groups and not self.stored.is_old(values[0]):
-            return with_record(self, row)
-        return row
+    def old_row(self, key: tuple[Any, ...], encoded_key: bytes, row_key: bytes, seen: Seen, decodes: bool) -> StoredRow:
+        """Return a row that exists, with those of its values that were read. `decodes`: the rules need its record."""
+        if self.schema.groups:
+            values = [value for place in self.stored.places(encoded_key) if (value := seen.get(place)) is not None]
+            return StoredRow(key, encoded_key, row_key, values)
+        value, record = seen[row_key] or b"", None
+        if decodes and not self.stored.is_old(value):
+            try:  # noqa: SIM105 (quicker)
+                record = self.codec.decode_one(value)
+            except RowError:
+                pass  # each rule has its way with a row that does not fit
+        return StoredRow(key, encoded_key, row_key, (value,), record)
 
     def suit_other_releases(self, old: StoredRow, row: NewRow[R], seen: Seen, duty: Duty) -> None:
         """Change the values of an updated row so that all releases read them alike."""
@@ -163,7 +164,7 @@ class Encoder(Generic[R]):
     ) -> tuple[NewRow[R], StoredRow]:
         """Return a row after a change, and the old row, with its record if that is the stored one."""
         places = self.stored.places(row.encoded_key)
-        stored = values = [seen.get(place) for place in places]
+        stored = values = list(map(seen.get, places))
         changes, old = self.records.typed_changes(changes), row.record
         if old is None:
             try:
@@ -178,9 +179,10 @@ class Encoder(Generic[R]):
             record = stamped(self.records.replace(old, changes))
         new = self.new_row(record)
         if new.row_key != row.row_key:
-            if not self.layout.is_former_key(row.key, new.key):
+            stored_key = self.layout.key_of_row(row.row_key)
+            if not self.layout.is_former_key(stored_key, new.key):
                 raise self._key_change_refused(old, new.record, changes)
-            new = self.new_row(record, row.key)
+            new = self.new_row(record, stored_key)
         # If this class would have stored the same bytes, the row has nothing else to keep.
         if len(values) > 1 or values[0] != self.codec.encode(old):
             new.puts.update(self._merged(places, values, old, new.record, version, changes.keys()))

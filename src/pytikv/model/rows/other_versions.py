@@ -87,7 +87,8 @@ class OtherVersions(Participant):
                 row.was_read = row.row_key in keys or len(keys) >= _MAX_KEYS
                 if row.was_read:
                     places += write.encoder.stored.places(row.encoded_key)
-            await pending.read_rows(write, places)
+            await pending.fetch(write, places)
+            write.find_old_rows()
 
     def revise(self, write: Write[Any]) -> None:
         for row in write.rows:

@@ -17,6 +17,8 @@ class Participant:
     """A field that the rule needs from the rows that a put replaces. `StoredRows.field` can then read it."""
     owns: tuple[str, str] | None = None
     """A field that an update may not name, and the reason."""
+    judges_puts = False
+    """Whether the rule may refuse a put because of the old row. A batch then drops no earlier put of that row."""
     sees_records = True
     """Whether the rule looks at new records. Those of a batch are then decoded from their bytes."""
 

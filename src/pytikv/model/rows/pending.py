@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import itertools
 from collections.abc import Awaitable, Iterable, Sequence
 from typing import Any
 
@@ -38,23 +39,16 @@ class Pending:
     async def fetch(self, write: Write[Any], keys: Iterable[bytes]) -> None:
         """Add keys to `write.seen`, with one request for those that it lacks."""
         seen = write.seen
-        if missing := [key for key in keys if key not in seen]:
+        if missing := list(itertools.filterfalse(seen.__contains__, keys)):
             seen |= dict.fromkeys(missing)
-            seen |= await self.read(missing)
-
-    async def read_rows(self, write: Write[Any], keys: Iterable[bytes]) -> None:
-        """Like `fetch`, and give each row whose key was read its old form."""
-        await self.fetch(write, keys)
-        has_indexes = bool(write.duty.layout.schema.indexes)
-        for row in write.rows:
-            if write.seen.get(row.row_key) is not None:
-                row.old = write.encoder.old_row(row.encoded_key, row.row_key, row.new, write.seen, has_indexes)
+            seen |= await (self.read(missing) if self.writes else read_to_write(self.txn, missing))
 
     async def apply(self) -> None:
         """Put all changes into the transaction's buffer, or none."""
         txn = self.txn
-        if locks := [key for write in self.decided for key in write.locks]:
-            await txn.lock_keys(locks)
+        for write in self.decided:
+            if write.locks:
+                await txn.lock_keys(write.locks)
         if write_at_once(txn, self.writes):
             return
         await write_all(txn, self.writes)

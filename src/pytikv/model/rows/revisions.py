@@ -27,6 +27,8 @@ R = TypeVar("R")
 class Revisions(Participant, Generic[R]):
     """Reads and raises the revisions of records."""
 
+    judges_puts = True
+
     def __init__(self, field: str, records: Records[R]) -> None:
         self.field = self.old_field = field
         text = "is the revision, which every write raises: leave it out. To save only an unchanged row, use put"

@@ -1,17 +1,18 @@
-"""The fields of a key that a record may have left at their default None. No I/O."""
+"""The refusal of keys that nobody has set. No I/O."""
 
 from __future__ import annotations
 
-from typing import Any, TypeVar
+from collections.abc import Iterator
+from typing import Any
 
 from pytikv.model.errors import RowError
 from pytikv.model.records.classes import Records
+from pytikv.model.rows.changes import LOAD, PROGRAM, PUT, UPDATE, RowChange, Write
+from pytikv.model.rows.participants import Participant
 from pytikv.model.storage.table_schema import TableSchema
 
-R = TypeVar("R")
 
-
-def numbering_fields(schema: TableSchema, records: Records[R]) -> list[str]:
+def numbering_fields(schema: TableSchema, records: Records[Any]) -> list[str]:
     """Return the fields of the key that would number its rows, and have the default None.
 
     These are the last field, and one that is called `id`. None in another field, such as the parent of a folder, is a
@@ -21,29 +22,55 @@ def numbering_fields(schema: TableSchema, records: Records[R]) -> list[str]:
     return [name for name in names if name in (names[-1], "id") and _defaults_to_none(records, name)]
 
 
-def unset_field(schema: TableSchema, records: Records[R], key: tuple[Any, ...]) -> str:
-    """Return one of the `numbering_fields` that is None in a key, or an empty text.
+class UnsetKeys(Participant):
+    """Keeps records from replacing each other through `numbering` fields that still have their default None."""
 
-    Raises RowError if no field of the key is set.
-    """
-    names = schema.key_fields
-    unset = [name for name, value in zip(names, key, strict=True) if value is None and _defaults_to_none(records, name)]
-    if len(unset) == len(names):
-        raise records.error(
-            "is the key and still has its default None, so such records would replace each other: set it, or declare "
-            f"the table with ids=Sequence({schema.name!r})",
-            names[-1],
-        )
-    return next((name for name in unset if name in numbering_fields(schema, records)), "")
+    sees_records = False
+
+    def __init__(self, numbering: list[str], schema: TableSchema, records: Records[Any], has_revisions: bool) -> None:
+        self._records = records
+        self._names = schema.key_fields
+        self._numbering = numbering
+        # With revisions, a new record has revision 0, so it cannot replace a row even if its key is unset.
+        self.judges_puts = not has_revisions
+        self._may_lack_all = all(_defaults_to_none(records, name) for name in self._names)
+
+    def stamp(self, write: Write[Any], record: Any) -> Any:
+        is_given = write.source in (PROGRAM, LOAD) and write.kind != UPDATE and isinstance(record, self._records.cls)
+        if is_given and self._may_lack_all and all(self._records.get(record, name) is None for name in self._names):
+            raise self._records.error(
+                "is the key and still has its default None, so such records would replace each other: set it, or "
+                f"declare the table with ids=Sequence({self._records.table!r})",
+                self._names[-1],
+            )
+        return record
+
+    def _unset(self, write: Write[Any]) -> Iterator[tuple[RowChange[Any], str]]:
+        # A load must take back the rows of an export, so it guards such keys itself; see `load_keys`.
+        for row, new in write.written() if self.judges_puts and write.kind == PUT and write.source == PROGRAM else ():
+            if unset := [name for name in self._numbering if new.key[self._names.index(name)] is None]:
+                yield row, unset[0]
+
+    def keys(self, write: Write[Any]) -> list[bytes]:
+        return [row.row_key for row, _ in self._unset(write)]
+
+    def revise(self, write: Write[Any]) -> None:
+        earlier = set()
+        for row, field in self._unset(write):
+            if row.row_key in earlier or (row.old is not None and not row.is_expired):
+                raise replacement_refused(self._records, field)
+            earlier.add(row.row_key)
 
 
-def _defaults_to_none(records: Records[R], name: str) -> bool:
-    default = records.fields[name].default
-    return default is not None and default() is None
+def _defaults_to_none(records: Records[Any], name: str) -> bool:
+    field = records.fields[name]
+    # A factory may count its calls, so it is asked only if its type leaves the answer open.
+    may_be_none = bool(field.constant) or records.type_of(name).allows_none
+    return may_be_none and field.default is not None and field.default() is None
 
 
-def replacement_refused(records: Records[R], field: str) -> RowError:
-    """Return the error for a record with an `unset_field` that would replace a row."""
+def replacement_refused(records: Records[Any], field: str) -> RowError:
+    """Return the error for a record with an unset field that would replace a row."""
     return records.error(
         f"is part of the key and still has its default None, so this record would replace another one: set it, or "
         f"declare the table with ids=Sequence({records.table!r}). If None is a real value, remove the default or use "

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from typing import Any, Generic, TypeVar, cast
 
 from pytikv.client.txn.backend import TxnBackend
@@ -11,30 +11,18 @@ from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import TikvError
 from pytikv.model.catalog.table_catalog import Catalog
 from pytikv.model.errors import ReferenceViolation, read_only
-from pytikv.model.rows.changes import (
-    CONVERT,
-    DELETE,
-    INSERT,
-    LOAD,
-    PROGRAM,
-    PUT,
-    UPDATE,
-    UPKEEP,
-    Compute,
-    RowChange,
-    Write,
-)
-from pytikv.model.rows.ids import Ids, UnsetKeys
+from pytikv.model.rows.changes import CONVERT, DELETE, INSERT, LOAD, PROGRAM, PUT, UPDATE, UPKEEP, RowChange, Write
+from pytikv.model.rows.ids import Ids
 from pytikv.model.rows.new_rows import Encoder, NewRow
 from pytikv.model.rows.other_versions import OtherVersions
 from pytikv.model.rows.participants import Participant
 from pytikv.model.rows.pending import Pending, read_to_write
 from pytikv.model.rows.revisions import Revisions
-from pytikv.model.rows.unset_keys import unset_field
 from pytikv.model.rows.writes import Way
 from pytikv.model.storage.layout import given_key
 
 R = TypeVar("R")
+Compute = Callable[[Any], Mapping[str, Any] | None]
 
 
 class Writer(Generic[R]):
@@ -50,25 +38,22 @@ class Writer(Generic[R]):
         self.revisions: Revisions[R] | None = next((one for one in participants if isinstance(one, Revisions)), None)
         self.home = (encoder.schema.prefix, encoder.schema.name)
         """Identifies the stored table, whichever object declares it."""
-        may_be_unset = self.ids is None and any(isinstance(one, UnsetKeys) for one in participants)
-        self.put_needs_old_row = self.revisions is not None or may_be_unset
-        """Whether a put depends on the row that it replaces: by its revision, or because its key may be unset."""
+        self.put_needs_old_row = any(one.judges_puts for one in participants)
         self._declaration = catalog.declaration
         self._layout = encoder.layout
         self._others = others
 
-    def request(self, kind: str, source: str = PROGRAM) -> Write[R]:
+    def request(self, kind: str, source: str = PROGRAM, records: Sequence[R] = ()) -> Write[R]:
         """Return a write without rows."""
         steps = self.way.steps
-        return Write(kind, source, self.encoder, steps.duty, steps.stamp)
+        return Write(kind, source, self.encoder, steps.duty, steps.stamp, records)
 
     def _of_keys(self, kind: str, keys: Iterable[Any]) -> Write[R]:
         write = self.request(kind)
         for key in keys:
             encoded = self._layout.encoded(key)
-            row: RowChange[R] = RowChange(encoded, self._layout.row_key(encoded))
-            row.given = key
-            write.rows.append(row)
+            write.rows.append(RowChange(encoded, self._layout.row_key(encoded)))
+            write.rows[-1].given = key
         return write
 
     def _of_rows(self, kind: str, source: str, rows: Iterable[NewRow[R]]) -> Write[R]:
@@ -78,24 +63,19 @@ class Writer(Generic[R]):
 
     async def put_one(self, txn: AsyncTransaction, record: R, must_be_new: bool = False) -> R:
         """Like `put`, for one record."""
-        write = self.request(INSERT if must_be_new else PUT)
-        write.records = (record,)
-        return (await self.way.run(txn, write))[0].record
+        return (await self.way.run(txn, self.request(INSERT if must_be_new else PUT, PROGRAM, (record,))))[0].record
 
     async def put(self, txn: AsyncTransaction, records: Sequence[R], must_be_new: bool = False) -> list[R]:
         """Write rows, and return the records as they are stored. Of several with one key, the last is written.
 
         Raises UniqueViolation, RowError, StaleRow, and RowExists if `must_be_new`.
         """
-        write = self.request(INSERT if must_be_new else PUT)
-        write.records = records
+        write = self.request(INSERT if must_be_new else PUT, PROGRAM, records)
         return [new.record for new in await self.way.run(txn, write)]
 
     async def replace(self, txn: AsyncTransaction, records: Sequence[R], *, are_changed: bool) -> None:
         """Write the records of stored rows again. Only if they `are_changed`, this raises their revisions."""
-        write = self.request(PUT, CONVERT if are_changed else UPKEEP)
-        write.records = records
-        await self.way.run(txn, write)
+        await self.way.run(txn, self.request(PUT, CONVERT if are_changed else UPKEEP, records))
 
     def check_changes(self, changes: Mapping[str, Any]) -> None:
         """Raise RowError if an update names an unknown field or one that the table sets, or has an impossible value."""
@@ -144,7 +124,8 @@ class Writer(Generic[R]):
         compute: Compute | None,
         within: Pending | None,
     ) -> list[NewRow[R]]:
-        write.fields = changes
+        # An expired row stays as it is, even if the change would extend its time.
+        write.fields, write.if_expired = changes, False
         if compute is not None:
             write.compute = lambda record: self._checked(compute(record))
         updated = await self.way.run(txn, write, within)
@@ -183,7 +164,7 @@ class Writer(Generic[R]):
     ) -> list[RowChange[R]]:
         write = self.request(DELETE)
         write.rows = [RowChange(self._layout.encoded_of_row(row_key), row_key) for row_key in row_keys]
-        write.judges_expiry = write.only_expired = only_expired
+        write.judges_expiry, write.if_expired = only_expired, only_expired or None
         await self.way.run(txn, write, within)
         return write.rows
 
@@ -233,27 +214,23 @@ class Writer(Generic[R]):
 
     def put_operation(self, record: R, id: int | None = None, replaces: bool = False) -> Operation:
         """Check and encode a record, with a new `id` if it needs one. `replaces`: it is loaded. Raises RowError."""
-        self._refuse_reflected()
+        if self.encoder.records.kind == "reflected":
+            raise read_only(self.home[1])
         if id is not None and self.ids is not None:
             record = self.ids.filled(record, id)
         if self.way.steps.stamp:
             record = self.request(PUT, LOAD if replaces else PROGRAM).stamped(record)
         new = self.encoder.new_row(record)
-        if None in new.key:
-            unset_field(self.encoder.schema, self.encoder.records, new.key)
         new.has_new_id, new.is_loaded = id is not None, replaces
         place = self._layout.unsharded_key(new.encoded_key)
         return Operation(self, place, (self.home[1], given_key(new.key)), new.size, new)
 
     def delete_operation(self, key: Any) -> Operation:
         """Check and encode the key of a row to delete. Raises RowError."""
-        self._refuse_reflected()
-        encoded = self._layout.encoded(key)
-        return Operation(self, self._layout.unsharded_key(encoded), (self.home[1], key), len(encoded))
-
-    def _refuse_reflected(self) -> None:
         if self.encoder.records.kind == "reflected":
             raise read_only(self.home[1])
+        encoded = self._layout.encoded(key)
+        return Operation(self, self._layout.unsharded_key(encoded), (self.home[1], key), len(encoded))
 
     async def put_rows(self, txn: AsyncTransaction, rows: Sequence[NewRow[R]]) -> bool:
         """Write the rows of `put_operation` like `put`. Return whether that removed index entries of older rows."""

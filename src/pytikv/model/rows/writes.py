@@ -28,15 +28,16 @@ class Way:
     """The participants of one table, and the steps that its writes take with them. Threads and tasks may share it."""
 
     def __init__(self, catalog: Catalog, others: OtherVersions, participants: tuple[Participant, ...]) -> None:
-        self.participants = participants
+        # The rule for other versions comes last, because it needs the final records.
+        self.participants = (*participants, others)
         self._catalog = catalog
         self._others = others
-        self.steps = Steps(participants, catalog.declaration.duty(CatalogRow({}, {})))
+        self.steps = Steps(self.participants, catalog.declaration.duty(CatalogRow({}, {})))
         """The steps for the latest duty."""
 
     def add(self, participant: Participant) -> None:
-        """Let a further rule take part, after the others."""
-        self.participants += (participant,)
+        """Let a further rule take part, after those that were given."""
+        self.participants = (*self.participants[:-1], participant, self._others)
         self.steps = Steps(self.participants, self.steps.duty)
 
     def _steps_for(self, duty: Duty) -> Steps:
@@ -63,7 +64,8 @@ class Way:
             steps = self._steps_for(write.duty)
             if not write.records:
                 _decode_records(write, steps)
-            follow_duty(write)
+            if write.duty.layout is not write.encoder.layout:
+                follow_duty(write)
             if steps.reads or write.kind == INSERT:
                 await self._read(write, steps, pending)
         else:
@@ -95,7 +97,8 @@ class Way:
     async def _read(self, write: Write[R], steps: Steps, pending: Pending) -> None:
         """Read the old rows and all keys that the participants name, in one request."""
         write.is_serializable = is_serializable(pending.txn)
-        await pending.read_rows(write, steps.first_keys(write))
+        await pending.fetch(write, steps.first_keys(write))
+        write.find_old_rows()
         replaces = write.kind in (PUT, INSERT)
         if not replaces and not self._catalog.may_read(pending.txn):
             await self._catalog.require_table(pending.txn)
@@ -104,30 +107,24 @@ class Way:
 
         stored = write.encoder.stored
         if not replaces:
-            write.rows = [row for row in write.rows if row.old is not None and _is_wanted(write, row.is_expired)]
+            write.rows = [row for row in write.rows if row.old and write.if_expired in (None, row.is_expired)]
         elif steps.old_fields and write.encoder.schema.groups:
             partial = [row for row in write.rows if row.old and stored.needs_groups(row.old, steps.old_fields)]
-            await pending.read_rows(write, [place for row in partial for place in stored.places(row.encoded_key)])
+            await pending.fetch(write, [place for row in partial for place in stored.places(row.encoded_key)])
+            write.find_old_rows()
 
     async def unread(self, txn: AsyncTransaction, write: Write[R]) -> dict[bytes, bytes | None]:
         """Decide a put as if no row existed, and return its pairs. Raises KeyExists if it needs a read."""
-        write.start_ts, write.is_unread = txn.start_ts, True
-        write.duty = await self._catalog.duty(txn)
+        write.start_ts, write.duty = txn.start_ts, await self._catalog.duty(txn)
         steps = self._steps_for(write.duty)
         _decode_records(write, steps)
         if not all(one.may_skip_read(write) for one in steps.participants):
             raise KeyExists("a record of the batch needs a look at the stored rows")
         revise(write, steps.revise)
-        for row in write.rows if write.duty.layout.schema.indexes else ():
-            row.compare(())
+        if any(index.is_unique for index in write.duty.layout.schema.indexes.values()):
+            for row in write.rows:
+                row.compare(())
         return decide(write, steps.decide)
-
-
-def _is_wanted(write: Write[Any], is_expired: bool) -> bool:
-    if write.kind == UPDATE:
-        # An expired row stays as it is, even if the change would extend its time.
-        return not is_expired
-    return is_expired or not write.only_expired
 
 
 def _decode_records(write: Write[R], steps: Steps) -> None:

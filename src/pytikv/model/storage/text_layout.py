@@ -310,3 +310,11 @@ class TextLayout(Layout):
         """Implements `Layout.beginning`."""
         head = self._joined(index, [*before, text], is_end=self._is_last(index, self.parts_of(index)[len(before)]))
         return head, head + _END
+
+
+def declared_layout(schema: TableSchema, records: Records[Any], codec: RowCodec[Any]) -> Layout:
+    """Return the layout of a declared table. Raises SchemaError if it has text keys and does not suit them."""
+    if not schema.is_text:
+        return Layout(schema, records, codec)
+    check_text(schema, records)
+    return TextLayout(schema, records, codec)

@@ -1,0 +1,238 @@
+"""`updated=`: every write of the program sets the field to PD's time, which never goes back for a row."""
+
+from __future__ import annotations
+
+import dataclasses
+import pickle
+from datetime import UTC, datetime
+
+import msgspec
+import pydantic
+import pytest
+from google.protobuf import descriptor_pb2, descriptor_pool, message_factory, timestamp_pb2
+
+from pytikv.model import Ref, RowError, SchemaError, Sequence, Table, bulk
+from pytikv.model.rows.expiry import time_at
+from pytikv.model.storage import registry
+from tests.model.catalog.test_memory import release
+from tests.model.rows.test_revisions import batch_put
+from tests.model.rows.test_round_trips import simulate, trips_of
+from tests.support.direct_writes import write_pairs
+
+PAST, FUTURE = datetime(2001, 1, 1, tzinfo=UTC), datetime(2101, 1, 1, tzinfo=UTC)
+CHANGED = ("changed", datetime | None, None)
+
+
+@dataclasses.dataclass(frozen=True, slots=True)
+class Post:
+    id: int | None = None
+    title: str = ""
+    changed: datetime | None = None
+    rev: int = 0
+    until: datetime | None = None
+
+
+class Struct(msgspec.Struct, frozen=True):
+    id: int
+    title: str = ""
+    changed: datetime = PAST
+
+
+class Model(pydantic.BaseModel, frozen=True):
+    id: int
+    title: str = ""
+    changed: pydantic.AwareDatetime | None = None
+
+
+def _message_class():
+    kinds, pool = descriptor_pb2.FieldDescriptorProto, descriptor_pool.DescriptorPool()
+    pool.AddSerializedFile(timestamp_pb2.DESCRIPTOR.serialized_pb)
+    file = descriptor_pb2.FileDescriptorProto(name="post.proto", syntax="proto3")
+    file.dependency.append(timestamp_pb2.DESCRIPTOR.name)
+    fields = file.message_type.add(name="Post").field
+    fields.add(name="id", number=1, type=kinds.TYPE_INT64)
+    fields.add(name="title", number=2, type=kinds.TYPE_STRING)
+    fields.add(name="changed", number=3, type_name=".google.protobuf.Timestamp")
+    fields.add(name="times", number=4, type_name=".google.protobuf.Timestamp", label=kinds.LABEL_REPEATED)
+    pool.Add(file)
+    return message_factory.GetMessageClass(pool.FindMessageTypeByName("Post"))
+
+
+Message = _message_class()
+
+
+def posts(cls=Post, **options):
+    registry._registered.clear()
+    return Table("post", cls, **{"key": "id", "updated": "changed"} | options)
+
+
+def now(db):
+    with db.begin() as txn:
+        return time_at(txn.start_ts)
+
+
+def time_of(record):
+    return record.changed.ToDatetime(UTC) if isinstance(record, Message) else record.changed
+
+
+WRITES = {
+    "put": lambda db, table, old: table.put(db, old),
+    "put_many": lambda db, table, old: table.put_many(db, [old]),
+    "pessimistic put": lambda db, table, old: db.run(table.put, old, pessimistic=True),
+    "batch": batch_put,
+    "update": lambda db, table, old: table.update(db, 1, title="new"),
+    "update without changes": lambda db, table, old: table.update(db, 1),
+    "update_where": lambda db, table, old: table.update_where(db, {"title": "new"}, id=1),
+    "update of a query": lambda db, table, old: table.select(id=1).update(db, title="new"),
+    "load without a time": lambda db, table, old: bulk.load(db, table, [Post(1, "new")]),
+}
+OPTIONS = [
+    {},
+    {"index": ["changed"], "revision": "rev"},
+    {"groups": {"text": ["title"]}, "expires": "until"},
+    {"keys": "text"},
+]
+
+
+@pytest.mark.parametrize("write", WRITES)
+@pytest.mark.parametrize("options", OPTIONS, ids=lambda options: "-".join(options))
+def test_every_write_sets_the_time_unless_the_row_has_a_later_one(db, write, options):
+    table = posts(**options)
+    for earlier in (PAST, FUTURE):
+        table.delete(db, 1)
+        bulk.load(db, table, [Post(1, "old", earlier)])
+        # The time in a given record does not count.
+        old, began = dataclasses.replace(table.get(db, 1), changed=FUTURE.replace(year=2200)), now(db)
+        WRITES[write](db, table, old)
+        assert max(began, earlier) <= table.get(db, 1).changed <= max(now(db), earlier)
+        assert table.check(db).is_sound
+
+
+@pytest.mark.parametrize("cls", [Post, Struct, Model, Message], ids=lambda cls: cls.__module__)
+def test_each_kind_of_record_comes_back_with_the_time_of_its_transaction(db, cls):
+    table, given = posts(cls), cls(id=1)
+    for write in (table.insert, table.put, lambda txn, _: table.update(txn, 1, title="new")):
+        with db.begin() as txn:
+            returned = write(txn, given)
+        assert time_of(returned) == time_at(txn.start_ts)
+        assert table.get(db, 1) == returned
+    assert given == cls(id=1)
+
+    began = now(db)
+    batch_put(db, table, cls(id=2))
+    bulk.load(db, table, [cls(id=3), returned])
+    assert all(began <= time_of(one) <= now(db) for one in table.get_many(db, [2, 3]))
+    assert table.get(db, 1) == returned
+
+
+def test_an_older_pessimistic_transaction_does_not_take_the_time_back(db):
+    table = posts()
+    for write in (lambda txn: table.put(txn, Post(1)), lambda txn: table.update(txn, 1, title="old")):
+        with db.begin(pessimistic=True) as txn:
+            while (newer := table.put(db, Post(1)).changed) == time_at(txn.start_ts):
+                pass
+            assert write(txn).changed == newer
+        assert table.get(db, 1).changed == newer
+
+
+def test_a_load_keeps_the_time_that_it_brings_and_does_not_miss_the_column(db):
+    table = posts(ids=Sequence("post"), index=["changed"])
+    table.insert(db, Post())
+    bulk.load(db, table, [Post(1, changed=PAST), Post(2, changed=PAST)])
+    assert [post.id for post in table.select(changed=PAST).all(db)] == [1, 2]
+    assert bulk.load(db, table, [{"id": 3, "title": "", "rev": 0, "until": None}]).notes == []
+
+
+def test_a_batch_stores_a_record_as_it_was_when_it_was_given(db):
+    table = release(("name", str, ""), CHANGED, updated="changed")
+    with db.batch() as batch:
+        batch.put(table, record := table.cls(1, "given"))
+        record.name = "later"
+    assert table.get(db, 1).name == "given"
+
+
+def test_maintenance_keeps_the_time(db):
+    old = release(CHANGED, updated="changed")
+    bulk.load(db, old, [old.cls(1, PAST)])
+    fields = (CHANGED, ("cents", int, 0))
+    new = release(*fields, updated="changed", index=["cents"], version=2)
+    new.build_index(db, "cents")
+    assert new.migrate(db).changed == 1
+    new = release(*fields, updated="changed", index=["cents"], version=3)
+    new.migrate(db, convert=lambda row: dataclasses.replace(row, cents=5))
+    new.check(db, repair=True)
+    assert new.get(db, 1) == new.cls(1, PAST, 5)
+
+
+def test_set_null_sets_the_time_of_the_children(db):
+    users = release()
+    child = dataclasses.make_dataclass("Child", [("id", int), ("user", int | None), CHANGED])
+    refs = {"user": Ref(users, on_delete="set_null")}
+    table = Table("child", child, key="id", index=["user"], refs=refs, updated="changed")
+    users.put(db, users.cls(1))
+    bulk.load(db, table, [child(1, 1, PAST)])
+    with db.begin() as txn:
+        users.delete(txn, 1)
+    assert table.get(db, 1) == child(1, None, time_at(txn.start_ts))
+
+
+def test_a_put_replaces_a_row_whose_time_is_missing_damaged_or_without_a_zone(db):
+    table = posts()
+    key = table.rows.new_row(table.put(db, Post(1))).row_key
+    for value in (b"\xff", *(table.rows.codec.encode(Post(1, "", one)) for one in (None, FUTURE.replace(tzinfo=None)))):
+        write_pairs(db, {key: value})
+        with db.begin() as txn:
+            assert table.put(txn, Post(1)).changed == time_at(txn.start_ts)
+
+
+def test_the_time_costs_no_round_trip():
+    def trips(**options):
+        async def work(db, rt):
+            table = posts(index=["title"], **options)
+            await table.put(db, Post(1))
+            calls = [table.insert(db, Post(2)), table.put(db, Post(1, "a")), table.update(db, 1, title="b")]
+            return [await trips_of(rt, call) for call in calls]
+
+        return simulate(work)
+
+    assert trips() == trips(updated=None) == [3, 3, 3]
+
+
+def test_a_pickled_table_sets_the_time(db):
+    assert pickle.loads(pickle.dumps(posts())).put(db, Post(1)).changed is not None
+
+
+def test_an_update_cannot_name_the_field_and_a_put_needs_a_record(db):
+    table = posts()
+    table.put(db, Post(1))
+    with pytest.raises(RowError, match="the table sets itself"):
+        table.update(db, 1, changed=PAST)
+    with pytest.raises(RowError, match="the table sets itself"):
+        table.select(id=1).update(db, changed=PAST)
+    with pytest.raises(RowError, match="stores records of class Post, not int"):
+        table.put(db, 5)
+
+
+def model_with(hint):
+    return pydantic.create_model("Post", id=(int, ...), changed=(hint, ...))
+
+
+@pytest.mark.parametrize(
+    ("cls", "options", "text"),
+    [
+        (Post, {"updated": "chnged"}, "must be one of the fields id, title"),
+        (Post, {"updated": True}, "must be one of the fields"),
+        (Post, {"updated": "title"}, "needs a field of the type datetime"),
+        (Post, {"key": ("id", "changed")}, "cannot be part of the key"),
+        (Post, {"groups": {"times": ["changed"]}}, "or of a group"),
+        (Post, {"expires": "changed"}, "every write would end the row"),
+        (model_with(datetime | str), {}, "needs a field of the type datetime"),
+        (model_with(pydantic.NaiveDatetime), {}, "cannot be a NaiveDatetime"),
+        (model_with(pydantic.PastDatetime), {}, "cannot be a PastDatetime"),
+        (Message, {"updated": "title"}, "google.protobuf.Timestamp"),
+        (Message, {"updated": "times"}, "google.protobuf.Timestamp"),
+    ],
+)
+def test_an_unsuitable_field_is_refused(cls, options, text):
+    with pytest.raises(SchemaError, match=text):
+        posts(cls, **options)
