@@ -174,15 +174,16 @@ def test_a_long_chain_needs_no_recursion(db, pessimistic):
 
 
 @both_kinds
-def test_set_null_is_an_update_of_the_child(db, pessimistic):
-    users, posts = family("set_null", Rich, revision="revision", groups={"photo": ["photo"]})
+def test_set_null_is_an_update_of_the_child(db, at, pessimistic):
+    users, posts = family("set_null", Rich, revision="revision", updated="changed", groups={"photo": ["photo"]})
     users.put(db, Row(1))
     before = posts.put(db, Rich(1, 1, photo=b"x"))
+    at.now = 5
     with db.begin(pessimistic=pessimistic) as txn:
         users.delete(txn, 1)
         assert posts.count(txn, parent=None) == 1
     after = posts.get(db, 1)
-    assert after == dataclasses.replace(before, parent=None, revision=2, changed=after.changed)
+    assert after == dataclasses.replace(before, parent=None, revision=2, changed=at(5))
     assert posts.check(db).is_sound
 
 
