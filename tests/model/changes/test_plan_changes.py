@@ -105,6 +105,7 @@ ARGUMENTS = {
     "Table.secret": Change.SECRET_CHANGED,
     "Table.ids": Change.IDS_CHANGED,
     "Table.revision": Change.REVISION_ADDED,
+    "Table.updated": Change.UPDATED_ADDED,
     "Table.refs": Change.REFERENCE_ADDED,
     "Index.parts": Change.INDEX_CHANGED,
     "Index.unique": Change.INDEX_CHANGED,
@@ -141,7 +142,8 @@ def test_the_reference_lists_every_kind_of_change():
 
 
 def test_every_kind_of_change_has_an_example():
-    tested_below = {Change.NUMBER_CHANGED, Change.EXTRAS_CHANGED, Change.OTHER} | OF_UPGRADES | OF_REFERENCES
+    tested_below = {Change.NUMBER_CHANGED, Change.EXTRAS_CHANGED, Change.OTHER} | OF_UPGRADES
+    tested_below |= OF_REFERENCES | {Change.UPDATED_ADDED, Change.UPDATED_REMOVED}
     assert {example.change for example in EXAMPLES} | tested_below | OF_MEANINGS | OF_THE_PAST == set(Change)
 
 
@@ -192,6 +194,15 @@ def test_another_library_or_container_is_no_change():
     model = of_class(pydantic.create_model("Item", id=int, tags=list[str], __config__={"extra": "allow"}))
     assert changes(plain, struct) == [(Change.FIELD_RENAMED, "labels")]
     assert changes(plain, model) == [(Change.EXTRAS_CHANGED, "")]
+
+
+def test_updated_is_described_and_compared(db):
+    plain, by_until, by_ends = (declared([BASE, {"updated": field}]) for field in (None, "until", "ends"))
+    assert changes(plain, by_until) == [(Change.UPDATED_ADDED, "until")]
+    assert changes(by_until, plain) == changes(by_until, by_ends) == [(Change.UPDATED_REMOVED, "until")]
+    deployed(db, by_until)
+    assert (Table.reflect(db, "item").description.updated, plan(db, [by_until])) == ("until", [])
+    assert [step.action for step in plan(db, [plain])] == ["note", "describe"]
 
 
 def test_a_forgotten_rename_gets_a_note_until_it_is_applied(db):

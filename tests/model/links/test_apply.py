@@ -15,7 +15,6 @@ from pytikv.model.upkeep.dropping import drop_table
 from tests.model.links.support import Post, User, catalog, delete_unawares, filled, release, states, steps
 
 OF_REFERENCES = {Change.REFERENCE_ADDED, Change.REFERENCE_REMOVED, Change.ON_DELETE_CHANGED, Change.PARENT_CHANGED}
-OF_REFERENCES |= {Change.UPDATED_ADDED, Change.UPDATED_REMOVED}
 
 
 def drop(db, table):

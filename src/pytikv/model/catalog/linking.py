@@ -142,7 +142,8 @@ class Linking:
 
     async def remove_all(self) -> None:
         """Remove all links from and to the table."""
-        await self._revoke(await self._transitions.change(self.sever))
+        if others := await self._transitions.change(self.sever):
+            await self._revoke(others)
 
     async def sever(self, txn: AsyncTransaction, row: CatalogRow) -> set[Place]:
         """Like `remove_all`, in a transaction whose caller writes the table's own row. Return the other tables."""
