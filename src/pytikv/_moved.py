@@ -25,6 +25,7 @@ MOVED: Final = {
     "pytikv.model.maintain": "pytikv.model.upkeep.checks",
     "pytikv.model.planner": "pytikv.model.earlier_queries.keywords",
     "pytikv.model.planning": "pytikv.model.changes.planning",
+    "pytikv.model.queries.changing": "pytikv.model.earlier_queries.changing",
     "pytikv.model.queries.keywords": "pytikv.model.earlier_queries.keywords",
     "pytikv.model.schema": "pytikv.model.storage.table_schema",
     "pytikv.model.schema.checks": "pytikv.model.upkeep.checks",

@@ -11,6 +11,7 @@ import dataclasses
 from collections.abc import Mapping
 from typing import Generic, NamedTuple, TypeVar
 
+from pytikv._moved import pickled_in
 from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.model.queries.loading import keys_of_rows
@@ -25,6 +26,7 @@ from pytikv.model.storage.walk import OnProgress, Progress, Steps
 R = TypeVar("R")
 
 
+@pickled_in("pytikv.model.queries.changing")
 class _Result(Progress):
     """The progress at the end of a call, which is false if no row has changed.
 
