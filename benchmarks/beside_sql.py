@@ -86,8 +86,9 @@ def postgres() -> Iterator[int]:
 
 def _measured(workers: Sequence[Worker], turns: int) -> dict[str, list[Entry]]:
     found = {case: [Entry(worker.name, worker, case, _PROBE) for worker in workers] for case in CALLS}
-    for entries in found.values():
-        harness.interleave(entries, rounds=turns, round_seconds=_TURN_SECONDS)
+    # The calls take turns too. One after the other, a burst of load would make a single call look expensive.
+    everything = [entry for entries in found.values() for entry in entries]
+    harness.interleave(everything, rounds=turns, round_seconds=_TURN_SECONDS)
     return found
 
 

@@ -317,7 +317,7 @@ class Records(ABC, Generic[R]):
 
     def with_field(self, record: R, name: str, value: object) -> R:
         """Return a shallow copy in which one field is set. Unlike `replace`, this runs none of the class's code."""
-        changed = _copier(type(record))(record)
+        changed: R = _copier(type(record))(record)
         object.__setattr__(changed, name, value)
         # A cached property may have been computed from the former value.
         for cached in _cached_properties(type(record)):

@@ -9,7 +9,7 @@ from pytikv.client.txn.backend import TxnBackend
 from pytikv.errors import WrongType
 from pytikv.model.errors import RowExists, SchemaError, shown
 from pytikv.model.records.classes import Records
-from pytikv.model.rows.changes import PROGRAM, Write
+from pytikv.model.rows.changes import PROGRAM, RowChange, Write
 from pytikv.model.rows.id_blocks import IdBlocks
 from pytikv.model.rows.participants import Participant
 from pytikv.model.rows.pending import Pending
@@ -81,10 +81,11 @@ class Ids(Participant, Generic[R]):
 
     async def examine(self, write: Write[R], pending: Pending) -> None:
         """Replace the new ids that a stored row or another record has. A batch has returned its ids, so they stay."""
-        backend, stride = backend_of(pending.txn), 0
-        while write.records and (taken := _taken(write)):
+        stride = 0
+        while write.records and (taken := _taken(write.rows)):
             # Rows were stored with their own ids. Growing strides get past any number of them in a few steps.
-            await self.blocks.skip(backend, max(new.key[-1] for _, new in write.written() if new.has_new_id) + stride)
+            backend, highest = backend_of(pending.txn), max(new.key[-1] for _, new in write.written() if new.has_new_id)
+            await self.blocks.skip(backend, highest + stride)
             stride = 2 * stride + 1
             for at, id in zip(taken, await self.take(backend, len(taken)), strict=True):
                 write.rows[at] = write.encoded(self.filled(write.records[at], id), has_new_id=True)
@@ -103,10 +104,12 @@ class Ids(Participant, Generic[R]):
                 )
 
 
-def _taken(write: Write[R]) -> list[int]:
+def _taken(rows: list[RowChange[R]]) -> list[int]:
     """Return the positions of the rows whose new id is not free."""
-    if len(write.rows) == 1 and write.rows[0].old is None:
-        return []
-    written = write.written()
-    given = {row.row_key for row, new in written if not new.has_new_id}
-    return [at for at, (row, new) in enumerate(written) if new.has_new_id and (row.old or row.row_key in given)]
+    new, given = [], set()
+    for at, row in enumerate(rows):
+        if row.new is not None and row.new.has_new_id:
+            new.append(at)
+        else:
+            given.add(row.row_key)
+    return [at for at in new if rows[at].old is not None or rows[at].row_key in given]

@@ -130,10 +130,11 @@ class Layout:
         self._shard_bytes = len(self._shard(b""))
 
     def _kinds_of_plain_keys(self) -> frozenset[type]:
-        """Return the key types that need no conversion before they are encoded: int, for a single int field."""
+        """Return the key types that need no conversion before they are encoded: int, for a single int field or id."""
         part = self.schema.key[0]
         is_plain = len(self.schema.key) == 1 and not part.is_descending
-        return frozenset({int}) if is_plain and self._records.fields[part.field].classes == (int,) else frozenset()
+        classes = set(self._records.fields[part.field].classes or ()) - {type(None)}
+        return frozenset({int}) if is_plain and classes == {int} else frozenset()
 
     def is_computed(self, index: IndexSchema) -> bool:
         """Tell whether an index contains a property."""
