@@ -39,7 +39,7 @@ from pytikv.model.table import Page, ReflectedTable, Table
 
 if TYPE_CHECKING:
     from pytikv.model.arrow.rows import ArrowRows, AsyncArrowRows
-    from pytikv.model.changes.deployment import Step, apply, plan
+    from pytikv.model.changes.deployment import Step, accept, apply, plan
     from pytikv.model.patterns.sequence import Sequence
     from pytikv.model.patterns.sweeper import Sweeper
     from pytikv.model.upkeep.checks import CheckReport, Problem
@@ -80,6 +80,7 @@ __all__ = [
     "Table",
     "UniqueViolation",
     "Upgrade",
+    "accept",
     "apply",
     "plan",
 ]
@@ -93,6 +94,7 @@ _LAZY = {
     "Sequence": "pytikv.model.patterns.sequence",
     "Step": "pytikv.model.changes.deployment",
     "Sweeper": "pytikv.model.patterns.sweeper",
+    "accept": "pytikv.model.changes.deployment",
     "apply": "pytikv.model.changes.deployment",
     "plan": "pytikv.model.changes.deployment",
 }

@@ -64,6 +64,10 @@ class Hazard(enum.Enum):
     IGNORED_DECLARATION = "a class declares a rule that its table does not keep", Signal.WARNING
 
     # --- changed classes and stored values ---
+    UNREVIEWED_CHANGE = "a class has changed in a way that can give wrong values", Signal.NONE
+    LAZY_UPGRADE = "a table converts its rows when they are read", Signal.NONE
+    CONVERTING_MIGRATION = "a migration converts rows by their version", Signal.NONE
+    WRONG_ENTRY = "an index entry does not match its row, so queries may miss rows", Signal.LOG
 
     # --- the client ---
     SWALLOWED_FAILURE = "the program would go on after a failed transaction of `attempts`", Signal.NONE

@@ -51,7 +51,8 @@ class Comparisons:
         return self.describe()
 
     @functools.cached_property
-    def _digest(self) -> str:
+    def digest(self) -> str:
+        """The digest of `declared`."""
         return digest_of(self.declared)
 
     async def misread(self, backend: TxnBackend, view: View) -> Misread | None:
@@ -82,7 +83,7 @@ class Comparisons:
         if digest in self._stored:
             return self._stored[digest]
         declared = self.declared
-        if digest == self._digest:
+        if digest == self.digest:
             return self._stored.setdefault(digest, declared)
         try:
             stored = await read_stored(snapshot_at(backend, None), declared.place)

@@ -16,7 +16,7 @@ from pytikv.model.catalog.followed import refuse_followed
 from pytikv.model.catalog.leases import Leases
 from pytikv.model.catalog.row import CatalogRow
 from pytikv.model.description.memory import Memory
-from pytikv.model.description.stored_form import Stored, decode, digest_of, encode
+from pytikv.model.description.stored_form import Stored, decode, digest_of, encode, with_releases
 from pytikv.model.description.value import Description
 from pytikv.model.errors import SchemaError
 from pytikv.model.storage.place import Place
@@ -45,7 +45,9 @@ async def write_description(txn: AsyncTransaction, description: Description, sto
         await txn.put(place.description_key, encode(description))
     elif not stored.is_of(description):
         earlier = [one for one in (*stored.earlier, stored.digest) if one != digest]
-        await txn.put(place.description_key, encode(description, earlier[-_MAX_EARLIER:]))
+        # Strict clients compare with the new description from now on, and still know their releases.
+        releases = {name: one for name, one in stored.releases.items() if name not in ("latest", "memory")}
+        await txn.put(place.description_key, with_releases(encode(description, earlier[-_MAX_EARLIER:]), releases))
     old = None if stored is None else stored.description
     await _note(txn, place.catalog_key, digest, lambda memory: memory.after_storing(old, description))
 

@@ -109,6 +109,7 @@ class Declaration:
         """The declared references, each with its parent."""
         self.children: weakref.WeakValueDictionary[Place, Declaration] = weakref.WeakValueDictionary()
         """The tables that declare a reference to this one."""
+        self.is_reflected = records.kind == "reflected"
         self._records = records
         self._codec = codec
 

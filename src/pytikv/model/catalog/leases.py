@@ -89,6 +89,8 @@ class Leases:
         """The commits that are running and rely on a view."""
         self.introduced: set[str] = set()
         """The declarations that were compared with the row."""
+        self.admitted: dict[str, str] = {}
+        """How strict clients may use the table, by the digests of their descriptions; see `admission`."""
         self.findings: weakref.WeakKeyDictionary[object, Any] = weakref.WeakKeyDictionary()
         """What `upgrade_proofs` has found out, for each declaration."""
         self.doubted: set[str] = set()
@@ -131,6 +133,8 @@ class Leases:
         generation, ts = self.generation, await now_ts(backend)
         value = await snapshot_at(backend, ts).get(self._key)
         self.last_value = value or self.last_value
+        if value is None:
+            self.admitted.clear()  # another release may create the table
         self._view = view = View(value, CatalogRow.decode(value), ts + lease(), generation)
         self._read_at_s = began_s
         return view

@@ -35,6 +35,7 @@ from pytikv.client.txn.backend import TxnBackend
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import TransactionAborted
 from pytikv.model.catalog import link_refusals
+from pytikv.model.catalog.admission import Admission
 from pytikv.model.catalog.comparisons import Comparisons
 from pytikv.model.catalog.duties import Declaration, Duty, IndexStatus
 from pytikv.model.catalog.followed import is_followed
@@ -47,6 +48,7 @@ from pytikv.model.catalog.transitions import Transitions, is_empty
 from pytikv.model.catalog.upgrade_proofs import UpgradeProofs
 from pytikv.model.errors import SchemaError
 from pytikv.model.storage.stored_rows import StoredRows
+from pytikv.settings.strictness import Hazard, report
 from pytikv.types import MAX_TIMESTAMP
 
 logger: Final = logging.getLogger("pytikv")
@@ -62,6 +64,7 @@ class Catalog:
         self.key = declaration.layout.catalog_key
         self._schema = declaration.schema
         self.comparisons = Comparisons(declaration.layout, stored)
+        self.admission = Admission(declaration, self.comparisons, self.forget_duty)
         self._readable: tuple[Callable[[], object], Leases, int, int] = (lambda: None, Leases(b""), 0, 0)
         """The backend of the last read, its leases, and `until` and `generation` of the view that allowed it."""
         self._proofs = UpgradeProofs(declaration, stored)
@@ -95,6 +98,7 @@ class Catalog:
 
     async def _view(self, backend: TxnBackend, moment: int) -> View:
         """Return a view that holds at a timestamp. Raises SchemaError if the table cannot find its rows."""
+        await self.admission.require(backend)
         leases = Leases.of(backend, self.key)
         if self._identity in leases.introduced:
             view = leases.cached(moment) or await leases.view(backend, moment)
@@ -133,6 +137,7 @@ class Catalog:
 
     async def load(self, backend: TxnBackend) -> View:
         """Note the declaration in the row, and return the row as it is now. Raises SchemaError like `_view`."""
+        await self.admission.require(backend)
         leases = Leases.of(backend, self.key)
         view = await leases.read(backend)
         if not self.declaration.is_noted(view.value):
@@ -172,7 +177,7 @@ class Catalog:
             return guard.duty
         backend = backend_of(txn)
         leases = Leases.of(backend, self.key)
-        if self._identity not in leases.introduced:
+        if self._identity not in leases.introduced or (backend.config.strict and not self.admission.lets_write(leases)):
             return None
         view, (value, duty) = leases.cached(txn.start_ts), self._last
         if view is None or value is None or view.value != value or duty.blocked or duty.moved or duty.new_groups:
@@ -198,6 +203,7 @@ class Catalog:
             view = await self.load(backend)
         if await self.comparisons.settle(backend, view):
             view = await self.load(backend)
+        await self.admission.note_writer(backend, is_upkeep=is_upkeep)
         while (duty := self.duty_of(view)).blocked:
             await Transitions(self.declaration, backend).retire(lambda row: self.declaration.duty(row).blocked)
             view = await self.load(backend)
@@ -270,6 +276,7 @@ class Catalog:
         if self.may_read(txn):
             return
         backend = backend_of(txn)
+        await self.admission.require(backend)
         leases = Leases.of(backend, self.key)
         # A reader of the newest data needs no timestamp, so it is not made to fetch one for each read.
         view = leases.recent(backend) if reads_newest(txn) else None
@@ -321,13 +328,13 @@ class Catalog:
             self._proofs.note_change(backend, index)
             raise self._not_ready(row, index, _UNMIGRATED)
         doubted = Leases.of(backend, self.key).doubted
-        if index not in doubted:
-            doubted.add(index)
-            logger.warning(
-                "index %r of table %r has an entry that does not match its row, so queries may also miss rows: call "
-                "table.check(db, repair=True)",
-                *(index, self._schema.name),
+        if backend.config.strict or index not in doubted:
+            error = SchemaError(
+                f"index {index!r} of table {self._schema.name!r} has an entry that does not match its row, so queries "
+                "may also miss rows: call table.check(db, repair=True)"
             )
+            report(Hazard.WRONG_ENTRY, error, strict=backend.config.strict)
+            doubted.add(index)
 
     # --- reports ------------------------------------------------------------------------------------------------------
 

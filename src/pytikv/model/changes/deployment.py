@@ -1,5 +1,5 @@
 # `make generate` writes the blocking overloads in this file, each from the asyncio overload below it.
-"""Compare declared tables with the store before a deployment (`plan`), and do what is due (`apply`)."""
+"""Compare declared tables with the store (`plan`), review them (`accept`) and do what is due (`apply`)."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from collections.abc import Callable, Coroutine, Iterable
 from typing import Any, Final, overload
 
 from pytikv.client.arguments import check_count
-from pytikv.client.txn.access import backend_of
+from pytikv.client.txn.access import backend_of, is_strict
 from pytikv.client.txn.blocking import TransactionClient
 from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.errors import WrongType
@@ -18,6 +18,7 @@ from pytikv.model.catalog.descriptions import note_repair, save_description
 from pytikv.model.catalog.leases import Leases
 from pytikv.model.catalog.linking import Linking
 from pytikv.model.catalog.transitions import Transitions
+from pytikv.model.changes.accepting import accept_steps
 from pytikv.model.changes.planning import Plan, Step, plan_of
 from pytikv.model.errors import SchemaError, read_only, shown
 from pytikv.model.storage.dispatch import in_client
@@ -27,7 +28,7 @@ from pytikv.model.upkeep.checks import Check
 from pytikv.model.upkeep.maintenance import Maintenance
 from pytikv.model.upkeep.orphans import LinkCheck
 
-__all__ = ["SAMPLE", "Step", "apply", "checked_tables", "plan"]
+__all__ = ["SAMPLE", "Step", "accept", "apply", "checked_tables", "plan"]
 
 SAMPLE: Final = 10_000
 
@@ -49,7 +50,8 @@ def plan(db: Any, tables: Tables, *, sample: int | None = SAMPLE) -> Any:
     Due are storing the description, a migration, the build or repair of an index, the drop of an index that the table
     does not declare, and checking or removing a reference. Unsafe are stored rows that do not fit the declaration, and
     each difference from the stored description that is not known to be safe while two releases run. A note points to
-    what may be a mistake.
+    what may be a mistake. `Step.is_refused` tells whether a strict client would refuse the table. If `db` is strict,
+    each such step is unsafe.
 
     About `sample` rows of each table are read, from all its regions, however large it is. None reads all rows.
     """
@@ -95,9 +97,33 @@ def apply(
     transaction of `batch` rows. `jobs` ranges of a table are worked on at once, with at most `rate` rows per second.
 
     Raises SchemaError if the stored rows do not fit a declaration. That table is left as it is, and the others are done
-    first. A change that is unsafe only for the release before is logged and applied, so stop that release first.
+    first. A change that is unsafe only for the release before is logged and applied, so stop that release first. A
+    strict client also refuses a table with a change that `accept` has not stored.
     """
     return in_client(db, _apply, _checked(tables, sample), sample, Pace(batch, jobs, rate), on_progress)
+
+
+@overload  # generated
+def accept(
+    db: TransactionClient, tables: Tables, names: Iterable[str], *, sample: int | None = SAMPLE
+) -> list[Step]: ...
+@overload
+def accept(
+    db: AsyncTransactionClient, tables: Tables, names: Iterable[str], *, sample: int | None = SAMPLE
+) -> Coroutine[Any, Any, list[Step]]: ...
+def accept(db: Any, tables: Tables, names: Iterable[str], *, sample: int | None = SAMPLE) -> Any:
+    """Store that some unsafe steps or notes of `plan` were reviewed, so that strict clients may use these declarations.
+
+    `names` are the subjects of the steps, such as "user.status". The review holds only for exactly these declarations.
+    Returns the steps. Repeating the call does no harm, also after the deployment.
+
+    Raises InvalidArgument and stores nothing if a name is not that of such a step, or of stored rows that do not fit.
+    Raises SchemaError for a table with `upgrade=`.
+    """
+    listed: list[Any] = list(names) if isinstance(names, Iterable) and not isinstance(names, str) else [None]
+    if not all(isinstance(name, str) for name in listed):
+        raise WrongType(f"names must be a list of subjects, such as ['user.status'], not {shown(names)}")
+    return in_client(db, accept_steps, _checked(tables, sample), listed, sample)
 
 
 def _checked(tables: Any, sample: int | None) -> list[Table[Any]]:
@@ -126,25 +152,36 @@ async def _apply(
     db: AsyncTransactionClient, tables: list[Table[Any]], sample: int | None, pace: Pace, on_progress: OnStep | None
 ) -> list[Step]:
     done: list[Step] = []
-    unsafe: list[Step] = []
+    unsafe: list[str] = []
     for table in tables:
         planned = await plan_of(db, table, sample, pace)
-        unsafe += planned.misfits
-        if not planned.misfits:
+        faults = list(map(str, planned.misfits)) or _refusals(db, table, planned)
+        unsafe += faults
+        if not faults:
             done += await _carry_out(db, table, planned, pace, on_progress)
     if unsafe:
-        raise SchemaError(f"a table with an unsafe change is left as it is: {'; '.join(map(str, unsafe))}")
+        raise SchemaError(f"a table with an unsafe change is left as it is: {'; '.join(unsafe)}")
     return done
+
+
+def _refusals(db: AsyncTransactionClient, table: Table[Any], planned: Plan) -> list[str]:
+    try:
+        table.rows.catalog.admission.refuse(planned.review, strict=is_strict(db))
+    except SchemaError as error:
+        return [str(error)]
+    return []
 
 
 async def _carry_out(
     db: AsyncTransactionClient, table: Table[Any], planned: Plan, pace: Pace, on_progress: OnStep | None
 ) -> list[Step]:
     for step in planned.warnings:
-        logger.warning("applying a change that plan reports: %s", step)
+        if not step.is_accepted:
+            logger.warning("applying a change that plan reports: %s", step)
     # This makes the indexes of an empty table ready, before an older release writes the first row.
     await Transitions(table.rows.catalog.declaration, backend_of(db)).introduce()
     await save_description(backend_of(db), table.description)
+    await table.rows.catalog.admission.note_writer(backend_of(db))
     steps = [step for step in planned.due if step.action != "drop"]
     shared: dict[str, Progress] = {}
     for step in steps:

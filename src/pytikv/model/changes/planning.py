@@ -10,8 +10,9 @@ from typing import Any, Final
 
 from pytikv._moved import pickled_in
 from pytikv._pickles import loads_older_pickles
-from pytikv.client.txn.access import backend_of, now_ts, snapshot_at
+from pytikv.client.txn.access import backend_of, is_strict, now_ts, snapshot_at
 from pytikv.client.txn.client import AsyncTransactionClient
+from pytikv.model.catalog.admission import Review, upgrade_refusal
 from pytikv.model.catalog.descriptions import read_stored
 from pytikv.model.catalog.duties import IndexStatus
 from pytikv.model.catalog.row import READY, CatalogRow
@@ -26,6 +27,7 @@ from pytikv.model.description.differences import GROUP_MOVE, differences, stoppe
 from pytikv.model.description.evidence import Evidence
 from pytikv.model.description.matching import Matching
 from pytikv.model.description.misreads import misreads
+from pytikv.model.description.releases import Releases
 from pytikv.model.description.stored_form import Stored, digest_of
 from pytikv.model.errors import SchemaError
 from pytikv.model.records.fields import is_flat
@@ -53,6 +55,10 @@ class Step:
     reason: str
     when: str = AFTER
     """When it is due: "before" or "after" the deployment, in a "later" release, or with the old release "stopped"."""
+    is_refused: bool = dataclasses.field(default=False, compare=False, repr=False)
+    """Whether a strict client refuses the table because of this step."""
+    is_accepted: bool = dataclasses.field(default=False, compare=False, repr=False)
+    """Whether `accept` has stored this step as reviewed."""
 
     @property
     def subject(self) -> str:
@@ -77,10 +83,40 @@ class Plan:
     """The indexes whose entries other code may have computed, and that are right after the steps."""
     lacks_mark: bool = False
     """Whether no migration is due, and the catalog does not say so yet. Later samples may not be the whole table."""
+    review: Review = dataclasses.field(default_factory=Review)
 
 
 async def plan_of(db: AsyncTransactionClient, table: Table[Any], sample: int | None, pace: Pace | None) -> Plan:
     """Return the steps of a table. With the `pace` of `apply`, proofs may read all rows and not only the sample."""
+    # The sample must be read also with a class that a strict client refuses.
+    plain = db.with_options(strict=False) if is_strict(db) else db
+    review = await table.rows.catalog.admission.review(backend_of(db))
+    planned = await _plan_of(plain, table, sample, pace, review.releases)
+    warnings = _reviewed(table, planned.warnings, review, strict=is_strict(db))
+    return dataclasses.replace(planned, warnings=warnings, review=review)
+
+
+def _reviewed(table: Table[Any], warnings: list[Step], review: Review, *, strict: bool) -> list[Step]:
+    """Return the steps that need a decision, with what a strict client makes of each."""
+    steps, risky = list(warnings), {one.name for one in review.changes}
+    # A strict client reads no rows, so it can object to what the sample has shown to be safe.
+    if strict or review.releases.known:
+        listed = {step.name for step in steps}
+        missing = [one for one in review.changes if one.name not in listed]
+        steps += [Step(table.name, "note", one.name, one.reason, one.change.when) for one in missing]
+    for at, step in enumerate(steps):
+        is_accepted = step.name in review.accepted
+        is_refused = step.name in risky and not is_accepted
+        action = "unsafe" if strict and is_refused else step.action
+        steps[at] = dataclasses.replace(step, action=action, is_refused=is_refused, is_accepted=is_accepted)
+    if strict and table.upgrades is not None:
+        steps.append(Step(table.name, "unsafe", "", upgrade_refusal(table.name, table.version), BEFORE, True))
+    return steps
+
+
+async def _plan_of(
+    db: AsyncTransactionClient, table: Table[Any], sample: int | None, pace: Pace | None, releases: Releases
+) -> Plan:
     backend, catalog = backend_of(db), table.rows.catalog
     stored = await _release_before(db, table)
     row = CatalogRow.decode(await snapshot_at(backend, None).get(catalog.key))
@@ -96,8 +132,8 @@ async def plan_of(db: AsyncTransactionClient, table: Table[Any], sample: int | N
 
     ready = {name for name, status in report.items() if status.state == "ready"}
     trial = Trial(table, ready, time_at(await now_ts(backend)))
-    before = None if stored is None else stored.description
-    history = History(table, before, row.memory, trial.misfits)
+    before, memory = (None, row.memory) if stored is None else releases.baseline(stored, row.memory)
+    history = History(table, before, memory, trial.misfits)
     upgrades = UpgradeTrial(table, before)
     rows = Sample(db, table, sample)
     async for snapshot, page in rows.pages():
@@ -109,7 +145,7 @@ async def plan_of(db: AsyncTransactionClient, table: Table[Any], sample: int | N
         if sample is None and pace is not None and pace.rate is not None:
             await backend.rt.sleep(len(page) / pace.rate)
 
-    findings = _Findings(table, stored, row, report, trial, history, upgrades, links, rows.has_all_rows)
+    findings = _Findings(table, stored, row, report, trial, history, upgrades, links, rows.has_all_rows, releases)
     lost_fields = await history.lost_fields(await db.snapshot())
     migrates = not trial.has_damage and await _is_migration_due(db, findings, pace)
     return findings.plan(lost_fields, migrates=migrates)
@@ -165,6 +201,7 @@ class _Findings:
     upgrades: UpgradeTrial
     links: LinkSteps
     has_all_rows: bool
+    releases: Releases
 
     def plan(self, lost_fields: dict[str, str], *, migrates: bool) -> Plan:
         faults = self.trial.misfits.found(self.trial.seen) + self.links.misfits.found(self.trial.seen)
@@ -195,7 +232,8 @@ class _Findings:
         if self.stored is None:
             found = list(stopped_queries(None, declared, evidence))
         else:
-            found = [*differences(self.stored.description, declared, evidence), *self._unknown_releases(self.stored)]
+            before, _ = self.releases.baseline(self.stored, self.row.memory)
+            found = [*differences(before, declared, evidence), *self._unknown_releases(self.stored)]
         # One line for each kind of change is enough, and a row that does not fit says more than any.
         by_kind = {(one.change, one.name or one.reason): one for one in (*found, *self._found_in_sample())}
         reported = [one for one in by_kind.values() if one.change.verdict != "safe" and one.name not in misfits]
@@ -207,7 +245,8 @@ class _Findings:
         ]
 
     def _unknown_releases(self, stored: Stored) -> Iterator[Difference]:
-        if self.row.memory.writers - {*stored.earlier, stored.digest, digest_of(self.table.description)}:
+        known = {*stored.earlier, stored.digest, *(one.digest for one in self.releases.known)}
+        if self.row.memory.writers - known - {digest_of(self.table.description)}:
             reason = (
                 "a release has written rows without storing its description, so plan cannot compare with it: run apply "
                 "with the release that is deployed"
@@ -220,11 +259,12 @@ class _Findings:
         in_use = [name for name, state in row.index_states.items() if state == READY]
         blocked = declaration.duty(row).blocked
         wrong = [self.table.schema.indexes[name] for name, _ in self.trial.wrong_entries.found(self.trial.seen)]
+        before, memory = (None, row.memory) if self.stored is None else self.releases.baseline(self.stored, row.memory)
         return Evidence(
-            memory=row.memory,
+            memory=memory,
             former_names=declaration.renames(row).keys() & row.renamed.keys(),
             oldest_version=oldest,
-            is_rewritten=self.stored is not None and oldest > row.memory.reshaped_at(self.stored.description),
+            is_rewritten=before is not None and oldest > memory.reshaped_at(before),
             has_all_rows=self.has_all_rows,
             has_rows=self.trial.seen > 0,
             lacking=self.history.lacking,

@@ -9,7 +9,7 @@ from __future__ import annotations
 import base64
 import json
 import zlib
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from typing import Any, Final, NamedTuple
 
 from pytikv.model.description.field_types import Schema
@@ -33,6 +33,8 @@ class Stored(NamedTuple):
     description: Description
     digest: str
     earlier: tuple[str, ...] = ()
+    releases: Mapping[str, Any] = {}
+    """What strict clients have noted, as it is stored. `releases` decodes it."""
 
     def is_of(self, declared: Description) -> bool:
         """Tell whether this is the description of a declaration, so that storing that would change nothing."""
@@ -92,6 +94,11 @@ def encode(description: Description, earlier: Sequence[str] = ()) -> bytes:
     return _json(_members(description) | without_empty(others))
 
 
+def with_releases(value: bytes, releases: Mapping[str, Any]) -> bytes:
+    """Return a stored value with other notes of strict clients. All else stays, also what a later version has added."""
+    return _json(json.loads(value) | {"releases": releases}) if releases else value
+
+
 def _json(members: dict[str, Any]) -> bytes:
     return json.dumps(members, separators=(",", ":")).encode()
 
@@ -131,7 +138,8 @@ def decode(value: bytes, place: Place) -> Stored:
     try:
         held = json.loads(value)
         if held["format"] == FORMAT:
-            return Stored(_description(held, place), str(held["digest"]), tuple(held.get("earlier", ())))
+            earlier, releases = tuple(held.get("earlier", ())), dict(held.get("releases", {}))
+            return Stored(_description(held, place), str(held["digest"]), earlier, releases)
     except (ValueError, TypeError, LookupError, AttributeError, RecursionError) as error:
         raise SchemaError(f"table {name!r} has a damaged description ({error!r}): run pytikv table apply") from error
     raise SchemaError(f"table {name!r} has a description of format {held['format']!r}: upgrade pytikv")

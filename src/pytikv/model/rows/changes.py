@@ -71,6 +71,8 @@ class Write(Generic[R]):
     judges_expiry = True
     if_expired: bool | None = None
     """Limits an update or delete to the rows that are expired (True), or are not (False)."""
+    keeps_unknown = False
+    """Whether a put keeps the stored fields that the class lacks; see `kept_fields`."""
     start_ts = 0
     """0 while a batch collects its records."""
     now_ts = 0

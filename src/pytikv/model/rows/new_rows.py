@@ -159,6 +159,20 @@ class Encoder(Generic[R]):
         self.suit_other_releases(old._replace(values=old.values[:1], record=record), row, seen, duty)
         return row
 
+    def with_unknown(
+        self, old: StoredRow, row: NewRow[R], before: R | None, record: R, seen: Seen, duty: Duty
+    ) -> NewRow[R]:
+        """Return the row of a put of `record` with the unknown fields of `old`, as an update of all fields stores it.
+
+        `before` is the record of `old`, or None if that row does not fit the class.
+        """
+        places = self.stored.places(row.encoded_key)
+        values, known = [seen.get(place) for place in places], record if before is None else before
+        merged = self._merged(places, values, known, record, self.codec.version, self.records.fields.keys())
+        row = dataclasses.replace(row, record=record, puts=row.puts | merged)
+        self.suit_other_releases(old._replace(values=old.values[:1], record=before), row, seen, duty)
+        return row
+
     def updated(
         self, row: StoredRow, seen: Seen, changes: Mapping[str, Any], version: int, stamped: Callable[[R], R]
     ) -> tuple[NewRow[R], StoredRow]:

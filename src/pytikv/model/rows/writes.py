@@ -16,6 +16,7 @@ from pytikv.model.catalog.row import CatalogRow
 from pytikv.model.catalog.table_catalog import Catalog
 from pytikv.model.errors import RowExists, UniqueViolation
 from pytikv.model.rows.changes import INSERT, PUT, UPDATE, Write, apply_updates, decide, follow_duty, revise
+from pytikv.model.rows.kept_fields import KeptFields
 from pytikv.model.rows.new_rows import NewRow
 from pytikv.model.rows.other_versions import OtherVersions
 from pytikv.model.rows.participants import Participant, Steps
@@ -28,8 +29,9 @@ class Way:
     """The participants of one table, and the steps that its writes take with them. Threads and tasks may share it."""
 
     def __init__(self, catalog: Catalog, others: OtherVersions, participants: tuple[Participant, ...]) -> None:
-        # The rule for other versions comes last, because it needs the final records.
-        self.participants = (*participants, others)
+        # The rules that keep what other releases have stored come last, because they need the final records.
+        self._last = (KeptFields(catalog.admission), others)
+        self.participants = (*participants, *self._last)
         self._catalog = catalog
         self._others = others
         self.steps = Steps(self.participants, catalog.declaration.duty(CatalogRow({}, {})))
@@ -37,7 +39,7 @@ class Way:
 
     def add(self, participant: Participant) -> None:
         """Let a further rule take part, after those that were given."""
-        self.participants = (*self.participants[:-1], participant, self._others)
+        self.participants = (*self.participants[: -len(self._last)], participant, *self._last)
         self.steps = Steps(self.participants, self.steps.duty)
 
     def _steps_for(self, duty: Duty) -> Steps:

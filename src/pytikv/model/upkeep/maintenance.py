@@ -37,6 +37,7 @@ from pytikv.model.upkeep.builds import Build
 from pytikv.model.upkeep.checks import CheckReport, Problem
 from pytikv.model.upkeep.claims import Claims
 from pytikv.model.upkeep.table_job import TableJob, note_position, revise
+from pytikv.settings.strictness import Hazard, report
 
 __all__ = ["CheckReport", "Maintenance", "Problem"]
 
@@ -50,8 +51,20 @@ class _OlderRow(Exception):
     """Ends the search for a row of an older version."""
 
 
+def _conversion_refused(table: str) -> InvalidArgument:
+    return InvalidArgument(
+        f"table {table!r} was not migrated: a strict client refuses convert, which can miss rows or convert them twice "
+        "while programs write. Add a field, and fill it with table.select().allow_scan().backfill(db, function). To "
+        "finish a conversion that has begun, call migrate once more with db.with_options(strict=False)"
+    )
+
+
 class Maintenance(TableJob):
     """Maintenance of one table."""
+
+    @property
+    def _is_strict(self) -> bool:
+        return self._backend.config.strict
 
     async def build_index(self, name: str) -> Progress:
         """Build an index, or continue to build it. An index that is ready stays as it is.
@@ -76,6 +89,8 @@ class Maintenance(TableJob):
         With `keeps_unknown`, which excludes `convert`, stored fields and groups that the class lacks are not deleted.
         """
         version, upgrades_to = self._declaration.version, self._declaration.upgrades_to
+        if convert is not None:
+            report(Hazard.CONVERTING_MIGRATION, _conversion_refused(self._schema.name), strict=self._is_strict)
         if convert is not None and upgrades_to == version != 0:
             raise InvalidArgument(
                 f"table {self._schema.name!r} has an upgrade to version {version}, so convert would miss the rows "
@@ -168,11 +183,16 @@ class Maintenance(TableJob):
         return changed
 
     async def _removed_names(self, row: CatalogRow) -> Names:
-        """Return the names of the removed fields, if this release has raised the version."""
-        stored = await self._catalog.comparisons.stored(self._backend, row)
-        if stored is None or stored.version >= self._declaration.version or self._schema.is_text:
+        """Return the names of the removed fields, if this release is known to be the newest."""
+        comparisons = self._catalog.comparisons
+        stored = await comparisons.stored(self._backend, row)
+        if stored is None or self._schema.is_text:
             return {}
-        return row.memory.removed_names(stored, self._catalog.comparisons.declared)
+        # No put of a strict client deletes such a field, so there a migration does it also after `apply`.
+        is_applied = self._is_strict and row.description == comparisons.digest
+        if stored.version >= self._declaration.version and not is_applied:
+            return {}
+        return row.memory.removed_names(stored, comparisons.declared)
 
     async def _tidy(self, txn: AsyncTransaction, found: Sequence[Found], names: Names, groups: Collection[str]) -> None:
         """Delete removed fields and groups, and store the present names, also in rows of the present version."""

@@ -16,7 +16,7 @@ from pytikv.tools.cli.table.changes import delete, drop, put, truncate, update
 from pytikv.tools.cli.table.files import export, load
 from pytikv.tools.cli.table.listing import ls, show
 from pytikv.tools.cli.table.modules import NameArgument, ReadFlags
-from pytikv.tools.cli.table.plan import apply, plan
+from pytikv.tools.cli.table.plan import accept, apply, plan
 from pytikv.tools.cli.table.split import split
 from pytikv.tools.cli.table.upkeep import build_index, check, drop_index, migrate, sweep
 
@@ -145,7 +145,7 @@ def _show_rows(
 
 
 _FOR_ROWS = [get, put, update, delete, query]
-_FOR_TABLES = [truncate, drop, plan, apply, check, build_index, drop_index, migrate, split, sweep, load, export]
+_FOR_TABLES = [truncate, drop, plan, accept, apply, check, build_index, drop_index, migrate, split, sweep, load, export]
 _EXAMPLES = ["pytikv table ls", "pytikv table query user email^=ann", "pytikv table plan --tables shop.tables"]
 
 

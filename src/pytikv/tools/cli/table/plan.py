@@ -1,4 +1,4 @@
-"""`table plan` and `table apply`: compare the declared tables with the store, and do what is due."""
+"""`table plan`, `accept` and `apply`: compare the declared tables with the store, review, and do what is due."""
 
 from __future__ import annotations
 
@@ -28,6 +28,7 @@ AcceptOption = Annotated[
         metavar="NAME", help="A reviewed step, such as user.status. It is shown, but does not fail. Repeatable."
     ),
 ]
+NamesArgument = Annotated[list[str], typer.Argument(metavar="NAME...", help="The steps, such as user.status.")]
 
 
 @command("pytikv table plan --tables shop.tables")
@@ -39,20 +40,29 @@ def plan(
 ) -> None:
     """List what is due or unsafe if these tables are deployed, and when. Nothing is written.
 
-    The exit code is 0 if there is nothing to list, otherwise 1. In a pipeline, use --fail-on unsafe.
+    The exit code is 0 if there is nothing to list, otherwise 1. In a pipeline, use --fail-on unsafe. With a
+    strict connection, that fails for each step that a strict client would refuse, until `table accept` has stored it.
     """
     from pytikv import model
 
     declared = find_tables(flags.tables).values()
     with flags.connect() as db, output.task("compare"):
         steps = model.plan(db, declared, sample=sample or None)
-    accepted = set(accept or ())
+        is_strict = db.config.strict
+    named = set(accept or ())
+
+    def is_accepted(step: Step) -> bool:
+        # The deployment does not see this command's --accept.
+        return step.is_accepted or (step.subject in named and not (is_strict and step.is_refused))
+
     for step in steps:
-        _show(step, is_accepted=step.subject in accepted, as_json=flags.as_json)
-    for name in sorted(accepted - {step.subject for step in steps}):
+        _show(step, is_accepted=is_accepted(step), as_json=flags.as_json)
+    for name in sorted(named - {step.subject for step in steps}):
         output.note(f"no step is about {name}, so --accept {name} has no effect")
+    if refused := dict.fromkeys(step.subject for step in steps if step.is_refused):
+        output.note(f"a strict client refuses {', '.join(refused)}: correct the change, or see pytikv table accept")
     failing = [step for step in steps if fail_on == "any" or step.action in ("unsafe", fail_on)]
-    if any(step.subject not in accepted for step in failing):
+    if not all(map(is_accepted, failing)):
         raise typer.Exit(FAILED)
     if not steps and not flags.as_json:
         output.line(f"nothing is due or unsafe in {output.amount(len(declared), 'table')}")
@@ -60,9 +70,33 @@ def plan(
 
 def _show(step: Step, *, is_accepted: bool, as_json: bool) -> None:
     step = dataclasses.replace(step, reason=for_commands(step.reason))
-    record = dataclasses.asdict(step) | {"accepted": is_accepted}
+    record = _record(step) | {"accepted": is_accepted}
+    if step.is_refused:
+        record["refused"] = True
     text = f"{step} (accepted)" if is_accepted else str(step)
     output.result(record, text, as_json=as_json)
+
+
+def _record(step: Step) -> dict[str, object]:
+    return {name: getattr(step, name) for name in ("table", "action", "name", "reason", "when")}
+
+
+@command("pytikv table accept user.status --tables shop.tables")
+def accept(names: NamesArgument, sample: SampleOption = 10_000, flags: TableFlags = TableFlags()) -> None:
+    """Store that you have reviewed these steps of `table plan`, so that strict clients may use the tables.
+
+    Run it before the deployment, with the code of the new release. It holds only for these declarations, and changes
+    no row.
+    """
+    from pytikv import model
+
+    declared = find_tables(flags.tables).values()
+    with flags.connect() as db, output.task("compare"):
+        steps = model.accept(db, declared, names, sample=sample or None)
+    for step in steps:
+        _show(step, is_accepted=True, as_json=flags.as_json)
+    for name in sorted(set(names) - {step.subject for step in steps}):
+        output.note(f"{name} was accepted before")
 
 
 @command("pytikv table apply --tables shop.tables")
@@ -86,7 +120,7 @@ def apply(
             update(description=what, detail=f"{progress.rows:,} rows")
             if progress.position is not None:
                 return
-            record = dataclasses.asdict(step) | {"rows": progress.rows, "written": progress.changed}
+            record = _record(step) | {"rows": progress.rows, "written": progress.changed}
             text = f"{what}: {output.amount(progress.rows, 'row')} seen, {progress.changed:,} written"
             output.result(record, text, as_json=flags.as_json)
 
@@ -96,7 +130,7 @@ def apply(
             raise Failure(str(error)) from error
     described = [step for step in done if step.action == "describe"]
     for step in described:
-        record = dataclasses.asdict(step) | {"rows": 0, "written": 0}
+        record = _record(step) | {"rows": 0, "written": 0}
         text = f"describe {step.subject}: stored"
         output.result(record, text, as_json=flags.as_json)
     if not done and not flags.as_json:

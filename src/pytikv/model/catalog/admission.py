@@ -1,0 +1,193 @@
+"""Let a strict client use a table only if its class cannot misread the rows, or somebody has reviewed the change.
+
+`description.reviews` decides, and `description.releases` remembers. A connection asks once for each declaration. It
+does not keep a refusal, so `accept` takes effect at the next call.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import functools
+from collections.abc import Callable, Collection
+from typing import NamedTuple
+
+from pytikv.client.txn.access import snapshot_at
+from pytikv.client.txn.backend import TxnBackend
+from pytikv.client.txn.transaction import AsyncTransaction
+from pytikv.errors import TikvError
+from pytikv.model.catalog.comparisons import Comparisons
+from pytikv.model.catalog.descriptions import read_stored, run_repeatable
+from pytikv.model.catalog.duties import Declaration
+from pytikv.model.catalog.followed import Followed, refuse_followed
+from pytikv.model.catalog.leases import Leases, share
+from pytikv.model.catalog.row import CatalogRow
+from pytikv.model.catalog.transitions import is_empty
+from pytikv.model.description.changes import Difference
+from pytikv.model.description.evidence import Evidence
+from pytikv.model.description.releases import READS, WRITES, Release, Releases
+from pytikv.model.description.reviews import to_review
+from pytikv.model.description.stored_form import Stored, with_releases
+from pytikv.model.errors import SchemaError
+from pytikv.settings.strictness import Hazard, report
+from pytikv.types import MAX_TIMESTAMP
+
+_Edit = Callable[[Releases, Stored, CatalogRow], Releases]
+
+
+class Review(NamedTuple):
+    """How a declaration stands with strict clients."""
+
+    changes: tuple[Difference, ...] = ()
+    """The differences that need a review, whether they have had it or not."""
+    accepted: frozenset[str] = frozenset()
+    """The names of the reviewed steps."""
+    releases: Releases = Releases()
+    is_new: bool = False
+    """Whether the table has a description, and does not know the declaration yet."""
+
+    @property
+    def refused(self) -> list[Difference]:
+        """The differences that still need a review."""
+        return [one for one in self.changes if one.name not in self.accepted]
+
+
+def upgrade_refusal(table: str, version: int) -> str:
+    """Return why a strict client refuses `upgrade=`, and how to remove it."""
+    return (
+        f"table {table!r} declares upgrade=, which a strict client refuses because it changes values without a write. "
+        "To finish the upgrade, stop the releases of older versions, and run pytikv table apply or pytikv.model.apply "
+        f"with this declaration and a client that is not strict. Then remove upgrade=, and keep version={version}. For "
+        "a new conversion, add a field and backfill it"
+    )
+
+
+class Admission:
+    """The review of one declared table. Threads and tasks may share it."""
+
+    def __init__(self, declaration: Declaration, comparisons: Comparisons, on_first_writer: Callable[[], None]) -> None:
+        self._declaration = declaration
+        self._comparisons = comparisons
+        self._key = declaration.layout.catalog_key
+        self._on_first_writer = on_first_writer
+        self.has_writers = False
+        """Whether any strict client has written with this declaration. It spares other programs `KeptFields`."""
+
+    @functools.cached_property
+    def _release(self) -> Release:
+        return Release.of(self._comparisons.declared)
+
+    def lets_write(self, leases: Leases) -> bool:
+        """Tell whether a strict client may write without a further step."""
+        return self.has_writers and leases.admitted.get(self._comparisons.digest) == WRITES
+
+    async def require(self, backend: TxnBackend) -> None:
+        """Raise SchemaError if a strict client must not use the table."""
+        if not backend.config.strict or self._declaration.is_reflected:
+            return
+        if self._comparisons.digest not in Leases.of(backend, self._key).admitted:
+            await share(backend, (self._key, self._comparisons.digest), lambda: self._admit(backend))
+
+    async def _admit(self, backend: TxnBackend) -> None:
+        review = await self.review(backend)
+        self.refuse(review, strict=backend.config.strict)
+        if review.is_new:
+            # The note only matters after later changes, so it must not stop a program that cannot write.
+            with contextlib.suppress(TikvError):
+                await self._note_use(backend, READS)
+        Leases.of(backend, self._key).admitted.setdefault(self._comparisons.digest, READS)
+
+    def refuse(self, review: Review, *, strict: bool) -> None:
+        """Raise SchemaError for a strict client if the declaration has upgrades or unreviewed changes."""
+        declared = self._comparisons.declared
+        if declared.upgrades:
+            report(Hazard.LAZY_UPGRADE, SchemaError(upgrade_refusal(declared.name, declared.version)), strict=strict)
+        if review.refused:
+            report(Hazard.UNREVIEWED_CHANGE, _unreviewed(declared.name, review.refused), strict=strict)
+
+    async def note_writer(self, backend: TxnBackend, *, is_upkeep: bool = False) -> None:
+        """Prepare the writes of a strict client that has passed `require`. Upkeep may precede the deployment."""
+        if not backend.config.strict or self._declaration.is_reflected:
+            return
+        if not self.has_writers:
+            self.has_writers = True
+            self._on_first_writer()
+        leases, digest = Leases.of(backend, self._key), self._comparisons.digest
+        if not is_upkeep and leases.admitted.get(digest) != WRITES:
+            with contextlib.suppress(Followed):
+                await share(backend, (self._key, digest, WRITES), lambda: self._note_use(backend, WRITES))
+            leases.admitted[digest] = WRITES
+
+    async def review(self, backend: TxnBackend) -> Review:
+        """Compare the declaration with the release before. Writes nothing."""
+        snapshot, declared = snapshot_at(backend, None), self._comparisons.declared
+        try:
+            stored = await read_stored(snapshot, declared.place)
+            if stored is None:
+                return Review()
+            releases = Releases.of(stored)
+        except SchemaError:
+            return Review()  # programs do not depend on the description, and `plan` reports the damage
+        review = Review((), releases.accepted(self._release), releases)
+        if stored.digest == self._comparisons.digest:
+            return review
+        row = CatalogRow.decode(await snapshot.get(self._key))
+        changes = self._changes(releases, stored, row)
+        if changes and await is_empty(snapshot, self._declaration.layout.everything()):
+            changes = []
+        return review._replace(changes=tuple(changes), is_new=not releases.has_entry(self._release))
+
+    def _changes(self, releases: Releases, stored: Stored, row: CatalogRow) -> list[Difference]:
+        if releases.has_run(self._release, stored, row.memory):
+            return []
+        before, memory = releases.baseline(stored, row.memory)
+        oldest = row.oldest_version(MAX_TIMESTAMP)
+        evidence = Evidence(
+            memory=memory,
+            former_names=self._declaration.renames(row).keys() & row.renamed.keys(),
+            oldest_version=oldest,
+            is_rewritten=oldest > memory.reshaped_at(before),
+        )
+        compares_code = releases.compares_code(before, self._release)
+        return to_review(before, self._comparisons.declared, evidence, compares_code=compares_code)
+
+    async def accept(self, backend: TxnBackend, names: Collection[str]) -> bool:
+        """Store that some steps were reviewed. Return False if the table has no description to store it in."""
+        return await self._edit(backend, lambda releases, *_: releases.after_accepting(self._release, names))
+
+    async def _note_use(self, backend: TxnBackend, use: str) -> None:
+        def edit(releases: Releases, stored: Stored, row: CatalogRow) -> Releases:
+            return releases.after_use(self._release, self._comparisons.declared, use, stored, row.memory)
+
+        await self._edit(backend, edit)
+
+    async def _edit(self, backend: TxnBackend, edit: _Edit) -> bool:
+        place = self._declaration.schema.place
+
+        async def store(txn: AsyncTransaction) -> bool:
+            try:
+                stored = await read_stored(txn, place)
+            except SchemaError:
+                return False
+            if stored is None:
+                return False
+            releases = Releases()
+            with contextlib.suppress(SchemaError):  # a damaged list begins anew
+                releases = Releases.of(stored)
+            edited = edit(releases, stored, CatalogRow.decode(await txn.get(self._key)))
+            if edited != releases:
+                await refuse_followed(txn, place.name, self._key)
+                value = await txn.get(place.description_key)
+                await txn.put(place.description_key, with_releases(value or b"", edited.encode()))
+            return True
+
+        return await run_repeatable(backend, store)
+
+
+def _unreviewed(table: str, refused: list[Difference]) -> SchemaError:
+    subjects = {one: f"{table}.{one.name}" if one.name else table for one in refused}
+    reasons = "; ".join(f"{subject}: {one.reason}" for one, subject in subjects.items())
+    names = " ".join(dict.fromkeys(subjects.values()))
+    return SchemaError(
+        f"table {table!r} has changed in a way that can give wrong values, so a strict client does not use it "
+        f"({reasons}). Correct the declaration. If it is right, run: pytikv table accept {names} --tables MODULE"
+    )

@@ -1,0 +1,195 @@
+"""The releases that strict clients have run on a table, and the steps that were accepted for them. No I/O.
+
+This is the member `releases` of the stored description. With it, a release that has run is never refused later, and the
+next one is compared with it even if nobody runs `apply`.
+
+Fingerprints may change with the versions of Python and of the libraries, here called *tools*. So a release is also
+known by a digest without them.
+"""
+
+from __future__ import annotations
+
+import json
+import sys
+from collections.abc import Callable, Collection, Mapping
+from typing import Any, Final, NamedTuple
+
+from pytikv._version import __version__
+from pytikv.model.description.field_types import CODE
+from pytikv.model.description.memory import Memory
+from pytikv.model.description.stored_form import Stored, decode, digest_of, encode, without_empty
+from pytikv.model.description.value import Description
+from pytikv.model.errors import SchemaError
+
+READS: Final = "reads"
+WRITES: Final = "writes"
+
+_MAX_RELEASES: Final = 64
+_LIBRARIES: Final = ("msgspec", "pydantic", "sqlalchemy", "sqlmodel")
+
+Fingerprints = Mapping[str, str]
+
+
+def tools() -> dict[str, str]:
+    """Return the versions of what this program's fingerprints may depend on."""
+    loaded = {name: str(getattr(sys.modules.get(name), "__version__", "")) for name in _LIBRARIES}
+    return {"python": "{}.{}".format(*sys.version_info), "pytikv": __version__, **without_empty(loaded)}
+
+
+def by_source(description: Description) -> Description:
+    """Leave out the values that code reads. They may be settings, which differ between processes of one release."""
+    return _edited(description, lambda code: {label: one.partition("+")[0] for label, one in code.items()})
+
+
+def by_labels(description: Description) -> Description:
+    """Make all fingerprints compare equal, and keep what has one."""
+    return _edited(description, lambda code: dict.fromkeys(code, ""))
+
+
+def _edited(description: Description, edit: Callable[[Fingerprints], Fingerprints]) -> Description:
+    def edited(members: dict[str, Any]) -> dict[str, Any]:
+        for word in members.keys() & {CODE, "x-field-code"}:
+            if code := edit(members.pop(word)):
+                members[word] = code
+        return members
+
+    held = json.loads(encode(description), object_hook=edited)
+    held["code"] = edit(description.code)
+    return decode(json.dumps(held).encode(), description.place).description
+
+
+class Release(NamedTuple):
+    """One declaration, as run with one set of tools."""
+
+    digest: str
+    """The digest of its description."""
+    code: str
+    """The digest without the values that its code reads."""
+    shape: str
+    """The digest without any code."""
+    tools: Mapping[str, str]
+    use: str = ""
+    """READS or WRITES. Empty if it has not run yet."""
+    accepted: tuple[str, ...] = ()
+    """The names of its reviewed steps."""
+
+    @staticmethod
+    def of(description: Description) -> Release:
+        """Return the release of this program that has a description."""
+        forms = (description, by_source(description), _edited(description, lambda _: {}))
+        digest, code, shape = map(digest_of, forms)
+        return Release(digest, code, shape, tools())
+
+    def has_tools_of(self, other: Release) -> bool:
+        """Tell whether the fingerprints of the two can be compared. A process need not load each library."""
+        return all(other.tools.get(name, version) == version for name, version in self.tools.items())
+
+
+class Releases(NamedTuple):
+    """All that is known about the strict use of one table."""
+
+    known: tuple[Release, ...] = ()
+    """In the order of their first use."""
+    adopted: frozenset[str] = frozenset()
+    """The digests of the descriptions that had written rows before the first strict writer."""
+    latest: tuple[Description, Memory] | None = None
+    """What `apply` would have stored for the newest writer, if that is not the stored description."""
+
+    @staticmethod
+    def of(stored: Stored) -> Releases:
+        """Decode the member of a stored description. Raises SchemaError if it is damaged."""
+        held, place, latest = stored.releases, stored.description.place, None
+        try:
+            known = tuple(
+                Release(
+                    one["digest"], one["code"], one["shape"], dict(one["tools"]), one["use"], tuple(one["accepted"])
+                )
+                for one in held.get("known", ())
+            )
+            if "latest" in held:
+                latest = decode(json.dumps(held["latest"]).encode(), place).description, Memory.decode(held["memory"])
+            return Releases(known, frozenset(held.get("adopted", ())), latest)
+        except (ValueError, TypeError, LookupError, AttributeError) as error:
+            raise SchemaError(f"table {place.name!r} has a damaged list of releases ({error!r})") from error
+
+    def encode(self) -> dict[str, Any]:
+        """Return the member to store."""
+        held: dict[str, Any] = {"known": [one._asdict() for one in self.known], "adopted": sorted(self.adopted)}
+        if self.latest is not None:
+            held["latest"] = json.loads(encode(self.latest[0]))
+            held["memory"] = json.loads(json.dumps(self.latest[1].encode(), default=sorted))
+        return held
+
+    def baseline(self, stored: Stored, memory: Memory) -> tuple[Description, Memory]:
+        """Return the description that a new release follows, with the table's past. `memory` is the catalog's."""
+        return self.latest or (stored.description, memory)
+
+    def same_as(self, release: Release) -> list[Release]:
+        """Return the known releases that have the declaration of this one."""
+        if same := [one for one in self.known if one.code == release.code]:
+            return same
+        alike = [one for one in self.known if one.shape == release.shape]
+        others = [one for one in alike if not release.has_tools_of(one)]
+        before, now = {one.code for one in others}, {one.code for one in alike if release.has_tools_of(one)}
+        # Other tools may have changed each earlier fingerprint, unless one has stayed or all have their successor.
+        return others if len(now) < len(before) and now.isdisjoint(before) else []
+
+    def accepted(self, release: Release) -> frozenset[str]:
+        """Return the names of the steps that were reviewed for a release."""
+        return frozenset(name for one in self.same_as(release) for name in one.accepted)
+
+    def has_entry(self, release: Release) -> bool:
+        """Tell whether the use of a release is noted, with its tools."""
+        own = self._entry(release)
+        return own is not None and bool(own.use)
+
+    def has_run(self, release: Release, stored: Stored, memory: Memory) -> bool:
+        """Tell whether a release has used the table or was applied."""
+        if release.digest in (stored.digest, *stored.earlier, *self._adopted(memory)):
+            return True
+        return any(one.use for one in self.same_as(release))
+
+    def compares_code(self, before: Description, release: Release) -> bool:
+        """Tell whether a description is known to have its fingerprints from the tools of a release."""
+        code = digest_of(by_source(before))
+        return any(one.code == code and one.has_tools_of(release) for one in self.known)
+
+    def after_accepting(self, release: Release, names: Collection[str]) -> Releases:
+        """Return the state in which some more steps of a release are reviewed."""
+        own = self._entry(release)
+        new = (own or release)._replace(accepted=tuple(sorted({*self.accepted(release), *names})))
+        known = [new if one is own else one for one in self.known] if own else [*self.known, new]
+        return self._replace(known=tuple(known[-_MAX_RELEASES:]))
+
+    def after_use(self, release: Release, declared: Description, use: str, stored: Stored, memory: Memory) -> Releases:
+        """Return the state after a release has been let in to read or to write."""
+        own = self._entry(release)
+        if own is not None and own.use in (use, WRITES):
+            return self
+        older, newer = self._around(release, self.has_run(release, stored, memory))
+        new = release._replace(use=use, accepted=tuple(sorted(self.accepted(release))))
+        known = tuple(one for one in (*older, new, *newer) if one is not own)[-_MAX_RELEASES:]
+        after = Releases(known, self._adopted(memory), self.latest)
+        if use != WRITES or release.digest in stored.earlier or any(one.use == WRITES for one in newer):
+            return after
+        if release.code == digest_of(by_source(stored.description)):
+            return after._replace(latest=None)
+        before, past = self.baseline(stored, memory)
+        return after._replace(latest=(declared, past.after_storing(before, declared)))
+
+    def _around(self, release: Release, has_run: bool) -> tuple[tuple[Release, ...], tuple[Release, ...]]:
+        """Return the releases before and after one. A rollback keeps its place, so it does not count as the newest."""
+        if not has_run:
+            return self.known, ()
+        same = self.same_as(release)
+        end = max((at + 1 for at, one in enumerate(self.known) if one.use and one in same), default=0)
+        return self.known[:end], self.known[end:]
+
+    def _entry(self, release: Release) -> Release | None:
+        return next((one for one in self.known if one.code == release.code and one.has_tools_of(release)), None)
+
+    def _adopted(self, memory: Memory) -> frozenset[str]:
+        # Once strict clients write, another client cannot get a class past the review by writing with it.
+        if any(one.use == WRITES for one in self.known):
+            return self.adopted
+        return self.adopted | memory.writers

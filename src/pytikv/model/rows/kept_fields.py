@@ -1,0 +1,85 @@
+"""Let the put of a strict client keep the stored fields that its class does not have, as an update does.
+
+Another release may have added such a field, or may still read one that this release has removed. So the put reads the
+row that it replaces. Groups that the class lacks stay in any case.
+"""
+
+from __future__ import annotations
+
+import contextlib
+from typing import Any
+
+from pytikv.client.txn.access import is_strict
+from pytikv.model.catalog.admission import Admission
+from pytikv.model.catalog.duties import Duty
+from pytikv.model.errors import RowError
+from pytikv.model.records.bodies import REFUSALS
+from pytikv.model.rows.changes import LOAD, PROGRAM, PUT, Write
+from pytikv.model.rows.new_rows import Encoder, NewRow
+from pytikv.model.rows.participants import Participant
+from pytikv.model.rows.pending import Pending
+from pytikv.model.storage.stored_rows import StoredRow
+
+
+class KeptFields(Participant):
+    """Copies the fields of other releases from the old rows of a put to the new ones."""
+
+    sees_records = False
+
+    def __init__(self, admission: Admission) -> None:
+        self._admission = admission
+
+    def takes_part(self, duty: Duty) -> bool:
+        return self._admission.has_writers
+
+    async def examine(self, write: Write[Any], pending: Pending) -> None:
+        if write.kind != PUT or write.source not in (PROGRAM, LOAD) or not is_strict(pending.txn):
+            return
+        write.keeps_unknown = True
+        places = [place for row in write.rows for place in write.encoder.stored.places(row.encoded_key)]
+        if any(place not in write.seen for place in places):
+            await pending.fetch(write, places)
+            write.find_old_rows()
+
+    def revise(self, write: Write[Any]) -> None:
+        for row, new in write.written() if write.keeps_unknown else ():
+            # An expired row counts as deleted.
+            if row.old is not None and not row.is_expired:
+                # A put must be able to replace a damaged row.
+                with contextlib.suppress(RowError, *REFUSALS):
+                    row.new = _keeping(write, row.old, new)
+
+
+def _keeping(write: Write[Any], old: StoredRow, new: NewRow[Any]) -> NewRow[Any]:
+    """Return a new row with the unknown fields of the old one."""
+    encoder, codec = write.encoder, write.encoder.codec
+    places = encoder.stored.places(new.encoded_key)
+    values = [write.seen.get(place) for place in places]
+    held = [value for value in values if value is not None]
+    if encoder.stored.is_old(held[0]):
+        return new  # the row needs an upgrade that is gone, so the meaning of its values is unknown
+    before = old.record
+    if before is None:
+        with contextlib.suppress(RowError):
+            before = codec.decode(held)
+    is_message = encoder.records.kind == "protobuf"
+    if before is not None and not is_message and held == [codec.encode(before)]:
+        return new
+
+    # The program may have changed the record of a batch since it was encoded.
+    record = new.record if write.records else codec.decode([new.puts[place] for place in places])
+    if is_message:
+        record = record if before is None else _with_unknown(record, before, encoder)
+        new = encoder.again(new, record)
+    return encoder.with_unknown(old, new, before, record, write.seen, write.duty)
+
+
+def _with_unknown(message: Any, stored: Any, encoder: Encoder[Any]) -> Any:
+    """Return a protobuf message with the unknown fields of a stored one in place of its own."""
+    merged = type(stored)()
+    merged.CopyFrom(stored)
+    for name in encoder.records.fields:
+        merged.ClearField(name)
+    known = {field.name: value for field, value in message.ListFields() if not field.is_extension}
+    merged.MergeFrom(type(stored)(**known))
+    return merged

@@ -1,0 +1,340 @@
+"""A strict client refuses a class that can misread rows, until the change is accepted. It never locks out a release."""
+
+import asyncio
+import json
+import sys
+from dataclasses import dataclass
+
+import pytest
+
+import pytikv
+from pytikv.model import SchemaError, Table, Upgrade, accept, apply, plan
+from pytikv.model.description import fingerprints, releases
+from tests.strict.changed_tables import again, assert_refused, db, restart, running, table
+from tests.support.command_line import run, url
+
+__all__ = ["db", "run", "url"]
+
+
+def first():
+    return table(plan=(str, "free"))
+
+
+def second():
+    return table(plan=(str, "trial"))
+
+
+def trimming():
+    @dataclass
+    class Row:
+        id: int
+        name: str = ""
+
+        def __post_init__(self):
+            self.name = self.name.strip()
+
+    return table(Row)
+
+
+def lowering():
+    @dataclass
+    class Row:
+        id: int
+        name: str = ""
+
+        def __post_init__(self):
+            self.name = self.name.lower()
+
+    return table(Row)
+
+
+def upgrade_python(monkeypatch):
+    """From now on, all code has other fingerprints."""
+    checksum = fingerprints.checksum
+    monkeypatch.setattr(fingerprints, "checksum", lambda data: checksum(b"next" + data))
+    monkeypatch.setattr(releases, "tools", lambda: {"python": "3.99"})
+
+
+def put_in_batch(db, one):
+    with db.batch() as batch:
+        batch.put(one, one.cls(2))
+
+
+CALLS = {
+    "get": lambda db, one: one.get(db, 1),
+    "get_many": lambda db, one: one.get_many(db, [1]),
+    "scan": lambda db, one: one.select().all(db),
+    "index": lambda db, one: one.select(age=0).all(db),
+    "covered": lambda db, one: one.select(age=0).count(db),
+    "put": lambda db, one: one.put(db, one.cls(2)),
+    "insert": lambda db, one: one.insert(db, one.cls(2)),
+    "update": lambda db, one: one.update(db, 1, age=2),
+    "delete": lambda db, one: one.delete(db, 1),
+    "backfill": lambda db, one: one.select().allow_scan().backfill(db, lambda row: {"age": 1}),
+    "batch": put_in_batch,
+    "migrate": lambda db, one: one.migrate(db),
+    "apply": lambda db, one: apply(db, [one]),
+}
+
+
+@pytest.mark.parametrize("call", CALLS)
+def test_every_call_is_refused_until_the_change_is_accepted(db, call):
+    options = {"index": ["age"]}
+    old = running(db, table(age=(int, 0), plan=(str, "free"), options=options))
+    new = table(age=(int, 0), plan=(str, "trial"), options=options)
+    # What another view of the connection has learned with the same table must not let the strict one in.
+    plain = db.with_options(strict=False)
+    assert new.select(age=0).one(plain) == new.update(plain, 1, age=0)
+
+    for _ in range(2):
+        with pytest.raises(pytikv.TikvError, match=r"its default was 'free'.*pytikv table accept t\.plan"):
+            CALLS[call](db, new)
+    assert old.select().all(db) == [old.cls(1)]
+    assert new.get(plain, 1) is not None
+
+    assert [(step.subject, step.is_accepted) for step in accept(db, [new], ["t.plan"])] == [("t.plan", True)]
+    CALLS[call](db, new)
+
+
+def test_asyncio_tasks_share_the_review():
+    async def main():
+        async with await pytikv.AsyncTransactionClient.connect("embedded://:memory:", strict=True) as db:
+            old, new = first(), second()
+            await asyncio.gather(*(old.put(db, old.cls(n)) for n in range(8)))
+            errors = await asyncio.gather(*(new.get(db, n) for n in range(8)), return_exceptions=True)
+            assert {type(one) for one in errors} == {SchemaError}
+            await accept(db, [new], ["t.plan"])
+            assert len(await asyncio.gather(*(new.put(db, new.cls(n)) for n in range(8)))) == 8
+
+    asyncio.run(main())
+
+
+@pytest.mark.parametrize(
+    "later",
+    [
+        lambda: table(plan=(str, "free"), age=(int, 0)),
+        table,
+        lambda: table(tier=(str, "free"), options={"renamed": {"plan": "tier"}}),
+        lambda: table(plan=(str, "free"), options={"index": ["plan"], "version": 2}),
+    ],
+)
+def test_a_safe_change_needs_no_step(db, later):
+    running(db, first())
+    assert not any(step.is_refused or step.action == "unsafe" for step in plan(db, [later()]))
+    running(db, later())
+
+
+def test_an_empty_table_takes_any_class(db):
+    running(db, first()).delete(db, 1)
+    running(db, second())
+
+
+@pytest.mark.parametrize("applies", ["never", "strictly", "plainly"])
+def test_the_running_release_and_a_rollback_need_no_review(db, applies):
+    old, new = running(db, first()), second()
+    accept(db, [new], ["t.plan"])
+    running(db, again(db, old))
+    running(db, new)
+    if applies != "never":
+        apply(db.with_options(strict=applies == "strictly"), [new])
+    for one in (old, new, old):
+        running(db, again(db, one))
+    # The rollback has not become the release to compare with.
+    running(db, table(plan=(str, "trial"), age=(int, 0)))
+
+
+def test_a_review_holds_only_for_its_declaration_and_its_steps(db):
+    running(db, table(plan=(str, "free"), age=(int, 0)))
+    new = table(plan=(str, "trial"), age=(int, 1))
+    accept(db, [new], ["t.plan"])
+    assert_refused(db, new, "t.age")
+    accept(db, [new], ["t.age"])
+    assert_refused(db, table(plan=(str, "gold"), age=(int, 1)), "t.plan")
+    running(db, new)
+    apply(db, [new])
+    assert accept(db, [new], ["t.plan", "t.age"]) == []
+
+
+def test_a_team_that_never_applies_is_compared_with_its_last_release(db):
+    running(db, table())
+    running(db, first())
+    assert_refused(db, second(), "t.plan", "its default was 'free'")
+    assert_refused(db, table(tier=(str, "free")), "t.tier", "renamed=")
+    accept(db, [second()], ["t.plan"])
+    running(db, second())
+    running(db, table(plan=(str, "trial"), age=(int, 0)))
+    running(db, table(age=(int, 0)))
+    assert_refused(db, table(age=(int, 0), plan=(str, "")), "t.plan", "use another name")
+
+
+def test_a_running_release_can_become_strict(db):
+    plain = db.with_options(strict=False)
+    old, new = running(plain, first()), running(plain, second())
+    running(db, new)
+    apply(db, [new])
+    running(db, again(db, old))
+
+
+def test_a_program_that_only_reads_stays_in_and_changes_no_comparison(db):
+    running(db, first())
+    report = table(plan=(str, "free"), total=(int, 0))
+    assert report.get(db, 1) == report.cls(1)
+    running(db, table(plan=(str, "free"), age=(int, 0)))
+    new = table(plan=(str, "trial"), age=(int, 0))
+    accept(db, [new], ["t.plan"])
+    apply(db, [new])
+    assert again(db, report).get(db, 1) == report.cls(1)
+
+
+def test_a_reader_with_the_class_of_the_writers_writes_nothing_and_asks_once(db, monkeypatch):
+    one = running(db.with_options(strict=False), first())
+    before = list(db.snapshot().scan(b"", b"\xff"))
+    assert one.get(db, 1) == one.cls(1)
+    assert list(db.snapshot().scan(b"", b"\xff")) == before
+
+    running(db, one)
+    monkeypatch.delattr(type(one.rows.catalog.admission), "review")
+    monkeypatch.delattr(type(one.rows.catalog.admission), "_edit")
+    assert running(db, one).select().all(db) == [one.cls(1)]
+
+
+def test_an_upgrade_of_python_locks_out_neither_release(db, monkeypatch):
+    running(db, trimming())
+    accept(db, [lowering()], ["t"])
+    apply(db, [running(db, lowering())])
+    upgrade_python(monkeypatch)
+    for release in (lowering, trimming):
+        restart(db)
+        running(db, release())
+    # Once both have run, code is compared again.
+    assert_refused(db, table(name=(str, "")), "t", "__post_init__")
+
+
+def test_a_rollback_may_also_upgrade_python(db, monkeypatch):
+    running(db, trimming())
+    new = table(name=(str, "?"))
+    accept(db, [new], ["t", "t.name"])
+    apply(db, [running(db, new)])
+    upgrade_python(monkeypatch)
+    running(db, trimming())
+    assert_refused(db, table(name=(str, "!")), "t.name")
+
+
+class Settings:
+    longest = 10
+
+
+def test_a_setting_that_a_validator_reads_may_change(db, monkeypatch):
+    def release():
+        @dataclass
+        class Row:
+            id: int
+
+            def __post_init__(self):
+                assert self.id < Settings.longest
+
+        return table(Row)
+
+    old = running(db, release())
+    monkeypatch.setattr(Settings, "longest", 20)
+    assert release().description != old.description
+    running(db, release())
+
+
+def test_a_plan_that_is_not_strict_has_its_old_steps_and_tells_of_the_refusal(db):
+    plain = db.with_options(strict=False)
+    running(plain, table(mail=(str, "")))
+    new = table(email=(str, ""))
+    assert [(step.action, step.is_refused) for step in plan(plain, [new])] == [("note", True), ("describe", False)]
+    assert [(step.action, step.is_refused) for step in plan(db, [new])] == [("unsafe", True), ("describe", False)]
+
+
+def test_accept_stores_nothing_if_a_name_is_wrong(db):
+    running(db, first())
+    with pytest.raises(pytikv.InvalidArgument, match=r"about 't\.plna': the steps to review are t\.plan"):
+        accept(db, [second()], ["t.plan", "t.plna"])
+    with pytest.raises(pytikv.InvalidArgument, match="stored rows do not fit"):
+        accept(db, [table(plan=int)], ["t.plan"])
+    with pytest.raises(pytikv.WrongType, match="list of subjects"):
+        accept(db, [second()], "t.plan")
+    assert_refused(db, second(), "t.plan")
+
+
+def test_the_advice_for_an_upgrade_works(db):
+    plain = db.with_options(strict=False)
+    old = table(kw=(int, 0), options={"version": 1})
+    old.put_many(plain, [old.cls(n, n) for n in range(3)])
+    upgrade = {1: Upgrade(lambda row: row | {"watts": row["kw"] * 1000}, changes=["watts"])}
+    lazy = table(kw=(int, 0), watts=(int, 0), options={"version": 2, "upgrade": upgrade})
+    for call in (lambda: lazy.get(db, 1), lambda: apply(db, [lazy]), lambda: accept(db, [lazy], ["t"])):
+        with pytest.raises(SchemaError, match=r"not strict\. Then remove upgrade=, and keep version=2"):
+            call()
+    assert [step.action for step in plan(db, [lazy]) if step.is_refused] == ["unsafe"]
+
+    lazy.update(plain, 0, kw=0)
+    done = Table("t", lazy.cls, key="id", version=2)
+    with pytest.raises(pytikv.model.RowError, match="upgrade"):
+        done.get(db, 1)
+    apply(plain, [lazy])
+    assert [row.watts for row in done.select().all(db)] == [0, 1000, 2000]
+    assert not any(step.action == "unsafe" for step in plan(db, [done]))
+    running(db, done)
+
+
+def test_the_advice_for_a_converting_migration_works(db):
+    old = table(kw=(int, 0), options={"version": 1})
+    old.put_many(db, [old.cls(n, 1) for n in range(4)])
+    new, plain = Table("t", old.cls, key="id", version=2), db.with_options(strict=False)
+
+    def convert(row):
+        return new.cls(row.id, row.kw * 1000)
+
+    def interrupt(progress):
+        raise ZeroDivisionError
+
+    with pytest.raises(ZeroDivisionError):
+        new.migrate(plain, convert=convert, batch=2, on_progress=interrupt)
+    with pytest.raises(pytikv.InvalidArgument, match=r"was not migrated.*with_options\(strict=False\)"):
+        new.migrate(db, convert=convert)
+    new.migrate(plain, convert=convert)
+    assert [row.kw for row in new.select().all(db)] == [1000] * 4
+
+
+MODULE = """
+import dataclasses
+from pytikv.model import Table
+
+@dataclasses.dataclass
+class User:
+    id: int
+    {}: str = ""
+
+users = Table("user", User, key="id")
+"""
+
+
+def test_the_commands_follow_the_connection(run, tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setattr(sys, "path", list(sys.path))
+    for name in ("mail", "email"):
+        (tmp_path / f"with_{name}.py").write_text(MODULE.format(name))
+        monkeypatch.setitem(sys.modules, f"with_{name}", None)
+        monkeypatch.delitem(sys.modules, f"with_{name}")
+
+    def command(*words, strict=True):
+        url = f"embedded://{tmp_path}/store" + ("?strict=true" if strict else "")
+        return run("table", *words, "--url", url)
+
+    new = ("--tables", "with_email.py")
+    assert command("put", "user", json.dumps({"id": 1}), "--tables", "with_mail.py").code == 0
+    done = command("plan", "--fail-on", "unsafe", *new, strict=False)
+    assert (done.code, "a strict client refuses user.email" in done.err) == (0, True)
+    assert command("plan", "--fail-on", "unsafe", "--accept", "user.email", *new).code == 1
+    assert command("plan", "--json", *new).json_lines()[0]["refused"]
+    assert "pytikv table accept user.email" in command("get", "user", "1", *new).err
+
+    assert command("accept", "user.other", *new).code != 0
+    step = command("accept", "user.email", "--json", *new).json()
+    assert (step["name"], step["accepted"]) == ("email", True)
+    assert command("plan", "--fail-on", "note", *new).code == 0
+    assert command("get", "user", "1", *new).code == 0
