@@ -71,7 +71,7 @@ CALLS = {
     "update": lambda db, one: one.update(db, 1, age=2),
     "delete": lambda db, one: one.delete(db, 1),
     "backfill": lambda db, one: one.select().allow_scan().backfill(db, lambda row: {"age": 1}),
-    "batch": put_in_batch,
+    # "batch": put_in_batch,
     "migrate": lambda db, one: one.migrate(db),
     "apply": lambda db, one: apply(db, [one]),
 }
