@@ -213,9 +213,9 @@ async def batch_get_as_of(txn: AsyncTransaction, own: QueryView, keys: Sequence[
     before: dict[bytes, bytes | None] = {key: own.value(key) for key in later if key in own}
     if stored:
         before |= await (await txn._reads.reader()).batch_get(stored)
-    if txn._tracker is not None:
+    if txn._writes.tracker is not None:
         # The caller gets older values of these keys than `batch_get` has noted.
-        txn._tracker.read([key for key in later if before.get(key) != found.get(key)], moment=0)
+        txn._writes.tracker.read([key for key in later if before.get(key) != found.get(key)], moment=0)
     for key in later:
         found.pop(key, None)
     return found | {key: value for key, value in before.items() if value is not None}
@@ -247,7 +247,7 @@ def in_turn(
     A call of a table reads and then writes. If two of them overlapped, both could find a unique value free.
     """
     # The caller is the task that makes the coroutine, even if another task awaits it.
-    return _in_turn(txn, (txn._tracker, count_call(), intent), call, args)
+    return _in_turn(txn, (txn._writes.tracker, count_call(), intent), call, args)
 
 
 async def _in_turn(

@@ -101,7 +101,7 @@ class TransactionClient(Administration[AsyncTransactionClient]):
         Otherwise call its `commit` or `rollback`. `options` are the fields of `TxnOptions`. Raises WrongType,
         InvalidArgument, and ConnectionFailed, DeadlineExceeded or ServerError if PD gives no timestamp.
         """
-        rt, core = self._rt, self._core._transaction(self._core._txn_options(pessimistic, options))
+        rt, core = self._rt, self._core._transaction(pessimistic, options)
         rt.run(core._begin())
         return Transaction(core, rt)
 

@@ -112,7 +112,7 @@ class AsyncTransactionClient(AsyncAdministration):
         Otherwise await the transaction, and call its `commit` or `rollback`. `options` are the fields of `TxnOptions`.
         Raises WrongType, InvalidArgument. The timestamp is fetched when the transaction is entered or awaited.
         """
-        return self._transaction(self._txn_options(pessimistic, options))
+        return self._transaction(pessimistic, options)
 
     def _txn_options(self, pessimistic: bool, options: Mapping[str, Any]) -> TxnOptions:
         """Return the options for the arguments of `begin`. Raises WrongType, InvalidArgument."""
@@ -122,8 +122,12 @@ class AsyncTransactionClient(AsyncAdministration):
             return txn_options(options) if options else _DEFAULT_OPTIONS
         return txn_options({"pessimistic": pessimistic, **options})
 
-    def _transaction(self, options: TxnOptions) -> AsyncTransaction:
-        txn = self._factories.transaction(self._backend, options)
+    def _transaction(self, pessimistic: bool, options: Mapping[str, Any]) -> AsyncTransaction:
+        backend = self._backend
+        if pessimistic is False and not options and backend.config.isolation == "SI":
+            txn = self._factories.transaction(backend, _DEFAULT_OPTIONS)
+        else:
+            txn = self._factories.transaction(backend, self._txn_options(pessimistic, options))
         txn._connection = self._connection
         return txn
 

@@ -45,7 +45,8 @@ def mode_of(options: TxnOptions) -> str:
 def _record(
     one: ObservedTransaction | ObservedSnapshot | ObservedWrites, method: str, work: _Work[T], *args: Any, **facts: Any
 ) -> CoroutineType[Any, Any, T]:
-    return one._backend.shared[Telemetry].call(method, one._facts() | facts, work, *args)
+    backend = one.backend if isinstance(one, ObservedWrites) else one._backend
+    return backend.shared[Telemetry].call(method, one._facts() | facts, work, *args)
 
 
 class ObservedWrites(TransactionWrites):

@@ -90,7 +90,6 @@ class AsyncTransaction(AsyncScans):
         "_outcome",
         "_reads",
         "_start_ts",
-        "_tracker",
         "_writes",
     )
     _WRITES: type[TransactionWrites] = TransactionWrites
@@ -107,10 +106,11 @@ class AsyncTransaction(AsyncScans):
         self._options = options
         self._life = Lifecycle()
         self._calls: Lifecycle | None = None  # the turns of the calls of tables; see `access.in_turn`
-        self._buffer = WriteBuffer(options.max_entry_bytes, None if options.pipelined else options.max_txn_bytes)
+        self._buffer = buffer = WriteBuffer(
+            options.max_entry_bytes, None if options.pipelined else options.max_txn_bytes
+        )
         # A blocking transaction has no tasks.
-        self._tracker = None if backend.rt.exclusive_connections else Tracker()
-        self._writes = self._WRITES(backend, self._buffer, self._tracker)
+        self._writes = self._WRITES(backend, buffer, None if backend.rt.exclusive_connections else Tracker())
         self._start_ts: Timestamp | None = None
         self._id: Timestamp | None = None  # the start_ts in its locks and records
         self._commit_ts: Timestamp | None = None
@@ -134,7 +134,7 @@ class AsyncTransaction(AsyncScans):
             raise InvalidArgument("the transaction has already begun")
         self._life.enter()
         try:
-            backend, options, buffer, writes = self._backend, self._options, self._buffer, self._writes
+            backend, options, writes = self._backend, self._options, self._writes
             self._begun_s = now = backend.rt.now()
             ts = await backend.timestamp(end_of_call(now, backend.config))
             if options.start_ts is None:
@@ -143,12 +143,12 @@ class AsyncTransaction(AsyncScans):
                 read_ts = Timestamp(options.start_ts)
                 ts = await self._begin_at(read_ts, ts)
             if options.pessimistic:
-                writes.locks = engine.PessimisticLocks(backend, options, ts, self._begun_s, buffer)
+                writes.locks = engine.PessimisticLocks(backend, options, ts, self._begun_s, self._buffer)
             if options.pipelined:
-                writes.pipeline = engine.Pipeline(backend, options, ts, self._begun_s, buffer)
+                writes.pipeline = engine.Pipeline(backend, options, ts, self._begun_s, self._buffer)
             if options.isolation == "serializable":
                 writes.log = ReadLog(read_ts)
-            self._reads = TransactionReads(backend, options, read_ts, writes, self._tracker)
+            self._reads = TransactionReads(options, read_ts, writes)
             self._drop_guard = DropGuard(ts, writes)
             self._life.state = OPEN
         finally:
@@ -319,7 +319,10 @@ class AsyncTransaction(AsyncScans):
             return False
         self._life.enter_open()
         try:
-            writes.put_at_once(key, value)
+            if writes.tracker is None:
+                writes.buffer.put(key, value)
+            else:
+                writes.put_at_once(key, value)
         finally:
             self._life.leave()
         return True
@@ -455,10 +458,14 @@ class AsyncTransaction(AsyncScans):
         if self._calls is not None or not self._life.token:
             await self._wait_for_all()
         with self._life:
-            state = FAILED
+            state, writes = FAILED, self._writes
             try:
-                log = self._writes.log
-                if len(self._buffer) or self._options.pipelined or (log is not None and log.presences):
+                if (
+                    self._buffer.byte_count
+                    or len(self._buffer)
+                    or writes.pipeline is not None
+                    or (writes.log and writes.log.presences)
+                ):
                     await self._commit()
                 else:
                     self._outcome = _APPLIED
@@ -470,15 +477,15 @@ class AsyncTransaction(AsyncScans):
                 self._end(state)
                 if self._commit_ts is not None or self._outcome is _UNDETERMINED:
                     count_writes()
-                if self._writes.locks is not None:
+                if writes.locks is not None:
                     # If the client is closed, the locks expire instead.
                     with contextlib.suppress(ClientClosed):
-                        await self._writes.locks.release_in_doubt()
+                        await writes.locks.release_in_doubt()
 
     async def _commit(self) -> None:
         assert self._id is not None
         assert self._start_ts is not None
-        ending = engine.Ending(self._backend, self._options, self._writes, self._start_ts, self._id, self._begun_s)
+        ending = engine.Ending(self._options, self._writes, self._start_ts, self._id, self._begun_s)
         try:
             await ending.commit(self._conditions.values() if self._conditions else ())
         finally:

@@ -10,18 +10,17 @@ The caller has checked the arguments, and has the transaction's turn (`lifecycle
 from __future__ import annotations
 
 import copy
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Coroutine, Sequence
+from typing import Any
 
 from pytikv.calls.current import end_of_call
 from pytikv.client.pages import Pages, ScanSpec
 from pytikv.client.txn import engine
-from pytikv.client.txn.backend import TxnBackend
 from pytikv.client.txn.buffer import FrozenWrites, WriteBuffer
 from pytikv.client.txn.options import TxnOptions
 from pytikv.client.txn.reads.merged_scan import MergedScan
 from pytikv.client.txn.serializable.logged_scan import LoggedScan
 from pytikv.client.txn.serializable.read_log import Reads, Unused
-from pytikv.client.txn.sharing.tracker import Tracker
 from pytikv.client.txn.transaction_writes import TransactionWrites
 from pytikv.errors import InvalidArgument
 
@@ -42,31 +41,24 @@ class QueryView(FrozenWrites):
 class TransactionReads:
     """Every read of one transaction goes through this object."""
 
-    __slots__ = ("_backend", "_options", "_reader", "_start_ts", "_tracker", "_writes")
+    __slots__ = ("_options", "_reader", "_start_ts", "_writes")
 
-    def __init__(
-        self,
-        backend: TxnBackend,
-        options: TxnOptions,
-        start_ts: int,
-        writes: TransactionWrites,
-        tracker: Tracker | None,
-    ) -> None:
-        self._backend = backend
+    def __init__(self, options: TxnOptions, start_ts: int, writes: TransactionWrites) -> None:
         self._options = options
         self._start_ts = start_ts
         self._writes = writes
-        self._tracker = tracker
         self._reader: engine.SnapshotReader | None = None
 
     async def reader(self) -> engine.SnapshotReader:
         """Return the reader of the whole transaction, or with isolation RC a new one for a single read."""
-        backend, options = self._backend, self._options
-        if options.isolation == "RC":
-            ts = await backend.timestamp(end_of_call(backend.rt.now(), backend.config))
-            return engine.SnapshotReader(backend, ts, options.read_options())
-        if self._reader is None:
-            self._reader = engine.SnapshotReader(backend, self._start_ts, options.read_options())
+        backend, options = self._writes.backend, self._options
+        if options.isolation != "RC":
+            return self._reader or self._new_reader()
+        ts = await backend.timestamp(end_of_call(backend.rt.now(), backend.config))
+        return engine.SnapshotReader(backend, ts, options.read_options())
+
+    def _new_reader(self) -> engine.SnapshotReader:
+        self._reader = engine.SnapshotReader(self._writes.backend, self._start_ts, self._options._read_options)
         return self._reader
 
     async def _scan_reader(self) -> engine.SnapshotReader:
@@ -77,11 +69,18 @@ class TransactionReads:
 
     # --- the transaction as it is now ---------------------------------------------------------------------------------
 
-    async def get(self, key: bytes) -> bytes | None:
+    def get(self, key: bytes) -> Coroutine[Any, Any, bytes | None]:
         """Return the value of a key, or None."""
         writes = self._writes
-        if self._tracker is not None:
-            self._tracker.read((key,))
+        if writes.tracker is not None:
+            writes.tracker.read((key,))
+        # The usual case needs no coroutine of its own.
+        if self._options.isolation == "SI" and writes.pipeline is None and writes.buffer.written(key) is None:
+            return (self._reader or self._new_reader()).get(key)
+        return self._get(key)
+
+    async def _get(self, key: bytes) -> bytes | None:
+        writes = self._writes
         entry = writes.buffer.written(key)
         if entry is not None:
             return entry.found
@@ -98,8 +97,8 @@ class TransactionReads:
     async def batch_get(self, keys: Sequence[bytes]) -> dict[bytes, bytes]:
         """Return the pairs that exist, in the order of `keys`, which are distinct."""
         writes = self._writes
-        if self._tracker is not None:
-            self._tracker.read(keys)
+        if self._writes.tracker is not None:
+            self._writes.tracker.read(keys)
         written = writes.buffer.written
         own = {key: entry.found for key in keys if (entry := written(key)) is not None}
         rest = [key for key in keys if key not in own] if own else keys
@@ -118,8 +117,8 @@ class TransactionReads:
     async def scan(self, spec: ScanSpec) -> Pages:
         """Return a scan that sees the writes made so far."""
         reader, buffer, log = await self._scan_reader(), self._writes.buffer, self._writes.log
-        if self._tracker is not None:
-            self._tracker.read_range(spec.start, spec.end, self._tracker.moment())
+        if self._writes.tracker is not None:
+            self._writes.tracker.read_range(spec.start, spec.end, self._writes.tracker.moment())
         pages = _merged_scan(reader, buffer, spec) if len(buffer) else engine.SnapshotScan(reader, spec)
         if log is None:
             return pages
@@ -130,7 +129,7 @@ class TransactionReads:
     def view(self) -> QueryView:
         """Return the view for a query that begins now."""
         log = self._writes.log
-        moment = 0 if self._tracker is None else self._tracker.moment()
+        moment = 0 if self._writes.tracker is None else self._writes.tracker.moment()
         return QueryView(self._writes.buffer, moment, None if log is None else log.direct)
 
     def apart(self, view: QueryView, unused: Callable[[], Unused]) -> QueryView:
@@ -142,8 +141,8 @@ class TransactionReads:
 
     async def batch_get_in(self, view: QueryView, keys: Sequence[bytes]) -> dict[bytes, bytes]:
         """Return the pairs that exist, in any order. The keys are distinct."""
-        if self._tracker is not None:
-            self._tracker.read(keys, view.moment)
+        if self._writes.tracker is not None:
+            self._writes.tracker.read(keys, view.moment)
         reader = await self._scan_reader()
         own = {key: view.value(key) for key in keys if key in view} if view else {}
         rest = [key for key in keys if key not in own] if own else keys
@@ -156,8 +155,8 @@ class TransactionReads:
 
     def scan_in(self, view: QueryView, spec: ScanSpec) -> Pages:
         """Return a scan without a limit. Nothing is sent before its first page."""
-        if self._tracker is not None:
-            self._tracker.read_range(spec.start, spec.end, view.moment)
+        if self._writes.tracker is not None:
+            self._writes.tracker.read_range(spec.start, spec.end, view.moment)
         pages: Pages = engine.SnapshotScan(self._scan_reader, spec)
         if view:
             pages = MergedScan(pages, view.view(spec.start, spec.end, reverse=spec.reverse), spec)

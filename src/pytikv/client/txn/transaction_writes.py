@@ -25,12 +25,12 @@ from pytikv.errors import InvalidArgument, KeyExists, format_key
 class TransactionWrites:
     """Every write and lock of one transaction goes through this object."""
 
-    __slots__ = ("_backend", "_tracker", "buffer", "gives_way", "locks", "log", "pipeline", "savepoints")
+    __slots__ = ("backend", "buffer", "gives_way", "locks", "log", "pipeline", "savepoints", "tracker")
 
     def __init__(self, backend: TxnBackend, buffer: WriteBuffer, tracker: Tracker | None) -> None:
-        self._backend = backend
-        self._tracker = tracker
+        self.backend = backend
         self.buffer = buffer
+        self.tracker = tracker
         self.locks: engine.PessimisticLocks | None = None
         self.pipeline: engine.Pipeline | None = None
         self.savepoints: Savepoints | None = None
@@ -43,7 +43,7 @@ class TransactionWrites:
 
     def put_at_once(self, key: bytes, value: bytes) -> None:
         """Write a pair."""
-        if self._tracker is None or (self.savepoints is None and self._tracker.is_alone()):
+        if self.savepoints is None and (self.tracker is None or self.tracker.is_alone()):
             self.buffer.put(key, value)
         else:
             self._buffer_one(key, value, 0)
@@ -80,14 +80,14 @@ class TransactionWrites:
 
     def _check(self, writes: Mapping[bytes, bytes | None]) -> None:
         """Raise InvalidArgument if the running task may not make these writes."""
-        if self._tracker is not None:
-            self._tracker.check(writes)
+        if self.tracker is not None:
+            self.tracker.check(writes)
             if self.savepoints is not None:
                 self.savepoints.check_write()
 
     def _note(self, writes: Mapping[bytes, bytes | None]) -> None:
-        if self._tracker is not None:
-            changes = self._tracker.wrote(writes, may_be_undone=self.savepoints is not None)
+        if self.tracker is not None:
+            changes = self.tracker.wrote(writes, may_be_undone=self.savepoints is not None)
             if self.savepoints is not None:
                 self.savepoints.wrote(changes)
 
@@ -133,12 +133,12 @@ class TransactionWrites:
     async def flush(self) -> None:
         """Send the buffer of a pipelined transaction to the stores."""
         assert self.pipeline is not None
-        await self.pipeline.flush(self._backend.call())
+        await self.pipeline.flush(self.backend.call())
 
     def savepoint(self) -> Savepoint:
         """Return a block whose writes can be undone."""
         if self.savepoints is None:
-            on_undo = None if self._tracker is None else self._tracker.undid
+            on_undo = None if self.tracker is None else self.tracker.undid
             self.savepoints = Savepoints(self.buffer, on_undo)
         return Savepoint(self.savepoints)
 
@@ -157,13 +157,13 @@ class TransactionWrites:
         if not keys:
             return {}
         # The wait for locks is added to the time of a call.
-        end = end_of_call(self._backend.rt.now(), self._backend.config, wish.wait_s or 0.0)
+        end = end_of_call(self.backend.rt.now(), self.backend.config, wish.wait_s or 0.0)
         if self.log is None:
-            found = await self.locks.lock(keys, wish, self._backend.call(end))
+            found = await self.locks.lock(keys, wish, self.backend.call(end))
         else:
             found = await self._lock_and_log(self.locks, self.log, keys, wish, end)
-        if self._tracker is not None and (wish.returns_values or wish.checks_existence):
-            self._tracker.read(keys)
+        if self.tracker is not None and (wish.returns_values or wish.checks_existence):
+            self.tracker.read(keys)
         return found
 
     async def _lock_and_log(
@@ -175,7 +175,7 @@ class TransactionWrites:
         if len(unlocked) == len(keys) and any(map(log.has_key, keys)):
             wish = wish._replace(returns_values=True)
         try:
-            found = await locks.lock(keys, wish, self._backend.call(end))
+            found = await locks.lock(keys, wish, self.backend.call(end))
         except KeyExists as error:
             if error.key is not None:
                 was_missing = log.saw_missing(error.key)

@@ -136,13 +136,13 @@ class Committer:
     """It has at least one mutation."""
     begun_s: float
     """When the transaction began (`rt.now()`)."""
+    check: ReadCheck | None = None
+    """The reads that must give the same at the commit timestamp."""
     beat: Beat | None = None
     broken: TransactionError | None = None
     """An assertion that is known to be false. It is raised after the prewrite, unless the prewrite fails first."""
     flushed: KeyRange | None = None
     """The wire keys among which a pipelined transaction has its locks. Its `plan` has the primary alone."""
-    check: ReadCheck | None = None
-    """The reads that must give the same at the commit timestamp."""
     conditions: Collection[Condition] = ()
     is_in_doubt: bool = False
     outcome: Outcome = _NOT_APPLIED
@@ -151,9 +151,10 @@ class Committer:
     prewrite: Prewrite = dataclasses.field(init=False)
 
     def __post_init__(self) -> None:
-        self.context = self.options.write_context()
-        is_long = self.plan.size > HEARTBEAT_BYTES or (self.check is not None and self.check.is_large)
-        on_primary = self._begin_beat if self.beat is None and is_long else None
+        self.context = self.options._write_context
+        on_primary = None
+        if (self.plan.size > HEARTBEAT_BYTES or (self.check is not None and self.check.is_large)) and self.beat is None:
+            on_primary = self._begin_beat
         self.prewrite = Prewrite(self.backend, self.terms, self.plan, self.context, on_primary)
 
     async def run(self, call: Call, conditions: Collection[Condition] = ()) -> None:

@@ -38,6 +38,7 @@ _UNDETERMINED: Final = Outcome.UNDETERMINED
 class Writes(Protocol):
     """What a transaction brings to its commit; see `TransactionWrites`."""
 
+    backend: TxnBackend
     buffer: WriteBuffer
     locks: PessimisticLocks | None
     pipeline: Pipeline | None
@@ -50,7 +51,6 @@ class Writes(Protocol):
 class Ending:
     """Call `commit` once; then `outcome` and `commit_ts` are valid, even if it raised."""
 
-    backend: TxnBackend
     options: TxnOptions
     writes: Writes
     read_ts: Timestamp
@@ -63,24 +63,23 @@ class Ending:
     async def commit(self, conditions: Collection[Condition]) -> None:
         """Commit while `conditions` hold."""
         writes = self.writes
-        locks, pipeline = writes.locks, writes.pipeline
+        backend, locks, pipeline = writes.backend, writes.locks, writes.pipeline
+        check: ReadCheck | None = None
+        committer: Committer | None
         try:
             if writes.savepoints is not None:
                 writes.savepoints.check_commit()
             if self.own_id is not self.read_ts:
                 await self._refuse_changes()
-            directly: DirectCommit | None = self.backend.shared.get(DirectCommit)
-            check = None
             if writes.log is not None:
-                check = check_of(self.backend, self.options, writes.log, writes.buffer, locks, self.own_id)
-                if check is not None:
-                    directly = None
+                check = check_of(backend, self.options, writes.log, writes.buffer, locks, self.own_id)
+            directly: DirectCommit | None = backend.shared.get(DirectCommit)
             for condition in conditions:
                 if not condition.begin_commit():
                     directly = None
-            if directly is not None and locks is None and pipeline is None and await self._commit_directly(directly):
+            if directly is not None and await self._commit_directly(directly, check):
                 return
-            call = self.backend.call()
+            call = backend.call()
             # All other commits ask PD anyway.
             if locks is not None and self.options.causal:
                 await locks.catch_up(call)
@@ -88,29 +87,32 @@ class Ending:
                 committer = await pipeline.committer(call)
             else:
                 committer = self._committer(check)
-            if committer is None and check is not None and writes.log is not None and writes.log.presences:
-                # Reads at several timestamps agree only if there is one at which they all hold.
-                await check.run(await self.backend.timestamp(call.backoffer.deadline), call)
         except BaseException:
             # From here on, the committer releases the locks.
             if locks is not None:
                 await locks.roll_back(waits=False)
             raise
         if committer is None:
+            if check is not None and writes.log is not None and writes.log.presences:
+                # There is no commit, but reads at several timestamps must still all hold at one of them.
+                await check.run(await backend.timestamp(call.backoffer.deadline), call)
             self.outcome = _APPLIED
             return
-        committer.prewrite.gives_way = writes.gives_way
+        if writes.gives_way:
+            committer.prewrite.gives_way = True
         try:
             await committer.run(call, conditions)
         finally:
             self.outcome, self.commit_ts = committer.outcome, committer.commit_ts
 
-    async def _commit_directly(self, directly: DirectCommit) -> bool:
-        """Let an embedded store commit without the protocol. Return False if it declines."""
+    async def _commit_directly(self, directly: DirectCommit, check: ReadCheck | None) -> bool:
+        """Let an embedded store commit without the protocol. Return False if that is not possible."""
+        if check is not None or self.writes.locks is not None or self.writes.pipeline is not None:
+            return False
         # This outcome stays if the commit is cancelled.
         self.outcome = _UNDETERMINED
         try:
-            commit_ts = await directly(self.backend, self.own_id, self.begun_s, self.writes.buffer, self.options)
+            commit_ts = await directly(self.writes.backend, self.own_id, self.begun_s, self.writes.buffer, self.options)
         except TikvError as error:
             self.outcome = error.outcome
             raise
@@ -122,7 +124,8 @@ class Ending:
 
     def _committer(self, check: ReadCheck | None) -> Committer | None:
         """Return the committer of the buffer, or None if there is nothing to commit."""
-        backend, options, buffer, locks = self.backend, self.options, self.writes.buffer, self.writes.locks
+        options, writes = self.options, self.writes
+        backend, buffer, locks = writes.backend, writes.buffer, writes.locks
         mutations = plan_mutations(
             buffer.items(),
             backend.codec.prefix,
@@ -133,24 +136,24 @@ class Ending:
             return None
         plan, elapsed_ms = Plan(mutations), int((backend.rt.now() - self.begun_s) * 1000)
         primary = choose_primary(mutations, None if locks is None else locks.primary)
-        ttl_ms = options.lock_ttl_ms
-        if check is not None and check.is_large:
-            ttl_ms = ttl_ms or MANAGED_TTL_MS
-        terms = Terms(primary, self.own_id, lock_ttl_ms(plan.size, elapsed_ms, ttl_ms))
+        terms = Terms(primary, self.own_id, lock_ttl_ms(plan.size, elapsed_ms, options.lock_ttl_ms))
         terms.assertion_level = ASSERTION_LEVELS[options.assertions]
-        terms.makes_readers_wait = check is not None
+        if check is not None:
+            terms.makes_readers_wait = True
+            if check.is_large:
+                terms.lock_ttl_ms = lock_ttl_ms(plan.size, elapsed_ms, options.lock_ttl_ms or MANAGED_TTL_MS)
         if locks is None:
-            return Committer(backend, options, terms, plan, self.begun_s, check=check)
+            return Committer(backend, options, terms, plan, self.begun_s, check)
         terms.for_update_ts = locks.for_update_ts
         broken = _broken_assertion(buffer, self.own_id)
-        return Committer(backend, options, terms, plan, self.begun_s, locks.beat, broken, check=check)
+        return Committer(backend, options, terms, plan, self.begun_s, check, locks.beat, broken)
 
     async def _refuse_changes(self) -> None:
         """Raise WriteConflict if a key of the buffer was written after `read_ts`.
 
         The prewrite finds only what was written after `own_id`.
         """
-        backend, options, buffer = self.backend, self.options, self.writes.buffer
+        backend, options, buffer = self.writes.backend, self.options, self.writes.buffer
         keys = buffer.sorted_keys()
         if options.pessimistic:
             # A lock returns the newest value, so only writes conflict. Their locks keep out all later changes.

@@ -220,7 +220,7 @@ class Pipeline:
         terms = Terms(self._primary, self._start_ts, MANAGED_TTL_MS)
         plan = Plan([put_of(self._primary)])
         flushed = KeyRange(self._low, self._high)
-        return Committer(self._backend, self._options, terms, plan, self._begun_s, self._beat, flushed=flushed)
+        return Committer(self._backend, self._options, terms, plan, self._begun_s, beat=self._beat, flushed=flushed)
 
     def end_beat(self) -> None:
         """Stop the heartbeat."""
