@@ -200,7 +200,7 @@ async def batch_get_as_of(txn: AsyncTransaction, own: QueryView, keys: Sequence[
         if not txn._life.token:
             await txn._wait()
         with txn._life:
-            return await txn._reads.batch_get_in(own, keys)
+            return await txn._reads().batch_get_in(own, keys)
 
     written = txn._buffer.written
     later = [key for key in keys if written(key) is not None]
@@ -212,7 +212,7 @@ async def batch_get_as_of(txn: AsyncTransaction, own: QueryView, keys: Sequence[
     stored = [key for key in later if key not in own]
     before: dict[bytes, bytes | None] = {key: own.value(key) for key in later if key in own}
     if stored:
-        before |= await (await txn._reads.reader()).batch_get(stored)
+        before |= await (await txn._reads().reader()).batch_get(stored)
     if txn._writes.tracker is not None:
         # The caller gets older values of these keys than `batch_get` has noted.
         txn._writes.tracker.read([key for key in later if before.get(key) != found.get(key)], moment=0)

@@ -24,7 +24,7 @@ class ParallelReads:
 
     def __init__(self, txn: AsyncTransaction | AsyncSnapshot) -> None:
         self._txn = txn
-        self.own = txn._reads.view() if isinstance(txn, AsyncTransaction) else None
+        self.own = txn._reads().view() if isinstance(txn, AsyncTransaction) else None
         """The transaction's writes before the query. None for a snapshot."""
 
     def apart(self, unused: Callable[[], Unused]) -> ParallelReads:
@@ -32,7 +32,7 @@ class ParallelReads:
         assert isinstance(self._txn, AsyncTransaction)
         assert self.own is not None
         other = copy.copy(self)
-        other.own = self._txn._reads.apart(self.own, unused)
+        other.own = self._txn._reads().apart(self.own, unused)
         return other
 
     async def run(self, jobs: Sequence[Callable[[], Coroutine[Any, Any, object]]]) -> None:
@@ -53,7 +53,7 @@ class ParallelReads:
         if isinstance(txn, AsyncSnapshot):
             return txn._pages(spec)
         assert self.own is not None
-        return txn._reads.scan_in(self.own, spec)
+        return txn._reads().scan_in(self.own, spec)
 
     async def get(self, keys: Sequence[bytes]) -> Mapping[bytes, bytes]:
         """Return the pairs of those keys that exist. The keys are distinct."""
@@ -61,4 +61,4 @@ class ParallelReads:
         if isinstance(txn, AsyncSnapshot):
             return await txn.batch_get(keys)
         assert self.own is not None
-        return await txn._reads.batch_get_in(self.own, keys)
+        return await txn._reads().batch_get_in(self.own, keys)

@@ -33,7 +33,7 @@ async def check_step(txn: AsyncTransaction) -> int:
     size_bytes = buffer.byte_count + CHANGE_BYTES * buffer.write_count
     replaced = [key for key, _, flags in buffer.items() if not flags & (UNWRITTEN | UNCHANGED | MUST_NOT_EXIST)]
     if replaced and size_bytes <= STEP_BYTES:
-        reader = await txn._reads.reader()
+        reader = await txn._reads().reader()
         size_bytes += sum(map(len, (await reader.batch_get(replaced)).values()))
     if size_bytes > STEP_BYTES:
         error = StepTooLarge(f"the changes of a step take {size_bytes} bytes, and the limit is {STEP_BYTES}")

@@ -86,9 +86,9 @@ class AsyncTransaction(AsyncScans):
         "_drop_guard",
         "_id",
         "_life",
+        "_made_reads",
         "_options",
         "_outcome",
-        "_reads",
         "_start_ts",
         "_writes",
     )
@@ -97,8 +97,6 @@ class AsyncTransaction(AsyncScans):
     """Whether calls are recorded (`client.txn.observed`)."""
     _connection: object
     """Stays open while the transaction is in use."""
-    _reads: TransactionReads
-    """Exists when the transaction has begun."""
 
     def __init__(self, backend: TxnBackend, options: TxnOptions) -> None:
         """For internal use: call `begin` of a client instead."""
@@ -111,6 +109,7 @@ class AsyncTransaction(AsyncScans):
         )
         # A blocking transaction has no tasks.
         self._writes = self._WRITES(backend, buffer, None if backend.rt.exclusive_connections else Tracker())
+        self._made_reads: TransactionReads | None = None
         self._start_ts: Timestamp | None = None
         self._id: Timestamp | None = None  # the start_ts in its locks and records
         self._commit_ts: Timestamp | None = None
@@ -138,17 +137,15 @@ class AsyncTransaction(AsyncScans):
             self._begun_s = now = backend.rt.now()
             ts = await backend.timestamp(end_of_call(now, backend.config))
             if options.start_ts is None:
-                self._start_ts = self._id = read_ts = ts
+                self._start_ts = self._id = ts
             else:
-                read_ts = Timestamp(options.start_ts)
-                ts = await self._begin_at(read_ts, ts)
+                ts = await self._begin_at(Timestamp(options.start_ts), ts)
             if options.pessimistic:
                 writes.locks = engine.PessimisticLocks(backend, options, ts, self._begun_s, self._buffer)
             if options.pipelined:
                 writes.pipeline = engine.Pipeline(backend, options, ts, self._begun_s, self._buffer)
             if options.isolation == "serializable":
-                writes.log = ReadLog(read_ts)
-            self._reads = TransactionReads(options, read_ts, writes)
+                writes.log = ReadLog(self.start_ts)
             self._drop_guard = DropGuard(ts, writes)
             self._life.state = OPEN
         finally:
@@ -227,6 +224,12 @@ class AsyncTransaction(AsyncScans):
 
     # --- reading ------------------------------------------------------------------------------------------------------
 
+    def _reads(self) -> TransactionReads:
+        """Return the object for all reads. It is made at the first one, because many transactions only write."""
+        if self._made_reads is None:
+            self._made_reads = TransactionReads(self._options, self._start_ts or self.start_ts, self._writes)
+        return self._made_reads
+
     async def get(self, key: bytes) -> bytes | None:
         """Return the value of `key`, or None if it does not exist."""
         if type(key) is not bytes:
@@ -234,7 +237,7 @@ class AsyncTransaction(AsyncScans):
         if not self._life.token:
             await self._wait()
         with self._life:
-            return await self._reads.get(key)
+            return await self._reads().get(key)
 
     async def batch_get(self, keys: Iterable[bytes]) -> dict[bytes, bytes]:
         """Return the pairs of those keys that exist, in the order of `keys` and without duplicates."""
@@ -242,13 +245,13 @@ class AsyncTransaction(AsyncScans):
         if not self._life.token:
             await self._wait()
         with self._life:
-            return await self._reads.batch_get(wanted)
+            return await self._reads().batch_get(wanted)
 
     def _pages(self, spec: ScanSpec) -> Pages:
         return TransactionScan(self._life, self._wait, self._start_scan, spec)
 
     def _start_scan(self, spec: ScanSpec) -> Coroutine[Any, Any, Pages]:
-        return self._reads.scan(spec)
+        return self._reads().scan(spec)
 
     # --- writing ------------------------------------------------------------------------------------------------------
 
@@ -483,9 +486,10 @@ class AsyncTransaction(AsyncScans):
                         await writes.locks.release_in_doubt()
 
     async def _commit(self) -> None:
-        assert self._id is not None
-        assert self._start_ts is not None
-        ending = engine.Ending(self._options, self._writes, self._start_ts, self._id, self._begun_s)
+        own_id, read_ts = self._id, self._start_ts
+        assert own_id is not None
+        assert read_ts is not None
+        ending = engine.Ending(self._options, self._writes, read_ts, own_id, self._begun_s)
         try:
             await ending.commit(self._conditions.values() if self._conditions else ())
         finally:

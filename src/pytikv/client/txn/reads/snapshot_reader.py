@@ -64,7 +64,7 @@ class SnapshotReader:
         self.context = options._context
         """The context of requests, with the locks that were met so far."""
         self._is_latest = start_ts == MAX_TIMESTAMP
-        self._visibility = Visibility.of(backend)
+        self._visibility = backend.shared.get(Visibility) or Visibility.of(backend)
         self._prefix = backend.codec.prefix
         self._keeps = options.cache and not self._is_latest
         self._cache: dict[bytes, bytes | None] = {}
@@ -84,7 +84,10 @@ class SnapshotReader:
         if not self._visibility.allows(self.start_ts):
             await self._visibility.ensure(self.start_ts, self._deadline(began))
         if self._keeps:
-            self._keep({key: answer}, len(key) + len(answer or b""))
+            # The code of `_keep` is repeated here to save a call and a dict.
+            left = self._cache_left - _ENTRY_BYTES - len(key) - len(answer or b"")
+            if left >= 0:
+                self._cache_left, self._cache[key] = left, answer
         value: bytes | None = answer
         return value
 

@@ -182,7 +182,7 @@ class Committer:
 
     async def _run(self, call: Call) -> None:
         backend, options, terms = self.backend, self.options, self.terms
-        visibility = Visibility.of(backend)
+        visibility = backend.shared.get(Visibility) or Visibility.of(backend)
         # Garbage collection may have removed a conflicting deletion.
         if not visibility.allows(terms.start_ts):
             await visibility.ensure(terms.start_ts, call.backoffer.deadline)
