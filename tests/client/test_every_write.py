@@ -295,6 +295,7 @@ WRITES: dict[str, list[Write]] = {
     "Lease.release": [leased("release")],
     "Adaptive.run": [Write(lambda db: Adaptive(db).run(put_all, [b"a"], keys=[b"a"]))],
     "model.apply": [Write(lambda db: model.apply(db, [ROWS], sample=1), rows_of(UNINDEXED_ROWS))],
+    "model.accept": [Write(lambda db: model.accept(db, [UNINDEXED_ROWS], ["row"]), rows_of(table(version=1)))],
     "bulk.load": [Write(load, rows_of(UNINDEXED_ROWS))],
 }
 

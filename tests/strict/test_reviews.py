@@ -96,6 +96,20 @@ def test_every_call_is_refused_until_the_change_is_accepted(db, call):
     CALLS[call](db, new)
 
 
+def test_programs_on_a_server_learn_of_a_review_and_of_each_other(clean_tikv_server):
+    def program():
+        return pytikv.TransactionClient.connect(clean_tikv_server.url, strict=True)
+
+    with program() as old, program() as new, program() as operator:
+        running(old, first(), plan="gold")
+        assert_refused(new, second(), "t.plan")
+        accept(operator, [second()], ["t.plan"])
+        assert second().get(new, 1).plan == "gold"
+        apply(operator, [running(new, second())])
+    with program() as rollback:
+        running(rollback, first())
+
+
 def test_asyncio_tasks_share_the_review():
     async def main():
         async with await pytikv.AsyncTransactionClient.connect("embedded://:memory:", strict=True) as db:
