@@ -64,6 +64,13 @@ def test_a_row_that_the_class_cannot_read_keeps_them_too(db):
     assert new.get(db, 1) == new.cls(1, 2, 30)
 
 
+def test_a_put_never_lowers_the_version_of_a_row(db, caplog):
+    old, new = table(**FIELDS, options={"version": 1}), running(db, table(**FIELDS, options={"version": 2}))
+    old.put(db, old.get(db, 1))
+    assert new.migrate(db).changed == 0
+    assert not caplog.records
+
+
 def test_a_damaged_row_is_replaced(db):
     one = running(db, table(**FIELDS))
     with db.begin() as txn:

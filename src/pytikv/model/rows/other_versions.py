@@ -11,6 +11,7 @@ import logging
 import weakref
 from typing import Any, Final
 
+from pytikv.client.txn.access import is_strict
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.model.catalog.duties import Duty
 from pytikv.model.errors import RowError
@@ -56,7 +57,8 @@ class OtherVersions(Participant):
         """Note that a transaction or snapshot has read the row with this main value."""
         if not self.is_other(value):
             return
-        if not self._has_warned and self._version(value) > self._codec.version:
+        # The put of a strict client never lowers the version of a row.
+        if not self._has_warned and self._version(value) > self._codec.version and not is_strict(txn):
             self._has_warned = True
             logger.warning(
                 "table %r has rows of version %d, and this program has version %d. If it reads such a row and puts it "
