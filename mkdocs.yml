@@ -45,6 +45,7 @@ nav:
   - Coming from another library: howto/migrate.md
   - How to:
       - Connect and configure: howto/connect.md
+      - Use a strict client: howto/strict.md
       - Reach a cluster in Docker: howto/docker.md
       - Use TLS: howto/tls.md
       - Read and write in batches: howto/batches.md

@@ -105,6 +105,17 @@ class ConfigError(TikvError):
     """The configuration is wrong or does not fit the cluster. The message names the option and the remedy."""
 
 
+class IncompleteWrite(TikvError):
+    """A batch or load of a strict client has not written all its items.
+
+    `result` is the `BatchResult` or the `LoadReport`. The outcome is UNDETERMINED if some items may have been written.
+    """
+
+    def __init__(self, message: str = "", *, result: Any = None, outcome: Outcome | None = None) -> None:
+        super().__init__(message, outcome=outcome)
+        self.result = result
+
+
 # --- the way to the data ----------------------------------------------------------------------------------------------
 
 

@@ -3,15 +3,13 @@
 from __future__ import annotations
 
 import dataclasses
-import logging
 from collections.abc import Hashable
-from typing import Any, Final, Generic, TypeVar
+from typing import Any, Generic, TypeVar
 
 from pytikv.calls.outcome import settle
-from pytikv.errors import Outcome, TikvError
+from pytikv.errors import IncompleteWrite, Outcome, TikvError
 from pytikv.rt.tracebacks import to_keep, to_raise
-
-logger: Final = logging.getLogger("pytikv")
+from pytikv.settings.strictness import Hazard, report
 
 ItemT = TypeVar("ItemT", bound=Hashable)
 
@@ -49,12 +47,18 @@ class BatchResult(Generic[ItemT]):
             self.unprocessed.append(item)
 
 
-def warn_of_errors(result: BatchResult[Any]) -> None:
-    """Log the errors of a batch that has ended. They are not raised, so a program may not notice them."""
-    if result.errors:
-        failed, first = len(result.errors), next(iter(result.errors.values()))
-        text = "a batch has ended with errors (items written: %d, failed: %d), see its `result`. The first: %s"
-        logger.warning(text, result.written, failed, first)
+def report_errors(hazard: Hazard, result: BatchResult[Any], *, strict: bool) -> None:
+    """Report the errors of a batch, which a program may not look for in its result."""
+    if not result.errors:
+        return
+    first = next(iter(result.errors.values()))
+    counts = f"items written: {result.written}, failed: {len(result.errors)}"
+    advice = "The written items stay. To go on without the others, catch IncompleteWrite and read its `result`"
+    error = IncompleteWrite(f"a batch has not written all its items ({counts}). {advice}. The first: {first}")
+    error.result, error.__cause__ = result, first
+    settle(error, result.written + any(one.outcome is not Outcome.NOT_APPLIED for one in result.errors.values()))
+    text = f"a batch has ended with errors ({counts}), see its `result`. The first: {first}"
+    report(hazard, error, strict=strict, text=text)
 
 
 def unanswered() -> TikvError:

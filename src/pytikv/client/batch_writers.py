@@ -7,8 +7,9 @@ from types import TracebackType
 from typing import Any, Generic, Self, TypeVar
 
 from pytikv.client.arguments import check_count
-from pytikv.client.batch_result import BatchResult, ItemT, warn_of_errors
+from pytikv.client.batch_result import BatchResult, ItemT, report_errors
 from pytikv.rt.caller import CallerRuntime
+from pytikv.settings.strictness import Hazard
 
 CoreT = TypeVar("CoreT", bound="AsyncWriter[Any]")
 
@@ -16,10 +17,13 @@ CoreT = TypeVar("CoreT", bound="AsyncWriter[Any]")
 class AsyncWriter(Generic[ItemT]):
     """The base of the asyncio writers. The end of the block sends the rest, unless the block has failed."""
 
-    def __init__(self, max_items: int | None, max_bytes: int) -> None:
+    def __init__(self, max_items: int | None, max_bytes: int, *, strict: bool) -> None:
         self._max_items = sys.maxsize if max_items is None else check_count("max_items", max_items)
         self._max_bytes = check_count("max_bytes", max_bytes)
+        self._is_strict = strict
         self._is_closed = False
+        self._has_block = False
+        """Whether the writer is used in a `with` statement, whose end reports the errors."""
         self.result: BatchResult[ItemT] = BatchResult()
         """The result so far. Complete after the block."""
 
@@ -27,7 +31,14 @@ class AsyncWriter(Generic[ItemT]):
         """Send the collected items, and return the result so far."""
         raise NotImplementedError
 
+    def _flushed(self) -> BatchResult[ItemT]:
+        """Return the result at the end of `flush`."""
+        if not self._has_block:
+            report_errors(Hazard.UNENDED_BATCH, self.result, strict=self._is_strict)
+        return self.result
+
     async def __aenter__(self) -> Self:
+        self._has_block = True
         return self
 
     async def __aexit__(
@@ -36,7 +47,8 @@ class AsyncWriter(Generic[ItemT]):
         if error is None:
             await self.flush()
         self._is_closed = True
-        warn_of_errors(self.result)
+        # The block's own error must not be replaced.
+        report_errors(Hazard.DROPPED_ITEMS, self.result, strict=self._is_strict and error is None)
 
 
 class Writer(Generic[CoreT, ItemT]):
@@ -47,6 +59,7 @@ class Writer(Generic[CoreT, ItemT]):
         self._rt = rt
 
     def __enter__(self) -> Self:
+        self._core._has_block = True
         return self
 
     def __exit__(

@@ -16,7 +16,8 @@ twice do no harm. The file is removed when the load is complete.
 *Errors.* Rows that do not fit the class or that the table refuses (UniqueViolation) are reported with their line (with
 their number, from 1, for an iterable) and skipped, up to `max_errors`. One more stops the load, and so does an error of
 the store. These errors are in the report and are not raised: check `is_complete`. A load that stopped or skipped rows
-also logs a warning. Ctrl-C is raised as usual; the checkpoint then holds the last complete wave.
+also logs a warning; with a strict client, one that stopped raises IncompleteWrite. Ctrl-C is raised as usual; the
+checkpoint then holds the last complete wave.
 
 *Notes.* What may be a mistake, such as a column that matches no field, is in `notes`, and is logged as a warning.
 
@@ -31,19 +32,21 @@ no regions to split.
 from __future__ import annotations
 
 import functools
-from collections.abc import Callable, Coroutine, Iterable, Iterator, Mapping
+from collections.abc import Callable, Collection, Coroutine, Iterable, Iterator, Mapping
 from pathlib import Path
 from typing import Any, Final, Protocol, TypeVar, overload
 
 from pytikv.client.arguments import check_count
-from pytikv.client.txn.access import core_of
+from pytikv.client.txn.access import core_of, is_strict
 from pytikv.client.txn.blocking import TransactionClient
 from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.errors import InvalidArgument, TikvError, WrongType  # noqa: F401 (for the hints of LoadReport)
 from pytikv.model.errors import read_only
-from pytikv.model.files.releases import Release
+from pytikv.model.files.releases import Allowed, Release
 from pytikv.model.files.row_source import Reading, row_source
 from pytikv.model.loading.loader import Loader, LoadReport, OnLoad, Refused, warn_of
+from pytikv.model.loading.losses import Losses
+from pytikv.model.storage.dispatch import listed
 from pytikv.model.table import ReflectedTable, Table
 
 __all__ = ["LoadReport", "Refused", "load"]
@@ -85,6 +88,9 @@ def load(
     max_bytes: int = _WAVE_BYTES,
     concurrency: int = _CONCURRENCY,
     on_progress: OnLoad | None = None,
+    drop_columns: bool | Collection[str] = False,
+    reset_fields: bool | Collection[str] = False,
+    keep_last: bool = False,
 ) -> LoadReport: ...
 @overload
 def load(
@@ -107,6 +113,9 @@ def load(
     max_bytes: int = _WAVE_BYTES,
     concurrency: int = _CONCURRENCY,
     on_progress: OnLoad | None = None,
+    drop_columns: bool | Collection[str] = False,
+    reset_fields: bool | Collection[str] = False,
+    keep_last: bool = False,
 ) -> Coroutine[Any, Any, LoadReport]: ...
 def load(
     db: Any,
@@ -128,8 +137,14 @@ def load(
     max_bytes: int = _WAVE_BYTES,
     concurrency: int = _CONCURRENCY,
     on_progress: OnLoad | None = None,
+    drop_columns: bool | Collection[str] = False,
+    reset_fields: bool | Collection[str] = False,
+    keep_last: bool = False,
 ) -> Any:
     """Write rows into a table, replacing rows with the same keys. Bad rows are not raised: check `is_complete`.
+
+    A strict client raises IncompleteWrite instead. It also stops before a loss that the last three arguments do not
+    allow, where other clients only add a note to the report.
 
     Args:
         db: The client.
@@ -154,8 +169,13 @@ def load(
         max_bytes: Size of the rows that are written together.
         concurrency: Number of transactions at once, 1 to 1024.
         on_progress: Function that is called with the report as it grows.
+        drop_columns: The columns that may be left out because they match no field, or True for all. A name within a
+            field is written as "address.floor", and a column without a name as "".
+        reset_fields: The fields that may get their defaults in stored rows because the source lacks them, or True.
+        keep_last: Whether the source may have several rows with one key, of which the last is kept.
 
     Raises:
+        IncompleteWrite: The client is strict, and the load has stopped. Its `result` is the report.
         InvalidArgument: The columns of the file do not fit the class, or rows that need ids have a `checkpoint`.
         ConfigError: The format needs an extra that is not installed.
         OSError: The file cannot be read.
@@ -167,19 +187,35 @@ def load(
     if isinstance(table, ReflectedTable):
         raise read_only(table.name)
     note = functools.partial(warn_of, report, table.name)
-    source = row_source(_release_of(table, note), rows, reading)
+    allowed = _allowed("drop_columns", drop_columns), _allowed("reset_fields", reset_fields)
+    release = _release_of(table, note, *allowed, follows_rows=is_strict(db))
+    source = row_source(release, rows, reading)
     if split and isinstance(rows, Iterator):
         raise InvalidArgument("split reads the rows twice: give it a list or a file, not an iterator")
     if not isinstance(db, (TransactionClient, AsyncTransactionClient)):
         raise WrongType(f"the first argument must be a transaction client, not {type(db).__name__}")
     state = None if checkpoint is None else source.checkpoint(Path(checkpoint), table.name, note)
     wave_bytes = check_count("max_bytes", max_bytes)
-    loader = Loader(core_of(db), table, source, concurrency, wave_bytes, max_errors, state, split, on_progress, report)
+    core = core_of(db)
+    losses = Losses(core, table.rows, release, keep_last=keep_last)
+    loader = Loader(core, table, source, losses, concurrency, wave_bytes, max_errors, state, split, on_progress, report)
     return loader.run_blocking(db) if isinstance(db, TransactionClient) else loader.run()
 
 
-def _release_of(table: Table[Any], note: Callable[[str], None]) -> Release:
+def _allowed(name: str, given: Allowed) -> Allowed:
+    return given if isinstance(given, bool) else listed(name, given)
+
+
+def _release_of(
+    table: Table[Any],
+    note: Callable[[str], None],
+    drop_columns: Allowed = False,
+    reset_fields: Allowed = False,
+    *,
+    follows_rows: bool = False,
+) -> Release:
     rows = table.rows
     oldest = (rows.stored.upgrades or rows.codec).version
     own = [one.owns[0] for one in rows.writer.way.participants if one.owns is not None]
-    return Release(rows.records, note, rows.codec.renamed, oldest, table.schema.key_fields, own)
+    key = table.schema.key_fields
+    return Release(rows.records, note, rows.codec.renamed, oldest, key, own, drop_columns, reset_fields, follows_rows)

@@ -28,11 +28,12 @@ import inspect
 from collections.abc import Callable, Collection, Coroutine, Iterable, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, Final, TypeVar, overload
 
-from pytikv.client.txn.access import TakesFields
+from pytikv.client.txn.access import TakesFields, is_strict
 from pytikv.client.txn.blocking import Transaction, TransactionClient
 from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import WrongType
+from pytikv.model.catalog.ignored_rules import IgnoredRules
 from pytikv.model.description.declared import describer
 from pytikv.model.description.value import Description
 from pytikv.model.earlier_queries.methods import EarlierQueries
@@ -185,6 +186,7 @@ class Table(EarlierQueries[R], TableUpkeep[R], TakesFields):
         self._options["refs"] = {} if refs is None else checked_refs(refs, self.rows)
         self.references = Relations(self, self._options["refs"])
         self.rows.writer.add(References(self.references))
+        self.rows.catalog.admission.ignored = IgnoredRules(self.schema, records, self._options)
         self.rows.catalog.comparisons.describe = describer(self.schema, records, row_codec, self._options)
 
     def __getstate__(self) -> dict[str, Any]:
@@ -343,7 +345,7 @@ class Table(EarlierQueries[R], TableUpkeep[R], TakesFields):
         The fields of the key work too. For an index over elements, pass one element. Raises RowError if no unique
         index has exactly these fields. A partial index is used only if no full one over these fields is built.
         """
-        self._parser.check_unique_values(fields)
+        self._parser.check_unique_values(fields, is_strict(txn))
         return reading(self.rows.schema, "by", txn, row_by, self.rows, self.queries.types, fields)
 
     @overload  # generated
@@ -359,7 +361,7 @@ class Table(EarlierQueries[R], TableUpkeep[R], TakesFields):
         reads the newest data. An optimistic transaction fails to commit (WriteConflict) if somebody else takes the
         value or changes the row meanwhile.
         """
-        self._parser.check_unique_values(fields)
+        self._parser.check_unique_values(fields, is_strict(txn))
         return locking(self.rows.schema, "by_for_update", txn, row_by_for_update, self.rows, self.queries.types, fields)
 
     # --- writing ------------------------------------------------------------------------------------------------------

@@ -37,7 +37,7 @@ class Signal(enum.Enum):
     WARNING = enum.auto()
     LOG = enum.auto()
     NONE = enum.auto()
-    """Not at all, or in the result of the call."""
+    """Not here: at most by a note in the call's result, or by one line of the log for all such calls."""
 
 
 @enum.unique
@@ -46,22 +46,26 @@ class Hazard(enum.Enum):
 
     # --- queries ---
     UNCLEAR_KEYWORD = "a keyword of a query can mean two things, or cannot match", Signal.WARNING
-    PAIR_AS_RANGE = "a pair of numbers in a keyword is taken as a range", Signal.NONE
+    PAIR_AS_RANGE = "a call that changes rows takes a pair of integers as a range", Signal.NONE
     UNTYPED_RANGE = "the bounds of a range cannot be checked, because a property has no type", Signal.WARNING
 
     # --- writes ---
     IGNORED_CHANGE = "an update names a field that the class computes", Signal.WARNING
-    UNSTORED_RELATIONSHIP = "a record has a related record, but not its key", Signal.WARNING
-    UNCHECKED_UNIQUE = "a unique index is not built, so it cannot check a write", Signal.LOG
+    SUBCLASS = "a record of a subclass would be read back as the table's class", Signal.NONE
+    UNCHECKED_UNIQUE = "a unique index is not built, so it cannot check a write", Signal.NONE
+    WRITE_BESIDE_TRANSACTION = "a table is given the client for a write inside a transaction's block", Signal.NONE
     DROPPED_ITEMS = "a batch has ended without writing all its items", Signal.LOG
+    UNENDED_BATCH = "a batch without a `with` block has not written all its items", Signal.NONE
 
     # --- loads ---
-    INCOMPLETE_LOAD = "a load has stopped at a bad row, or skipped rows", Signal.LOG
+    INCOMPLETE_LOAD = "a load has stopped before the end of its source", Signal.LOG
     DROPPED_COLUMN = "a load leaves out a column of its source", Signal.NONE
     RESET_FIELD = "a load resets stored fields that its source lacks", Signal.NONE
+    DUPLICATE_KEY = "a load keeps only the last of the rows with one key", Signal.NONE
 
     # --- declarations ---
     IGNORED_DECLARATION = "a class declares a rule that its table does not keep", Signal.WARNING
+    INDEXED_CLOCK = "a property or condition of an index reads the clock", Signal.NONE
 
     # --- changed classes and stored values ---
     UNREVIEWED_CHANGE = "a class has changed in a way that can give wrong values", Signal.NONE
@@ -71,6 +75,8 @@ class Hazard(enum.Enum):
 
     # --- the client ---
     SWALLOWED_FAILURE = "the program would go on after a failed transaction of `attempts`", Signal.NONE
+    CLOSED_SAVEPOINT = "the rollback of a savepoint closes another that is still in use", Signal.NONE
+    DROPPED_EXPIRY = "a swap without a ttl removes the expiry of its key", Signal.NONE
     SHARED_LEASE = "two holders use one Lease", Signal.WARNING
     NO_TIMESTAMP = "the timestamp of a snapshot is read before it has one", Signal.WARNING
 
@@ -81,7 +87,7 @@ class Hazard(enum.Enum):
 
 def report(
     hazard: Hazard,
-    error: Exception,
+    error: BaseException,
     *,
     strict: bool,
     text: str | None = None,

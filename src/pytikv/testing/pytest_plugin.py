@@ -14,6 +14,8 @@
 The ini option `pytikv_api_version` (`1`, `1ttl` or `2`) sets the API version of all these stores. Without the option,
 the embedded stores have version 2, and the server and the cluster version 1.
 
+With the ini option `pytikv_strict = true`, the clients of `tikv`, `tikv_db` and their asyncio forms are strict.
+
 With `--pytikv-binaries=DIR`, or the ini option `pytikv_binaries`, all these stores are real PD and TiKV.
 """
 
@@ -41,12 +43,14 @@ _MEMORY = "embedded://:memory:"
 _NUMBERS = itertools.count(1)
 _OPTION = "pytikv_api_version"
 _BINARIES = "pytikv_binaries"
+_STRICT = "pytikv_strict"
 _EMBEDDED_OPTIONS = {"": "", "1": "?api_version=1", "1ttl": "?api_version=1&ttl=true", "2": "?api_version=2"}
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
     """Declare the options."""
     parser.addini(_OPTION, "API version of the stores in pytikv's fixtures: 1, 1ttl or 2", default="")
+    parser.addini(_STRICT, "whether the clients of pytikv's fixtures are strict", type="bool", default=False)
     meaning = "folder with pd-server and tikv-server: the stores in pytikv's fixtures are then real PD and TiKV"
     parser.addini(_BINARIES, meaning, default="")
     parser.getgroup("pytikv").addoption("--pytikv-binaries", metavar="DIR", help=meaning)
@@ -86,6 +90,11 @@ def _api_version(config: pytest.Config) -> str:
     return version
 
 
+def _client_options(config: pytest.Config) -> dict[str, Any]:
+    """Return the options of the clients. Without the setting, the environment may make them strict."""
+    return {"strict": True} if config.getini(_STRICT) else {}
+
+
 @pytest.fixture(scope="session")
 def _real_stores(pytestconfig: pytest.Config) -> Iterator[RealStores | None]:
     """The clusters of real PD and TiKV, or None without `--pytikv-binaries`."""
@@ -115,35 +124,37 @@ def _new_url(request: pytest.FixtureRequest, _real_stores: RealStores | None) ->
 
 
 @pytest.fixture
-def tikv(_new_url: Callable[[], str]) -> Iterator[RawClient]:
+def tikv(_new_url: Callable[[], str], pytestconfig: pytest.Config) -> Iterator[RawClient]:
     """A raw client on an empty store."""
-    with pytikv.RawClient.connect(_new_url()) as client:
+    with pytikv.RawClient.connect(_new_url(), **_client_options(pytestconfig)) as client:
         yield client
 
 
 @pytest.fixture
-def tikv_db(_new_url: Callable[[], str]) -> Iterator[TransactionClient]:
+def tikv_db(_new_url: Callable[[], str], pytestconfig: pytest.Config) -> Iterator[TransactionClient]:
     """A transactional client on an empty store."""
-    with pytikv.TransactionClient.connect(_new_url()) as client:
+    with pytikv.TransactionClient.connect(_new_url(), **_client_options(pytestconfig)) as client:
         yield client
 
 
 @asynccontextmanager
-async def _opened(client_type: Any, url: str) -> AsyncIterator[Any]:
-    async with client_type.connect(url) as client:
+async def _opened(client_type: Any, url: str, config: pytest.Config) -> AsyncIterator[Any]:
+    async with client_type.connect(url, **_client_options(config)) as client:
         yield client
 
 
 @pytest.fixture
-def async_tikv(_new_url: Callable[[], str]) -> AbstractAsyncContextManager[AsyncRawClient]:
+def async_tikv(_new_url: Callable[[], str], pytestconfig: pytest.Config) -> AbstractAsyncContextManager[AsyncRawClient]:
     """A raw client for asyncio on an empty store. Open it with `async with`."""
-    return _opened(pytikv.AsyncRawClient, _new_url())
+    return _opened(pytikv.AsyncRawClient, _new_url(), pytestconfig)
 
 
 @pytest.fixture
-def async_tikv_db(_new_url: Callable[[], str]) -> AbstractAsyncContextManager[AsyncTransactionClient]:
+def async_tikv_db(
+    _new_url: Callable[[], str], pytestconfig: pytest.Config
+) -> AbstractAsyncContextManager[AsyncTransactionClient]:
     """A transactional client for asyncio on an empty store. Open it with `async with`."""
-    return _opened(pytikv.AsyncTransactionClient, _new_url())
+    return _opened(pytikv.AsyncTransactionClient, _new_url(), pytestconfig)
 
 
 @pytest.fixture(scope="session")

@@ -47,6 +47,7 @@ class Item(SQLModel, table=True):
     pytest.mark.parametrize("cls", [PlainHero, Hero]),
     pytest.mark.parametrize("options", [{}, {"codec": "msgpack"}, {"groups": {"private": ["real_name"]}}], ids=str),
 )
+@pytest.mark.filterwarnings("ignore:table .* ignores rules of class")
 def test_sqlmodel_classes(db, cls, options, tmp_path):
     heroes = Table("hero", cls, key="id", unique=["name"], ids=Sequence("hero"), revision="rev", **options)
     given = cls(name="Ann", realName="Ann Lee", side=Side.BAD, born=BORN)
@@ -71,6 +72,7 @@ def test_a_table_model_is_validated_although_its_constructor_does_not(db):
 
 
 @pytest.mark.parametrize("options", [{}, {"revision": "rev"}], ids=str)
+@pytest.mark.filterwarnings("ignore:table .* ignores rules of class")
 def test_records_move_between_a_session_and_a_table(db, options):
     heroes, engine = Table("hero", Hero, key="id", **options), create_engine("sqlite://")
     SQLModel.metadata.create_all(engine)

@@ -154,6 +154,7 @@ class Charge(SQLModel, table=True):
     bill_id: int | None = Field(default=None, foreign_key="bill.id")
 
 
+@pytest.mark.filterwarnings("ignore:table .* ignores rules of class")
 def test_a_relationship_without_its_foreign_key_warns(db):
     bills = Table("bill", Bill, key="id", ids=Sequence("bill"))
     with pytest.warns(UserWarning, match="'payer'.* Relationship"):
@@ -165,6 +166,7 @@ def test_a_relationship_without_its_foreign_key_warns(db):
 
 
 @pytest.mark.parametrize("where", [lambda bill: Bill.payer_id != 1, lambda bill: Bill.payer_id])
+@pytest.mark.filterwarnings("ignore:table .* ignores rules of class")
 def test_where_must_not_return_an_sql_expression(db, where):
     bills = Table("bill", Bill, key="id")
     bills.put(db, Bill(id=1, payer_id=1))

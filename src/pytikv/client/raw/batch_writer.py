@@ -44,7 +44,7 @@ class AsyncRawBatchWriter(AsyncWriter[bytes]):
     def __init__(
         self, rt: Runtime, backend: Callable[[], RawBackend], *, max_items: int | None, max_bytes: int
     ) -> None:
-        super().__init__(max_items, max_bytes)
+        super().__init__(max_items, max_bytes, strict=backend().config.strict)
         self._rt = rt
         self._backend = backend
         self._config = backend().config
@@ -89,7 +89,7 @@ class AsyncRawBatchWriter(AsyncWriter[bytes]):
             for key in waiting:
                 self.result.note(key, unanswered())
             raise
-        return self.result
+        return self._flushed()
 
     async def _send_all(self, waiting: dict[bytes, Write | None]) -> None:
         """Send items and repeat failures. Each item is removed from `waiting` once the result has the item."""

@@ -112,7 +112,8 @@ class RawClient(BlockingBase[AsyncRawClient], Scans[AsyncRawClient]):  # type: i
 
         `expected=None` requires that the key does not exist. `value=None` deletes the key; stores that cannot do this
         (TiKV up to 9.0.0-beta.2) raise UnsupportedByServer and keep the pair. Without `ttl`, an earlier expiry is
-        removed; `pytikv.KEEP` reads the expiry first and sets it again, which is not atomic.
+        removed; `pytikv.KEEP` reads the expiry first and sets it again, which is not atomic. A strict client reads
+        it too, and raises InvalidArgument instead of removing it, unless `ttl` is 0.
 
         Plain writes are ordered with a swap only if their client has `atomic=True`. A swap is never repeated after a
         lost response: the outcome is then UNDETERMINED.

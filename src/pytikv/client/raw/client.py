@@ -35,9 +35,10 @@ from pytikv.client.raw.expiries import ttl_to_keep
 from pytikv.client.raw.scan import raw_scan
 from pytikv.client.resilience.admission import gather_parts
 from pytikv.client.scans import AsyncScans
-from pytikv.errors import BatchError, InvalidArgument, TikvError, WrongType
+from pytikv.errors import BatchError, InvalidArgument, TikvError, WrongType, format_key
 from pytikv.observe.telemetry import Telemetry
 from pytikv.settings.client_config import view_options
+from pytikv.settings.strictness import Hazard, report
 from pytikv.types import KEEP, Checksum, CompareAndSwap, Keep, KeyRange
 
 if TYPE_CHECKING:
@@ -162,7 +163,8 @@ class AsyncRawClient(AsyncBase[RawBackend], AsyncScans):
 
         `expected=None` requires that the key does not exist. `value=None` deletes the key; stores that cannot do this
         (TiKV up to 9.0.0-beta.2) raise UnsupportedByServer and keep the pair. Without `ttl`, an earlier expiry is
-        removed; `pytikv.KEEP` reads the expiry first and sets it again, which is not atomic.
+        removed; `pytikv.KEEP` reads the expiry first and sets it again, which is not atomic. A strict client reads
+        it too, and raises InvalidArgument instead of removing it, unless `ttl` is 0.
 
         Plain writes are ordered with a swap only if their client has `atomic=True`. A swap is never repeated after a
         lost response: the outcome is then UNDETERMINED.
@@ -177,7 +179,17 @@ class AsyncRawClient(AsyncBase[RawBackend], AsyncScans):
         elif ttl is not None and ttl is not KEEP:
             raise InvalidArgument("a deletion (value=None) has no ttl")
         seconds = await self._present_ttl(key, value) if ttl is KEEP else check_ttl(ttl)
+        if ttl is None and expected is not None and self._backend.config.strict:
+            await self._report_expiry(key, value)
         return await self._backend.compare_and_swap(key, expected, value, seconds)
+
+    async def _report_expiry(self, key: bytes, value: bytes | None) -> None:
+        if await self._present_ttl(key, value):
+            error = InvalidArgument(
+                f"{format_key(key)} expires, and a swap without a ttl would end that. Nothing was written: pass "
+                "ttl=pytikv.KEEP, a new ttl, or ttl=0 for no expiry"
+            )
+            report(Hazard.DROPPED_EXPIRY, error, strict=self._backend.config.strict)
 
     async def _present_ttl(self, key: bytes, value: bytes | None) -> Ttl:
         return 0 if value is None else await ttl_to_keep(self._connection, self._backend, key) or 0

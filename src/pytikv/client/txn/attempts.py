@@ -16,7 +16,7 @@ byte code. Unless the next iteration follows directly, the error is raised, with
 (another Python, a block entered through an ExitStack) is treated like a `return`.
 
 An error of the block's body is suppressed whatever follows, because pessimistic transactions rely on this retry. If the
-program then leaves the loop, the lost transaction is logged.
+program then leaves the loop, the lost transaction is logged. A strict client treats the error like a commit's.
 """
 
 from __future__ import annotations
@@ -24,6 +24,7 @@ from __future__ import annotations
 import dataclasses
 import dis
 import logging
+import sys
 import weakref
 from collections.abc import Callable, Collection, Iterable
 from inspect import CO_VARKEYWORDS, signature
@@ -42,6 +43,7 @@ from pytikv.errors import (
 )
 from pytikv.observe.telemetry import gave_up
 from pytikv.rt.interface import Runtime
+from pytikv.settings.strictness import Hazard, report
 
 F = TypeVar("F", bound=Callable[..., object])
 
@@ -122,6 +124,7 @@ class Attempts:
     is_pessimistic: bool
     would_locks_help: bool = True
     """False if a pessimistic transaction with the same options would conflict too, or be refused."""
+    is_strict: bool = False
     began: float = 0.0
     made: int = 0
     conflicts: tuple[int, float, str] | None = None
@@ -189,10 +192,13 @@ class Attempts:
         text = f"{error} (gave up after {attempts} in {now - self.began:.3g} s{advice})"
         error.args = (text, *error.args[1:])
 
-    def body_failed(self, error: BaseException, outcome: Outcome | None) -> bool:
-        """Like `failed`, for the body of a `with` block. Logs the error if the loop ends without the retry."""
+    def body_failed(self, error: BaseException, outcome: Outcome | None, caller: FrameType | None = None) -> bool:
+        """Like `failed`, for the body of a block in `caller`. Logs the error if the loop ends without the retry."""
         if not self.failed(error, outcome):
             return False
+        if self.is_strict and (caller is None or not resumes_loop(caller.f_code, caller.f_lasti)):
+            self._leave(error)
+            report(Hazard.SWALLOWED_FAILURE, error, strict=self.is_strict)
         text = str(error)
         loop = None if self.loop is None else self.loop()
         if loop is not None:
@@ -205,16 +211,23 @@ class Attempts:
             return False
         if caller is not None and falls_through(caller.f_code, caller.f_lasti):
             return True
+        self._leave(error)
+        return False
+
+    def _leave(self, error: BaseException) -> None:
         self.wants_more = False
         error.add_note(_LEFT)
         gave_up(error)
-        return False
 
 
 _NO_EFFECT: Final = frozenset({"CACHE", "EXTENDED_ARG", "NOP", "NOT_TAKEN", "END_SEND"})
 _JUMPS: Final = frozenset({"JUMP_FORWARD", "JUMP_BACKWARD"})
 _NEXT_ITERATION: Final = frozenset({"FOR_ITER", "GET_ANEXT"})
 _MAX_STEPS: Final = 64
+_MAX_WAITING: Final = 8
+_IF_SUPPRESSED: Final = frozenset({"POP_JUMP_FORWARD_IF_TRUE", "POP_JUMP_IF_TRUE"})
+_HELD_BY_HANDLER: Final = 3 if sys.version_info < (3, 14) else 4
+"""How many values the handler of a `with` block drops after it has suppressed an error."""
 
 
 def falls_through(code: CodeType, at: int) -> bool:
@@ -230,14 +243,31 @@ def falls_through(code: CodeType, at: int) -> bool:
     here = index_of[at]
     # At the end of an `async with`, the frame is at a SEND; the code continues at the target of that.
     here = index_of[steps[here].argval] if steps[here].opname == "SEND" else here + 1
-    # The first POP_TOP drops the block's result. A second POP_TOP belongs to a `break`.
-    has_popped = False
+    return _leads_to_iteration(steps, here, pops=1)
+
+
+def resumes_loop(code: CodeType, at: int) -> bool:
+    """Like `falls_through`, for a frame whose block is suppressing the error of its body."""
+    steps = list(dis.get_instructions(code))
+    rest = [step for step in steps if step.offset >= at and step.opname not in _NO_EFFECT]
+    # In an `async with`, the frame is at the SEND of the handler, and the instructions of its wait come first.
+    if not rest or rest[0].opname not in ("WITH_EXCEPT_START", "SEND"):
+        return False
+    jump = next((step for step in rest[:_MAX_WAITING] if step.opname in _IF_SUPPRESSED), None)
+    if jump is None:
+        return False
+    return _leads_to_iteration(steps, [step.offset for step in steps].index(jump.argval), pops=_HELD_BY_HANDLER)
+
+
+def _leads_to_iteration(steps: list[dis.Instruction], here: int, pops: int) -> bool:
+    """Follow the code from `steps[here]`. The block drops `pops` values; a further POP_TOP belongs to a `break`."""
+    index_of = {step.offset: index for index, step in enumerate(steps)}
     for _ in range(_MAX_STEPS):
         step = steps[here]
         if step.opname in _NEXT_ITERATION:
-            return has_popped
-        if step.opname == "POP_TOP" and not has_popped:
-            has_popped = True
+            return not pops
+        if step.opname in ("POP_TOP", "POP_EXCEPT") and pops:
+            pops -= step.opname == "POP_TOP"
         elif step.opname in _JUMPS:
             here = index_of[step.argval]
             continue

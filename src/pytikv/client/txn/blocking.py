@@ -161,8 +161,9 @@ class TransactionClient(Administration[AsyncTransactionClient]):
     def batch(self, *, max_items: int | None = None, max_bytes: int = MAX_BYTES, concurrency: int = 8) -> BatchWriter:
         """Return a batch writer for records of tables (`pytikv.model.batch`), for a `with` statement.
 
-        Errors of single records are not raised, but listed in the writer's `result`. `max_items` and `max_bytes` limit
-        a transaction. `concurrency` is the number of transactions at once.
+        Errors of single records are not raised, but listed in the writer's `result`; a strict client then raises
+        IncompleteWrite at the end of the block. `max_items` and `max_bytes` limit a transaction. `concurrency` is the
+        number of transactions at once.
         """
         return BatchWriter(
             self._core.batch(max_items=max_items, max_bytes=max_bytes, concurrency=concurrency), self._rt
@@ -261,7 +262,7 @@ class _Attempt(Transaction):
                 return True
             raise
         if error is not None:
-            return self._attempts.body_failed(error, self.outcome)
+            return self._attempts.body_failed(error, self.outcome, sys._getframe(1))
         self._attempts.end()
         return False
 

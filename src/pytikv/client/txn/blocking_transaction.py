@@ -11,6 +11,7 @@ from typing import TypeVar
 from pytikv.client.blocking_base import listed
 from pytikv.client.scans import Scans
 from pytikv.client.txn.lifecycle import OPEN
+from pytikv.client.txn.open_blocks import enter_block
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.client.txn.writes.savepoint import Savepoint
 from pytikv.errors import ClientClosed, Outcome
@@ -38,6 +39,8 @@ class Transaction(Scans[AsyncTransaction]):
         return repr(self._core).replace("Async", "", 1)
 
     def __enter__(self: _Txn) -> _Txn:
+        if self._core._backend.config.strict:
+            enter_block(self._core, self._core._backend)
         return self
 
     def __exit__(

@@ -161,7 +161,7 @@ class AsyncTransactionClient(AsyncAdministration):
             check_count("attempts", limit, high=_MAX_ATTEMPTS)
         backend = self._backend
         would_locks_help = options.start_ts is None and not options.pipelined and options.isolation != "serializable"
-        return Attempts(backend.rt, limit, backend.config, options.pessimistic, would_locks_help)
+        return Attempts(backend.rt, limit, backend.config, options.pessimistic, would_locks_help, backend.config.strict)
 
     def _run(
         self, fn: Callable[..., Awaitable[T]], args: tuple[Any, ...], tries: Attempts, options: Callable[[], TxnOptions]
@@ -202,8 +202,9 @@ class AsyncTransactionClient(AsyncAdministration):
     ) -> AsyncBatchWriter:
         """Return a batch writer for records of tables (`pytikv.model.batch`), for a `with` statement.
 
-        Errors of single records are not raised, but listed in the writer's `result`. `max_items` and `max_bytes` limit
-        a transaction. `concurrency` is the number of transactions at once.
+        Errors of single records are not raised, but listed in the writer's `result`; a strict client then raises
+        IncompleteWrite at the end of the block. `max_items` and `max_bytes` limit a transaction. `concurrency` is the
+        number of transactions at once.
         """
         return AsyncBatchWriter(self, max_items=max_items, max_bytes=max_bytes, concurrency=concurrency)
 

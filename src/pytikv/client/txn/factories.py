@@ -39,7 +39,7 @@ class AsyncAttempt(AsyncTransaction):
                 return True
             raise
         if error is not None:
-            return self._attempts.body_failed(error, self.outcome)
+            return self._attempts.body_failed(error, self.outcome, sys._getframe(1))
         self._attempts.end()
         return False
 

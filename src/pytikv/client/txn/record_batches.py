@@ -117,6 +117,10 @@ class RowWriter(Protocol):
         """Return an id of the table's sequence."""
         ...
 
+    def check_class(self, record: Any, strict: bool) -> None:
+        """Report a record of a subclass."""
+        ...
+
     def put_operation(self, record: Any, id: int | None = None, replaces: bool = False) -> Operation:
         """Check and encode a record. `id` fills its key. `replaces`: the revision of the stored row does not matter."""
         ...
@@ -187,7 +191,8 @@ class AsyncBatchWriter(AsyncWriter[Item]):
         concurrency: int,
         expect_new: bool = False,
     ) -> None:
-        super().__init__(max_items, max_bytes)
+        # A load reports its errors itself.
+        super().__init__(max_items, max_bytes, strict=db._backend.config.strict and not expect_new)
         check_count("concurrency", concurrency, low=1, high=1024)
         self._db = db
         self._concurrency = concurrency
@@ -213,6 +218,7 @@ class AsyncBatchWriter(AsyncWriter[Item]):
         Returns the table's name and the key, as in `result`. Raises RowError if the record does not fit the table.
         If the table has a `revision`, a stale record is not written, and the result lists its StaleRow.
         """
+        self._check_class(table, record)
         if table.rows.writer.needs_id(record):
             item = await self.add_with_id(table, record)
         else:
@@ -227,7 +233,12 @@ class AsyncBatchWriter(AsyncWriter[Item]):
 
     def add(self, table: TableLike[R], record: R, id: int | None = None) -> Item:
         """Add a record, but write nothing. `id` fills its key."""
+        self._check_class(table, record)
         return self._add(table.rows.writer.put_operation(record, id, self._is_load))
+
+    def _check_class(self, table: TableLike[R], record: R) -> None:
+        if type(record) is not table.cls:
+            table.rows.writer.check_class(record, self._is_strict)
 
     async def add_with_id(self, table: TableLike[R], record: R) -> Item:
         """Like `add`, with an id of the table's sequence that no waiting record has."""
@@ -279,7 +290,7 @@ class AsyncBatchWriter(AsyncWriter[Item]):
                 self._known.update(self._met)
                 self._met.clear()
                 self._lost.clear()
-        return self.result
+        return self._flushed()
 
     async def _write(self, operations: Sequence[Operation]) -> None:
         """Write records in one transaction. If one of them is refused, split them in half."""

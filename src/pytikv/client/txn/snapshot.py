@@ -7,7 +7,6 @@ that request. With isolation `RC` and no given timestamp, each read fetches its 
 
 from __future__ import annotations
 
-import warnings
 from collections.abc import Coroutine, Generator, Iterable
 from typing import Any, Final
 
@@ -20,7 +19,8 @@ from pytikv.client.txn import engine
 from pytikv.client.txn.backend import TxnBackend
 from pytikv.client.txn.options import ReadOptions
 from pytikv.client.txn.reads.read_only import ReadOnly
-from pytikv.errors import UnsupportedByServer
+from pytikv.errors import InvalidArgument, UnsupportedByServer
+from pytikv.settings.strictness import Hazard, report
 from pytikv.types import Timestamp, Versioned
 
 _NO_TIMESTAMP: Final = (
@@ -58,10 +58,12 @@ class AsyncSnapshot(AsyncScans, ReadOnly):
     def ts(self) -> Timestamp | None:
         """The timestamp. With isolation `RC`, that of the last read.
 
-        If none was given, await the snapshot or a read first. Before that it is None, with a warning.
+        If none was given, await the snapshot or a read first. Before that it is None, with a warning, and
+        a strict client raises InvalidArgument.
         """
         if self._last_ts is None:
-            warnings.warn(_NO_TIMESTAMP, RuntimeWarning, stacklevel=2)
+            error, strict = InvalidArgument(_NO_TIMESTAMP), self._backend.config.strict
+            report(Hazard.NO_TIMESTAMP, error, strict=strict, category=RuntimeWarning, stacklevel=2)
         return self._known_ts()
 
     def _known_ts(self) -> Timestamp | None:

@@ -42,6 +42,7 @@ from pytikv.client.txn.buffer import ASSERT_EXIST, ASSERT_NOT_EXIST, WriteBuffer
 from pytikv.client.txn.conditions import Condition
 from pytikv.client.txn.drop_guard import Disarmed, DropGuard
 from pytikv.client.txn.lifecycle import COMMITTED, FAILED, NEW, OPEN, ROLLED_BACK, Lifecycle, State
+from pytikv.client.txn.open_blocks import enter_block
 from pytikv.client.txn.options import TxnOptions
 from pytikv.client.txn.serializable.read_log import ReadLog
 from pytikv.client.txn.sharing.tracker import Tracker
@@ -167,7 +168,11 @@ class AsyncTransaction(AsyncScans):
         return own_id
 
     async def __aenter__(self: _Self) -> _Self:
-        return await self._begin() if self._life.state is NEW else self
+        if self._life.state is NEW:
+            await self._begin()
+        if self._backend.config.strict:
+            enter_block(self, self._backend)
+        return self
 
     @property
     def start_ts(self) -> Timestamp:

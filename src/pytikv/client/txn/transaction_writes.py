@@ -139,7 +139,7 @@ class TransactionWrites:
         """Return a block whose writes can be undone."""
         if self.savepoints is None:
             on_undo = None if self.tracker is None else self.tracker.undid
-            self.savepoints = Savepoints(self.buffer, on_undo)
+            self.savepoints = Savepoints(self.buffer, on_undo, self.backend.config.strict)
         return Savepoint(self.savepoints)
 
     async def lock(self, keys: Sequence[bytes], wish: engine.LockWish) -> dict[bytes, engine.Found]:

@@ -19,11 +19,13 @@ from pytikv.model.catalog.comparisons import Comparisons
 from pytikv.model.catalog.descriptions import read_stored, run_repeatable
 from pytikv.model.catalog.duties import Declaration
 from pytikv.model.catalog.followed import Followed, refuse_followed
+from pytikv.model.catalog.ignored_rules import IgnoredRules
 from pytikv.model.catalog.leases import Leases, share
 from pytikv.model.catalog.row import CatalogRow
 from pytikv.model.catalog.transitions import is_empty
 from pytikv.model.description.changes import Difference
 from pytikv.model.description.evidence import Evidence
+from pytikv.model.description.functions import reads_clock
 from pytikv.model.description.releases import READS, WRITES, Release, Releases
 from pytikv.model.description.reviews import to_review
 from pytikv.model.description.stored_form import Stored, with_releases
@@ -69,6 +71,8 @@ class Admission:
         self._comparisons = comparisons
         self._key = declaration.layout.catalog_key
         self._on_first_writer = on_first_writer
+        self.ignored: IgnoredRules | None = None
+        """The rules of the class that have no effect. A table sets it when its declaration is complete."""
         self.has_writers = False
         """Whether any strict client has written with this declaration. It spares other programs `KeptFields`."""
 
@@ -81,7 +85,9 @@ class Admission:
         return self.has_writers and leases.admitted.get(self._comparisons.digest) == WRITES
 
     async def require(self, backend: TxnBackend) -> None:
-        """Raise SchemaError if a strict client must not use the table."""
+        """Raise SchemaError if a strict client must not use the table. Warn others of rules that it ignores."""
+        if self.ignored is not None:
+            self.ignored.report(strict=backend.config.strict)
         if not backend.config.strict or self._declaration.is_reflected:
             return
         if self._comparisons.digest not in Leases.of(backend, self._key).admitted:
@@ -97,10 +103,13 @@ class Admission:
         Leases.of(backend, self._key).admitted.setdefault(self._comparisons.digest, READS)
 
     def refuse(self, review: Review, *, strict: bool) -> None:
-        """Raise SchemaError for a strict client if the declaration has upgrades or unreviewed changes."""
+        """Raise SchemaError for a strict client if the declaration has upgrades, unreviewed changes or a clock."""
         declared = self._comparisons.declared
         if declared.upgrades:
             report(Hazard.LAZY_UPGRADE, SchemaError(upgrade_refusal(declared.name, declared.version)), strict=strict)
+        for name, index in self._declaration.schema.indexes.items():
+            if any(map(reads_clock, self._declaration.index_functions(index))):
+                report(Hazard.INDEXED_CLOCK, _indexed_clock(declared.name, name), strict=strict)
         if review.refused:
             report(Hazard.UNREVIEWED_CHANGE, _unreviewed(declared.name, review.refused), strict=strict)
 
@@ -181,6 +190,13 @@ class Admission:
             return True
 
         return await run_repeatable(backend, store)
+
+
+def _indexed_clock(table: str, index: str) -> SchemaError:
+    return SchemaError(
+        f"index {index!r} of table {table!r} reads the clock, so its entries go out of date and queries would miss "
+        "rows. A strict client does not use the table: index the time itself, and compare it in the query"
+    )
 
 
 def _unreviewed(table: str, refused: list[Difference]) -> SchemaError:

@@ -20,6 +20,7 @@ from pytikv.model.catalog.row import BUILDING, MISSING, READY, CatalogRow, marke
 from pytikv.model.errors import SchemaError
 from pytikv.model.records.classes import Records
 from pytikv.model.records.codecs import RowCodec
+from pytikv.model.records.fields import property_of
 from pytikv.model.records.renames import stored_renames, to_fields
 from pytikv.model.storage.layout import Layout
 from pytikv.model.storage.place import Place
@@ -136,6 +137,11 @@ class Declaration:
         """The version marks that a finished migration has built."""
         versions = () if self.schema.is_text else sorted({self.upgrades_to, self.version} - {0})
         return list(map(version_mark, versions))
+
+    def index_functions(self, index: IndexSchema) -> list[object]:
+        """Return the code that computes the entries of a declared index: its condition and its properties."""
+        properties = [property_of(self._records.cls, name) for name in index.fields]
+        return [index.where, *(found[1] for found in properties if found is not None)]
 
     def moved(self, row: CatalogRow) -> str:
         """Describe why the rows are not where this declaration expects them. Empty if no difference is known."""

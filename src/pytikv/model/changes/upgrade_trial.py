@@ -8,8 +8,6 @@ from __future__ import annotations
 
 import contextlib
 import copy
-import dis
-import itertools
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Any, Final
@@ -22,6 +20,7 @@ from pytikv.model.changes.trial import Upgraded, row_text
 from pytikv.model.description.changes import Change, Difference
 from pytikv.model.description.evidence import records_within
 from pytikv.model.description.field_types import scalar_in
+from pytikv.model.description.functions import reads_clock
 from pytikv.model.description.matching import Matching, arms_of
 from pytikv.model.description.stored_form import fields_in
 from pytikv.model.description.value import Description, FieldDescription
@@ -29,7 +28,7 @@ from pytikv.model.errors import RowError
 from pytikv.model.records.renames import resolved
 from pytikv.model.records.scalars import bytes_of_text
 from pytikv.model.storage.stored_rows import StoredRow
-from pytikv.model.storage.upgrades import Upgrade, UpgradeFunction, library_of, plain_fields
+from pytikv.model.storage.upgrades import Upgrade, library_of, plain_fields
 from pytikv.model.table import Table
 
 _Members = dict[str, Any]
@@ -37,13 +36,6 @@ _Members = dict[str, Any]
 
 _FIRST_RUNS: Final = 16
 """How often the first row is upgraded again. One run would miss a random choice in a small table."""
-_CLOCKS: Final = {
-    ("time", "time"),
-    ("date", "today"),
-    ("datetime", "today"),
-    ("datetime", "now"),
-    ("datetime", "utcnow"),
-}
 _FAULTS: Final = {
     Change.UPGRADE_VARIES: "get another value each time the upgrade runs: compute it from the row alone",
     Change.DEFAULT_IGNORED: (
@@ -85,7 +77,8 @@ class UpgradeTrial:
         if upgrades is None or not self._versions or Change.UPGRADE_VARIES in self._tallies:
             return
         for version, function in upgrades.functions_for(min(self._versions)):
-            if _reads_clock(function):
+            # Two runs in a row do not show that a function reads the date.
+            if reads_clock(function.function if isinstance(function, Upgrade) else function):
                 reason = f"upgrade[{version}] reads the clock, so a row may get another value later: use a fixed time"
                 yield Difference(Change.UPGRADE_READS_CLOCK, "", reason)
 
@@ -188,14 +181,3 @@ def _stored_default(field: FieldDescription, codec: str) -> object:
         if datetime.datetime in classes and (moment := datetime.datetime.fromisoformat(default)).tzinfo:
             return moment
     return default
-
-
-def _reads_clock(function: UpgradeFunction) -> bool:
-    """Tell whether a function itself asks for the time. Two runs in a row do not show that for a date."""
-    if isinstance(function, Upgrade):
-        function = function.function
-    code = getattr(function, "__code__", None)
-    if code is None:
-        return False
-    names = [one.argval for one in dis.get_instructions(code) if one.opcode in (*dis.hasname, *dis.hasfree)]
-    return not _CLOCKS.isdisjoint(itertools.pairwise(names))

@@ -7,6 +7,7 @@ import builtins
 import contextlib
 import dis
 import functools
+import itertools
 import linecache
 import types
 from collections.abc import Iterator, Mapping
@@ -20,6 +21,14 @@ _IGNORED: Final = ("annotation", "returns", "decorator_list", "type_comment", "t
 
 _CHANGING: Final = ("add", "append", "clear", "discard", "extend", "insert", "pop", "remove", "setdefault", "update")
 """The methods that change a list, a set or a dict."""
+
+_CLOCKS: Final = {
+    ("time", "time"),
+    ("date", "today"),
+    ("datetime", "today"),
+    ("datetime", "now"),
+    ("datetime", "utcnow"),
+}
 
 _Function = ast.FunctionDef | ast.Lambda
 
@@ -58,6 +67,15 @@ def references(function: types.FunctionType) -> list[tuple[str, Any]]:
                 found.append((f".{name}", UNKNOWN))
             may_continue = isinstance(found[-1][1], (type, types.ModuleType))
     return found
+
+
+def reads_clock(function: object) -> bool:
+    """Tell whether a function itself asks for the time."""
+    code = getattr(function, "__code__", None)
+    if code is None:
+        return False
+    names = [one.argval for one in dis.get_instructions(code) if one.opcode in (*dis.hasname, *dis.hasfree)]
+    return not _CLOCKS.isdisjoint(itertools.pairwise(names))
 
 
 def _cells(function: types.FunctionType) -> dict[str, Any]:

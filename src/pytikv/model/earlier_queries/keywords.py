@@ -20,7 +20,6 @@ import contextlib
 import dataclasses
 import decimal
 import uuid
-import warnings
 from collections.abc import Collection, Iterable
 from typing import Final, TypeVar, cast
 
@@ -34,6 +33,7 @@ from pytikv.model.queries.conditions import AnyOf, Condition, Read, checked_dept
 from pytikv.model.queries.leaves import HasElement, Leaf, OneOf, StartsWith, between, one_of
 from pytikv.model.queries.query import QueryWarning
 from pytikv.model.records.values import Subject, ValueType, comparable
+from pytikv.settings.strictness import Hazard, report
 
 R = TypeVar("R")
 
@@ -116,6 +116,7 @@ class _OnWholeValue(Keyword):
 
     whole: Leaf
     of_elements: Condition
+    strict: bool
 
     def matches(self, read: Read) -> bool:
         """See `Condition`."""
@@ -127,7 +128,7 @@ class _OnWholeValue(Keyword):
                 f"has a row with an element that fits, but the keyword {shown(self.given)} compares the whole value: "
                 f"write c.{subject.field}.contains(...) for an element, or c.{subject.field} == ... for the value"
             )
-            warnings.warn(str(subject.error(text)), QueryWarning, stacklevel=1)
+            report(Hazard.UNCLEAR_KEYWORD, subject.error(text), strict=self.strict, category=QueryWarning)
         return self.meaning.matches(read)
 
     def _has_wanted_element(self, value: object, read: Read) -> bool:
@@ -140,10 +141,10 @@ class _OnWholeValue(Keyword):
             return False
 
 
-def keyword_condition(types: FieldTypes[R], field: str, given: object) -> Keyword:
+def keyword_condition(types: FieldTypes[R], field: str, given: object, strict: bool = False) -> Keyword:
     """Translate the value of a keyword. Raises RowError if it does not fit the type."""
     if isinstance(given, Not):
-        inner = keyword_condition(types, field, given.value)
+        inner = keyword_condition(types, field, given.value, strict)
         return dataclasses.replace(inner, meaning=~inner.meaning, given=given)
     if field in types.by_element:
         return Keyword(_of_elements(types.of(field), types.of_element(field), given), given)
@@ -152,7 +153,7 @@ def keyword_condition(types: FieldTypes[R], field: str, given: object) -> Keywor
     if kind.may_have_elements:
         # A value that no element can have is clearly about the whole field.
         with contextlib.suppress(RowError):
-            return _OnWholeValue(leaf, given, leaf, _of_elements(kind, types.of_element(field), given))
+            return _OnWholeValue(leaf, given, leaf, _of_elements(kind, types.of_element(field), given), strict)
     return Keyword(leaf, given)
 
 
@@ -218,9 +219,8 @@ def doubt_about(types: FieldTypes[R], field: str, given: object) -> tuple[str, b
     while isinstance(value, Not):
         value = value.value
     if _is_unclear_pair(kind, value):
-        advice = f"write c.{field}.in_([...]) for a choice of values, or c.{field} >= low, c.{field} < high"
         # Ranges of texts have always been accepted, also by calls that change rows.
-        return f"is given {shown(given)}, which is a range and not two values: {advice}", kind.is_enumerated
+        return pair_advice(field, given), kind.is_enumerated
     if field not in types.by_element and _is_unclear_empty(kind, value):
         advice = f"write c.{field} == [] for rows without elements, or c.{field}.in_(values)"
         return f"is given {shown(given)}, which is a choice of no values: {advice}", True
@@ -232,6 +232,19 @@ def doubt_about(types: FieldTypes[R], field: str, given: object) -> tuple[str, b
             # Old rows may have a value that the type has lost. Only `Not` lets a misspelt one match other rows.
             return text, isinstance(given, Not)
     return "", False
+
+
+def pair_advice(field: str, given: object) -> str:
+    """Explain a keyword whose pair may be meant as two values."""
+    advice = f"write c.{field}.in_([...]) for a choice of values, or c.{field} >= low, c.{field} < high"
+    return f"is given {shown(given)}, which is a range and not two values: {advice}"
+
+
+def is_pair_of_integers(given: object) -> bool:
+    """Tell whether a keyword is a range whose bounds could be two ids."""
+    while isinstance(given, Not):
+        given = given.value
+    return isinstance(given, tuple) and all(isinstance(bound, int) for bound in given)
 
 
 def _compared_values(given: object) -> Iterable[object]:

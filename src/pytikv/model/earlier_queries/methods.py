@@ -12,6 +12,7 @@ from collections.abc import AsyncIterator, Callable, Coroutine, Iterator, Mappin
 from typing import TYPE_CHECKING, Any, Generic, TypeVar, cast, overload
 
 from pytikv.client.arguments import check_count
+from pytikv.client.txn.access import is_strict
 from pytikv.client.txn.blocking import Snapshot, TransactionClient
 from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.client.txn.snapshot import AsyncSnapshot
@@ -132,7 +133,7 @@ class EarlierQueries(Generic[R]):
                 the message names the index to declare.
             SchemaError: The index is not built, and the query cannot use another one.
         """
-        query = self._parser.parse("query", conditions, keywords)
+        query = self._parser.parse("query", conditions, keywords, is_strict(txn))
         return self.queries.iterate(txn, query)
 
     @overload
@@ -152,7 +153,7 @@ class EarlierQueries(Generic[R]):
         """
         has_txn = bool(arguments) and not isinstance(arguments[0], Condition)
         txn, conditions = (arguments[0], arguments[1:]) if has_txn else (None, arguments)
-        query = self._parser.parse("explain", conditions, keywords)
+        query = self._parser.parse("explain", conditions, keywords, is_strict(txn))
         return self.queries.explain(txn, query)
 
     @overload  # generated
@@ -171,7 +172,7 @@ class EarlierQueries(Generic[R]):
     ) -> Coroutine[Any, Any, R | None]: ...
     def first(self, txn: object, *conditions: Condition, **keywords: object) -> object:
         """Return the first row of a query, or None. Takes the arguments of `query` except `limit`."""
-        query = self._parser.parse("first", conditions, keywords)
+        query = self._parser.parse("first", conditions, keywords, is_strict(txn))
         return reading(self.rows.schema, "first", txn, self.queries.first, query)
 
     @overload  # generated
@@ -183,7 +184,7 @@ class EarlierQueries(Generic[R]):
 
         It reads the rows themselves only if a filter needs them, or if a validator may change the indexed values.
         """
-        query = self._parser.parse("count", conditions, keywords)
+        query = self._parser.parse("count", conditions, keywords, is_strict(txn))
         return reading(self.rows.schema, "count", txn, self.queries.count, query)
 
     @overload  # generated
@@ -224,7 +225,7 @@ class EarlierQueries(Generic[R]):
         process. Rows that are written meanwhile may or may not appear.
         """
         check_count("limit", limit, low=1)
-        query = self._parser.parse("page", conditions, keywords)
+        query = self._parser.parse("page", conditions, keywords, is_strict(txn))
         return reading(self.rows.schema, "page", txn, self.queries.page, query, limit, keywords.get("cursor"))
 
     @overload  # generated
@@ -263,7 +264,7 @@ class EarlierQueries(Generic[R]):
         """
         from pytikv.model.arrow.rows import arrow_rows
 
-        query = self._parser.parse("arrow", conditions, keywords)
+        query = self._parser.parse("arrow", conditions, keywords, is_strict(snapshot))
         types = cast("Mapping[str, object] | None", keywords.get("types"))
         return arrow_rows(snapshot, self.rows, self.queries.planner.plan(query), query, types)
 
@@ -309,7 +310,7 @@ class EarlierQueries(Generic[R]):
             # After a lost commit it repeats its step, which would count twice.
             raise self.rows.records.error("cannot be computed by update_where: call select(...).update", field)
         self.rows.writer.check_changes(changes)
-        query = self._parser.parse("update_where", conditions, keywords)
+        query = self._parser.parse("update_where", conditions, keywords, is_strict(db))
         return self._change("update_where", db, query, assignments.given, keywords)
 
     @overload  # generated
@@ -342,7 +343,7 @@ class EarlierQueries(Generic[R]):
         Raises RowError if there is no condition (to delete all rows, use `truncate`), or for most keywords for which
         `query` would give a `QueryWarning`.
         """
-        query = self._parser.parse("delete_where", conditions, keywords)
+        query = self._parser.parse("delete_where", conditions, keywords, is_strict(db))
         return self._change("delete_where", db, query, None, keywords)
 
     def _change(

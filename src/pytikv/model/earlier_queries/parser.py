@@ -1,17 +1,17 @@
 """Parse the arguments of a query method into one immutable `Query`. No I/O.
 
 Nothing else looks at these arguments. Keywords name both options and fields, so a keyword can be unclear. A read then
-keeps the meaning that it always had, and warns. A call that changes rows refuses it.
+keeps the meaning that it always had, and warns. A call that changes rows refuses it, and so does a strict client.
 """
 
 from __future__ import annotations
 
-import warnings
 from collections.abc import Mapping, Sequence
+from types import MappingProxyType
 from typing import Final, Generic, NamedTuple, TypeVar, cast
 
 from pytikv.errors import InvalidArgument, WrongType
-from pytikv.model.earlier_queries.keywords import doubt_about, keyword_condition
+from pytikv.model.earlier_queries.keywords import doubt_about, is_pair_of_integers, keyword_condition, pair_advice
 from pytikv.model.errors import RowError, shown
 from pytikv.model.queries.arguments import checked_conditions, checked_fields, checked_function, checked_order
 from pytikv.model.queries.columns import Column, FieldTypes
@@ -19,6 +19,7 @@ from pytikv.model.queries.conditions import Condition
 from pytikv.model.queries.query import Query, QueryWarning
 from pytikv.model.storage.table_schema import Part, TableSchema
 from pytikv.model.storage.tuples import Desc
+from pytikv.settings.strictness import Hazard, report
 
 R = TypeVar("R")
 
@@ -43,6 +44,8 @@ METHODS: Final = {
     "delete_where": _BULK,
     "update_where": _BULK._replace(options=_BULK.options | {"limit", "fields"}),
 }
+ONLY_OPTIONS: Final[Mapping[str, object]] = MappingProxyType({})
+"""As `where`, it says that the other keywords are options even if fields have their names."""
 _CLEAR: Final = (int, str)
 """The most common values of keywords, which need no further look unless their field lists its values."""
 _USER_FRAME: Final = 4
@@ -60,7 +63,7 @@ class Parser(Generic[R]):
         options = {name for method in METHODS.values() for name in method.options}
         self._like_options = frozenset(name for name in options if types.records.part(name) is not None)
 
-    def parse(self, name: str, expressions: Sequence[object], keywords: Mapping[str, object]) -> Query:
+    def parse(self, name: str, expressions: Sequence[object], keywords: Mapping[str, object], strict: bool) -> Query:
         """Parse the arguments of the method `name`. Raises WrongType, InvalidArgument and RowError."""
         method = METHODS[name]
         options, by_field = self._split(method, keywords)
@@ -74,25 +77,27 @@ class Parser(Generic[R]):
         for given in expressions:
             conditions += self._expression(given)
         for field, given in by_field.items():
-            conditions.append(keyword_condition(self._types, field, given))
+            conditions.append(keyword_condition(self._types, field, given, strict))
             if type(given) not in _CLEAR or self._types.searched(field).is_enumerated:
                 text, refuses = doubt_about(self._types, field, given)
                 if text:
-                    self._unclear(name, field, text, refuses=refuses)
-        if self._like_options:
+                    self._unclear(name, field, text, strict, refuses=refuses)
+                elif method.changes_rows and is_pair_of_integers(given):
+                    report(Hazard.PAIR_AS_RANGE, self._refusal(name, field, pair_advice(field, given)), strict=strict)
+        if self._like_options and keywords.get("where") is not ONLY_OPTIONS:
             for field, text in self._doubts(method, keywords, by_field, expressions):
-                self._unclear(name, field, text)
+                self._unclear(name, field, text, strict)
 
         query = self._with_options(method, tuple(conditions), options) if options else Query(tuple(conditions))
         if method.changes_rows:
             self._check_change(name, query)
-        return query
+        return query._replace(is_strict=True) if strict else query
 
-    def check_unique_values(self, fields: Mapping[str, object]) -> None:
-        """Warn of an impossible value in a call of `by` or `by_for_update`."""
+    def check_unique_values(self, fields: Mapping[str, object], strict: bool) -> None:
+        """Report an impossible value in a call of `by` or `by_for_update`."""
         for field, given in fields.items():
             if self._records.part(field) is not None and (text := self._types.searched(field).objection(given)):
-                self._unclear("by", field, text, refuses=False)
+                self._unclear("by", field, text, strict, refuses=False)
 
     def _split(self, method: _Method, keywords: Mapping[str, object]) -> tuple[dict[str, object], dict[str, object]]:
         """Return the keywords that are options, and those that are conditions."""
@@ -173,11 +178,24 @@ class Parser(Generic[R]):
     def _could_be_order(self, given: object) -> bool:
         return all(isinstance(one, str) and self._records.part(one) is not None for one in _listed(given))
 
-    def _unclear(self, name: str, field: str, text: str, *, refuses: bool = True) -> None:
-        """Warn, or raise RowError in a call that changes rows."""
-        if refuses and METHODS[name].changes_rows:
-            raise self._records.error(f"{text}. {name} does not guess, so nothing was changed", field)
-        warnings.warn(str(self._records.error(text, field)), QueryWarning, stacklevel=_USER_FRAME)
+    def _unclear(self, name: str, field: str, text: str, strict: bool, *, refuses: bool = True) -> None:
+        """Report a keyword. A call that changes rows raises RowError for any client, if it `refuses`."""
+        warning = error = self._records.error(text, field)
+        if name in METHODS and METHODS[name].changes_rows:
+            error = self._refusal(name, field, text)
+            if refuses:
+                raise error
+        report(
+            Hazard.UNCLEAR_KEYWORD,
+            error,
+            strict=strict,
+            text=str(warning),
+            category=QueryWarning,
+            stacklevel=_USER_FRAME,
+        )
+
+    def _refusal(self, name: str, field: str, text: str) -> RowError:
+        return self._records.error(f"{text}. {name} does not guess, so nothing was changed", field)
 
     # --- options ------------------------------------------------------------------------------------------------------
 

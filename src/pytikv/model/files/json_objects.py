@@ -7,7 +7,6 @@ An object that matches the class is decoded directly. If names differ in case, o
 from __future__ import annotations
 
 import decimal
-import functools
 import json
 import re
 from collections.abc import Callable, Mapping
@@ -46,7 +45,8 @@ class ObjectReader(Generic[R]):
 
         self._texts = texts
         self._records = records = texts.records
-        self._note_once = functools.cache(note)
+        self._note = note
+        self._ignored: set[str] = set()
         self._forms = forms
         self._aliases = aliases_of(records.cls)
         self._known = frozenset((*records.fields, *self._aliases))
@@ -64,6 +64,9 @@ class ObjectReader(Generic[R]):
         dated = {*self._dates, *(alias for alias, name in self._aliases.items() if name in self._dates)}
         self._misread_dates = dated if is_model else set()
         self._given: set[str] = set()
+        is_wanted = self._release is not None and self._release.follows_rows
+        self._follows_rows = is_wanted and records.kind != "protobuf" and not texts.may_reshape
+        self._last_names: tuple[str, ...] | None = None
         self._plain: dict[tuple[str, ...], tuple[str, ...] | None] = {}
         """Combinations of names that match the class, each with the names that its decoder needs instead."""
 
@@ -78,6 +81,9 @@ class ObjectReader(Generic[R]):
             members = self._release.members(members)
             text = self._join(members).decode()
         names = tuple(members)
+        if self._follows_rows and names != self._last_names:
+            self._last_names = names
+            self._texts.note_given(self.fields_of(names))
         if names not in self._plain and not self._look(names):
             return self._by_members(text)
         if (self._has_decimals and _LONG_NUMBER.search(text)) or self._needs_comma(text) or self._needs_names(members):
@@ -132,7 +138,7 @@ class ObjectReader(Generic[R]):
         self._given.update(self.fields_of(names))
         for name, column in zip(names, columns, strict=True):
             if column not in self._known and not self._texts.takes_any_member:
-                self._note_once(f"{name!r} is not a field of table {records.table!r} and is ignored")
+                self._note_ignored(name)
         if columns != names or self._needs_members:
             return False
         if self._known.isdisjoint(names):
@@ -142,6 +148,16 @@ class ObjectReader(Generic[R]):
         wires = tuple(records.wire_names.get(name, name) for name in self.fields_of(names))
         self._plain[names] = wires if records.kind == "struct" and wires != names else None
         return True
+
+    def _note_ignored(self, name: str) -> None:
+        if name in self._ignored:
+            return
+        self._ignored.add(name)
+        note = f"{name!r} is not a field of table {self._records.table!r} and is ignored"
+        if self._release:
+            self._release.note_dropped(name, note)
+        else:
+            self._note(note)
 
     def fields_of(self, names: tuple[str, ...]) -> tuple[str, ...]:
         """Return the fields that the members of an object stand for. Other names are returned as they are."""

@@ -26,6 +26,7 @@ class MappingReader(Generic[R]):
         self._seen: set[str] = set()
         self._given: set[str] = set()
         self._ignored = 0
+        self._follows_rows = release is not None and release.follows_rows and self._records.kind != "protobuf"
 
     def __call__(self, row: Mapping[str, Any]) -> R:
         """Return the record of a mapping. Raises RowError."""
@@ -35,7 +36,10 @@ class MappingReader(Generic[R]):
         if self._texts.nested:
             self._texts.nested.in_mapping(row)
         # A validator of pydantic may have filled a field from other members.
-        self._given.update(getattr(record, "model_fields_set", ()))
+        filled = getattr(record, "model_fields_set", ())
+        self._given.update(filled)
+        if self._follows_rows:
+            self._texts.note_given([*filled, *(self._fields.get(name, "") for name in row)])
         return record
 
     def note_missing(self) -> None:
@@ -57,9 +61,9 @@ class MappingReader(Generic[R]):
         if self._texts.takes_any_member:
             return
         if self._ignored <= _MAX_IGNORED:
-            self._texts.note(f"{name!r} is not a field of table {self._records.table!r} and is ignored")
+            self._texts.note_dropped(name, f"{name!r} is not a field of table {self._records.table!r} and is ignored")
         else:
-            self._texts.note("further names are ignored too")
+            self._texts.note_dropped(name, "further names are ignored too")
 
 
 def _fields_by_name(records: Records[Any]) -> dict[str, str]:

@@ -82,9 +82,10 @@ class NestedNames:
         self._ignored.add((field, name))
         if len(self._ignored) <= _MAX_IGNORED:
             table = self._release.records.table
-            self._release.note(f"{name!r} within field {field!r} of table {table!r} matches no field and is ignored")
+            note = f"{name!r} within field {field!r} of table {table!r} matches no field and is ignored"
         else:
-            self._release.note("further names are ignored too")
+            note = "further names are ignored too"
+        self._release.note_dropped(f"{field}.{name}", note)
 
 
 def _known_names(records: Records[Any]) -> dict[str, KnownNames]:

@@ -9,6 +9,13 @@ from typing import Any
 from pytikv.model.records.classes import Records
 from pytikv.model.records.framing import BODY, VERSION
 
+Allowed = bool | Collection[str]
+"""All names, none, or some."""
+
+
+def _allows(allowed: Allowed, name: str) -> bool:
+    return allowed if isinstance(allowed, bool) else name in allowed
+
 
 @dataclasses.dataclass
 class Release:
@@ -24,8 +31,17 @@ class Release:
     oldest: int
     key: Sequence[str]
     own: Sequence[str]
+    drop_columns: Allowed = False
+    reset_fields: Allowed = False
+    follows_rows: bool = False
+    """Whether `given` must be set for each row of a source whose rows differ."""
 
     def __post_init__(self) -> None:
+        self.given: Collection[str] | None = None
+        """The fields that the source has for the row that was read last. None: all."""
+        self.dropped: dict[str, None] = {}
+        """The names in the source that the load has left out without being told to."""
+        self._lacking: tuple[Collection[str] | None, list[str]] = (None, [])
         self.names = frozenset((VERSION, BODY, *self.renamed))
         """The members that `members` acts on."""
 
@@ -57,8 +73,22 @@ class Release:
 
     def note_missing(self, given: Collection[str]) -> None:
         """Report the fields that a source does not give, because a load resets them in stored rows."""
-        known = {*given, *self.key, *self.own}
-        fields = self.records.fields.items()
-        missing = [repr(name) for name, one in fields if name not in known and one.is_argument and not one.is_required]
-        if missing:
+        if missing := list(map(repr, self._reset_by(given))):
             self.note(f"the source lacks {', '.join(missing)}: defaults are written, also over stored values")
+
+    def lacking(self) -> list[str]:
+        """Return the fields that the last row would reset, although the load was not told to."""
+        if self.given is not self._lacking[0]:
+            self._lacking = (self.given, [] if self.given is None else self._reset_by(self.given))
+        return self._lacking[1]
+
+    def _reset_by(self, given: Collection[str]) -> list[str]:
+        known = {*given, *self.key, *self.own}
+        optional = [name for name, one in self.records.fields.items() if one.is_argument and not one.is_required]
+        return [name for name in optional if name not in known and not _allows(self.reset_fields, name)]
+
+    def note_dropped(self, name: str, note: str) -> None:
+        """Report a name of the source that matches no field, unless the load was told to drop it."""
+        if not _allows(self.drop_columns, name):
+            self.dropped[name] = None
+            self.note(note)

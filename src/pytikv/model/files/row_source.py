@@ -213,6 +213,7 @@ def _opened_iterable(rows: Iterable[Any], release: Release) -> Iterator[OpenedRo
     def converted(row: Any) -> Any:
         nonlocal reader
         if not isinstance(row, Mapping):
+            release.given = None
             return row
         # Only mappings need the extra that `TextRows` asks for.
         if reader is None:

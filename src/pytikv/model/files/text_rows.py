@@ -201,12 +201,24 @@ class TextRows(Generic[R]):
         known, table = self.wanted.known, self.records.table
         for at, name in enumerate(columns, 1):
             if not name:
-                self.note(f"column {at} has no name and is ignored")
+                self.note_dropped("", f"column {at} has no name and is ignored")
             elif name not in known:
-                self.note(f"column {name!r} is not a field of table {table!r} and is ignored")
+                self.note_dropped(name, f"column {name!r} is not a field of table {table!r} and is ignored")
+
+    def note_dropped(self, name: str, note: str) -> None:
+        """Tell the load of a name that is no field."""
+        if self.release:
+            self.release.note_dropped(name, note)
+
+    def note_given(self, columns: Collection[str] | None) -> None:
+        """Tell the load which columns the next rows have. None: all, or it is unknown."""
+        if self.release:
+            has_all = columns is None or EXTRAS + AS_JSON in columns
+            self.release.given = None if has_all else [name.removesuffix(AS_JSON) for name in columns or ()]
 
     def note_missing(self, columns: Collection[str]) -> None:
         """Tell the load of the fields that have no column, unless the column `model_extra:json` may fill them."""
+        self.note_given(columns)
         if self.release and EXTRAS + AS_JSON not in columns:
             self.release.note_missing([name.removesuffix(AS_JSON) for name in columns])
 
@@ -266,7 +278,7 @@ class TextRows(Generic[R]):
         for stored, raw in (self.release.members(members) if self.release else members).items():
             name, text = by_stored_name.get(stored, stored), bytes(raw).decode()
             if name not in records.fields and not records.has_extras:
-                self.note(f"{name!r} is not a field of table {records.table!r} and is ignored")
+                self.note_dropped(name, f"{name!r} is not a field of table {records.table!r} and is ignored")
             if self.nested:
                 self.nested.in_object({name: raw})
             try:

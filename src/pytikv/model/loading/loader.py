@@ -16,13 +16,15 @@ from pytikv.client.txn.access import backend_of, runtime_of
 from pytikv.client.txn.blocking import TransactionClient
 from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.client.txn.record_batches import Operation
-from pytikv.errors import InvalidArgument, KeyExists, Outcome, TikvError, TransactionTooLarge
+from pytikv.errors import IncompleteWrite, InvalidArgument, KeyExists, Outcome, TikvError, TransactionTooLarge
 from pytikv.model.batch import AsyncBatchWriter
 from pytikv.model.files.row_source import Numbered, OpenedRows, RowStream
 from pytikv.model.loading.load_keys import LoadKeys
+from pytikv.model.loading.losses import Losses
 from pytikv.model.loading.presplit import borders_of, sample_of
 from pytikv.model.storage.dispatch import recorded_in_client
 from pytikv.model.table import Table
+from pytikv.settings import strictness
 from pytikv.transfer.checkpoint import Checkpoint
 from pytikv.transfer.duplicates import Duplicates
 from pytikv.transfer.readers import BadRow
@@ -108,6 +110,7 @@ class Loader:
     _db: AsyncTransactionClient
     _table: Table[Any]
     _source: RowStream
+    _losses: Losses
     _concurrency: int
     _wave_bytes: int
     _max_errors: int
@@ -164,7 +167,7 @@ class Loader:
             yield self._db.split(borders_of(self._table, sample, self._split), scatter=True)
         with self._source.open() as opened:
             report.size_bytes = opened.size_bytes
-            rows = self._keys.decided(opened.rows, self._note)
+            rows = self._losses.followed(opened.rows, lambda source: self._keys.decided(source, self._note))
             report.skipped = report.acknowledged = self._passed = sum(1 for _ in itertools.islice(rows, done))
             while more is _MORE and not self._has_failed:
                 more = self._fill(rows)
@@ -178,7 +181,7 @@ class Loader:
         report = self.report
         report.is_complete = more is _ALL and not self._has_failed
         report.error = report.error or self._unreadable
-        if report.duplicates:
+        if report.duplicates and not self._losses.keep_last:
             self._note(self._duplicates.note)
         if self._keys.fills and report.rows and (report.errors or not report.is_complete):
             self._note("the written rows got new ids, so another load would add them again: leave them out of it")
@@ -188,8 +191,21 @@ class Loader:
                 self._state.remove()
             else:
                 self._state.save(report.acknowledged, now=True)
-        if report.errors or not report.is_complete:
+        if not report.is_complete:
+            self._report_stop()
+        elif report.errors:
             logger.warning("the load into table %r %s", self._table.name, _shortfall(report))
+
+    def _report_stop(self) -> None:
+        done, text = self.report, f"the load into table {self._table.name!r} {_shortfall(self.report)}"
+        advice = "" if done.error is not None else ". Correct the row, or pass max_errors=... to skip bad rows"
+        kept = ". The written rows stay" if done.rows else ""
+        outcome = None if done.error is None else done.error.outcome
+        error = IncompleteWrite(text + advice + kept, result=done, outcome=outcome)
+        error.__cause__ = done.error
+        settle(error, done.rows)
+        strict = self._db.config.strict
+        strictness.report(strictness.Hazard.INCOMPLETE_LOAD, error, strict=strict, text=text, log=logger)
 
     def _fill(self, rows: Iterator[Numbered | BadRow]) -> object:
         """Add rows until the wave is full.
@@ -203,6 +219,8 @@ class Loader:
                 if not isinstance(row, BadRow):
                     try:
                         id = None
+                        if type(row[1]) is not self._table.cls:
+                            self._losses.check_record(row[1])
                         if keys.is_needed:
                             keys.check(row[1])
                             if keys.must_reserve:
@@ -212,6 +230,7 @@ class Loader:
                         operation = encode(row[1], id, True)
                         latest[writer.add_encoded(operation)] = len(self._added)
                         self._added.append((row[0], operation))
+                        self._losses.add(operation)
                     except InvalidArgument as error:
                         row = BadRow(row[0], str(error))
                 if isinstance(row, BadRow):
@@ -233,7 +252,10 @@ class Loader:
     async def _write(self, opened: OpenedRows) -> None:
         """Write the wave, and set `_has_failed` if the load must stop."""
         report = self.report
+        # The hashes of numbers collide, as those of -1 and -2 do.
+        self._duplicates.add(map(repr, map(_key_of_item, self._latest)), len(self._added))
         try:
+            await self._losses.check_wave(self._duplicates.count)
             await self._keys.before_wave(backend_of(self._db), map(_key_of_item, self._latest))
         except TikvError as failure:
             settle(failure, report.rows)
@@ -249,8 +271,6 @@ class Loader:
                 report.error = report.error or error
         report.errors.sort()
         is_in_doubt = any(error.outcome is not Outcome.NOT_APPLIED for error in errors.values())
-        # The hashes of numbers collide, as those of -1 and -2 do.
-        self._duplicates.add(map(repr, map(_key_of_item, self._latest)), len(self._added))
         report.duplicates, self._added = self._duplicates.count, []
         self._latest.clear()
         # The error must say that the load as a whole has written rows, even if its own transaction has not.

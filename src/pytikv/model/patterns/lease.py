@@ -23,11 +23,10 @@ A lease that is held at a fork stays with the parent. In the child, the object h
 from __future__ import annotations
 
 import threading
-import warnings
 from collections.abc import Awaitable, Callable, Coroutine
 from typing import Any, Final, overload
 
-from pytikv.client.txn.access import Reader, backend_of, conditions_of, is_serializable, now_ts, snapshot_at
+from pytikv.client.txn.access import Reader, backend_of, conditions_of, is_serializable, is_strict, now_ts, snapshot_at
 from pytikv.client.txn.backend import TxnBackend
 from pytikv.client.txn.blocking import Transaction, TransactionClient
 from pytikv.client.txn.client import AsyncTransactionClient
@@ -40,6 +39,7 @@ from pytikv.model.storage.dispatch import in_client, in_transaction, refuse_clie
 from pytikv.model.storage.tuples import decode, encode
 from pytikv.rt.forks import in_child, notice_fork
 from pytikv.rt.running_task import running_task
+from pytikv.settings.strictness import Hazard, report
 from pytikv.types import Timestamp
 
 _MIN_TTL_S: Final = 0.1
@@ -256,7 +256,7 @@ class Lease:
         if is_held and not self._owns(old, txn.start_ts):
             return None
         if is_held and caller != self._acquired_by:
-            self._warn_of_sharing()
+            self._report_sharing(is_strict(txn))
         # A restore may have taken the row back to before tokens that are still in use. Fewer than 1,000 are given
         # out in a millisecond, so all of those are below the restore's time in microseconds.
         restored = Timestamp(await last_restore(txn, [(self._key, self._key + b"\0")]))
@@ -266,9 +266,11 @@ class Lease:
         claim = self._claim = Claim(old, new, continues_tenure=is_held and token == old.token + 1)
         return claim
 
-    def _warn_of_sharing(self) -> None:
-        text = f"lease {self.name!r} is held by another thread or task through the same object, and now by both"
-        warnings.warn(f"{text}: give each its own Lease, or extend it with renew", RuntimeWarning, stacklevel=1)
+    def _report_sharing(self, strict: bool) -> None:
+        held = f"lease {self.name!r} is held by another thread or task through the same object"
+        advice = "give each its own Lease, or extend it with renew"
+        error, text = InvalidArgument(f"{held}, which keeps it: {advice}"), f"{held}, and now by both: {advice}"
+        report(Hazard.SHARED_LEASE, error, strict=strict, text=text, category=RuntimeWarning)
 
     async def _renew(self, db: AsyncTransactionClient) -> None:
         if not await self._hold(db, self._renew_once):

@@ -13,7 +13,6 @@ import contextlib
 import functools
 import itertools
 import math
-import warnings
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Final, Generic, NamedTuple, TypeVar
 
@@ -30,6 +29,7 @@ from pytikv.model.records.fields import has_records
 from pytikv.model.records.scalars import SCALARS
 from pytikv.model.storage.layout import Layout, Range, Span
 from pytikv.model.storage.table_schema import MAX_SHARDS, IndexSchema
+from pytikv.settings.strictness import Hazard, report
 
 R = TypeVar("R")
 
@@ -271,9 +271,8 @@ class Planner(Generic[R]):
         # The range has no entries of other classes, so no row would show that a bound has the wrong class.
         if loose is not None and loose.subject.is_untyped and search.kind == "range":
             text = "is a property without a return type: add one, so that the bounds of a range can be checked"
-            if query.is_select:
-                raise loose.subject.error(text)
-            warnings.warn(str(loose.subject.error(text)), QueryWarning, stacklevel=1)
+            strict = query.is_select or query.is_strict
+            report(Hazard.UNTYPED_RANGE, loose.subject.error(text), strict=strict, category=QueryWarning)
         return PartRanges(self._layout, path.index, before, loose).of(search.within)
 
 

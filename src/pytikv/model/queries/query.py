@@ -38,6 +38,8 @@ class Query(NamedTuple):
     """Whether it does not matter which rows `limit` and `offset` leave, as in a count."""
     anchor: tuple[str, ...] = ()
     """Fields that the key or index must search, because the query runs once for each of many values of them."""
+    is_strict: bool = False
+    """Whether one of the earlier calls was given a strict client."""
 
     @property
     def is_sliced(self) -> bool:

@@ -31,6 +31,7 @@ from pytikv.model.records.hints import aliases_of, arms, class_of, member_hints,
 from pytikv.model.records.known import has_plain_defaults, runs_code
 from pytikv.model.records.nested_defaults import class_defaults
 from pytikv.model.records.values import Subject, ValueType, fits, names_of
+from pytikv.settings.strictness import Hazard, report
 
 if TYPE_CHECKING:
     from pytikv.model.records.pydantic_values import ModelForm
@@ -156,6 +157,13 @@ class Records(ABC, Generic[R]):
         if lost:
             raise self.error(f"would be lost: {type(record).__name__} has it, but not {self.cls.__name__}", lost[0])
         return False
+
+    def report_subclass(self, record: R, strict: bool) -> None:
+        """Report a record of a subclass, whose own methods and properties neither reads nor indexes would use."""
+        if type(record) is not self.cls and isinstance(record, self.cls):
+            own, given = self.cls.__name__, type(record).__name__
+            text = f"would read and index this {given} as a {own}, so nothing was written: write a {own}"
+            report(Hazard.SUBCLASS, self.error(text), strict=strict)
 
     def _check_value(self, name: str, value: Any) -> None:
         field = self.fields[name]
@@ -312,7 +320,7 @@ class Records(ABC, Generic[R]):
         return self.cls(**values)
 
     @abstractmethod
-    def replace(self, record: R, changes: Mapping[str, Any]) -> R:
+    def replace(self, record: R, changes: Mapping[str, Any], strict: bool = False) -> R:
         """Return a copy with some fields changed. Raises RowError if a name or value does not fit."""
 
     def with_field(self, record: R, name: str, value: object) -> R:

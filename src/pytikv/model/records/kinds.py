@@ -172,7 +172,7 @@ class _Protobuf(Records[R]):
     def with_field(self, record: R, name: str, value: object) -> R:
         return self.replace(record, {name: value})
 
-    def replace(self, record: R, changes: Mapping[str, Any]) -> R:
+    def replace(self, record: R, changes: Mapping[str, Any], strict: bool = False) -> R:
         self.refuse_unknown(changes)
         changed: Any = type(record)()
         changed.CopyFrom(record)

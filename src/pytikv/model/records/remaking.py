@@ -10,7 +10,6 @@ from __future__ import annotations
 import contextlib
 import copy
 import functools
-import warnings
 from abc import abstractmethod
 from collections.abc import Callable, Collection, Iterable, Mapping
 from typing import Any, Final, TypeVar
@@ -21,6 +20,7 @@ from pytikv.model.records.classes import Records
 from pytikv.model.records.dropped_keys import dropped_key
 from pytikv.model.records.equality import is_kept
 from pytikv.model.records.fields import has_records
+from pytikv.settings.strictness import Hazard, report
 
 R = TypeVar("R")
 
@@ -31,7 +31,7 @@ REJECTIONS: Final = (TypeError, ValueError, LookupError, AttributeError)
 class RemadeRecords(Records[R]):
     """The records of a class that may run its own code when a record is made."""
 
-    def replace(self, record: R, changes: Mapping[str, Any]) -> R:
+    def replace(self, record: R, changes: Mapping[str, Any], strict: bool = False) -> R:
         """Return a record with some fields changed. Raises RowError if a name or value does not fit."""
         self.refuse_unknown(changes)
         try:
@@ -46,7 +46,7 @@ class RemadeRecords(Records[R]):
             if name in changes and (text := dropped_key(new, name, changes[name])):
                 raise self.error(f"rejects the change: {text}", name)
         if self.runs_code:
-            self._report_ignored(record, new, changes)
+            self._report_ignored(record, new, changes, strict)
         return new
 
     @functools.cached_property
@@ -78,8 +78,8 @@ class RemadeRecords(Records[R]):
             getattr(record, "__post_init__", lambda: None)()
         return record
 
-    def _report_ignored(self, old: R, new: R, changes: Mapping[str, Any]) -> None:
-        """Warn if the class overwrites a changed field. For a field with `init=False`, raise RowError instead."""
+    def _report_ignored(self, old: R, new: R, changes: Mapping[str, Any], strict: bool) -> None:
+        """Report a changed field that the class overwrites. For a field with `init=False`, always raise RowError."""
         for name in filter(self.fields.__contains__, changes):
             field, value = self.fields[name], changes[name]
             if not field.is_argument:
@@ -89,8 +89,10 @@ class RemadeRecords(Records[R]):
             # A program may pass all fields of a form, with the former value of a computed one.
             is_held = any(is_kept(value, getattr(one, name), field.hint) for one in (new, old))
             if not is_held and self._is_computed(new, name):
-                text = "is computed by its class, so a change of it is ignored: change the fields that it follows from"
-                warnings.warn(str(self.error(text, name)), stacklevel=1)
+                text = "is computed by its class, so {}: change the fields that it follows from"
+                error = self.error(text.format("a change of it has no effect, and nothing was written"), name)
+                warning = self.error(text.format("a change of it is ignored"), name)
+                report(Hazard.IGNORED_CHANGE, error, strict=strict, text=str(warning))
 
     def _is_computed(self, record: R, name: str) -> bool:
         """Tell whether the class gives a field its value whatever the field holds, and does not just tidy it."""

@@ -56,7 +56,7 @@ class DictRecords(Records[Row]):
         """Refuse to write the record."""
         raise read_only(self.table)
 
-    def replace(self, record: Row, changes: Mapping[str, Any]) -> NoReturn:
+    def replace(self, record: Row, changes: Mapping[str, Any], strict: bool = False) -> NoReturn:
         """Refuse to change the record."""
         raise read_only(self.table)
 

@@ -19,7 +19,7 @@ from pytikv.model.errors import RowError
 from pytikv.model.rows.expiry import Expiry, is_expired, time_of
 from pytikv.model.rows.former_keys import FormerKeys, may_have_former_keys
 from pytikv.model.rows.ids import Ids
-from pytikv.model.rows.indexes import Indexes, UniqueValues, UnsettledValues
+from pytikv.model.rows.indexes import Indexes, UncheckedValues, UniqueValues, UnsettledValues
 from pytikv.model.rows.new_rows import Encoder, NewRow
 from pytikv.model.rows.other_versions import OtherVersions
 from pytikv.model.rows.pending import Pending
@@ -68,6 +68,7 @@ class Rows(Generic[R]):
             UnsetKeys(numbering, schema, records, revision is not None) if numbering else None,
             UnsettledValues(),
             UniqueValues(),
+            UncheckedValues(),
         )
         self.writer: Writer[R] = Writer(encoder, self.catalog, self.other_versions, tuple(filter(None, participants)))
 

@@ -79,6 +79,7 @@ class Write(Generic[R]):
     """The timestamp by which rows expire, once it is needed."""
     is_pessimistic = False
     is_serializable = False
+    is_strict = False
 
     def __init__(
         self, kind: str, source: str, encoder: Encoder[R], duty: Duty, stamps: Sequence[Stamp], records: Sequence[R]
@@ -158,7 +159,7 @@ def apply_updates(write: Write[R]) -> None:
             if computed is None or not (computed or changes):
                 continue
             changes = {**changes, **computed}
-        row.new, row.old = encoder.updated(row.old, write.seen, changes, write.version, write.stamped)
+        row.new, row.old = encoder.updated(row.old, write.seen, changes, write.version, write.stamped, write.is_strict)
         changed.append(row)
     write.rows = changed
 

@@ -20,13 +20,14 @@ from typing import Any
 
 from pytikv.client.txn.access import guard_read
 from pytikv.model.catalog.duties import Duty
-from pytikv.model.errors import UniqueViolation, shown
-from pytikv.model.rows.changes import DELETE, UPDATE, Write
+from pytikv.model.errors import SchemaError, UniqueViolation, shown
+from pytikv.model.rows.changes import DELETE, UPDATE, UPKEEP, Write
 from pytikv.model.rows.new_rows import SURELY_STORABLE
 from pytikv.model.rows.old_entries import OldEntries
 from pytikv.model.rows.participants import Participant
 from pytikv.model.rows.pending import Pending
 from pytikv.model.storage.layout import Entry, given_key
+from pytikv.settings.strictness import Hazard, report
 
 
 def violation(table: str, entry: Entry) -> UniqueViolation:
@@ -112,6 +113,32 @@ class UniqueValues(Participant):
                 is_taken = write.seen and entry.key not in freed and write.is_foreign(entry, row)
                 if is_taken or owners.setdefault(entry.key, row.encoded_key) != row.encoded_key:
                     raise violation(write.encoder.schema.name, entry)
+
+
+class UncheckedValues(Participant):
+    """Reports a write that gives a row a value in a declared unique index that is not built."""
+
+    sees_records = False
+
+    def takes_part(self, duty: Duty) -> bool:
+        return bool(duty.unchecked)
+
+    def decide(self, write: Write[Any]) -> None:
+        if write.source == UPKEEP or not write.written():
+            return
+        schema, maintained = write.encoder.schema, write.duty.layout.schema.indexes
+        claimed = {entry.index_name for row in write.rows for entry in row.claims}
+        for name in sorted(write.duty.unchecked):
+            # The entries of an index with another stored declaration do not tell which values are new.
+            if name in claimed or maintained[name] != schema.indexes[name]:
+                report(Hazard.UNCHECKED_UNIQUE, _not_built(schema.name, name), strict=write.is_strict)
+
+
+def _not_built(table: str, index: str) -> SchemaError:
+    return SchemaError(
+        f"the unique index {index!r} of table {table!r} is not built, so it cannot check this write, and nothing was "
+        "written: run pytikv table apply. If that finds duplicates, correct them with db.with_options(strict=False)"
+    )
 
 
 class UnsettledValues(Participant):

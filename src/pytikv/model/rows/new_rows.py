@@ -174,7 +174,13 @@ class Encoder(Generic[R]):
         return row
 
     def updated(
-        self, row: StoredRow, seen: Seen, changes: Mapping[str, Any], version: int, stamped: Callable[[R], R]
+        self,
+        row: StoredRow,
+        seen: Seen,
+        changes: Mapping[str, Any],
+        version: int,
+        stamped: Callable[[R], R],
+        strict: bool,
     ) -> tuple[NewRow[R], StoredRow]:
         """Return a row after a change, and the old row, with its record if that is the stored one."""
         places = self.stored.places(row.encoded_key)
@@ -188,7 +194,7 @@ class Encoder(Generic[R]):
         if self.records.runs_code:
             # That code may change values in place. `old` must stay as it is stored, and `changes` may serve more rows.
             second = self.codec.decode([value for value in values if value is not None])
-            record = stamped(self.records.replace(second, _copied(changes)))
+            record = stamped(self.records.replace(second, _copied(changes), strict))
         else:
             record = stamped(self.records.replace(old, changes))
         new = self.new_row(record)

@@ -212,6 +212,10 @@ class Writer(Generic[R]):
         assert self.ids is not None
         return (await self.ids.take(backend, 1))[0]
 
+    def check_class(self, record: R, strict: bool) -> None:
+        """Report a record of a subclass."""
+        self.encoder.records.report_subclass(record, strict)
+
     def put_operation(self, record: R, id: int | None = None, replaces: bool = False) -> Operation:
         """Check and encode a record, with a new `id` if it needs one. `replaces`: it is loaded. Raises RowError."""
         if self.encoder.records.kind == "reflected":

@@ -54,9 +54,12 @@ class Way:
         pending = within or Pending(txn)
         catalog, steps = self._catalog, self.steps
         write.start_ts, write.is_pessimistic = txn.start_ts, txn.is_pessimistic
+        write.is_strict = backend_of(txn).config.strict
 
         if write.kind in (PUT, INSERT):
             if write.records:
+                for record in write.records if write.is_strict else ():
+                    write.encoder.records.report_subclass(record, write.is_strict)
                 for prepare in steps.prepare:
                     await prepare(write, pending)
                 write.rows = write.rows or list(map(write.encoded, write.records))
@@ -118,6 +121,7 @@ class Way:
     async def unread(self, txn: AsyncTransaction, write: Write[R]) -> dict[bytes, bytes | None]:
         """Decide a put as if no row existed, and return its pairs. Raises KeyExists if it needs a read."""
         write.start_ts, write.duty = txn.start_ts, await self._catalog.duty(txn)
+        write.is_strict = backend_of(txn).config.strict
         steps = self._steps_for(write.duty)
         _decode_records(write, steps)
         if not all(one.may_skip_read(write) for one in steps.participants):

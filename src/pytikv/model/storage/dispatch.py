@@ -20,17 +20,29 @@ from collections.abc import AsyncIterator, Callable, Coroutine, Iterable, Iterat
 from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 from pytikv.calls.outcome import counted
-from pytikv.client.txn.access import core_of, in_turn, is_observed, record_call, runtime_of, telemetry_of, unwrap
+from pytikv.client.txn.access import (
+    backend_of,
+    core_of,
+    in_turn,
+    is_observed,
+    is_strict,
+    record_call,
+    runtime_of,
+    telemetry_of,
+    unwrap,
+)
 from pytikv.client.txn.blocking import Snapshot, Transaction, TransactionClient
 from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.client.txn.escalation import run_escalating
+from pytikv.client.txn.open_blocks import is_in_block
 from pytikv.client.txn.sharing.tracker import READS, Intent
 from pytikv.client.txn.snapshot import AsyncSnapshot
 from pytikv.client.txn.transaction import AsyncTransaction
-from pytikv.errors import WrongType
+from pytikv.errors import InvalidArgument, WrongType
 from pytikv.model.errors import shown
 from pytikv.model.storage.table_schema import TableSchema
 from pytikv.observe.tables import METHOD_PREFIX
+from pytikv.settings.strictness import Hazard, report
 
 if TYPE_CHECKING:
     from pytikv.client.txn.option_types import TransactionOptions
@@ -162,6 +174,8 @@ def writing(
         raise WrongType("a snapshot is read-only: write in a transaction (with db.begin() as txn), or pass the client")
     if not isinstance(txn, _CLIENTS):
         raise no_transaction(txn)
+    if is_in_block(backend_of(core_of(txn))):
+        report(Hazard.WRITE_BESIDE_TRANSACTION, _beside_transaction(table, operation), strict=is_strict(txn))
 
     def attempt(own: AsyncTransaction) -> Coroutine[Any, Any, T]:
         return recorded(table, operation, own, work, *args)
@@ -177,6 +191,13 @@ def writing(
     else:
         running = core_of(txn).run(attempt, **options)
     return runtime_of(txn).run(running) if isinstance(txn, TransactionClient) else running
+
+
+def _beside_transaction(table: TableSchema, operation: str) -> InvalidArgument:
+    return InvalidArgument(
+        f"{operation} of table {table.name!r} was given the client inside a transaction, so a rollback would not undo "
+        "it. Nothing was written: pass the transaction, or call it in a db.run of its own if it must stay"
+    )
 
 
 def locking(table: TableSchema, operation: str, txn: object, work: Work[T], *args: object) -> Any:

@@ -21,6 +21,7 @@ from typing import Final
 from pytikv.client.txn.buffer import WriteBuffer
 from pytikv.client.txn.sharing.ledger import Change
 from pytikv.errors import InvalidArgument
+from pytikv.settings.strictness import Hazard, report
 
 
 @dataclasses.dataclass(slots=True, eq=False)
@@ -50,10 +51,13 @@ class _Stage:
 class Savepoints:
     """The savepoints of one transaction. `on_undo` gets the changes of `wrote` when they are rolled back."""
 
-    __slots__ = ("_buffer", "_failed", "_on_undo", "_robbed", "_stages")
+    __slots__ = ("_buffer", "_failed", "_on_undo", "_robbed", "_stages", "_strict")
 
-    def __init__(self, buffer: WriteBuffer, on_undo: Callable[[Sequence[Change]], None] | None) -> None:
+    def __init__(
+        self, buffer: WriteBuffer, on_undo: Callable[[Sequence[Change]], None] | None, strict: bool = False
+    ) -> None:
         self._buffer = buffer
+        self._strict = strict
         self._on_undo = on_undo
         self._stages: list[_Stage] = []
         self._failed: set[_Block] = set()
@@ -98,6 +102,15 @@ class Savepoints:
                 self._failed.add(block)
         while self._stages and self._stages[-1].block.has_ended:
             self._release_top()
+
+    def report_inner_blocks(self, block: _Block) -> None:
+        """Report open blocks inside a block that is about to be rolled back, since that closes them."""
+        if any(block in stage.outer and not stage.block.has_ended for stage in self._stages):
+            error = InvalidArgument(
+                "another savepoint is open inside this one, and could not undo its later writes after this rollback. "
+                "Nothing was undone: let the inner block end first"
+            )
+            report(Hazard.CLOSED_SAVEPOINT, error, strict=self._strict)
 
     def undo(self, block: _Block) -> bool:
         """Undo the writes since a block began, and close the blocks inside it. Return False if it is closed itself."""
@@ -159,6 +172,8 @@ class Savepoint:
     def rollback(self) -> None:
         """Undo the writes of the block so far. The block continues and may write again."""
         block = self._block
+        if block is not None and not block.has_ended:
+            self._all.report_inner_blocks(block)
         if block is None or block.has_ended or not self._all.undo(block):
             raise InvalidArgument("this savepoint is closed")
 

@@ -96,17 +96,18 @@ def query(
     the two conditions beside it, and `not` negates the next one.
     """
     from pytikv.model import Desc, QueryWarning
+    from pytikv.model.earlier_queries.parser import ONLY_OPTIONS
     from pytikv.tools.cli.table.conditions import conditions_of
 
     table = flags.table(name)
     _check_chosen(table, field)
     texts = texts_of(table)
     wanted = conditions_of(table, conditions or [])
-    options: dict[str, Any] = {"reverse": reverse, "scan": scan, "index": index}
+    options: dict[str, Any] = {"reverse": reverse, "scan": scan, "index": index, "where": ONLY_OPTIONS}
     if order_by:
         columns = [(table.c[word.removesuffix(":desc")], word.endswith(":desc")) for word in order_by]
         options["order_by"] = [Desc(column) if is_descending else column for column, is_descending in columns]
-    # Here an option cannot be meant for a field of the same name.
+    # The warnings give advice for Python programs.
     with warnings.catch_warnings(action="ignore", category=QueryWarning):
         if explain:
             _show_explanation(table.explain(*wanted, **options), as_json=flags.as_json)

@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Annotated, Literal
 
 import typer
 
+from pytikv.errors import IncompleteWrite
 from pytikv.tools.cli import output
 from pytikv.tools.cli.failures import FAILED, INTERRUPTED, USAGE, Failure, fail, for_commands
 from pytikv.tools.cli.file_options import FORMAT, CsvFlags, InputFlags, delimiter_of, print_loaded
@@ -56,6 +57,20 @@ class CellFlags:
     ] = None
 
 
+@dataclasses.dataclass(frozen=True)
+class LossFlags:
+    """What a load may lose."""
+
+    drop_column: Annotated[
+        list[str] | None, typer.Option(metavar="NAME", help="A column that matches no field, and may be left out.")
+    ] = None
+    reset_field: Annotated[
+        list[str] | None,
+        typer.Option(metavar="NAME", help="A field without a column, which may get its default in stored rows."),
+    ] = None
+    keep_last: Annotated[bool, typer.Option("--keep-last", help="Of the rows with one key, keep the last.")] = False
+
+
 @command("pytikv table load flight flights.csv.zip --null NA --max-errors 100 --resume state")
 def load(
     name: NameArgument,
@@ -68,6 +83,7 @@ def load(
         int, typer.Option(metavar="REGIONS", min=0, max=1024, help="Number of regions to create before loading.")
     ] = 0,
     jobs: Annotated[int, typer.Option(min=1, max=1024, help="Number of transactions at once.")] = 8,
+    losses: LossFlags = LossFlags(),
     flags: TableFlags = TableFlags(),
 ) -> None:
     """Write the rows of a CSV, JSON or Parquet file or a workbook into a table, with all indexes.
@@ -75,6 +91,9 @@ def load(
     Cells are converted to the types of the table's class. Columns that match no field are reported and ignored.
 
     A row replaces the whole stored row with its key. Fields without a column get their defaults.
+
+    With ?strict=true in the URL, the load stops before it drops a column, resets a stored value or meets a key twice,
+    unless a flag allows that.
     """
     from pytikv.model.bulk import load as load_rows
     from pytikv.transfer.collector import fewer_collections
@@ -110,7 +129,12 @@ def load(
                 split=split,
                 concurrency=jobs,
                 on_progress=tell,
+                drop_columns=losses.drop_column or False,
+                reset_fields=losses.reset_field or False,
+                keep_last=losses.keep_last,
             )
+        except IncompleteWrite as error:
+            report = error.result
         except KeyboardInterrupt:
             how = "run the same command again to resume" if reading.resume else _NOT_RESUMABLE
             output.note(f"interrupted: rows up to {written:,} are safely written; {how}")

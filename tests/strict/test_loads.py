@@ -1,0 +1,138 @@
+"""A strict load loses nothing without being told to, whatever its source is."""
+
+import csv
+import json
+from dataclasses import dataclass, field
+
+import pyarrow as pa
+import pyarrow.parquet as pq
+import pydantic
+import pytest
+
+from pytikv import IncompleteWrite, Outcome, WrongType
+from pytikv.model import Sequence, Table
+from pytikv.model.bulk import load
+
+
+@dataclass
+class Box:
+    width: int = 0
+
+
+@dataclass
+class Item:
+    id: int
+    name: str
+    stock: int = 0
+    box: Box = field(default_factory=Box)
+
+
+class Model(pydantic.BaseModel):
+    id: int
+    name: str
+    stock: int = 0
+    slug: str = ""
+
+    @pydantic.model_validator(mode="after")
+    def derive(self):
+        self.slug = self.name.lower()
+        return self
+
+
+items = Table("strict_item", Item, key="id")
+models = Table("strict_model", Model, key="id")
+
+
+@pytest.fixture
+def db(new_place):
+    with new_place().connect(strict=True) as client:
+        yield client
+
+
+@pytest.fixture(params=["mappings", "csv", "jsonl", "parquet", "frame"])
+def source(request, tmp_path):
+    def make(*rows):
+        path = tmp_path / f"rows.{request.param}"
+        match request.param:
+            case "mappings":
+                return list(rows)
+            case "frame":
+                return pa.Table.from_pylist(list(rows))
+            case "parquet":
+                pq.write_table(pa.Table.from_pylist(list(rows)), path)
+            case "jsonl":
+                path.write_text("".join(json.dumps(row) + "\n" for row in rows))
+            case "csv":
+                with path.open("w", newline="") as file:
+                    csv.writer(file).writerows([list(rows[0]), *(row.values() for row in rows)])
+        return path
+
+    return make
+
+
+@pytest.mark.parametrize("table", [items, models], ids=["dataclass", "pydantic"])
+def test_only_named_columns_are_dropped(db, source, table):
+    rows = source({"id": 1, "name": "a", "stok": 3, "note": "x"})
+    with pytest.raises(IncompleteWrite, match=r"rows written: 0.*drop_columns=\['stok'\]") as caught:
+        load(db, table, rows, drop_columns=["note"])
+    assert (caught.value.outcome, table.get(db, 1)) == (Outcome.NOT_APPLIED, None)
+    assert load(db, table, rows, drop_columns=["note", "stok"]).rows == 1
+    assert load(db, table, rows, drop_columns=True, reset_fields=True).notes == []
+
+
+@pytest.mark.parametrize("table", [items, models], ids=["dataclass", "pydantic"])
+def test_only_a_stored_value_that_would_be_lost_stops_a_load(db, source, table):
+    rows = source({"id": 1, "name": "a"}, {"id": 2, "name": "b"})
+    assert load(db, table, rows).rows == 2
+    table.update(db, 1, name="other")
+    assert load(db, table, rows).rows == 2
+
+    table.update(db, 2, stock=7)
+    with pytest.raises(IncompleteWrite, match=r"lacks 'stock', so the stored row 2 .*reset_fields=\['stock'"):
+        load(db, table, rows)
+    assert table.get(db, 2).stock == 7
+    load(db, table, rows, reset_fields=["stock"])
+    assert table.get(db, 2).stock == 0
+
+
+@pytest.mark.parametrize("source", ["mappings", "jsonl"], indirect=True)
+def test_each_object_is_judged_by_its_own_members(db, source):
+    # A table with ids reads ahead in its source.
+    numbered = Table("strict_numbered_item", Item, key="id", ids=Sequence("strict_item"))
+    numbered.put_many(db, [Item(1, "a", 5), Item(2, "b", 0)])
+    assert load(db, numbered, source({"id": 2, "name": "b"}, {"id": 1, "name": "a", "stock": 0})).rows == 2
+    numbered.update(db, 2, stock=7)
+    with pytest.raises(IncompleteWrite, match="stored row 2"):
+        load(db, numbered, source({"id": 1, "name": "a", "stock": 1}, {"id": 2, "name": "b"}))
+
+
+def test_a_record_after_a_mapping_has_all_fields(db):
+    items.put(db, Item(2, "b", 7))
+    assert load(db, items, [{"id": 1, "name": "a"}, Item(2, "b")]).rows == 2
+
+
+def test_a_name_within_a_field_is_a_dropped_column(db):
+    rows = [{"id": 1, "name": "a", "box": {"widht": 3}}]
+    with pytest.raises(IncompleteWrite, match=r"drop_columns=\['box.widht'\]"):
+        load(db, items, rows)
+    assert load(db, items, rows, drop_columns=["box.widht"]).rows == 1
+
+
+def test_a_key_that_an_earlier_wave_had_stops_the_load_before_it_replaces_the_row(db):
+    rows = [Item(1, "first"), Item(1, "last")]
+    with pytest.raises(IncompleteWrite, match=r"rows written: 1.*keep_last"):
+        load(db, items, rows, max_bytes=1)
+    assert items.get(db, 1).name == "first"
+    assert load(db, items, rows, keep_last=True).duplicates == 1
+    assert items.get(db, 1).name == "last"
+
+
+def test_other_clients_only_get_notes(db):
+    items.put(db, Item(1, "a", 5))
+    report = load(db.with_options(strict=False), items, [{"id": 1, "name": "a", "stok": 3}] * 2)
+    assert (report.is_complete, len(report.notes), items.get(db, 1).stock) == (True, 3, 0)
+
+
+def test_a_single_name_needs_brackets(db):
+    with pytest.raises(WrongType, match="drop_columns must be a list"):
+        load(db, items, [], drop_columns="note")
