@@ -119,6 +119,24 @@ def test_a_query_conflicts_with_changes_of_its_result_and_not_with_those_behind_
 
 
 @pytest.mark.parametrize("kind", KINDS)
+def test_a_transaction_that_runs_alone_never_conflicts(db, kind):
+    jobs, rng = jobs_of(kind), random.Random(kind)
+    jobs.put_many(db, [random_job(rng, id) for id in range(16)])
+    for number in range(15):
+        txn = db.begin(rng.random() < 0.3, isolation="serializable")
+        query, _ = draw_query(rng, jobs)
+        for _ in range(8):
+            # The pages of a cursor lie side by side, so the log joins them.
+            page = query.limit(2).page(txn)
+            if page.cursor is not None:
+                query.limit(3).page(txn, page.cursor)
+            draw_read(rng, rng.choice([query, draw_query(rng, jobs)[0]]))[0](txn)
+            job = random_job(rng, rng.randrange(16))
+            jobs.delete(txn, job.id) if rng.random() < 0.2 else jobs.put(txn, job)
+        assert conflict_of(txn) is None, number
+
+
+@pytest.mark.parametrize("kind", KINDS)
 def test_the_first_of_a_queue_does_not_conflict_with_an_append(db, kind):
     jobs = jobs_of(kind)
     jobs.put(db, Job(1, 0, due=1))

@@ -111,6 +111,28 @@ def test_a_commit_fails_exactly_if_a_read_would_differ(place, pessimistic, kept_
     assert outcomes == {True, False} or place.has_regions
 
 
+def test_a_scan_that_was_left_early_forgets_the_own_writes_behind_its_end(db):
+    write(db, dict.fromkeys(KEYS, b"old"))
+    txn = begin(db)
+    assert len(list(txn.scan(KEYS[0] + b"\0", KEYS[5]))) == 4
+    txn.put(KEYS[2], b"own")
+    assert next(txn.scan(KEYS[0], KEYS[5]))[0] == KEYS[0]
+    assert commits(txn)
+
+
+@pytest.mark.parametrize("kept_bytes", [read_log.KEPT_BYTES, 600], ids=["pairs", "some digests"])
+def test_a_transaction_that_runs_alone_never_conflicts(db, kept_bytes, monkeypatch):
+    monkeypatch.setattr(read_log, "KEPT_BYTES", kept_bytes)
+    rng = random.Random(kept_bytes)
+    for number in range(150):
+        prefix = b"%03d/" % number
+        write(db, {prefix + key: b"old" for key in rng.sample(KEYS, 9)})
+        txn = begin(db, pessimistic=rng.random() < 0.3)
+        for _ in range(6):
+            draw_program(rng, prefix)[0](txn)
+        assert commits(txn), number
+
+
 # --- scans ------------------------------------------------------------------------------------------------------------
 
 

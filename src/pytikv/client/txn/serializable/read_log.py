@@ -107,14 +107,15 @@ class SeenPage:
         if self._folded is not None:
             return self._folded
         (start, end), pairs = self._bounds, self._pairs
-        if self.progress is not None and self.progress.used < len(pairs):
-            pairs = pairs[: self.progress.used]
-            if not pairs:
-                return []
-            start, end = (pairs[-1][0], end) if self._reverse else (start, pairs[-1][0] + b"\0")
-        if self._own:
-            pairs = [pair for pair in pairs if pair[0] not in self._own]
-        return [Stretch(self._kind, start, end, pairs[::-1] if self._reverse else pairs, len(pairs), self._own)]
+        stored = [pair for pair in pairs if pair[0] not in self._own] if self._own else pairs
+        whole = Stretch(self._kind, start, end, stored[::-1] if self._reverse else stored, len(stored), self._own)
+        used = len(pairs) if self.progress is None else self.progress.used
+        if used == len(pairs):
+            return [whole]
+        if not used:
+            return []
+        last_key = pairs[used - 1][0]
+        return [whole.part(last_key, end) if self._reverse else whole.part(start, last_key + b"\0")]
 
     def fold(self) -> None:
         """Replace the pairs by their digest."""

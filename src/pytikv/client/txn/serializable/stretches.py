@@ -91,7 +91,7 @@ class Stretch(NamedTuple):
     length: int
     """The number of these pairs."""
     own: frozenset[bytes]
-    """The keys that the transaction had written before the scan. It did not read what the stores have for them."""
+    """The keys of the range that the transaction had written before the scan. It did not read them from the stores."""
 
     @property
     def size(self) -> int:
@@ -137,9 +137,16 @@ class Stretch(NamedTuple):
             yield from [self] if parts else []
             return
         for start, end in parts:
-            low = bisect_left(self.pairs, start, key=_key_of)
-            high = bisect_left(self.pairs, end, key=_key_of) if end else len(self.pairs)
-            yield self._replace(start=start, end=end, pairs=self.pairs[low:high], length=high - low)
+            yield self.part(start, end)
+
+    def part(self, start: bytes, end: bytes) -> Stretch:
+        """Return the stretch of a part of the range. Nothing else may narrow a stretch, which must have no digest."""
+        assert not isinstance(self.pairs, Digest)
+        low = bisect_left(self.pairs, start, key=_key_of)
+        high = bisect_left(self.pairs, end, key=_key_of) if end else len(self.pairs)
+        # A neighbour that this stretch is joined with may have read the other keys before they were written.
+        own = frozenset([key for key in self.own if start <= key and (not end or key < end)])
+        return Stretch(self.kind, start, end, self.pairs[low:high], high - low, own)
 
 
 def _gaps(start: bytes, end: bytes, ranges: Sequence[Range]) -> Iterator[Range]:
