@@ -68,9 +68,6 @@ class Records(ABC, Generic[R]):
         self._only_floats = {one.name for one in fields if float in arms(one.hint) and int not in arms(one.hint)}
         checked = () if self.checks_itself else fields
         self._exact = [(one.name, self._exact_classes(one)) for one in checked]
-        # With one name, `attrgetter` would not return a tuple.
-        self._checked_values = operator.attrgetter(*[name for name, _ in self._exact], "__class__")
-        self._exact_sets = [exact for _, exact in self._exact]
         self._moments = [one.name for one in checked if {datetime.datetime, datetime.time} & set(one.classes or ())]
 
     def _exact_classes(self, field: Field) -> frozenset[type]:
@@ -128,7 +125,7 @@ class Records(ABC, Generic[R]):
         Return True if every codec keeps all values as they are. For a deep class, the result proves nothing.
         """
         is_ordinary = type(record) is self.cls or self._check_class(record)
-        for name, exact in () if self._has_exact_values(record) else self._exact:
+        for name, exact in self._exact:
             value = getattr(record, name, _MISSING)
             if type(value) not in exact:
                 self._check_value(name, value)
@@ -139,14 +136,6 @@ class Records(ABC, Generic[R]):
             if getattr(value, "tzinfo", None) not in (None, datetime.UTC):
                 is_ordinary = False
         return is_ordinary
-
-    def _has_exact_values(self, record: R) -> bool:
-        try:
-            return not self._exact or all(
-                map(operator.contains, self._exact_sets, map(type, self._checked_values(record)))
-            )
-        except AttributeError:
-            return False
 
     def _check_class(self, record: R) -> bool:
         if not isinstance(record, self.cls):

@@ -41,7 +41,6 @@ class Writer(Generic[R]):
         self.put_needs_old_row = any(one.judges_puts for one in participants)
         self._declaration = catalog.declaration
         self._layout = encoder.layout
-        self._others = others
 
     def request(self, kind: str, source: str = PROGRAM, records: Sequence[R] = ()) -> Write[R]:
         """Return a write without rows."""
@@ -91,7 +90,7 @@ class Writer(Generic[R]):
     ) -> R | None:
         """Change fields of a row. Return the new row, or None if there is none. Raises the errors of `put`."""
         self.check_changes(changes)
-        updated = await self._update(txn, self._of_keys(UPDATE, (key,)), changes, compute, None)
+        updated = await self.way.run(txn, self._changing(self._of_keys(UPDATE, (key,)), changes, compute))
         return updated[0].record if updated else None
 
     async def update_rows(
@@ -114,25 +113,14 @@ class Writer(Generic[R]):
         write = self.request(UPDATE, PROGRAM if changes or compute else UPKEEP)
         write.rows = list(map(RowChange, encoded_keys, self._layout.row_keys(encoded_keys)))
         write.version, write.judges_expiry = version, skips_expired
-        return await self._update(txn, write, changes, compute, within)
+        return await self.way.run(txn, self._changing(write, changes, compute), within)
 
-    async def _update(
-        self,
-        txn: AsyncTransaction,
-        write: Write[R],
-        changes: Mapping[str, Any],
-        compute: Compute | None,
-        within: Pending | None,
-    ) -> list[NewRow[R]]:
+    def _changing(self, write: Write[R], changes: Mapping[str, Any], compute: Compute | None) -> Write[R]:
         # An expired row stays as it is, even if the change would extend its time.
         write.fields, write.if_expired = changes, False
         if compute is not None:
             write.compute = lambda record: self._checked(compute(record))
-        updated = await self.way.run(txn, write, within)
-        for row in write.rows:
-            assert row.old is not None
-            self._others.note(txn, row.row_key, row.old.values[0])
-        return updated
+        return write
 
     def _checked(self, changes: Mapping[str, Any] | None) -> Mapping[str, Any] | None:
         if changes is not None:

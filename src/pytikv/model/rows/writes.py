@@ -56,32 +56,29 @@ class Way:
         write.start_ts, write.is_pessimistic = txn.start_ts, txn.is_pessimistic
         write.is_strict = backend_of(txn).config.strict
 
-        if write.kind in (PUT, INSERT):
-            if write.records:
-                for record in write.records if write.is_strict else ():
-                    write.encoder.records.report_subclass(record, write.is_strict)
-                for prepare in steps.prepare:
-                    await prepare(write, pending)
-                write.rows = write.rows or list(map(write.encoded, write.records))
-            if not write.rows:
-                return []
-            write.duty = catalog.known_duty(txn) or await catalog.duty(txn)
-            steps = self._steps_for(write.duty)
+        replaces = write.kind in (PUT, INSERT)
+        if write.records:
+            for record in write.records if write.is_strict else ():
+                write.encoder.records.report_subclass(record, write.is_strict)
+            for prepare in steps.prepare:
+                await prepare(write, pending)
+            write.rows = write.rows or list(map(write.encoded, write.records))
+        elif not replaces:
+            # Taking a duty may change the catalog, so an update or delete first finds out if it has anything to write.
+            await self._read(write, steps, pending)
+        if not write.rows:
+            return []
+
+        write.duty = catalog.known_duty(txn) or await catalog.duty(txn)
+        steps = self._steps_for(write.duty)
+        if replaces:
             if not write.records:
                 _decode_records(write, steps)
+            # The read must have the unique entries of all indexes, declared or not.
             if write.duty.layout is not write.encoder.layout:
                 follow_duty(write)
             if steps.reads or write.kind == INSERT:
                 await self._read(write, steps, pending)
-        else:
-            await self._read(write, steps, pending)
-            if write.kind == UPDATE:
-                apply_updates(write)
-            # A duty may change the catalog, which a call that finds nothing to write must not do.
-            if not write.rows:
-                return []
-            write.duty = catalog.known_duty(txn) or await catalog.duty(txn)
-            steps = self._steps_for(write.duty)
 
         try:
             new_rows = revise(write, steps.revise)
@@ -100,7 +97,7 @@ class Way:
         return new_rows
 
     async def _read(self, write: Write[R], steps: Steps, pending: Pending) -> None:
-        """Read the old rows and all keys that the participants name, in one request."""
+        """Read the old rows and all keys that the participants name, in one request. An update gets its new rows."""
         write.is_serializable = is_serializable(pending.txn)
         await pending.fetch(write, steps.first_keys(write))
         write.find_old_rows()
@@ -117,6 +114,11 @@ class Way:
             partial = [row for row in write.rows if row.old and stored.needs_groups(row.old, steps.old_fields)]
             await pending.fetch(write, [place for row in partial for place in stored.places(row.encoded_key)])
             write.find_old_rows()
+        if write.kind == UPDATE:
+            apply_updates(write)
+            for row in write.rows:
+                assert row.old is not None
+                self._others.note(pending.txn, row.row_key, row.old.values[0])
 
     async def unread(self, txn: AsyncTransaction, write: Write[R]) -> dict[bytes, bytes | None]:
         """Decide a put as if no row existed, and return its pairs. Raises KeyExists if it needs a read."""
