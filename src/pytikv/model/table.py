@@ -166,18 +166,15 @@ class Table(EarlierQueries[R], TableUpkeep[R], TakesFields):
         self._options: dict[str, Any] = {"name": name, "key": key, "unique": unique, "index": index, "groups": groups}
         self._options.update(shards=shards, keys=keys, prefix=prefix, expires=expires)
         self.schema: TableSchema = table_schema(records=records, **self._options)
-        self.cls = cls
-        chosen = records.default_codec if codec is None else codec
-        row_codec = RowCodec(
-            records, chosen, version=version, renamed=renamed, compress=compress, plain=self.schema.is_text
-        )
+        self.cls, self.version = cls, version
+        chosen, is_text = records.default_codec if codec is None else codec, self.schema.is_text
+        row_codec = RowCodec(records, chosen, version=version, renamed=renamed, compress=compress, plain=is_text)
         layout = declared_layout(self.schema, records, row_codec)
         self.upgrades = Upgrades(upgrade, self.schema, records, row_codec) if upgrade else None
         stored = StoredRows(layout, records, row_codec, self.upgrades)
         self.rows = Rows(Encoder(records, row_codec, layout, stored), None, ids, revision)
         if updated is not None:
             self.rows.writer.add(Updated(updated, self.schema, records))
-        self.version = version
         self.queries = Queries(self.rows, bytes(secret))
         self._registration = register(self.schema)
         # A pickle needs all arguments, and copies of those that the caller may change later.

@@ -150,7 +150,7 @@ def test_every_combination_of_participants_stores_what_a_dictionary_would():
 def test_a_table_has_only_the_participants_that_it_declares():
     wanted = {
         "index": {"Indexes"},
-        "unique": {"Indexes", "UniqueValues", "UnsettledValues"},
+        "unique": {"Indexes", "UniqueValues", "UnsettledValues", "UncheckedValues"},
         "ids": {"Ids"},
         "revision": {"Revisions", "OtherVersions"},
         "expires": {"Indexes", "Expiry"},
