@@ -1,6 +1,7 @@
 """`update` and `delete` of a query change all its rows or none, and judge the versions that they replace."""
 
 import asyncio
+import contextlib
 import dataclasses
 import datetime
 import decimal
@@ -147,6 +148,41 @@ def test_with_a_limit_the_next_row_takes_the_place_of_one_that_no_longer_matches
             assert items.get_for_update(other, 0, wait=0)
     assert [item.note for item in items.get_many(db, [4, 2, 0])] == ["theirs", "mine", ""]
     assert waiting.limit(0).update(db, note="none") == 0
+
+
+@every_mode
+@pytest.mark.parametrize("by_subquery", [False, True])
+def test_racing_workers_claim_each_row_once_and_leave_none(options, by_subquery):
+    items = items_table(b"claims/")
+    free = items.select(stock=None)
+    query = items.select(items.c.id.in_(free.limit(1).values("id"))) if by_subquery else free.limit(1)
+
+    async def work(db, rt):
+        async def claim(number):
+            await rt.sleep(number * 0.0007)
+            claims = 0
+            while await db.run(lambda txn: query.update(txn, stock=number), attempts=100, **options):
+                claims += 1
+            assert not await free.exists(db)
+            return claims
+
+        await items.put_many(db, [Item(id, 0, stock=None) for id in range(20)])
+        return sum(await rt.gather(*map(claim, range(5))))
+
+    assert simulate(work) == 20
+
+
+@pytest.mark.parametrize("is_locked", [False, True])
+def test_a_subquery_does_not_judge_a_row_that_is_newer_than_itself(db, items, is_locked):
+    query = items.select(items.c.id.in_(items.select(stock=3).limit(1).values("id")))
+    with db.begin(pessimistic=True) as late:
+        items.get(late, 5)
+        assert query.update(db, stock=1) == 1
+        if is_locked:
+            items.get_for_update(late, 0)
+        with contextlib.suppress(pytikv.WriteConflict):
+            query.update(late, stock=2)
+    assert items.get(db, 0).stock == 1
 
 
 def test_a_stale_entry_changes_no_row(db, items):

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable, Sequence
 from typing import Generic, TypeVar
 
-from pytikv.client.txn.access import max_txn_bytes
+from pytikv.client.txn.access import max_txn_bytes, reads_newest
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import TransactionTooLarge
 from pytikv.model.queries.formulas import Assignments
@@ -42,6 +42,8 @@ class AtomicChange(Generic[R]):
         keys = await self._chosen(txn)
         if not keys:
             return 0
+        if self._plan.has_subqueries and txn.is_pessimistic and reads_newest(txn):
+            await self._judge_again(txn, keys)
         try:
             if self._assignments is None:
                 return await rows.writer.delete_at(txn, rows.layout.row_keys(keys))
@@ -61,11 +63,20 @@ class AtomicChange(Generic[R]):
             await self._rows.catalog.require_table(txn)
             return await self._accepted(txn, plan, named, _no_more_keys)
 
-        # Others may have changed the first rows since the snapshot. The next ones then take their places.
-        search = query._replace(limit=None) if txn.is_pessimistic and query.limit else query
+        # Others may have changed the first rows since the search. The next ones then take their places.
+        judges_newer_rows = txn.is_pessimistic or reads_newest(txn)
+        search = query._replace(limit=None) if judges_newer_rows and query.limit else query
         pages = RowPages(txn, self._rows, plan, search, reads_all=search.limit == query.limit)
         first = await noted(pages, pages.next_keys())
         return await self._accepted(txn, pages.plan, first, lambda: noted(pages, pages.next_keys()))
+
+    async def _judge_again(self, txn: AsyncTransaction, keys: Sequence[bytes]) -> None:
+        """Raise WriteConflict unless the rows, which are locked now, meet the newest results of the subqueries."""
+        plan = await with_subqueries(txn, self._plan)
+        judge = Judge(self._rows, plan, self._query)
+        for key, record in zip(keys, await self._rows.load(txn, keys, txn.batch_get_for_update), strict=True):
+            if record is None or not judge.accepts(record):
+                raise judge.outdated(key)
 
     def _named_keys(self, plan: Plan) -> list[bytes] | None:
         """Return the encoded keys of the rows if the query names each by its whole key."""

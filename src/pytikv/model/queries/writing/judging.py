@@ -3,6 +3,8 @@
 A query reads a snapshot, and may trust index entries. So the whole records are judged again, in the version that the
 write will replace. A pessimistic transaction locks the rows and gets their newest versions. An optimistic one fails to
 commit if somebody else writes one of them meanwhile.
+
+A subquery's result is as old as the snapshot, so it cannot judge a newer version. That is a conflict.
 """
 
 from __future__ import annotations
@@ -11,7 +13,9 @@ import functools
 from collections.abc import Sequence
 from typing import Generic, TypeVar
 
+from pytikv.client.txn.access import reads_newest
 from pytikv.client.txn.transaction import AsyncTransaction
+from pytikv.errors import WriteConflict
 from pytikv.model.queries.plans import Plan
 from pytikv.model.queries.query import Query
 from pytikv.model.queries.shortcuts import may_drop_rows
@@ -45,8 +49,12 @@ class Judge(Generic[R]):
         """Return the encoded keys of those rows that exist and meet the conditions, each with its stored bytes."""
         rows = self._rows
         stored: dict[bytes, bytes] = {}
+        earlier: dict[bytes, bytes] = {}
+        compares = self._plan.has_subqueries and txn.is_pessimistic and not reads_newest(txn)
 
         async def read(places: Sequence[bytes]) -> dict[bytes, bytes]:
+            if compares:
+                earlier.update(await txn.batch_get(places))
             found = await (txn.batch_get_for_update(places) if txn.is_pessimistic else txn.batch_get(places))
             stored.update(found)
             return found
@@ -64,7 +72,17 @@ class Judge(Generic[R]):
             places = rows.stored.places(key)
             if places[0] in stored:
                 sizes[key] = sum(len(place) + len(stored[place]) for place in places if place in stored)
+                if compares and any(earlier.get(place) != stored.get(place) for place in places):
+                    raise self.outdated(key)
         return sizes
+
+    def outdated(self, key: bytes) -> WriteConflict:
+        """Return the error for a row that a subquery has chosen by an earlier state."""
+        return WriteConflict(
+            f"no row of table {self._rows.schema.name!r} was changed, because another transaction has written since "
+            "the subquery was read: run the transaction again",
+            key=self._rows.stored.places(key)[0],
+        )
 
 
 def entries_in(plan: Plan, row: NewRow[R]) -> list[bytes]:
