@@ -22,6 +22,7 @@ from pytikv.client.txn.access import Reader, has_writes, reads_newest
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.model.queries.filtering import Filter
 from pytikv.model.queries.loading import Loaded, Loader, keys_of_rows, rereads_rows
+from pytikv.model.queries.narrowing import narrowed
 from pytikv.model.queries.page_sizes import MAX_FETCHED, paging_for
 from pytikv.model.queries.plans import Plan
 from pytikv.model.queries.query import Query
@@ -220,7 +221,9 @@ class RowPages(Generic[R]):
         page = await self._next_matching()
         if self.plan.sort is None or not page.rows:
             return page
-        sorter = Sorter(self._rows.records, self._query, self._filter.read, self._after, self._rows_wanted())
+        # A narrower plan was chosen for few rows, and its cursor must go on working when they become more.
+        query = self._query._replace(max_sorted=None) if self.plan.is_narrower else self._query
+        sorter = Sorter(self._rows.records, query, self._filter.read, self._after, self._rows_wanted())
         while page.rows:
             sorter.add(page.pairs, page.rows, keys_of_rows(self.plan, page.pairs))
             page = await self._next_matching()
@@ -277,6 +280,8 @@ class RowPages(Generic[R]):
         """Settle on a plan, decide what to read of each row, and prepare the scans."""
         txn, rows, query = self.txn, self._rows, self._query
         plan = self.plan = await settled(txn, rows, self.plan, is_resumed=self._after is not None)
+        if self._after is None and query.is_select:
+            plan = self.plan = await narrowed(self.reads, rows, plan, query)
         reads, self._usage = followed(self.reads, plan)
         self.needs = needs_of(rows, plan, query, trusts_entries=trusts_entries(txn))
         self._may_drop_rows = may_drop_rows(rows, plan, query)

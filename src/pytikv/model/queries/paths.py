@@ -14,7 +14,7 @@ With text keys, a row that has None in an indexed field has no entry. An index t
 used only if it is named, and the query reads the whole table if it has no other path.
 
 If the query has an order, only the paths that give it take part (`orders`). Rows are sorted in memory only if no path
-does and the query allows it.
+does and the query allows it, or if another path searches more conditions and finds few rows (`narrowing`).
 """
 
 from __future__ import annotations
@@ -83,7 +83,7 @@ class PathChoice(Generic[R]):
         paths = list(filter(self._searches_anchor, map(self._path, self._candidates())))
         best = self._best_of(list(filter(None, map(self._ordering.arrange, paths))), prefers_keys=prefers_keys)
         if best is not None and (best.served or self._may_read_all()):
-            return best
+            return self._with_narrower(best, paths, prefers_keys=prefers_keys)
         if shape.breaks_ties:
             unordered = self._best_of(paths, prefers_keys=prefers_keys)
             if unordered is not None and (unordered.served or self._may_read_all()):
@@ -96,6 +96,15 @@ class PathChoice(Generic[R]):
         # With text keys, even an order by fields with a single value rules out indexes.
         is_for_order = self._ordering.parts or (shape.order and self._schema.is_text)
         raise self._no_order(has_order=best is not None) if is_for_order else self._no_path()
+
+    def _with_narrower(self, best: AccessPath, paths: list[AccessPath], *, prefers_keys: bool) -> AccessPath:
+        # The children of many parents are read in lockstep, where counting first would double the requests.
+        if not self._shape.breaks_ties or self._shape.anchor or self._reads_single_keys(best):
+            return best
+        other = self._best_of(paths, prefers_keys=prefers_keys)
+        if other is None or self._rank(other)[0] < self._rank(best)[0] + 1:
+            return best
+        return dataclasses.replace(best, narrower=dataclasses.replace(other, needs_sort=True))
 
     def _searches_anchor(self, path: AccessPath) -> bool:
         searched = {part.field for part in path.parts[: path.served]}

@@ -10,6 +10,7 @@ appears once, at its first matching entry.
 from __future__ import annotations
 
 import contextlib
+import dataclasses
 import functools
 import itertools
 import math
@@ -122,7 +123,10 @@ class Planner(Generic[R]):
 
     def plans_for_cursor(self, query: Query, best: Plan) -> Iterator[Plan]:
         """Yield the plans that the first page of a query may have had, the most likely one first."""
-        yield from _with_fewer_indexes(best)
+        for plan in _with_fewer_indexes(best):
+            yield plan
+            if narrower := plan.narrower():
+                yield narrower
         if query.is_select or best.has_subqueries:
             return
         if self._has_points:
@@ -165,8 +169,22 @@ class Planner(Generic[R]):
         return frozenset(field for field in optional if field not in searches or searches[field].finds_none())
 
     def _plan(self, request: _Request, shape: Shape) -> Plan:
-        query = request.query
         path = self._paths.get(shape) or self._choose(shape)
+        plan = self._along(request, path)
+        if shape.named is None and path.index is not None:
+            plan.fallback = functools.partial(self._without, request, shape, path.index.name)
+        if path.narrower is not None:
+            plan.narrower = functools.partial(self._narrower, request, path.narrower)
+        return plan
+
+    def _narrower(self, request: _Request, path: AccessPath) -> Plan | None:
+        try:
+            return dataclasses.replace(self._along(request, path), is_narrower=True)
+        except RowError:
+            return None
+
+    def _along(self, request: _Request, path: AccessPath) -> Plan:
+        query = request.query
         name = None if path.index is None else path.index.name
         served: list[Search] = []
         filters = dict.fromkeys(query.conditions)
@@ -191,8 +209,6 @@ class Planner(Generic[R]):
             plan.sort = query.order
         if len(ranges) <= MAX_RANGES:
             plan.point_shards = self._layout.schema.shards or 1
-        if shape.named is None and name is not None:
-            plan.fallback = functools.partial(self._without, request, shape, name)
         return plan
 
     def _may_bridge(self, path: AccessPath) -> bool:

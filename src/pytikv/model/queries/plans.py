@@ -69,6 +69,10 @@ class Plan:
     """If this is set, the plan only shows the path. Its ranges and filters lack the values of the subqueries."""
     fallback: Callable[[], Plan | None] = dataclasses.field(default=lambda: None, compare=False)
     """Returns the next best plan, for when the index is not built. None if there is no other plan."""
+    narrower: Callable[[], Plan | None] = dataclasses.field(default=lambda: None, compare=False)
+    """Returns a plan that searches more conditions and sorts its rows, for when they are few; see `narrowing`."""
+    is_narrower: bool = False
+    """Whether this is such a plan. It needs no `allow_sort`."""
     _ranges: list[Range] | None = dataclasses.field(default=None, compare=False)
     _heads: frozenset[bytes] = dataclasses.field(default=frozenset(), compare=False)
     _terms: int | None = dataclasses.field(default=None, compare=False)

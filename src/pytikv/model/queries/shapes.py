@@ -53,6 +53,8 @@ class AccessPath:
     ties: Ties | None = None
     needs_sort: bool = False
     """Whether the path does not give the order at all."""
+    narrower: AccessPath | None = None
+    """A path that searches more of the conditions, but whose rows must be sorted."""
     density: Density = dataclasses.field(default_factory=Density, compare=False, repr=False)
 
     @property

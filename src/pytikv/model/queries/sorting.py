@@ -44,7 +44,7 @@ class Sorter(Generic[R]):
     ) -> None:
         self._records = records
         self._order = query.order
-        self._most = query.max_sorted or 0
+        self._most = query.max_sorted
         self._read = read
         self._after = after or b""
         self._wanted = wanted
@@ -54,7 +54,7 @@ class Sorter(Generic[R]):
     def add(self, pairs: Sequence[tuple[bytes, bytes]], rows: Sequence[object], encoded_keys: Sequence[bytes]) -> None:
         """Take a page of rows. Raises RowError if there are too many, or a value has no order."""
         self._seen += len(rows)
-        if self._seen > self._most:
+        if self._most is not None and self._seen > self._most:
             raise self._records.error(
                 f"has more than {self._most} rows to sort for this query: add a condition, declare an index with its "
                 "order, or raise max_rows of allow_sort"
