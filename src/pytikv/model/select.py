@@ -21,18 +21,18 @@ from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.client.txn.snapshot import AsyncSnapshot
 from pytikv.errors import InvalidArgument, WrongType
 from pytikv.model.errors import shown
-from pytikv.model.queries.arguments import checked_fields, checked_order, functions_of, name_of, with_conditions
-from pytikv.model.queries.columns import Column
+from pytikv.model.queries.arguments import check_choice, checked_fields, checked_order, functions_of, with_conditions
+from pytikv.model.queries.columns import Column, name_of
 from pytikv.model.queries.conditions import Condition
 from pytikv.model.queries.explaining import Explanation
 from pytikv.model.queries.per_table import Page, Queries
 from pytikv.model.queries.query import Query
 from pytikv.model.queries.ranges import Reads
-from pytikv.model.queries.related import Children, Parent, Relative, Source, with_relatives
+from pytikv.model.queries.related import Relative, Source, with_relatives
+from pytikv.model.queries.relating import Via, check_relative, children_of, parent_of, spelled_call
 from pytikv.model.queries.spelling import spelled_query
 from pytikv.model.queries.subqueries import Subquery
 from pytikv.model.records.values import ValueType
-from pytikv.model.references.choosing import reference_between
 from pytikv.model.references.relations import Relations
 from pytikv.model.storage.dispatch import AsyncReadable, AsyncWritable, Readable, Work, Writable, reading
 from pytikv.model.storage.tuples import Desc
@@ -49,7 +49,6 @@ P = TypeVar("P")
 Ts = TypeVarTuple("Ts")
 
 _Backfill = Callable[[T], Mapping[str, object] | None]
-_Via = str | Column | tuple[str | Column, ...] | None
 
 
 class _Table(Protocol):
@@ -118,6 +117,7 @@ class Select(Subquery, Generic[T]):
 
         The key or an index must give this order, unless the query has `allow_sort`.
         """
+        check_choice(self._queries.rows.records, "order_by", fields, takes_properties=True)
         return self._with(self._query._replace(order=checked_order(self._queries.types, fields)))
 
     def limit(self, rows: int | None) -> Select[T]:
@@ -152,12 +152,14 @@ class Select(Subquery, Generic[T]):
         self._refuse_relatives("only")
         if not fields:
             raise InvalidArgument("only needs at least one field")
+        check_choice(self._queries.rows.records, "only", fields, takes_properties=False)
         names = checked_fields(self._queries.rows.records, fields)
         return self._with(self._query._replace(fields=names), _value=None)
 
     def values(self, field: str | Column) -> Select[Any]:
         """Return the value of one field for each row. Such a query can be the argument of `in_`."""
         self._refuse_relatives("values")
+        check_choice(self._queries.rows.records, "values", (field,), takes_properties=False)
         names = checked_fields(self._queries.rows.records, (field,))
         return self._with(self._query._replace(fields=names), _value=name_of(field))
 
@@ -165,11 +167,11 @@ class Select(Subquery, Generic[T]):
 
     @overload
     def with_related(
-        self: Select[tuple[*Ts]], parent: _TableOf[P] | Select[P], *, via: _Via = None
+        self: Select[tuple[*Ts]], parent: _TableOf[P] | Select[P], *, via: Via = None
     ) -> Select[tuple[*Ts, P | None]]: ...
     @overload
-    def with_related(self, parent: _TableOf[P] | Select[P], *, via: _Via = None) -> Select[tuple[T, P | None]]: ...
-    def with_related(self, parent: object, *, via: _Via = None) -> Select[Any]:
+    def with_related(self, parent: _TableOf[P] | Select[P], *, via: Via = None) -> Select[tuple[T, P | None]]: ...
+    def with_related(self, parent: object, *, via: Via = None) -> Select[Any]:
         """Return each row in a tuple with the row that it refers to, or with None. A further call extends the tuple.
 
         Args:
@@ -177,22 +179,16 @@ class Select(Subquery, Generic[T]):
                 query without conditions: `posts.select().with_related(users)`.
             via: The field or fields of the reference, if there are several to that table.
         """
-        other = _as_select("with_related", parent)
-        if other._query._replace(fields=None) != Select._query:
-            raise InvalidArgument(
-                f"with_related cannot take conditions, an order or a limit, but got {shown(other)}. To choose rows by "
-                "their parents, write c.field.in_(parents.select(...).values(key))"
-            )
-        reference = reference_between(self._relations, other._queries.rows.schema, _names_of(via))
-        return self._with_relative(Parent(reference.fields, other._as_source("with_related", via)))
+        source = _as_select("with_related", parent)._as_source("with_related", via)
+        return self._with_relative(parent_of(self._relations, source, via))
 
     @overload
     def with_children(
-        self: Select[tuple[*Ts]], children: _TableOf[P] | Select[P], *, via: _Via = None
+        self: Select[tuple[*Ts]], children: _TableOf[P] | Select[P], *, via: Via = None
     ) -> Select[tuple[*Ts, list[P]]]: ...
     @overload
-    def with_children(self, children: _TableOf[P] | Select[P], *, via: _Via = None) -> Select[tuple[T, list[P]]]: ...
-    def with_children(self, children: object, *, via: _Via = None) -> Select[Any]:
+    def with_children(self, children: _TableOf[P] | Select[P], *, via: Via = None) -> Select[tuple[T, list[P]]]: ...
+    def with_children(self, children: object, *, via: Via = None) -> Select[Any]:
         """Return each row in a tuple with a list of the rows that refer to it. A further call extends the tuple.
 
         Args:
@@ -200,27 +196,19 @@ class Select(Subquery, Generic[T]):
                 apply to the children of each row.
             via: The field or fields of the reference, if that table has several to this one.
         """
-        other, schema = _as_select("with_children", children), self._queries.rows.schema
-        reference = reference_between(other._relations, schema, _names_of(via))
-        relative = Children(schema.key_fields, other._as_source("with_children", via), reference.fields)
-        relative.check()
-        return self._with_relative(relative)
+        other = _as_select("with_children", children)
+        source = other._as_source("with_children", via)
+        return self._with_relative(children_of(self._queries, other._relations, source, via))
 
     @property
     def _relations(self) -> Relations | None:
         return getattr(self._table, "references", None)
 
-    def _as_source(self, method: str, via: _Via) -> Source:
-        names = _names_of(via)
-        option = "" if names is None else f", via={names[0] if len(names) == 1 else names!r}"
-        return Source(self._queries, self._query, self._finish, f"{method}({self!r}{option})")
+    def _as_source(self, method: str, via: Via) -> Source:
+        return Source(self._queries, self._query, self._finish, spelled_call(method, self, via))
 
     def _with_relative(self, relative: Relative) -> Select[Any]:
-        fields = self._query.fields
-        if self._value is not None:
-            raise InvalidArgument("related rows need records or dicts: call only() instead of values()")
-        if fields is not None and not set(fields).issuperset(relative.fields):
-            raise InvalidArgument(f"related rows are found by {' and '.join(relative.fields)}: add that to only()")
+        check_relative(relative, self._query, gives_values=self._value is not None)
         return self._with(self._query, _relatives=(*self._relatives, relative))
 
     def _refuse_relatives(self, method: str) -> None:
@@ -286,7 +274,8 @@ class Select(Subquery, Generic[T]):
 
         If the field is a collection, a row counts once for each distinct element. A tuple of fixed length is one value.
         """
-        name = self._queries.columns[name_of(field)].name
+        check_choice(self._queries.rows.records, "count_by", (field,), takes_properties=True)
+        name = name_of(self._queries.columns[name_of(field)])
         return self._read("count_by", txn, self._queries.count_by, self._query.in_any_order(), name)
 
     @overload  # generated
@@ -298,7 +287,7 @@ class Select(Subquery, Generic[T]):
 
         Without a cursor, or with an empty one, this is the first page, which begins at the offset. A cursor is text
         that can be sent to a browser. If it was changed, or belongs to other conditions or another order, it raises
-        CursorError. Each page may be read in another transaction or process.
+        CursorError. Functions are not compared. Each page may be read in another transaction or process.
         """
         if not self._query.limit:
             raise InvalidArgument("page needs a size of at least 1: call limit(rows) first")
@@ -407,7 +396,7 @@ class Select(Subquery, Generic[T]):
 
         The table may be in use, but rows that others write meanwhile may be missed. After an error, call it again: it
         starts from the beginning. A transaction may also be repeated, so `function` must be safe to apply twice, unless
-        the conditions exclude finished rows. The options are those of `Table.build_index`.
+        the conditions exclude finished rows. They cannot have a subquery. The options are those of `Table.build_index`.
         """
         return self._writes("backfill").backfill(db, function, Pace(batch, jobs, rate), on_progress)
 
@@ -470,9 +459,3 @@ def _as_select(method: str, given: Any) -> Select[Any]:
     if not isinstance(getattr(given, "queries", None), Queries):
         raise WrongType(f"{method} takes a table or a query of one, not {shown(given)}")
     return Select(given)
-
-
-def _names_of(via: _Via) -> tuple[str, ...] | None:
-    if via is None:
-        return None
-    return tuple(map(name_of, via if isinstance(via, tuple) else (via,)))

@@ -2,7 +2,7 @@
 
 import pytest
 
-from pytikv import AsyncTransaction
+from pytikv import AsyncTransaction, InvalidArgument
 from pytikv.client.txn.access import core_of
 from pytikv.model import Progress, UniqueViolation
 from tests.model.rows.test_round_trips import simulate
@@ -14,7 +14,7 @@ def test_only_the_returned_changes_are_stored(db, items):
 
     def changes(item):
         item.tags.append("sale")
-        item.shelf = 9
+        item.shelf = 9 if item.id % 3 == 2 else item.shelf
         return [None, {}, {"tags": item.tags, "stock": items.c.stock + item.id}][item.id % 3]
 
     assert items.select().backfill(db, changes, batch=4, on_progress=reports.append) == Progress(6, 2, None)
@@ -46,9 +46,14 @@ def test_a_second_run_goes_on_with_the_rows_that_still_match(db, items):
     assert met == [0, 1, 2, 3, 2, 3, 4, 5]
 
 
-def test_a_subquery_is_read_once(db, items):
-    first = items.select(note="").allow_scan().limit(2).values("id")
-    assert items.select(items.c.id.in_(first)).backfill(db, lambda _: {"note": "x"}, batch=1).changed == 2
+def test_a_subquery_is_refused_with_advice_that_works(db, items):
+    even = items.select(shelf=0).values("id")
+    odd = items.select(~items.c.id.in_(even))
+    for job in (odd.delete_in_steps, lambda db: odd.backfill(db, lambda _: {"note": "x"})):
+        with pytest.raises(InvalidArgument, match=r"subquery.*limit\(1000\).*in a loop"):
+            job(db)
+    assert items.select(items.c.id.in_(even.all(db))).backfill(db, lambda _: {"note": "x"}).changed == 3
+    assert [odd.limit(2).delete(db) for _ in range(3)] == [2, 1, 0]
 
 
 @pytest.mark.parametrize("by_index", [False, True])

@@ -148,6 +148,16 @@ def filled(db, prefix, rows, body=""):
     return posts
 
 
+def test_a_job_over_a_list_of_keys_takes_no_more_work_for_each_key_if_it_is_long(embedded, new_prefix):
+    posts = filled(embedded, new_prefix(), 800)
+
+    def work(rows):
+        query = posts.select(posts.c.id.in_(range(rows)))
+        return calls_of(lambda: query.backfill(embedded, lambda _: None, batch=4))
+
+    assert work(800) < 11 * work(80)
+
+
 def test_ten_times_the_rows_take_ten_times_the_work(embedded, new_prefix):
     def work(rows):
         db, posts = embedded, filled(embedded, new_prefix(), rows)

@@ -7,6 +7,7 @@ import random
 import pytest
 
 from pytikv.model import Desc, Index, Table
+from pytikv.model.queries.subqueries import subqueries_of
 from tests.model.select.chains import change_in_steps, change_some, compare_chain, in_order
 
 PAST = datetime.datetime(2001, 1, 1, tzinfo=datetime.UTC)
@@ -131,7 +132,8 @@ class Scene:
         def changes(row):
             return given | {"note": row.note + row.shop}
 
-        if in_steps:
+        # Jobs refuse subqueries.
+        if in_steps and not subqueries_of(query._query.conditions):
             hit, deletes = change_in_steps(rng, txn, query, matching, changes)
         else:
             hit, deletes = change_some(rng, txn, query, matching, order, given | {"note": c.note + c.shop})

@@ -180,7 +180,7 @@ def test_the_limits_of_a_batch_are_inclusive():
 def test_a_single_job_takes_the_spans_whole_and_several_divide_them(letters):
     async def given_spans(core, pace):
         async def step(spans):
-            seen.append(spans)
+            seen.append(list(spans))
             return Stepped(0, None)
 
         async def after_step(): ...

@@ -4,13 +4,13 @@ from __future__ import annotations
 
 import functools
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from typing import Any, ClassVar, TypeVar
+from typing import Any, ClassVar, Final, TypeVar
 
 from pytikv.errors import WrongType
 from pytikv.model.errors import RowError, shown
-from pytikv.model.queries.columns import Column, FieldTypes, has_elements
+from pytikv.model.queries.columns import Column, FieldTypes, has_elements, name_of
 from pytikv.model.queries.conditions import AllOf, Condition
-from pytikv.model.queries.formulas import check_subjects
+from pytikv.model.queries.formulas import check_subjects, refuse_hidden
 from pytikv.model.queries.query import Query
 from pytikv.model.queries.subqueries import Subquery
 from pytikv.model.records.classes import Records
@@ -19,6 +19,9 @@ from pytikv.model.storage.table_schema import Part, verdict
 from pytikv.model.storage.tuples import Desc
 
 R = TypeVar("R")
+
+_METHODS: Final = {"where": "where", "order_by": "order_by", "limit": "limit", "offset": "offset", "fields": "only"}
+"""The methods of `Select` for the options that other calls take as keywords."""
 
 
 class KeywordForm:
@@ -45,6 +48,7 @@ def with_conditions(
         if isinstance(given, Condition):
             found += checked_conditions(types.records, given)
         elif callable(given):
+            refuse_hidden(given)
             where = Functions((*functions_of(where), given))
         else:
             raise WrongType(
@@ -73,6 +77,10 @@ def functions_of(where: object) -> tuple[Callable[[Any], object], ...]:
 
 def equality(types: FieldTypes[R], field: str, value: object) -> Condition:
     """Return the condition of a keyword of `select`."""
+    if field in _METHODS and types.records.part(field) is None:
+        raise types.records.error(
+            f"has no field {field!r}. Options are methods: call {_METHODS[field]}(...) on the query"
+        )
     kind = types.of(field)
     # An untyped field could equal such an object, so its type would not refuse it.
     if isinstance(value, KeywordForm):
@@ -122,9 +130,21 @@ def checked_fields(records: Records[R], fields: object) -> tuple[str, ...] | Non
     return names
 
 
-def name_of(field: R | Column) -> R | str:
-    """Return the name of a column, and anything else as it is."""
-    return field.name if isinstance(field, Column) else field
+def check_choice(records: Records[R], method: str, fields: Iterable[object], *, takes_properties: bool) -> None:
+    """Raise RowError if a method of `Select` gets something that a condition could use, but that is no field."""
+    for one in fields:
+        field = one.value if isinstance(one, Desc) else one
+        refuse_hidden(field)
+        name = name_of(field)
+        if not isinstance(name, str) or name in records.fields:
+            continue
+        is_property = records.part(name) is not None
+        if is_property and not takes_properties:
+            raise records.error(f"is a property, which {method} cannot return: read whole records", name)
+        if not is_property and isinstance(field, Column):
+            advice = f"give {records.cls.__name__} a property for it" if takes_properties else "take the whole field"
+            if "." in name or "[" in name:
+                raise records.error(f"is a nested value, which {method} cannot use: {advice}", name)
 
 
 def checked_function(where: object) -> Callable[[object], object] | None:

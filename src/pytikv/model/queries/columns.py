@@ -8,8 +8,9 @@ from typing import Any, Final, Generic, NoReturn, TypeVar
 
 from pytikv.errors import WrongType
 from pytikv.model.errors import RowError, shown
+from pytikv.model.queries.column_texts import HiddenName
 from pytikv.model.queries.conditions import Condition, Read
-from pytikv.model.queries.formulas import Operand
+from pytikv.model.queries.formulas import Operand, refuse_hidden
 from pytikv.model.queries.leaves import (
     Contains,
     EndsWith,
@@ -39,8 +40,8 @@ _INSTEAD: Final = {
             "{0}.startswith(text), endswith or contains. For other patterns, give the class a property and compare that"
         ),
         "ilike": "{0}.istartswith(text) or {0}.icontains(text)",
-        "desc": "order_by=Desc({0})",
-        "asc": "order_by={0}",
+        "desc": "Desc({0}), as in order_by(Desc({0}))",
+        "asc": "{0} alone, as in order_by({0})",
         "isin is_in": "{0}.in_(values)",
         "not_in notin_": "~{0}.in_(values)",
         "any has": "{0}.contains(element)",
@@ -63,12 +64,13 @@ class Column(Operand):
     a row that lacks it. Brackets also reach a nested field whose name a column uses itself: `c.author["name"]`.
     """
 
-    __slots__ = ("_element", "_path", "_type")
+    __slots__ = ("_element", "_is_listed", "_path", "_type")
 
     def __init__(self, of_field: ValueType, of_element: ValueType | None, path: Path | None = None) -> None:
         """Use `Table.c` instead: this is for the library itself."""
         self._type = of_field
         self._element = of_element
+        self._is_listed = False
         self._path = path or Path(of_field.subject, None)
 
     def __setstate__(self, state: tuple[None, dict[str, Any]]) -> None:
@@ -78,11 +80,23 @@ class Column(Operand):
 
     @property
     def name(self) -> str:
-        """The name of the field."""
-        return self._type.subject.field
+        """The name of the field. If its values have a `name` too, `select` and `update` refuse this as ambiguous."""
+        field = self._type.subject.field
+        hides_name = self._path.attribute("name") is not None or any(map(_has_name, self._type.classes or ()))
+        if self._is_listed or not hides_name:
+            return field
+        advice = f"{self._advice_for_hidden('name')}. For the name of the field, write {field!r}"
+        return HiddenName(field, f"{self!r}.name is the name of the column itself: {advice}")
+
+    def _advice_for_hidden(self, name: str) -> str:
+        if self._path.attribute(name) is not None:
+            return f"for the nested value, write {self!r}[{name!r}]"
+        if name == "name":
+            return f"for the name of its value, give {self._type.subject.cls.__name__} a property and use that"
+        return super()._advice_for_hidden(name)
 
     def __repr__(self) -> str:
-        return f"c.{self.name}"
+        return f"c.{self._type.subject.field}"
 
     def _value(self, read: Read) -> object:
         return self._path.value(read)
@@ -175,7 +189,7 @@ class Column(Operand):
         path = self._path.attribute(name)
         if path is None:
             raise self._no_member(name)
-        return _nested_column(path, f"{self.name}.{name}")
+        return _nested_column(path, f"{self._type.subject.field}.{name}")
 
     def __getitem__(self, name: str) -> Column:
         if not isinstance(name, str):
@@ -183,17 +197,17 @@ class Column(Operand):
         path = self._path.attribute(name) or self._path.item(name)
         if path is None:
             raise WrongType(f"{self!r} has no item {name!r}: {self._advice_for_member()}")
-        return _nested_column(path, f"{self.name}[{name!r}]")
+        return _nested_column(path, f"{self._type.subject.field}[{name!r}]")
 
     def _no_member(self, name: str) -> _NoSuchField:
         if name in _INSTEAD:
-            advice = "write " + _INSTEAD[name].format(self)
+            advice = "write " + _INSTEAD[name].format(repr(self))
         elif self._path.item(name) is not None:
             advice = f"for an item of a dict, write {self!r}[{name!r}]"
         else:
             advice = self._advice_for_member()
-        table = self._type.subject.table
-        return _NoSuchField(f"{self!r} has no attribute {name!r}: {advice}", table=table, field=self.name)
+        table, field = self._type.subject.table, self._type.subject.field
+        return _NoSuchField(f"{self!r} has no attribute {name!r}: {advice}", table=table, field=field)
 
     def _advice_for_member(self) -> str:
         if names := self._path.member_names():
@@ -212,6 +226,19 @@ class Column(Operand):
     __bool__ = __contains__ = __invert__ = __and__ = __rand__ = __or__ = __ror__ = _no_condition
 
 
+def _has_name(cls: type) -> bool:
+    return issubclass(cls, Enum) or hasattr(cls, "name")
+
+
+def name_of(field: R | Column) -> R | str:
+    """Return the name of a column as a plain text, and anything else as it is."""
+    if isinstance(field, Column):
+        return field._type.subject.field  # noqa: SLF001 (it is hidden only from users)
+    if isinstance(field, HiddenName):
+        return field.note.text
+    return field
+
+
 def _nested_column(path: Path, name: str) -> Column:
     kind = path.value_type(name)
     if has_elements(kind):
@@ -228,7 +255,11 @@ def has_elements(kind: ValueType) -> bool:
 def converted(kind: ValueType, value: object) -> object:
     """Return an operand as a value of a type. Raises RowError."""
     if isinstance(value, (Operand, Condition)):
-        raise kind.subject.error(f"must be compared with a value, not with {shown(value)}: pass a function as where=")
+        raise kind.subject.error(
+            f"must be compared with a value, not with {shown(value)}: pass a function of the record, as in "
+            "select(lambda row: ...)"
+        )
+    refuse_hidden(value)
     return kind.convert(value)
 
 
@@ -242,6 +273,7 @@ def _member(kind: ValueType, value: object) -> object:
 
 def checked_text(kind: ValueType, text: object) -> str | bytes:
     """Return a text that is to be a part of a field. Raises RowError."""
+    refuse_hidden(text)
     if isinstance(text, str) and kind.may_be(str):
         return text
     if isinstance(text, bytes) and kind.may_be(bytes):
@@ -323,7 +355,10 @@ class Columns:
         return found
 
     def __iter__(self) -> Iterator[Column]:
-        return map(self.__column, self.__names)
+        for column in map(self.__column, self.__names):
+            # A loop over all columns can only mean their own names.
+            column._is_listed = True  # noqa: SLF001 (it is hidden only from users)
+            yield column
 
     def __dir__(self) -> list[str]:
         return self.__names

@@ -106,7 +106,7 @@ def checked_depth(depth: int) -> int:
     if depth > MAX_DEPTH:
         raise InvalidArgument(
             f"conditions can be nested at most {MAX_DEPTH} deep: join the terms with one operator, or pass a function "
-            "as where="
+            "of the record to select"
         )
     return depth
 

@@ -75,7 +75,8 @@ def open_cursor(key: bytes, query: str, cursor: str) -> bytes:
         raise CursorError("the cursor was changed or belongs to another table or secret: start again without a cursor")
     if payload[:_DIGEST] != _digest(query):
         raise CursorError(
-            "the cursor belongs to another query: use the same conditions, index and direction as for its page"
+            "the cursor belongs to another query: use the same conditions, index and direction as for its page. "
+            "A bound such as now() must keep its value from page to page"
         )
     return payload[_DIGEST:]
 

@@ -10,10 +10,12 @@ import functools
 import operator
 from abc import abstractmethod
 from collections.abc import Callable, Iterable, Iterator, Mapping
+from types import MethodType
 from typing import Any, Final, Generic, NoReturn, TypeVar
 
 from pytikv.errors import InvalidArgument, WrongType
-from pytikv.model.errors import shown
+from pytikv.model.errors import RowError, shown
+from pytikv.model.queries.column_texts import HiddenName, Note, noted, take_notes, texts_in
 from pytikv.model.queries.conditions import MAX_DEPTH, Condition, Read
 from pytikv.model.records.classes import Records
 from pytikv.model.records.values import Subject
@@ -42,6 +44,14 @@ class Operand:
     @abstractmethod
     def _subjects(self) -> Iterable[Subject]:
         """Return the fields that the value is computed from."""
+
+    def _advice_for_hidden(self, name: str) -> str:
+        """Say what to write for a nested value that an attribute of this class hides."""
+        return f"call it, as in {self!r}.{name}(...)"
+
+    def __str__(self) -> str:
+        advice = f"{self!r} in an f-string, str() or % is only its name: join texts with +, or call backfill"
+        return noted(Note(repr(self), advice))
 
     def __add__(self, other: object) -> Formula:
         return Formula(self, "+", other)
@@ -100,6 +110,8 @@ class Formula(Operand):
             raise InvalidArgument(f"a formula can be nested at most {MAX_DEPTH} deep: use a property of the class")
         if any(isinstance(side, Condition) for side in self._sides):
             raise WrongType(f"{symbol} takes fields and values, not a condition")
+        refuse_hidden(left)
+        refuse_hidden(right)
 
     def _value(self, read: Read) -> object:
         left, right = self._sides
@@ -123,6 +135,25 @@ class Formula(Operand):
     __hash__ = object.__hash__
 
 
+def refuse_hidden(value: object) -> None:
+    """Raise RowError for an attribute of a column itself, where the nested value of that name may be meant."""
+    if type(value) is HiddenName:
+        raise RowError(value.note.advice)
+    if type(value) is MethodType and isinstance(value.__self__, Operand):
+        column, name = value.__self__, value.__name__
+        advice = column._advice_for_hidden(name)  # noqa: SLF001 (it is hidden only from users)
+        raise RowError(f"{column!r}.{name} is a method of the column: {advice}")
+
+
+def _constants(value: object) -> Iterator[object]:
+    """Yield the given values in a change."""
+    if isinstance(value, Formula):
+        for side in value._sides:  # noqa: SLF001 (it is hidden only from users)
+            yield from _constants(side)
+    else:
+        yield value
+
+
 def _value_of(side: object, read: Read) -> Any:
     if isinstance(side, Operand):
         return side._value(read)  # noqa: SLF001 (it is hidden only from users)
@@ -142,12 +173,17 @@ def _spelled(side: object) -> str:
 
 
 class Assignments(Generic[R]):
-    """The changes of an update, whose values may be columns or formulas. Raises RowError for one of another table."""
+    """The changes of an update, whose values may be columns or formulas.
+
+    Raises RowError for one of another table, and for the text of one. `is_select` also refuses a text that was made of
+    a `HiddenName`, which the calls by key have always stored.
+    """
 
     __slots__ = ("_records", "formulas", "given")
 
-    def __init__(self, records: Records[R], changes: Mapping[str, object]) -> None:
+    def __init__(self, records: Records[R], changes: Mapping[str, object], *, is_select: bool = False) -> None:
         self._records = records
+        notes = take_notes()
         self.given = records.reusable(changes)
         """The values that are the same for all rows."""
         self.formulas: dict[str, Operand] = {}
@@ -156,8 +192,18 @@ class Assignments(Generic[R]):
                 check_subjects(records, _subjects_of(value), "a value from")
                 self.formulas[name] = value
                 del self.given[name]
+            else:
+                refuse_hidden(value)
+        for note in notes:
+            if is_select or not note.is_word:
+                self._refuse_text(note, changes)
         if self.formulas:
             records.refuse_unknown(self.formulas)
+
+    def _refuse_text(self, note: Note, changes: Mapping[str, object]) -> None:
+        for name, value in changes.items():
+            if any(note.text in text for given in _constants(value) for text in texts_in(given)):
+                raise self._records.error(f"cannot be {shown(value)}. {note.advice}", name)
 
     @property
     def compute(self) -> Callable[[R], Mapping[str, object]] | None:

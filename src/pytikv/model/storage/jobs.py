@@ -8,10 +8,12 @@ that key, about one for each job.
 
 from __future__ import annotations
 
+import bisect
 import collections
 import dataclasses
 import math
-from collections.abc import Awaitable, Callable, Sequence
+import operator
+from collections.abc import Awaitable, Callable, Iterable, Iterator, Sequence
 from typing import Final, NamedTuple
 
 from pytikv.client.arguments import check_count
@@ -30,6 +32,8 @@ _LOOP_TURNS: Final = 4
 
 Spans = Sequence[tuple[bytes, bytes]]
 """Half-open ranges of stored keys, in ascending order."""
+StepSpans = Iterable[tuple[bytes, bytes]]
+"""The same for a step, which may pass over them several times."""
 
 
 @dataclasses.dataclass(frozen=True, slots=True)
@@ -64,7 +68,7 @@ class Stepped(NamedTuple):
     position: bytes | None
 
 
-def behind(spans: Spans, after: bytes | None) -> Spans:
+def behind(spans: StepSpans, after: bytes | None) -> Spans:
     """Return the parts of spans behind a key. None is before all keys."""
     start = b"" if after is None else after + b"\0"
     return [(max(low, start), high) for low, high in spans if start < high]
@@ -73,6 +77,25 @@ def behind(spans: Spans, after: bytes | None) -> Spans:
 def up_to(spans: Spans, last: bytes | None) -> Spans:
     """Return the parts of spans up to and including a key. None is behind all keys."""
     return spans if last is None else [(low, min(high, last + b"\0")) for low, high in spans if low <= last]
+
+
+class SpansBetween:
+    """Like `behind(up_to(spans, last), after)`, but without a pass over all spans, of which a step needs few."""
+
+    def __init__(self, spans: Spans, after: bytes | None, last: bytes | None) -> None:
+        self._spans = spans
+        self._start = b"" if after is None else after + b"\0"
+        self._last = last
+
+    def __iter__(self) -> Iterator[tuple[bytes, bytes]]:
+        spans, start, last = self._spans, self._start, self._last
+        for at in range(bisect.bisect_right(spans, start, key=operator.itemgetter(1)), len(spans)):
+            low, high = spans[at]
+            if last is not None:
+                if max(low, start) > last:
+                    return
+                high = min(high, last + b"\0")
+            yield max(low, start), high
 
 
 class Turns:
@@ -118,7 +141,7 @@ class Jobs:
         spans: Spans,
         after: bytes | None,
         pace: Pace,
-        step: Callable[[Spans], Awaitable[Stepped]],
+        step: Callable[[StepSpans], Awaitable[Stepped]],
     ) -> None:
         self._db = db
         self._rt = backend_of(db).rt
@@ -161,7 +184,7 @@ class Jobs:
     async def _work(self, after_step: Callable[[], Awaitable[None]]) -> None:
         while (taken := await self._take()) is not None:
             while taken in self._open and await self._wait_for_turn():
-                rows, position = await self._step(behind(up_to(self._spans, taken.last), taken.after))
+                rows, position = await self._step(SpansBetween(self._spans, taken.after, taken.last))
                 self._charge(rows - self._pace.step_rows)
                 taken.after = position
                 if position in (None, taken.last):
@@ -216,7 +239,9 @@ class Jobs:
     async def _keys(self, after: bytes | None, count: int) -> list[bytes]:
         snapshot = await self._db.snapshot()
         keys: list[bytes] = []
-        for low, high in behind(self._spans, after):
-            if left := count - len(keys):
-                keys += [key async for key, _ in snapshot.scan(low, high, limit=left, keys_only=True, batch_size=left)]
+        for low, high in SpansBetween(self._spans, after, None):
+            left = count - len(keys)
+            if not left:
+                break
+            keys += [key async for key, _ in snapshot.scan(low, high, limit=left, keys_only=True, batch_size=left)]
         return keys

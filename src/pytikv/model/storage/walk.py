@@ -25,7 +25,7 @@ from pytikv.client.txn.step_size import STEP_BYTES, StepTooLarge, check_step
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import CommitUndetermined, TikvError, TransactionAborted, TransactionTooLarge, WriteConflict
 from pytikv.model.storage.jobs import BATCH as BATCH
-from pytikv.model.storage.jobs import Jobs, Spans, Stepped, Turns, behind, up_to
+from pytikv.model.storage.jobs import Jobs, Spans, Stepped, StepSpans, Turns, behind, up_to
 from pytikv.model.storage.jobs import Pace as Pace
 
 T = TypeVar("T")
@@ -65,7 +65,7 @@ Step = Callable[[AsyncTransaction, Sequence[Found], bytes | None], Awaitable[int
 """Processes some rows in a transaction and stores the position in it, unless that is None. Returns the number of
 changes."""
 
-ReadStep = Callable[[AsyncTransaction, Spans, int], Awaitable[tuple[list[Found], bytes | None]]]
+ReadStep = Callable[[AsyncTransaction, StepSpans, int], Awaitable[tuple[list[Found], bytes | None]]]
 """Returns so many first pairs of some ranges, and the position after them. None: the ranges have no more."""
 
 
@@ -160,7 +160,7 @@ class Walk:
         `on_position` gets `Jobs.position` after each batch.
         """
 
-        async def one(part: Spans) -> Stepped:
+        async def one(part: StepSpans) -> Stepped:
             snapshot, size = await self._db.snapshot(), self._pace.step_rows
             found = await read_batch(snapshot, part, None, size)
             await self._turns.take()
@@ -178,12 +178,12 @@ class Walk:
         is_alone, now = self._pace.jobs == 1, backend_of(self._db).rt.now
         save_at = now() + _SAVE_EVERY_S
 
-        async def attempt(part: Spans, txn: AsyncTransaction, size: int) -> tuple[Stepped, int]:
+        async def attempt(part: StepSpans, txn: AsyncTransaction, size: int) -> tuple[Stepped, int]:
             found, position = await self._read(txn, part, size)
             await self._turns.take()
             return Stepped(len(found), position), await step(txn, found, position if is_first and is_alone else None)
 
-        async def one(part: Spans) -> Stepped:
+        async def one(part: StepSpans) -> Stepped:
             stepped, changed = await self._steps.run(functools.partial(attempt, part))
             self._rows += stepped.rows if is_first else 0
             self._changed += changed
@@ -217,7 +217,7 @@ class Walk:
         return progress
 
 
-async def _rows_of_step(txn: AsyncTransaction, spans: Spans, size: int) -> tuple[list[Found], bytes | None]:
+async def _rows_of_step(txn: AsyncTransaction, spans: StepSpans, size: int) -> tuple[list[Found], bytes | None]:
     found = await read_batch(txn, spans, None, size)
     position = found[-1][0] if len(found) == size else None
     if txn.is_pessimistic and found:  # the scan read the versions of the transaction's start
@@ -256,7 +256,7 @@ async def batches(
         after = found[-1][0]
 
 
-async def read_batch(txn: Reader, spans: Spans, after: bytes | None, limit: int) -> list[Found]:
+async def read_batch(txn: Reader, spans: StepSpans, after: bytes | None, limit: int) -> list[Found]:
     """Return up to `limit` pairs of some ranges, beginning after the key `after`."""
     found: list[Found] = []
     for start, high in behind(spans, after):

@@ -12,6 +12,7 @@ from pytikv.model.errors import read_only, shown
 from pytikv.model.queries.formulas import Assignments
 from pytikv.model.queries.per_table import Queries
 from pytikv.model.queries.query import Query
+from pytikv.model.queries.subqueries import subqueries_of
 from pytikv.model.queries.writing.atomic import AtomicChange
 from pytikv.model.queries.writing.stepwise import StepwiseChange
 from pytikv.model.storage.dispatch import on_whole_table, writing
@@ -33,7 +34,7 @@ class Writes:
         rows, query = self._rows, self._query
         if not changes:
             raise rows.records.error("needs at least one change for update, as in update(txn, field=value)")
-        assignments = Assignments(rows.records, changes)
+        assignments = Assignments(rows.records, changes, is_select=True)
         rows.writer.check_changes(assignments.given)
         self._require_condition("update")
         run = AtomicChange(rows, self._planner.plan(query), query, assignments).run
@@ -69,6 +70,14 @@ class Writes:
             )
         if self._query.is_sliced:
             raise InvalidArgument(f"{name} changes all rows that match: leave out limit() and offset()")
+        if subqueries_of(self._query.conditions):
+            # Reading it once would change rows that no longer match, and reading it in each step takes quadratic time.
+            ending = "delete(db)" if function is None else "update(db, ...)"
+            raise InvalidArgument(
+                f"{name} cannot take a subquery, whose result may change between the steps. Call limit(1000).{ending} "
+                "in a loop until it returns 0, with conditions that exclude finished rows. If the result cannot "
+                "change, pass it as a list: in_(subquery.all(db))"
+            )
         if report is not None and not callable(report):
             raise WrongType(f"on_progress must be a function, not {type(report).__name__}")
         change = StepwiseChange(self._rows, self._planner.plan(self._query), self._query, function)

@@ -9,6 +9,7 @@ from __future__ import annotations
 import dataclasses
 import functools
 import inspect
+import itertools
 from collections.abc import Callable, Mapping, Sequence
 from typing import Generic, TypeVar, cast
 
@@ -25,7 +26,7 @@ from pytikv.model.queries.ranges import Reads, StoredPages
 from pytikv.model.queries.settling import settled
 from pytikv.model.queries.writing.judging import Judge, entries_in
 from pytikv.model.rows.by_key import Rows
-from pytikv.model.storage.jobs import Spans
+from pytikv.model.storage.jobs import Spans, StepSpans
 from pytikv.model.storage.layout import Span
 from pytikv.model.storage.walk import Found, OnProgress, Pace, Progress, Walk
 
@@ -49,20 +50,25 @@ class StepwiseChange(Generic[R]):
         spans = sorted((head + start, head + end) for group in plan.spans for head, start, end in group)
         return await Walk(db, pace, on_progress, read=self._read).run(spans, self._step)
 
-    async def _read(self, txn: AsyncTransaction, spans: Spans, size: int) -> tuple[list[Found], bytes | None]:
+    async def _read(self, txn: AsyncTransaction, spans: StepSpans, size: int) -> tuple[list[Found], bytes | None]:
         """Read like a query, with many ranges at once. It locks no entries, because writers lock their rows first."""
         found: list[Found] = []
-        if not spans:
-            return found, None
+        # A long list has far more ranges than a step needs, so they are taken in growing portions.
+        waiting, count = iter(spans), 2 * size
+        while len(found) < size and (portion := list(itertools.islice(waiting, count))):
+            pages = self._pages(txn, portion, size - len(found))
+            while len(found) < size and (page := await pages.next_page(size - len(found))):
+                found += page
+            count *= 2
+        return found, found[-1][0] if len(found) == size else None
+
+    def _pages(self, txn: AsyncTransaction, spans: Spans, wanted: int) -> StoredPages:
         cut = self._plan.head_size
         groups = [[Span(low[:cut], low[cut:], high[cut:])] for low, high in spans if low < high]
         part = dataclasses.replace(self._plan, spans=groups)
         # The step reads the rows by their keys, so it needs no values but those of entries.
-        paging, keys_only = Paging(size, wanted=size), part.index is None
-        pages = StoredPages(Reads(txn), part, None, paging, keys_only=keys_only, along=None)
-        while len(found) < size and (page := await pages.next_page(size - len(found))):
-            found += page
-        return found, found[-1][0] if len(found) == size else None
+        paging, keys_only = Paging(wanted, wanted=wanted), part.index is None
+        return StoredPages(Reads(txn), part, None, paging, keys_only=keys_only, along=None)
 
     async def _step(self, txn: AsyncTransaction, pairs: Sequence[Found], _: bytes | None) -> int:
         rows = self._rows
@@ -98,13 +104,26 @@ class StepwiseChange(Generic[R]):
     def _changes(self, judge: Judge[R], function: Callable[[R], object], record: R) -> Mapping[str, object]:
         if not judge.accepts(record):
             return {}
+        before = [getattr(record, field, None) for field in self._rows.records.fields]
         changes = function(record)
         if changes is None:
+            self._refuse_assignments(record, before)
             return {}
         if not isinstance(changes, Mapping):
             if inspect.iscoroutine(changes):
                 changes.close()
                 raise WrongType("the function of backfill cannot be async, because it runs within a transaction")
             raise WrongType(f"the function of backfill must return a dict of changes or None, not {shown(changes)}")
-        assignments = Assignments(self._rows.records, cast("Mapping[str, object]", changes))
+        assignments = Assignments(self._rows.records, cast("Mapping[str, object]", changes), is_select=True)
         return assignments.given | assignments.computed_for(record)
+
+    def _refuse_assignments(self, record: R, before: Sequence[object]) -> None:
+        """Raise WrongType if a function that returned None has set a field, since it expects that to be stored."""
+        for field, old in zip(self._rows.records.fields, before, strict=True):
+            new = getattr(record, field, None)
+            # A protobuf message makes a new object for each read, also for NaN.
+            if new is not old and repr(new) != repr(old):
+                raise WrongType(
+                    f"the function of backfill has set {field!r} in its record, which is not stored: return the "
+                    f"changes, as in {{{field!r}: value}}"
+                )

@@ -1,0 +1,116 @@
+"""A column's own name, text or method never takes the place of the value in a row."""
+
+import copy
+import dataclasses
+import enum
+import pickle
+
+import pytest
+
+from pytikv.model import Desc, RowError, Table
+
+
+class State(enum.Enum):
+    OPEN = 1
+
+
+@dataclasses.dataclass(frozen=True)
+class Author:
+    name: str = "Ada"
+    contains: str = "x"
+
+
+@dataclasses.dataclass
+class Post:
+    id: int
+    author: Author = Author()
+    state: State = State.OPEN
+    text: str = ""
+    tags: list[str] = dataclasses.field(default_factory=list)
+
+    @property
+    def size(self) -> int:
+        return len(self.text)
+
+
+@pytest.fixture
+def posts(db, new_prefix):
+    table = Table("post", Post, key="id", prefix=new_prefix())
+    table.put(db, Post(1))
+    return table
+
+
+WRITES = {
+    "select": lambda t, db, changes: t.select(id=1).update(db, **changes()),
+    "by key": lambda t, db, changes: t.update(db, 1, **changes()),
+    "backfill": lambda t, db, changes: t.select().backfill(db, lambda _: changes()),
+}
+HIDDEN = [
+    (lambda c: c.author.name, r"c.author\['name'\]"),
+    (lambda c: c.author.contains, r"c.author\['contains'\]"),
+    (lambda c: c.state.name, "give Post a property"),
+]
+
+
+@pytest.mark.parametrize(("hidden", "advice"), HIDDEN)
+def test_an_attribute_that_hides_a_nested_value_is_refused(db, posts, hidden, advice):
+    value, every = hidden(posts.c), posts.select().allow_scan()
+    uses = [
+        *(lambda write=write: write(posts, db, lambda: {"text": value}) for write in WRITES.values()),
+        lambda: every.update(db, text=posts.c.text + value),
+        lambda: every.where(text=value),
+        lambda: every.where(posts.c.text.startswith(value)),
+        lambda: every.values(value),
+        lambda: every.only("id", value),
+        lambda: every.order_by(Desc(value)),
+        lambda: every.count_by(db, value),
+    ]
+    for use in uses:
+        with pytest.raises(RowError, match=advice):
+            use()
+    assert posts.get(db, 1) == Post(1)
+
+
+@pytest.mark.parametrize("write", WRITES.values(), ids=WRITES)
+@pytest.mark.parametrize(
+    "changes",
+    [
+        lambda c: {"text": f"old{c.text}"},
+        lambda c: {"text": str(c.id)},
+        lambda c: {"text": "%s!" % (c.id + 1)},
+        lambda c: {"text": c.text + f"-{c.id}"},
+        lambda c: {"tags": [f"{c.author['name']}"]},
+    ],
+)
+def test_a_formatted_column_is_refused(db, posts, write, changes):
+    with pytest.raises(RowError, match=r"join texts with \+"):
+        write(posts, db, lambda: changes(posts.c))
+    assert posts.get(db, 1) == Post(1)
+
+
+@pytest.mark.parametrize("text", [lambda name: f"by {name}", lambda name: "by " + name, lambda name: name + "!"])
+def test_a_hidden_name_is_refused_within_a_text(db, posts, text):
+    with pytest.raises(RowError, match=r"c.author\['name'\]"):
+        posts.select(id=1).update(db, text=text(posts.c.author.name))
+
+
+def test_names_and_texts_of_columns_serve_as_before(db, posts):
+    c = posts.c
+    assert {type(column.name) for column in c} == {str}
+    names = [c[column.name].name for column in c]
+    assert names == copy.deepcopy(names) == pickle.loads(pickle.dumps(names)) == list(vars(Post(1)))
+    assert list(posts.query(db, fields=names)) == [vars(Post(1))]
+    assert (str(c.id), f"{c.author}", f"{c.author.name:>7}") == ("c.id", "c.author", " author")
+    assert posts.update(db, 1, **{c.author.name: Author("Alan")}, text="an author").text == "an author"
+    assert posts.update(db, 1, text="c.id").text == "c.id"
+    assert posts.update(db, 1, text=c.id.name).text == "id"
+    assert posts.update(db, 1, text="by " + c.author["name"]).text == "by Alan"
+
+
+def test_a_nested_value_or_property_is_not_called_a_missing_field(db, posts):
+    every, nested = posts.select(), posts.c.author["name"]
+    for use in (every.order_by, every.values, every.only, lambda field: every.count_by(db, field)):
+        with pytest.raises(RowError, match="is a nested value"):
+            use(nested)
+    with pytest.raises(RowError, match="is a property"):
+        every.values(posts.c.size)
