@@ -63,7 +63,9 @@ class Parser(Generic[R]):
         options = {name for method in METHODS.values() for name in method.options}
         self._like_options = frozenset(name for name in options if types.records.part(name) is not None)
 
-    def parse(self, name: str, expressions: Sequence[object], keywords: Mapping[str, object], strict: bool) -> Query:
+    def parse(
+        self, name: str, expressions: Sequence[object], keywords: Mapping[str, object], strict: bool = False
+    ) -> Query:
         """Parse the arguments of the method `name`. Raises WrongType, InvalidArgument and RowError."""
         method = METHODS[name]
         options, by_field = self._split(method, keywords)
