@@ -1,6 +1,7 @@
 """A strict client refuses a class that can misread rows, until the change is accepted. It never locks out a release."""
 
 import asyncio
+import datetime
 import json
 import sys
 from dataclasses import dataclass
@@ -8,7 +9,7 @@ from dataclasses import dataclass
 import pytest
 
 import pytikv
-from pytikv.model import SchemaError, Table, Upgrade, accept, apply, plan
+from pytikv.model import Index, SchemaError, Table, Upgrade, accept, apply, plan
 from pytikv.model.description import fingerprints, releases
 from tests.strict.changed_tables import again, assert_refused, db, restart, running, table
 from tests.support.command_line import run, url
@@ -71,7 +72,7 @@ CALLS = {
     "update": lambda db, one: one.update(db, 1, age=2),
     "delete": lambda db, one: one.delete(db, 1),
     "backfill": lambda db, one: one.select().allow_scan().backfill(db, lambda row: {"age": 1}),
-    # "batch": put_in_batch,
+    "batch": put_in_batch,
     "migrate": lambda db, one: one.migrate(db),
     "apply": lambda db, one: apply(db, [one]),
 }
@@ -261,6 +262,15 @@ def test_a_plan_that_is_not_strict_has_its_old_steps_and_tells_of_the_refusal(db
     new = table(email=(str, ""))
     assert [(step.action, step.is_refused) for step in plan(plain, [new])] == [("note", True), ("describe", False)]
     assert [(step.action, step.is_refused) for step in plan(db, [new])] == [("unsafe", True), ("describe", False)]
+
+
+def test_a_strict_plan_lists_a_declaration_that_no_review_can_help(db):
+    index = Index("day", name="due", where=lambda row: row.day < datetime.date.today())
+    one = table(day=datetime.date, options={"index": [index]})
+    assert [(step.action, "reads the clock" in step.reason) for step in plan(db, [one])] == [("unsafe", True)]
+    assert plan(db.with_options(strict=False), [one]) == []
+    with pytest.raises(SchemaError, match="reads the clock"):
+        accept(db, [one], ["t"])
 
 
 def test_accept_stores_nothing_if_a_name_is_wrong(db):

@@ -163,7 +163,6 @@ def test_a_converting_migration_is_refused(db):
     assert new.get(db, 1).power == 1
 
 
-@pytest.mark.skip(reason="a strict client does not check this yet")
 def test_an_unbuilt_unique_index_takes_no_duplicate(db):
     running(db, table(mail=str), mail="ann@example.com")
     new = table(mail=str, options={"unique": ["mail"]})

@@ -53,7 +53,7 @@ class Review(NamedTuple):
         return [one for one in self.changes if one.name not in self.accepted]
 
 
-def upgrade_refusal(table: str, version: int) -> str:
+def _upgrade_refusal(table: str, version: int) -> str:
     """Return why a strict client refuses `upgrade=`, and how to remove it."""
     return (
         f"table {table!r} declares upgrade=, which a strict client refuses because it changes values without a write. "
@@ -73,6 +73,7 @@ class Admission:
         self._on_first_writer = on_first_writer
         self.ignored: IgnoredRules | None = None
         """The rules of the class that have no effect. A table sets it when its declaration is complete."""
+        self._is_prepared = False
         self.has_writers = False
         """Whether any strict client has written with this declaration. It spares other programs `KeptFields`."""
 
@@ -82,7 +83,7 @@ class Admission:
 
     def lets_write(self, leases: Leases) -> bool:
         """Tell whether a strict client may write without a further step."""
-        return self.has_writers and leases.admitted.get(self._comparisons.digest) == WRITES
+        return self._is_prepared and leases.admitted.get(self._comparisons.digest) == WRITES
 
     async def require(self, backend: TxnBackend) -> None:
         """Raise SchemaError if a strict client must not use the table. Warn others of rules that it ignores."""
@@ -106,20 +107,32 @@ class Admission:
         """Raise SchemaError for a strict client if the declaration has upgrades, unreviewed changes or a clock."""
         declared = self._comparisons.declared
         if declared.upgrades:
-            report(Hazard.LAZY_UPGRADE, SchemaError(upgrade_refusal(declared.name, declared.version)), strict=strict)
+            report(Hazard.LAZY_UPGRADE, SchemaError(_upgrade_refusal(declared.name, declared.version)), strict=strict)
         for name, index in self._declaration.schema.indexes.items():
             if any(map(reads_clock, self._declaration.index_functions(index))):
                 report(Hazard.INDEXED_CLOCK, _indexed_clock(declared.name, name), strict=strict)
         if review.refused:
             report(Hazard.UNREVIEWED_CHANGE, _unreviewed(declared.name, review.refused), strict=strict)
 
+    def objection(self) -> str:
+        """Return why a strict client refuses the declaration whatever the store has, or an empty text."""
+        try:
+            if self.ignored is not None:
+                self.ignored.report(strict=True)
+            self.refuse(Review(), strict=True)
+        except SchemaError as error:
+            return str(error)
+        return ""
+
     async def note_writer(self, backend: TxnBackend, *, is_upkeep: bool = False) -> None:
         """Prepare the writes of a strict client that has passed `require`. Upkeep may precede the deployment."""
         if not backend.config.strict or self._declaration.is_reflected:
             return
-        if not self.has_writers:
+        if not self._is_prepared:
             self.has_writers = True
             self._on_first_writer()
+            # Only now may another thread skip this, or it could write without `KeptFields`.
+            self._is_prepared = True
         leases, digest = Leases.of(backend, self._key), self._comparisons.digest
         if not is_upkeep and leases.admitted.get(digest) != WRITES:
             with contextlib.suppress(Followed):

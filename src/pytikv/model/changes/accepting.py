@@ -38,8 +38,8 @@ def _check(subject: str, plans: dict[Table[Any], Plan]) -> None:
     open_steps: set[str] = set()
     earlier: set[str] = set()
     for table, planned in plans.items():
-        if table.upgrades is not None:
-            table.rows.catalog.admission.refuse(planned.review, strict=True)
+        if objection := table.rows.catalog.admission.objection():
+            raise SchemaError(objection)
         for step in planned.misfits:
             if step.subject == subject:
                 raise InvalidArgument(f"nothing was accepted, because the stored rows do not fit: {step}")

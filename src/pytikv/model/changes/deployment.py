@@ -118,7 +118,7 @@ def accept(db: Any, tables: Tables, names: Iterable[str], *, sample: int | None 
     Returns the steps. Repeating the call does no harm, also after the deployment.
 
     Raises InvalidArgument and stores nothing if a name is not that of such a step, or of stored rows that do not fit.
-    Raises SchemaError for a table with `upgrade=`.
+    Raises SchemaError for a table that strict clients refuse in any case, such as one with `upgrade=`.
     """
     listed: list[Any] = list(names) if isinstance(names, Iterable) and not isinstance(names, str) else [None]
     if not all(isinstance(name, str) for name in listed):
@@ -165,8 +165,11 @@ async def _apply(
 
 
 def _refusals(db: AsyncTransactionClient, table: Table[Any], planned: Plan) -> list[str]:
+    admission = table.rows.catalog.admission
+    if is_strict(db) and (objection := admission.objection()):
+        return [objection]
     try:
-        table.rows.catalog.admission.refuse(planned.review, strict=is_strict(db))
+        admission.refuse(planned.review, strict=is_strict(db))
     except SchemaError as error:
         return [str(error)]
     return []

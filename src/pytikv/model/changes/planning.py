@@ -12,7 +12,7 @@ from pytikv._moved import pickled_in
 from pytikv._pickles import loads_older_pickles
 from pytikv.client.txn.access import backend_of, is_strict, now_ts, snapshot_at
 from pytikv.client.txn.client import AsyncTransactionClient
-from pytikv.model.catalog.admission import Review, upgrade_refusal
+from pytikv.model.catalog.admission import Review
 from pytikv.model.catalog.descriptions import read_stored
 from pytikv.model.catalog.duties import IndexStatus
 from pytikv.model.catalog.row import READY, CatalogRow
@@ -109,8 +109,8 @@ def _reviewed(table: Table[Any], warnings: list[Step], review: Review, *, strict
         is_refused = step.name in risky and not is_accepted
         action = "unsafe" if strict and is_refused else step.action
         steps[at] = dataclasses.replace(step, action=action, is_refused=is_refused, is_accepted=is_accepted)
-    if strict and table.upgrades is not None:
-        steps.append(Step(table.name, "unsafe", "", upgrade_refusal(table.name, table.version), BEFORE, True))
+    if strict and (objection := table.rows.catalog.admission.objection()):
+        steps.append(Step(table.name, "unsafe", "", objection, BEFORE, is_refused=True))
     return steps
 
 

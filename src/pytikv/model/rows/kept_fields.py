@@ -9,7 +9,6 @@ from __future__ import annotations
 import contextlib
 from typing import Any
 
-from pytikv.client.txn.access import is_strict
 from pytikv.model.catalog.admission import Admission
 from pytikv.model.catalog.duties import Duty
 from pytikv.model.errors import RowError
@@ -33,7 +32,7 @@ class KeptFields(Participant):
         return self._admission.has_writers
 
     async def examine(self, write: Write[Any], pending: Pending) -> None:
-        if write.kind != PUT or write.source not in (PROGRAM, LOAD) or not is_strict(pending.txn):
+        if write.kind != PUT or write.source not in (PROGRAM, LOAD) or not write.is_strict:
             return
         write.keeps_unknown = True
         places = [place for row in write.rows for place in write.encoder.stored.places(row.encoded_key)]
