@@ -198,9 +198,9 @@ def test_a_cursor_stays_valid_in_other_processes_and_without_its_row(
     program = (
         "import dataclasses\nfrom pytikv.model import Table\n"
         "B = dataclasses.make_dataclass('B', [('id', int), ('title', str)])\n"
-        "q, titles = Table('b', B, key='id').queries, {'a', 'b', 'c', 'd'}\n"
-        "query = q.parser.parse('query', [~q.columns.title.in_(titles)], {'title': titles, 'scan': True})\n"
-        "print(q.planner.plan(query).identity())"
+        "t, titles = Table('b', B, key='id'), {'a', 'b', 'c', 'd'}\n"
+        "query = t._parser.parse('query', [~t.c.title.in_(titles)], {'title': titles, 'scan': True})\n"
+        "print(t.queries.planner.plan(query).identity())"
     )
     told = {
         subprocess.run(
