@@ -50,7 +50,8 @@ _NO_VALUE: Final = DELETED | UNWRITTEN
 _LASTING: Final = LOCKED | LOCKED_SHARED | LOCKED_EXISTS | LOCKED_ABSENT
 
 MAX_KEY_BYTES: Final = 65_535
-_INSERTED_ONE_BY_ONE: Final = 16
+_INSERTED_ONE_BY_ONE: Final = 128
+"""Moving the rest of a list this often costs less than the comparisons of sorting it again."""
 
 
 Item = tuple[bytes, bytes, int]
@@ -278,7 +279,7 @@ class WriteBuffer:
         """Return all keys in order. Do not change the list."""
         new = self._unsorted
         if new:
-            if len(new) <= _INSERTED_ONE_BY_ONE:
+            if len(new) <= _INSERTED_ONE_BY_ONE < len(self._sorted):
                 for key in new:
                     insort(self._sorted, key)
             else:
