@@ -143,9 +143,6 @@ def load(
 ) -> Any:
     """Write rows into a table, replacing rows with the same keys. Bad rows are not raised: check `is_complete`.
 
-    A strict client raises IncompleteWrite instead. It also stops before a loss that the last three arguments do not
-    allow, where other clients only add a note to the report.
-
     Args:
         db: The client.
         table: The table.
@@ -169,37 +166,38 @@ def load(
         max_bytes: Size of the rows that are written together.
         concurrency: Number of transactions at once, 1 to 1024.
         on_progress: Function that is called with the report as it grows.
-        drop_columns: The columns that may be left out because they match no field, or True for all. A name within a
-            field is written as "address.floor", and a column without a name as "".
+        drop_columns: Columns that match no field and may be left out, such as "note" or "address.floor", or True.
         reset_fields: The fields that may get their defaults in stored rows because the source lacks them, or True.
         keep_last: Whether the source may have several rows with one key, of which the last is kept.
 
     Raises:
-        IncompleteWrite: The client is strict, and the load has stopped. Its `result` is the report.
+        IncompleteWrite: A strict client has stopped, at a bad row or before a loss that was not allowed.
         InvalidArgument: The columns of the file do not fit the class, or rows that need ids have a `checkpoint`.
         ConfigError: The format needs an extra that is not installed.
         OSError: The file cannot be read.
     """
-    check_count("max_errors", max_errors, low=0)
-    check_count("split", split, low=0, high=_MAX_SPLIT)
+    _check_arguments(db, table, rows, max_errors, split)
     report = LoadReport()
     reading = Reading(format, delimiter, columns, null, encoding, decimal, date_format, time_zone, sheet)
+    note = functools.partial(warn_of, report, table.name)
+    release = _release_of(table, note, drop_columns, reset_fields, follows_rows=is_strict(db))
+    source = row_source(release, rows, reading)
+    state = None if checkpoint is None else source.checkpoint(Path(checkpoint), table.name, note)
+    core, wave_bytes = core_of(db), check_count("max_bytes", max_bytes)
+    losses = Losses(core, table.rows, release, keep_last=keep_last)
+    loader = Loader(core, table, source, losses, concurrency, wave_bytes, max_errors, state, split, on_progress, report)
+    return loader.run_blocking(db) if isinstance(db, TransactionClient) else loader.run()
+
+
+def _check_arguments(db: object, table: Table[Any], rows: object, max_errors: int, split: int) -> None:
+    check_count("max_errors", max_errors, low=0)
+    check_count("split", split, low=0, high=_MAX_SPLIT)
     if isinstance(table, ReflectedTable):
         raise read_only(table.name)
-    note = functools.partial(warn_of, report, table.name)
-    allowed = _allowed("drop_columns", drop_columns), _allowed("reset_fields", reset_fields)
-    release = _release_of(table, note, *allowed, follows_rows=is_strict(db))
-    source = row_source(release, rows, reading)
     if split and isinstance(rows, Iterator):
         raise InvalidArgument("split reads the rows twice: give it a list or a file, not an iterator")
     if not isinstance(db, (TransactionClient, AsyncTransactionClient)):
         raise WrongType(f"the first argument must be a transaction client, not {type(db).__name__}")
-    state = None if checkpoint is None else source.checkpoint(Path(checkpoint), table.name, note)
-    wave_bytes = check_count("max_bytes", max_bytes)
-    core = core_of(db)
-    losses = Losses(core, table.rows, release, keep_last=keep_last)
-    loader = Loader(core, table, source, losses, concurrency, wave_bytes, max_errors, state, split, on_progress, report)
-    return loader.run_blocking(db) if isinstance(db, TransactionClient) else loader.run()
 
 
 def _allowed(name: str, given: Allowed) -> Allowed:
@@ -217,5 +215,5 @@ def _release_of(
     rows = table.rows
     oldest = (rows.stored.upgrades or rows.codec).version
     own = [one.owns[0] for one in rows.writer.way.participants if one.owns is not None]
-    key = table.schema.key_fields
-    return Release(rows.records, note, rows.codec.renamed, oldest, key, own, drop_columns, reset_fields, follows_rows)
+    allowed = _allowed("drop_columns", drop_columns), _allowed("reset_fields", reset_fields)
+    return Release(rows.records, note, rows.codec.renamed, oldest, table.schema.key_fields, own, *allowed, follows_rows)

@@ -71,3 +71,5 @@ def test_tables_that_already_share_an_index_are_read_and_keep_their_entries(db, 
     assert (report.repaired, report.is_sound) == (1, False)
     assert stored(db, b"idx_") == entries
     assert "shares its text keys with table 'wallet'" in caplog.text
+    with pytest.raises(SchemaError, match="shares its text keys"):
+        course.check(db.with_options(strict=True))

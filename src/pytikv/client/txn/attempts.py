@@ -238,6 +238,7 @@ def falls_through(code: CodeType, at: int) -> bool:
     """
     steps = list(dis.get_instructions(code))
     index_of = {step.offset: index for index, step in enumerate(steps)}
+    at = _start_of_instruction(code, at)
     if at not in index_of:
         return False
     here = index_of[at]
@@ -249,6 +250,7 @@ def falls_through(code: CodeType, at: int) -> bool:
 def resumes_loop(code: CodeType, at: int) -> bool:
     """Like `falls_through`, for a frame whose block is suppressing the error of its body."""
     steps = list(dis.get_instructions(code))
+    at = _start_of_instruction(code, at)
     rest = [step for step in steps if step.offset >= at and step.opname not in _NO_EFFECT]
     # In an `async with`, the frame is at the SEND of the handler, and the instructions of its wait come first.
     if not rest or rest[0].opname not in ("WITH_EXCEPT_START", "SEND"):
@@ -257,6 +259,12 @@ def resumes_loop(code: CodeType, at: int) -> bool:
     if jump is None:
         return False
     return _leads_to_iteration(steps, [step.offset for step in steps].index(jump.argval), pops=_HELD_BY_HANDLER)
+
+
+def _start_of_instruction(code: CodeType, at: int) -> int:
+    """Python 3.12 leaves a frame that awaits at the cache entry after its SEND."""
+    is_cache = 0 < at < len(code.co_code) and code.co_code[at] == dis.opmap["CACHE"]
+    return at - 2 if is_cache and code.co_code[at - 2] == dis.opmap["SEND"] else at
 
 
 def _leads_to_iteration(steps: list[dis.Instruction], here: int, pops: int) -> bool:

@@ -19,7 +19,6 @@ from __future__ import annotations
 
 import dataclasses
 import functools
-import logging
 from collections import defaultdict
 from collections.abc import Iterable, Sequence
 from typing import Any, Final
@@ -34,7 +33,7 @@ from pytikv.errors import InvalidArgument, WrongType
 from pytikv.model.catalog.links import Link
 from pytikv.model.catalog.row import READY
 from pytikv.model.catalog.shared_indexes import sharers
-from pytikv.model.errors import RowError, UniqueViolation, shown
+from pytikv.model.errors import RowError, SchemaError, UniqueViolation, shown
 from pytikv.model.rows.by_key import Reader, Rows
 from pytikv.model.rows.expiry import late_notes
 from pytikv.model.rows.pending import read_to_write
@@ -45,8 +44,7 @@ from pytikv.model.storage.walk import Found, OnProgress, Pace, Progress, Walk, r
 from pytikv.model.upkeep.claims import Claims
 from pytikv.model.upkeep.orphans import orphans_among
 from pytikv.model.upkeep.table_job import TableJob
-
-logger: Final = logging.getLogger("pytikv")
+from pytikv.settings import strictness
 
 _KEPT_PROBLEMS: Final = 100
 _ATTEMPTS: Final = 20
@@ -160,11 +158,12 @@ class Check(TableJob):
         if self._schema.is_text:
             self._shared = await sharers(await self._db.snapshot(), self._schema, names)
         for index, other in self._shared.items():
-            logger.warning(
-                "index %r of table %r shares its text keys with table %r, so queries can be wrong, and a repair only "
-                "adds missing entries: copy one table to another prefix, truncate it, and repair the other",
-                *(index, self._schema.name, other),
+            error = SchemaError(
+                f"index {index!r} of table {self._schema.name!r} shares its text keys with table {other!r}, so queries "
+                "can be wrong, and a repair only adds missing entries: copy one table to another prefix, truncate it, "
+                "and repair the other"
             )
+            strictness.report(strictness.Hazard.SHARED_TEXT_KEYS, error, strict=self._db.config.strict)
 
     def _passes(self, after: bytes | None) -> dict[str | None, Spans]:
         """Return the keys to read of the rows (None) and of each index. Raises InvalidArgument for a foreign key."""
