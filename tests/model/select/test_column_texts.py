@@ -42,7 +42,7 @@ def posts(db, new_prefix):
 
 WRITES = {
     "select": lambda t, db, changes: t.select(id=1).update(db, **changes()),
-    "by key": lambda t, db, changes: t.update(db, 1, **changes()),
+    "by key, with a formula": lambda t, db, changes: t.update(db, 1, id=t.c.id, **changes()),
     "backfill": lambda t, db, changes: t.select().backfill(db, lambda _: changes()),
 }
 HIDDEN = [
@@ -102,7 +102,8 @@ def test_names_and_texts_of_columns_serve_as_before(db, posts):
     assert list(posts.query(db, fields=names)) == [vars(Post(1))]
     assert (str(c.id), f"{c.author}", f"{c.author.name:>7}") == ("c.id", "c.author", " author")
     assert posts.update(db, 1, **{c.author.name: Author("Alan")}, text="an author").text == "an author"
-    assert posts.update(db, 1, text="c.id").text == "c.id"
+    assert posts.update(db, 1, text=f"sorted by {c.id}").text == "sorted by c.id"
+    assert posts.update(db, 1, text=c.author.name).text == "author"
     assert posts.update(db, 1, text=c.id.name).text == "id"
     assert posts.update(db, 1, text="by " + c.author["name"]).text == "by Alan"
 

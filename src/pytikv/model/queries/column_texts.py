@@ -19,8 +19,6 @@ class Note(NamedTuple):
 
     text: str
     advice: str
-    is_word: bool = False
-    """Whether it is the bare name of a field, which ordinary values may well contain."""
 
 
 _notes: Final = contextvars.ContextVar[tuple[Note, ...]]("pytikv_column_texts", default=())
@@ -60,7 +58,7 @@ class HiddenName(str):
     def __new__(cls, name: str, advice: str) -> HiddenName:
         """`advice` says how to write either meaning."""
         made = super().__new__(cls, name)
-        made.note = Note(name, advice, is_word=True)
+        made.note = Note(name, advice)
         return made
 
     def __str__(self) -> str:

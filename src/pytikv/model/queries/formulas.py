@@ -175,8 +175,8 @@ def _spelled(side: object) -> str:
 class Assignments(Generic[R]):
     """The changes of an update, whose values may be columns or formulas.
 
-    Raises RowError for one of another table, and for the text of one. `is_select` also refuses a text that was made of
-    a `HiddenName`, which the calls by key have always stored.
+    Raises RowError for one of another table. The name or text of a column is refused too, except by an earlier call
+    without formulas: there it has always been stored, and may be meant as a label.
     """
 
     __slots__ = ("_records", "formulas", "given")
@@ -192,10 +192,10 @@ class Assignments(Generic[R]):
                 check_subjects(records, _subjects_of(value), "a value from")
                 self.formulas[name] = value
                 del self.given[name]
-            else:
+        if is_select or self.formulas:
+            for value in self.given.values():
                 refuse_hidden(value)
-        for note in notes:
-            if is_select or not note.is_word:
+            for note in notes:
                 self._refuse_text(note, changes)
         if self.formulas:
             records.refuse_unknown(self.formulas)
