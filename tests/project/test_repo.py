@@ -73,7 +73,9 @@ def test_the_tests_have_the_folders_of_the_source() -> None:
     others = ("conformance", "interop", "project", "strict", "support")
     folders = {path.parent.relative_to(ROOT / "tests") for path in (ROOT / "tests").rglob("test_*.py")}
     mirrored = [folder for folder in folders if not any(folder.is_relative_to(other) for other in others)]
-    assert [folder for folder in mirrored if not (ROOT / "src" / "pytikv" / folder).is_dir()] == []
+    # A module with many tests may have a folder too.
+    sources = [ROOT / "src" / "pytikv" / folder for folder in mirrored]
+    assert [path for path in sources if not path.is_dir() and not path.with_suffix(".py").is_file()] == []
     assert [folder for folder in folders if not (ROOT / "tests" / folder / "__init__.py").exists()] == []
 
 

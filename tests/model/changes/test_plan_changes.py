@@ -20,10 +20,10 @@ from pytikv.model.description.differences import COMPARED, differences
 from pytikv.model.description.misreads import misreads
 from pytikv.model.description.value import Description, FieldDescription
 from pytikv.model.storage.place import Place
+from tests.model.catalog.links.test_apply import OF_REFERENCES
 from tests.model.catalog.test_memory import OF_THE_PAST
 from tests.model.changes.test_upgrade_trial import OF_UPGRADES
 from tests.model.description.test_meanings import OF_MEANINGS
-from tests.model.links.test_apply import OF_REFERENCES
 from tests.support.table_changes import (
     BASE,
     CENTS,

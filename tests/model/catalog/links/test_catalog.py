@@ -6,7 +6,7 @@ import datetime
 import pytest
 
 from pytikv.model import Desc, Index, Ref, SchemaError, Table
-from tests.model.links.support import Post, User, catalog, duty, referrers_of, release, states
+from tests.model.catalog.links.support import Post, User, catalog, duty, referrers_of, release, states
 
 
 @pytest.mark.parametrize("first", ["parent", "child", "earlier release", "earlier release with an empty child"])

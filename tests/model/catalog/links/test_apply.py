@@ -12,7 +12,7 @@ from pytikv.model.description.differences import differences
 from pytikv.model.description.value import RefDescription
 from pytikv.model.storage.dispatch import on_whole_table
 from pytikv.model.upkeep.dropping import drop_table
-from tests.model.links.support import Post, User, catalog, delete_unawares, filled, release, states, steps
+from tests.model.catalog.links.support import Post, User, catalog, delete_unawares, filled, release, states, steps
 
 OF_REFERENCES = {Change.REFERENCE_ADDED, Change.REFERENCE_REMOVED, Change.ON_DELETE_CHANGED, Change.PARENT_CHANGED}
 

@@ -4,7 +4,7 @@ import pytest
 
 from pytikv.backup import backup, restore
 from pytikv.model import Ref, ReferenceViolation, SchemaError, Table, apply
-from tests.model.links.support import Post, User, filled, release, states
+from tests.model.catalog.links.support import Post, User, filled, release, states
 
 
 def refuses_orphans(db, users, posts):

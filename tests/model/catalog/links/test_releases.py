@@ -8,7 +8,7 @@ import pytest
 
 from pytikv import TransactionClient
 from pytikv.model import Table, apply, plan
-from tests.model.links.support import Post, User, catalog, filled, referrers_of, release, states, steps
+from tests.model.catalog.links.support import Post, User, catalog, filled, referrers_of, release, states, steps
 from tests.support.paths import ROOT
 
 pytestmark = [pytest.mark.long, pytest.mark.process]

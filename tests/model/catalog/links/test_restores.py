@@ -12,7 +12,7 @@ from pytikv.model import Ref, Table, apply, plan
 from tests.backup.conftest import make_parts_small
 from tests.backup.following import at_once
 from tests.backup.test_advice import damage
-from tests.model.links.support import Post, User, catalog, duty, filled, referrers_of, release, states, steps
+from tests.model.catalog.links.support import Post, User, catalog, duty, filled, referrers_of, release, states, steps
 
 LINK = [("link", "post.author")]
 
