@@ -90,7 +90,9 @@ nav:
   - Reference:
       - Clients: reference/api.md
       - Tables: reference/tables.md
-      - Earlier query calls: reference/earlier-queries.md
+      - Transactions: reference/transactions.md
+      - Queries: reference/queries.md
+      - Earlier forms: reference/earlier-queries.md
       - Backups: reference/backup.md
       - Followers: reference/followers.md
       - Kubernetes: reference/kubernetes.md

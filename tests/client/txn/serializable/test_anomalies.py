@@ -13,7 +13,7 @@ import pytest
 
 from pytikv import KeyLocked, WriteConflict
 
-GUIDE = Path(__file__).parents[4] / "docs" / "howto" / "transactions.md"
+GUIDE = Path(__file__).parents[4] / "docs" / "reference" / "transactions.md"
 X, Y, OLD = b"k1", b"k2", b"0"
 LEVELS = {
     "`serializable`": [{"isolation": "serializable"}, {"isolation": "serializable", "pessimistic": True}],
