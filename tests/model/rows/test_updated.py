@@ -236,3 +236,34 @@ def model_with(hint):
 def test_an_unsuitable_field_is_refused(cls, options, text):
     with pytest.raises(SchemaError, match=text):
         posts(cls, **options)
+
+
+@pytest.mark.parametrize("default", [dataclasses.field(default_factory=datetime.now), datetime.min])
+def test_a_default_without_a_zone_is_refused(default):
+    with pytest.raises(SchemaError, match="has a default without a time zone"):
+        release(("changed", datetime, default), updated="changed")
+
+
+def test_a_load_refuses_a_time_without_a_zone(db):
+    table = posts()
+    report = bulk.load(db, table, [Post(1, changed=PAST.replace(tzinfo=None))])
+    assert "has no time zone" in str(report)
+    assert table.get(db, 1) is None
+
+
+def test_a_conversion_that_makes_a_new_record_keeps_the_time(db):
+    old = release(CHANGED, updated="changed")
+    bulk.load(db, old, [old.cls(1, PAST)])
+    new = release(CHANGED, ("cents", int, 0), updated="changed", index=["changed"], version=2)
+    new.build_index(db, "changed")
+    new.migrate(db, convert=lambda row: new.cls(row.id, cents=5))
+    assert new.select(changed=PAST).all(db) == [new.cls(1, PAST, 5)]
+
+
+@pytest.mark.parametrize("own", [None, PAST.replace(tzinfo=None)])
+def test_a_batch_ignores_the_time_of_a_record_like_put(db, own):
+    table = release(("changed", datetime, PAST), updated="changed", index=["changed"])
+    began = now(db)
+    table.put(db, table.cls(1, own))
+    batch_put(db, table, table.cls(2, own))
+    assert [row.changed >= began for row in table.select().all(db)] == [True, True]

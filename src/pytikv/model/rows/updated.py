@@ -15,7 +15,7 @@ from pytikv.model.errors import RowError, SchemaError, shown
 from pytikv.model.records.classes import Records
 from pytikv.model.records.fields import is_repeated
 from pytikv.model.records.hints import arms
-from pytikv.model.rows.changes import INSERT, LOAD, PROGRAM, PUT, UPDATE, Write
+from pytikv.model.rows.changes import CONVERT, INSERT, LOAD, PROGRAM, PUT, UPDATE, Write
 from pytikv.model.rows.expiry import time_at
 from pytikv.model.rows.participants import Participant
 from pytikv.model.storage.table_schema import TableSchema
@@ -32,17 +32,23 @@ class Updated(Participant):
         self.owns = (field, "is the time of the last write, which the table sets itself: leave it out")
 
     def stamp(self, write: Write[Any], record: Any) -> Any:
-        # A batch encodes its records before it has a transaction, so they get their time in `revise`.
-        if write.source != PROGRAM or not write.start_ts:
+        if write.source not in (PROGRAM, LOAD):
             return record
         if type(record) is not self._records.cls:
             self._records.check(record)
+        if write.source == LOAD:
+            if _lacks_zone(given := self._records.get(record, self._field)):
+                raise self._records.error(f"cannot be {shown(given)}, which has no time zone", self._field)
+            return record
+        if not write.start_ts:
+            # A batch checks its records before it has a transaction. `revise` replaces this time.
+            return self._with_time(record, datetime.datetime.now(datetime.UTC))
         # The record of an update is made from the old row, so it has that row's time.
         earlier = self._records.get(record, self._field) if write.kind == UPDATE else None
         return self._with_time(record, _later(write, earlier))
 
     def revise(self, write: Write[Any]) -> None:
-        if write.kind not in (PUT, INSERT) or write.source not in (PROGRAM, LOAD):
+        if write.kind not in (PUT, INSERT) or write.source not in (PROGRAM, LOAD, CONVERT):
             return
         unset = (None, *self._records.fields[self._field].constant)
         for row, new in write.written():
@@ -53,7 +59,8 @@ class Updated(Participant):
                 # A put can replace a row that is damaged.
                 with contextlib.suppress(RowError):
                     earlier = write.encoder.stored.field(row.old, self._field)
-            if (time := _later(write, earlier)) != _instant(given):
+            time = _instant(earlier) if write.source == CONVERT else _later(write, earlier)
+            if time is not None and time != _instant(given):
                 row.new = write.encoder.again(new, self._with_time(new.record, time))
 
     def _with_time(self, record: Any, time: datetime.datetime) -> Any:
@@ -79,6 +86,10 @@ def _instant(value: Any) -> datetime.datetime | None:
     return None
 
 
+def _lacks_zone(value: object) -> bool:
+    return isinstance(value, datetime.datetime) and value.tzinfo is None
+
+
 def _fault(field: object, schema: TableSchema, records: Records[Any]) -> str:
     if not isinstance(field, str) or field not in records.fields:
         return f"must be one of the fields {', '.join(records.fields)}"
@@ -95,6 +106,9 @@ def _fault(field: object, schema: TableSchema, records: Records[Any]) -> str:
         return ""
     if set(records.classes_of(field) or ()) - {type(None)} != {datetime.datetime}:
         return f"needs a field of the type datetime, such as `{field}: datetime | None = None`"
+    # Loads and the rows from before would have such times, which cannot be compared with those of writes.
+    if (default := records.fields[field].default) is not None and _lacks_zone(default()):
+        return "has a default without a time zone: make it None. If rows have such times, use a new field"
     for hint in arms(records.fields[field].hint):
         # pydantic would compare PD's time with the clock of each reader.
         if (kind := getattr(hint, "__name__", "")) in ("NaiveDatetime", "PastDatetime", "FutureDatetime"):
