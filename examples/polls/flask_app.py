@@ -19,7 +19,7 @@ def transactional(view: Callable[..., Any]) -> Callable[..., Any]:
 
     @functools.wraps(view)
     def run(**arguments: Any) -> Any:
-        return store.db.run(lambda txn: view(txn, **arguments), isolation="serializable")
+        return store.db.run(lambda txn: view(txn, **arguments))
 
     return run
 
@@ -36,6 +36,13 @@ def create(txn: Transaction) -> tuple[dict[str, Any], int]:
 def vote(txn: Transaction, id: int) -> dict[str, Any]:
     """Count a vote."""
     return asdict(store.vote(txn, id) or abort(404))
+
+
+@app.post("/polls/<int:id>/comments")
+@transactional
+def comment(txn: Transaction, id: int) -> tuple[dict[str, Any], int]:
+    """Add a comment."""
+    return {"comments": store.comment(txn, id, request.form.get("text", "")) or abort(404)}, 201
 
 
 @app.get("/polls/<int:id>")

@@ -1,4 +1,4 @@
-"""The client, the table, and the changes that Django, Flask and Celery share."""
+"""The client, the tables, and the changes that Django, Flask and Celery share."""
 
 import atexit
 import os
@@ -6,9 +6,9 @@ from dataclasses import dataclass
 
 import pytikv
 from pytikv import Transaction
-from pytikv.model import Sequence, Table
+from pytikv.model import Ref, ReferenceViolation, Sequence, Table
 
-db = pytikv.TransactionClient.connect(os.environ["PYTIKV_URL"], timeout=5)
+db = pytikv.TransactionClient.connect(os.environ["PYTIKV_URL"], strict=True, timeout=5)
 atexit.register(db.close)
 
 
@@ -22,7 +22,19 @@ class Poll:
     id: int | None = None
 
 
+@dataclass
+class Comment:
+    """A remark on a poll. It is deleted with the poll."""
+
+    poll: int
+    text: str
+    id: int | None = None
+
+
 polls = Table("poll", Poll, key="id", ids=Sequence("poll"))
+comments = Table(
+    "comment", Comment, key=("poll", "id"), ids=Sequence("comment"), refs={"poll": Ref(polls, on_delete="cascade")}
+)
 
 
 def vote(txn: Transaction, id: int) -> Poll | None:
@@ -32,3 +44,12 @@ def vote(txn: Transaction, id: int) -> Poll | None:
         return None
     poll.votes += 1
     return polls.put(txn, poll)
+
+
+def comment(txn: Transaction, id: int, text: str) -> int | None:
+    """Add a comment, and return how many the poll has now. Return None if there is no such poll."""
+    try:
+        comments.insert(txn, Comment(id, text))
+    except ReferenceViolation:
+        return None
+    return comments.select(poll=id).count(txn)

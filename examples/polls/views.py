@@ -19,7 +19,7 @@ def transactional(view: Callable[..., Any]) -> Callable[..., Any]:
 
     @functools.wraps(view)
     def run(request: HttpRequest, **arguments: Any) -> Any:
-        return store.db.run(lambda txn: view(request, txn, **arguments), isolation="serializable")
+        return store.db.run(lambda txn: view(request, txn, **arguments))
 
     return run
 
@@ -41,6 +41,15 @@ def vote(request: HttpRequest, txn: Transaction, id: int) -> JsonResponse:
     return JsonResponse(asdict(poll))
 
 
+@require_POST
+@transactional
+def comment(request: HttpRequest, txn: Transaction, id: int) -> JsonResponse:
+    """Add a comment."""
+    if (count := store.comment(txn, id, str(request.POST.get("text", "")))) is None:
+        raise Http404("no such poll")
+    return JsonResponse({"comments": count}, status=201)
+
+
 @require_GET
 def show(request: HttpRequest, id: int) -> JsonResponse:
     """Return a poll. A single read needs no transaction."""
@@ -49,4 +58,9 @@ def show(request: HttpRequest, id: int) -> JsonResponse:
     return JsonResponse(asdict(poll))
 
 
-urlpatterns = [path("polls", create), path("polls/<int:id>", show), path("polls/<int:id>/votes", vote)]
+urlpatterns = [
+    path("polls", create),
+    path("polls/<int:id>", show),
+    path("polls/<int:id>/votes", vote),
+    path("polls/<int:id>/comments", comment),
+]

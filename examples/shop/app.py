@@ -21,12 +21,13 @@ SAMPLES = [Product(sku="desk", price_cents=24900, stock=5), Product(sku="lamp", 
 
 def connect() -> AbstractAsyncContextManager[AsyncTransactionClient]:
     """Return the client of a worker, to be opened by `async with`."""
-    return AsyncTransactionClient.connect(os.environ.get("PYTIKV_URL", "embedded://:memory:"), slow_log=1.0)
+    url = os.environ.get("PYTIKV_URL", "embedded://:memory:")
+    return AsyncTransactionClient.connect(url, strict=True, slow_log=1.0)
 
 
 async def add_samples(txn: AsyncTransaction) -> None:
     """Give an empty shop something to sell."""
-    if await products.first(txn) is None:
+    if not await products.select().exists(txn):
         await products.put_many(txn, SAMPLES)
 
 

@@ -36,7 +36,7 @@ async def confirm(db: AsyncTransactionClient, lease: Lease, order: Order) -> Non
 async def follow_orders(db: AsyncTransactionClient, lease: Lease) -> None:
     """Confirm the orders that wait, and then each order that is committed after them."""
     snapshot = await db.snapshot()
-    async for order in orders.query(snapshot, status="placed"):
+    async for order in orders.select(status="placed").iter(snapshot):
         await confirm(db, lease, order)
     async with orders.watch(db, start_ts=snapshot.ts) as changes:
         async for change in changes:

@@ -38,14 +38,14 @@ class Listing(BaseModel, Generic[T]):
 @router.get("/products")
 async def list_products(db: Db, limit: Limit = 25, cursor: str | None = None) -> Listing[Product]:
     """List the products by their SKU."""
-    page = await products.page(db, limit=limit, cursor=cursor)
+    page = await products.select().order_by("sku").limit(limit).page(db, cursor)
     return Listing(rows=page.rows, cursor=page.cursor)
 
 
 @router.get("/orders")
 async def list_orders(db: Db, customer: CustomerId, limit: Limit = 25, cursor: str | None = None) -> Listing[Order]:
     """List the customer's orders, newest first."""
-    page = await orders.page(db, customer=customer, order_by=Desc("placed"), limit=limit, cursor=cursor)
+    page = await orders.select(customer=customer).order_by(Desc("placed")).limit(limit).page(db, cursor)
     return Listing(rows=page.rows, cursor=page.cursor)
 
 

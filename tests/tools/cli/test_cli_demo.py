@@ -187,7 +187,7 @@ def test_demo_prints_the_queries_before_it_sells_seats(run: Run, monkeypatch: py
     monkeypatch.setitem(sys.modules, "rocksdict", None)
     done = run("demo", "--url", "embedded://:memory:", "--rows", "20")
     assert "no sale today" in done.err
-    assert "flights.page(txn, carrier=" in done.out
+    assert "flights.select(carrier=" in done.out
 
 
 @needs_data

@@ -33,11 +33,11 @@ _TITLES = {
     "get": "flights.get",
     "by_iata": "airports.by(iata)",
     "get_many": "flights.get_many, 100",
-    "by_country": "airports.query(country)",
-    "page": "flights.page by key, 25",
+    "by_country": "airports.select(country)",
+    "page": "page of flights by key, 25",
     "page_by_index": "  by an index",
     "covered": "  from the index only",
-    "count": "flights.count",
+    "count": "count of flights",
     "insert": "insert in a transaction",
 }
 
@@ -158,7 +158,10 @@ def _run(url: str, plan: Plan, keep_s: float, *, as_json: bool) -> tuple[DemoRep
     from pytikv.tools.demo.traffic import Traffic
     from pytikv.tools.demo.travellers import travellers
 
-    with transaction_client(url, timeout=60.0) as db, contextlib.closing(_Display(as_json=as_json)) as shown:
+    with (
+        transaction_client(url, timeout=60.0, strict=True) as db,
+        contextlib.closing(_Display(as_json=as_json)) as shown,
+    ):
         report = Demo(db, plan, shown).run()
         if not keep_s or not report.ok:
             return report, None

@@ -36,8 +36,8 @@ def examples(snapshot: Snapshot, source: Source) -> Iterator[Example]:
             lambda found: f"{found.name}, {found.city}, {found.country}, {found.elevation_ft:,.0f} ft",
         )
         yield _ask(
-            f'airports.count(txn, country="{wanted.country}")',
-            lambda: airports.count(snapshot, country=wanted.country),
+            f'airports.select(country="{wanted.country}").count(txn)',
+            lambda: airports.select(country=wanted.country).count(snapshot),
             lambda found: f"{found:,}",
         )
     if source.flights:
@@ -50,19 +50,22 @@ def _of_flights(snapshot: Snapshot, first: Flight) -> Iterator[Example]:
     """Query the flights of a carrier on one day: two pages, a list from the index only, and one flight."""
     carrier, day = first.carrier, first.day
     conditions = f'carrier="{carrier}", day=date({day.year}, {day.month}, {day.day})'
+    query = flights.select(carrier=carrier, day=day)
     pages: list[Any] = []
 
     def page() -> Any:
         cursor = pages[-1].cursor if pages else None
-        pages.append(flights.page(snapshot, carrier=carrier, day=day, limit=PAGE_ROWS, cursor=cursor))
+        pages.append(query.limit(PAGE_ROWS).page(snapshot, cursor))
         return pages[-1]
 
-    yield _ask(f"flights.page(txn, {conditions}, limit={PAGE_ROWS})", page, _page_in_words)
+    yield _ask(f"flights.select({conditions}).limit({PAGE_ROWS}).page(txn)", page, _page_in_words)
     if pages[-1].cursor is not None:
-        yield _ask(f'flights.page(txn, ..., cursor="{pages[-1].cursor[:8]}...")', page, _page_in_words)
+        yield _ask(
+            f'flights.select(...).limit({PAGE_ROWS}).page(txn, "{pages[-1].cursor[:8]}...")', page, _page_in_words
+        )
     yield _ask(
-        f'flights.query(txn, ..., fields=["number", "origin", "dest", "departure_delay"], index="{BY_CARRIER}")',
-        lambda: list(flights.query(snapshot, carrier=carrier, day=day, fields=COVERED, index=BY_CARRIER)),
+        f'flights.select(...).using("{BY_CARRIER}").only("number", "origin", "dest", "departure_delay").all(txn)',
+        lambda: query.using(BY_CARRIER).only(*COVERED).all(snapshot),
         lambda found: (
             f"{len(found)} flights, from the index only: {found[0]['number']} to {found[0]['dest']},"
             f" {found[0]['departure_delay']} minutes late, ..."

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable
 from typing import Any, Final, TypeVar
 
-from pytikv import TransactionClient
+from pytikv import IncompleteWrite, TransactionClient
 from pytikv.model import RowError, Table, bulk
 from pytikv.transfer.collector import fewer_collections
 
@@ -26,8 +26,12 @@ def load(
     `step` is called with the number of records so far. Raises the error of the store, or RowError if the table refuses
     a record, which means that the data is not as expected.
     """
-    with fewer_collections():
-        report = bulk.load(db, table, records, concurrency=jobs, on_progress=lambda report: step(report.rows))
+    try:
+        with fewer_collections():
+            report = bulk.load(db, table, records, concurrency=jobs, on_progress=lambda report: step(report.rows))
+    except IncompleteWrite as incomplete:
+        # The cause says more, and decides the command's exit code.
+        report = incomplete.result
     if report.error is not None:
         raise report.error
     for refused in report.errors:

@@ -11,11 +11,12 @@ import datetime
 import random
 import time
 from collections import defaultdict
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from operator import attrgetter
 from typing import Any, Final
 
 from pytikv import Snapshot, TransactionClient
+from pytikv.model import Select
 from pytikv.tools.demo.latency import Latencies
 from pytikv.tools.demo.tables import Airport, Flight, airports, flights
 
@@ -120,7 +121,7 @@ class Questions:
         countries = list(self.source.by_country)
         for latencies, snapshot in self._timed("by_country", times):
             country = self.rng.choice(countries)
-            found = latencies.measure(_listed, airports.query, snapshot, country=country, limit=COUNTRY_ROWS)
+            found = latencies.measure(airports.select(country=country).limit(COUNTRY_ROWS).all, snapshot)
             self.answers.compare_all(f"country {country}", found, self.source.by_country[country][:COUNTRY_ROWS])
 
     # --- flights ------------------------------------------------------------------------------------------------------
@@ -142,16 +143,17 @@ class Questions:
         for by_key, snapshot in self._timed("page", times):
             carrier, day = self._carrier_day()
             what, expected = f"{carrier} on {day}", self.source.by_carrier_and_day[carrier, day]
-            self.answers.compare_all(what, list(_pages(by_key, snapshot, carrier, day)), expected)
-            self.answers.compare_all(what, list(_pages(by_index, snapshot, carrier, day, index=BY_CARRIER)), expected)
-            found = list(_pages(covered, snapshot, carrier, day, fields=COVERED, index=BY_CARRIER))
+            query = flights.select(carrier=carrier, day=day).limit(PAGE_ROWS)
+            self.answers.compare_all(what, list(_pages(by_key, snapshot, query)), expected)
+            self.answers.compare_all(what, list(_pages(by_index, snapshot, query.using(BY_CARRIER))), expected)
+            found = list(_pages(covered, snapshot, query.using(BY_CARRIER).only(*COVERED)))
             self.answers.compare_all(f"{what}, from the index", found, list(map(_fields, expected)))
         self.answers.operations |= {"page_by_index": by_index, "covered": covered}
 
     def _counts(self, times: int) -> None:
         for latencies, snapshot in self._timed("count", times):
             carrier, day = self._carrier_day()
-            found = latencies.measure(flights.count, snapshot, carrier=carrier, day=day)
+            found = latencies.measure(flights.select(carrier=carrier, day=day).count, snapshot)
             self.answers.compare(f"{carrier} on {day}", found, len(self.source.by_carrier_and_day[carrier, day]))
 
     def _inserts(self, times: int) -> None:
@@ -162,12 +164,13 @@ class Questions:
             flight = dataclasses.replace(like, carrier=_NEW_CARRIER, day=_NEW_DAY, number=len(written))
             latencies.measure(self._insert, flight)
             written.append(flight)
-        found = list(flights.query(self.db.snapshot(), carrier=_NEW_CARRIER, day=_NEW_DAY))
+        inserted = flights.select(carrier=_NEW_CARRIER, day=_NEW_DAY).order_by("number")
+        found = inserted.all(self.db)
         self.answers.compare_all("inserted", found, written)
         with self.db.batch() as writer:
             for flight in written:
                 writer.delete(flights, flight_key(flight))
-        left = flights.count(self.db.snapshot(), carrier=_NEW_CARRIER, day=_NEW_DAY)
+        left = inserted.count(self.db)
         self.answers.compare("deleted", left, 0)
 
     def _insert(self, flight: Flight) -> None:
@@ -175,21 +178,15 @@ class Questions:
             flights.insert(txn, flight)
 
 
-def _listed(query: Callable[..., Iterable[Any]], *args: Any, **options: Any) -> list[Any]:
-    return list(query(*args, **options))
-
-
 def _fields(flight: Flight) -> dict[str, Any]:
     return {field: getattr(flight, field) for field in COVERED}
 
 
-def _pages(latencies: Latencies, snapshot: Snapshot, carrier: str, day: datetime.date, **options: Any) -> Iterator[Any]:
-    """Yield the flights of a carrier on one day, page by page."""
+def _pages(latencies: Latencies, snapshot: Snapshot, query: Select[Any]) -> Iterator[Any]:
+    """Yield the rows of a query, page by page."""
     cursor: str | None = None
     while True:
-        page = latencies.measure(
-            flights.page, snapshot, carrier=carrier, day=day, limit=PAGE_ROWS, cursor=cursor, **options
-        )
+        page = latencies.measure(query.page, snapshot, cursor)
         yield from page.rows
         cursor = page.cursor
         if cursor is None:

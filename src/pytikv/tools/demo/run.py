@@ -114,7 +114,8 @@ class Demo:
     def _clear(self) -> None:
         """Delete the rows of an earlier run, which may have loaded more data."""
         self._listener.stage("clear the tables", None)
-        for table in TABLES:
+        # Seats refer to offers, so they must go first.
+        for table in reversed(TABLES):
             loading.clear(self._db, table, self._listener.step)
 
     def _load(self, data: dataset.DataSet[R]) -> list[R]:
@@ -137,8 +138,8 @@ class Demo:
     def _read_everything(self, source: Source) -> None:
         started = time.perf_counter()
         snapshot = self._db.snapshot()
-        self._compare("airports", airports, airports.query(snapshot), source.airports)
-        self._compare("flights", flights, flights.query(snapshot), source.flights)
+        self._compare("airports", airports, airports.select().order_by("icao").iter(snapshot), source.airports)
+        self._compare("flights", flights, flights.select().order_by("day").iter(snapshot), source.flights)
         rows = len(source.airports) + len(source.flights)
         self.report.scan_rows_per_second = rows / (time.perf_counter() - started)
 
@@ -166,12 +167,12 @@ class Demo:
         snapshot = self._db.snapshot()
         self._listener.stage("count by index", len(expected))
         for number, carrier in enumerate(expected):
-            found = flights.count(snapshot, carrier=carrier)
+            found = flights.select(carrier=carrier).count(snapshot)
             self.report.flights_by_carrier[carrier] = found
             self.report.answers.compare(f"flights of {carrier} in the index", found, expected[carrier])
             self._listener.step(number)
         for index in ("country", "iata"):
-            found = airports.count(snapshot, index=index)
+            found = airports.select().using(index).count(snapshot)
             self.report.answers.compare(f"airports in the index by {index}", found, len(source.airports))
 
     # --- transactions -------------------------------------------------------------------------------------------------

@@ -119,7 +119,7 @@ class _Market:
         return self.report
 
     def _open(self) -> None:
-        for table in (tables.offers, tables.seats, tables.purses):
+        for table in (tables.seats, tables.offers, tables.purses):
             table.truncate(self._db)
         with self._db.begin() as txn:
             tables.offers.put_many(txn, (Offer(flight, self._sale.seats, 0) for flight in self._sale.flights))
@@ -169,9 +169,9 @@ class _Market:
             raise _SoldOut
         time.sleep(self._sale.think_s)
         purse = tables.purses.get_for_update(txn, buyer) or Purse(buyer, 0)
+        tables.offers.put(txn, Offer(flight, offer.left - 1, offer.earned + FARE))
         tables.seats.insert(txn, Seat(flight, offer.left, buyer))
         tables.purses.put(txn, Purse(buyer, purse.money - FARE))
-        tables.offers.put(txn, Offer(flight, offer.left - 1, offer.earned + FARE))
 
     # --- the books ----------------------------------------------------------------------------------------------------
 
@@ -202,18 +202,18 @@ def _runner(db: TransactionClient, sale: Sale) -> Callable[[Callable[[Transactio
 def audit(snapshot: Snapshot, sale: Sale) -> list[str]:
     """Compare seats, offers and purses in one snapshot. Return the contradictions."""
     problems = []
-    sold = list(tables.seats.query(snapshot))
+    sold = tables.seats.select().all(snapshot)
     held = Counter(seat.buyer for seat in sold)
     sold_by_flight = Counter(seat.flight for seat in sold)
     money_in_all = 0
-    for offer in tables.offers.query(snapshot):
+    for offer in tables.offers.select().iter(snapshot):
         taken = sold_by_flight[offer.flight]
         money_in_all += offer.earned
         if taken > sale.seats or taken + offer.left != sale.seats:
             problems.append(f"{offer.flight}: {taken} sold and {offer.left} free seats are not {sale.seats}")
         if offer.earned != taken * FARE:
             problems.append(f"{offer.flight}: earned {offer.earned} with {taken} seats")
-    for purse in tables.purses.query(snapshot):
+    for purse in tables.purses.select().iter(snapshot):
         money_in_all += purse.money
         if purse.money + held[purse.buyer] * FARE != PURSE:
             problems.append(f"buyer {purse.buyer} has {purse.money} and {held[purse.buyer]} seats")

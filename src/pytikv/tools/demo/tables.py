@@ -14,7 +14,7 @@ import dataclasses
 import datetime
 from typing import Final
 
-from pytikv.model import Index, Table
+from pytikv.model import Index, Ref, Table
 
 __all__ = ["PREFIX", "TABLES", "Airport", "Flight", "Offer", "Purse", "Seat"]
 __all__ += ["airports", "flights", "offers", "purses", "seats"]
@@ -96,7 +96,7 @@ class Purse:
 
 
 offers = Table("offer", Offer, key="flight", prefix=PREFIX)
-seats = Table("seat", Seat, key=("flight", "number"), prefix=PREFIX)
+seats = Table("seat", Seat, key=("flight", "number"), refs={"flight": Ref(offers)}, prefix=PREFIX)
 purses = Table("purse", Purse, key="buyer", prefix=PREFIX)
 
 TABLES: Final = (airports, flights, offers, seats, purses)

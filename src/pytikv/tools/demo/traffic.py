@@ -83,7 +83,7 @@ class Traffic:
             ("transfer, optimistic", self._transfer, 15),
             ("transfer, pessimistic", lambda rng: self._transfer(rng, pessimistic=True), 15),
             ("audit", self._audit, 10),
-            ("page of a table", lambda _: airports.page(db.snapshot(), limit=_BATCH), 5),
+            ("page of a table", lambda _: airports.select().limit(_BATCH).page(db), 5),
         ]
         self.report = TrafficReport()
 

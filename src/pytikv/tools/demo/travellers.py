@@ -17,6 +17,7 @@ from typing import Final
 
 from pytikv import TransactionClient
 from pytikv.errors import TikvError
+from pytikv.model import Desc
 from pytikv.model.storage.tuples import encode
 from pytikv.tools.demo.run import FIRST_DAY
 from pytikv.tools.demo.tables import PREFIX, airports, flights
@@ -33,7 +34,7 @@ _RUSH_S: Final = 8.0
 @contextlib.contextmanager
 def travellers(db: TransactionClient, flights_by_carrier: Mapping[str, int]) -> Iterator[None]:
     """Use the tables in a thread while the block runs. They must have been loaded."""
-    (last,) = flights.page(db.snapshot(), reverse=True, limit=1).rows
+    (last,) = flights.select().order_by(Desc("day")).limit(1).all(db)
     crowd = _Crowd(db, (last.day - FIRST_DAY).days + 1, flights_by_carrier)
     db.split(crowd.split_keys())
     stop = threading.Event()
@@ -73,13 +74,13 @@ class _Crowd:
         db, rng, now = self._db, self._random, elapsed_s / _ROUND_S
         with db.begin() as txn:
             today = self._day(now - rng.expovariate(40))
-            flights.put_many(txn, list(flights.query(txn, day=today, carrier=self._carrier(), limit=4)))
+            flights.put_many(txn, flights.select(day=today, carrier=self._carrier()).limit(4).all(txn))
         snapshot = db.snapshot()
         for _ in range(3):
-            list(flights.query(snapshot, day=self._day(now + rng.gauss(0.25, 0.07)), limit=20))
-        flights.page(snapshot, carrier=self._carrier(), limit=30, fields=("dest", "departure_delay"))
+            flights.select(day=self._day(now + rng.gauss(0.25, 0.07))).limit(20).all(snapshot)
+        flights.select(carrier=self._carrier()).order_by("day").only("dest", "departure_delay").limit(30).page(snapshot)
         if elapsed_s % _RUSH_EVERY_S > _RUSH_EVERY_S - _RUSH_S:
-            list(airports.query(snapshot, country="US", limit=40))
+            airports.select(country="US").limit(40).all(snapshot)
 
     def _carrier(self) -> str:
         return self._random.choices(self._carriers, self._weights)[0]
