@@ -62,7 +62,11 @@ def row(option: dataclasses.Field[Any], meaning: str, hint: Any) -> str:
 def shortened(allowed: str) -> str:
     """Return the allowed values as a sentence. Of a number, the meaning and the default already tell the kind."""
     ranged = re.fullmatch(r"(?:a number|a number of seconds|an integer) between (\S+) and (\S+)", allowed)
-    return f"Range: {ranged[1]}–{ranged[2]}." if ranged else f"Allowed: {allowed}."
+    if ranged:
+        return f"Range: {ranged[1]}–{ranged[2]}."
+    # Each policy has a section that lists its fields.
+    allowed = re.sub(r"(pytikv\.\w+Policy)\(.*\)", r"a `\1`", allowed.removeprefix("one of "))
+    return f"Allowed: {allowed}."
 
 
 def choices(hint: Any) -> str:
