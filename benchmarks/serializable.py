@@ -3,11 +3,14 @@
     python benchmarks/serializable.py                          # pytikv's own server
     python benchmarks/serializable.py ~/.tiup                  # a folder with pd-server and tikv-server
     python benchmarks/serializable.py tikv://127.0.0.1:2379    # a cluster for tests
+    python benchmarks/serializable.py --memory 1000000         # only the memory of a scan of so many pairs
 
 The first table has one blocking transaction at a time. In the second, `--workers` tasks each count the pairs of one of
 some ranges and then insert or delete one, so fewer ranges mean more contention. Snapshot isolation retries only
 equal deletes, and breaks the limit that the tasks keep. Rounds of the two levels alternate, and the median counts. All
 keys lie under a new prefix, which is deleted at the end.
+
+`--memory` gives the peak RSS of a new process for each level, which scans the pairs and writes one. It needs Linux.
 """
 
 from __future__ import annotations
@@ -16,11 +19,15 @@ import argparse
 import asyncio
 import contextlib
 import dataclasses
+import multiprocessing
+import pathlib
 import random
+import re
 import statistics
 import time
 import uuid
 from collections.abc import Callable, Iterator, Sequence
+from concurrent.futures import ProcessPoolExecutor
 
 import harness
 import on_tikv
@@ -33,6 +40,8 @@ LEVELS = ("SI", "serializable")
 RANGES = (1024, 16, 1)
 _PAIRS = 1000
 _LIMIT = 10
+_FILL_PAIRS = 20_000
+_LONG_TIMEOUT_S = 600
 _VALUE = b"v" * 100
 
 
@@ -144,6 +153,26 @@ async def contended(url: str, prefix: bytes, given: argparse.Namespace) -> list[
     return rows
 
 
+def peak_of_scan(url: str, prefix: bytes, level: str) -> int:
+    """Scan all pairs and write one. Return the peak RSS of this process in bytes."""
+    with pytikv.TransactionClient.connect(url, timeout=_LONG_TIMEOUT_S) as db, db.begin(isolation=level) as txn:
+        txn.put(prefix + b"out", b"%d" % sum(1 for _ in txn.scan_prefix(prefix + b"k")))
+    # `ru_maxrss` would include the peak of the parent process.
+    [kib] = re.findall(r"VmHWM:\s*(\d+)", pathlib.Path("/proc/self/status").read_text())
+    return int(kib) * 1024
+
+
+def memory(db: pytikv.TransactionClient, url: str, prefix: bytes, pairs: int) -> list[str]:
+    """Return the row of the table of memory."""
+    for first in range(0, pairs, _FILL_PAIRS):
+        with db.begin() as txn:
+            numbers = range(first, min(pairs, first + _FILL_PAIRS))
+            txn.batch_put({prefix + b"k%07d" % number: b"%040d" % number for number in numbers})
+    with ProcessPoolExecutor(1, multiprocessing.get_context("spawn"), max_tasks_per_child=1) as pool:
+        plain, checked = (pool.submit(peak_of_scan, url, prefix, level).result() / 1e6 for level in LEVELS)
+    return [f"scan {pairs:,} pairs, write one", f"{plain:.1f} MB / {checked:.1f} MB ({checked - plain:+.1f} MB)"]
+
+
 def show(titles: Sequence[str], rows: Sequence[Sequence[str]]) -> None:
     """Print a table in Markdown."""
     for cells in (titles, ["---"] * len(titles), *rows):
@@ -157,8 +186,10 @@ def main() -> None:
     parser.add_argument("--workers", type=int, default=16)
     parser.add_argument("--rounds", type=int, default=5)
     parser.add_argument("--seconds", type=float, default=2.0, help="of a round with workers; the others take a quarter")
+    parser.add_argument("--memory", type=int, metavar="PAIRS", help="measure only the memory of a large scan")
     given = parser.parse_args()
-    if given.target == "" or min(given.workers, given.rounds, given.seconds) <= 0:
+    numbers = (given.workers, given.rounds, given.seconds, given.memory)
+    if given.target == "" or any(number is not None and number <= 0 for number in numbers):
         parser.error("the target must not be empty, and the numbers must be positive")
     prefix = f"bench_{uuid.uuid4().hex[:8]}/".encode()
     with contextlib.ExitStack() as stack:
@@ -169,6 +200,9 @@ def main() -> None:
         db = stack.enter_context(pytikv.TransactionClient.connect(url))
         stack.callback(db.delete_range, prefix, prefix_end(prefix))
         print(f"Each cell: SI / serializable. Load of the machine: {harness.load():.1f}\n")
+        if given.memory is not None:
+            show(["transaction", "peak RSS of the client"], [memory(db, url, prefix, given.memory)])
+            return
         show(["transaction", "time", "client CPU"], list(alone(db, prefix, given)))
         titles = ["ranges", "commits a second", "client CPU for a commit", "retries for a commit", "gave up"]
         show(titles, asyncio.run(contended(url, prefix, given)))

@@ -273,3 +273,17 @@ def test_the_catalog_and_the_ids_add_no_conflict(db):
         wider.insert(db, Job(None, 0, due=2))
         jobs.drop_index(db, "size")
     assert jobs.count(db) == 3
+
+
+def test_a_unique_value_that_was_read_as_free_is_not_guarded_by_an_undone_write(db):
+    jobs = jobs_of("plain")
+    jobs.put(db, Job(1, 0, 0, name="one"))
+    txn = db.begin(isolation="serializable")
+    assert jobs.by(txn, name="free") is None
+    with txn.savepoint() as savepoint:
+        for size in (1, 2):
+            jobs.put(txn, Job(1, 0, 0, size, name="free"))
+        savepoint.rollback()
+    jobs.update(txn, 1, size=3)
+    jobs.insert(db, Job(2, 0, 0, name="free"))
+    assert conflict_of(txn)

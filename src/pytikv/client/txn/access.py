@@ -294,9 +294,18 @@ def show_unchanged(txn: AsyncTransaction, key: bytes, value: bytes) -> None:
 
 
 def guard_read(txn: AsyncTransaction, key: bytes, owner: bytes) -> None:
-    """Tell a serializable transaction that a key changes only together with `owner`, so a write of that guards it."""
-    if txn._writes.log is not None:
+    """Tell a serializable transaction that a key changes only together with `owner`, so a write of that guards it.
+
+    The caller has just read the key. If that gave the transaction's own write, it says nothing about the stored key.
+    """
+    if txn._writes.log is not None and not has_written(txn, key):
         txn._writes.log.owners[key] = owner
+
+
+def note_expiry(txn: AsyncTransaction, key: bytes, ts: int) -> None:
+    """Let a serializable transaction commit only below `ts`, at which what it has read under a key expires."""
+    if txn._writes.log is not None:
+        txn._writes.log.note_expiry(key, ts)
 
 
 def conditions_of(txn: AsyncTransaction) -> dict[object, Condition]:

@@ -260,6 +260,9 @@ class _Attempt(Transaction):
         except BaseException as failure:
             if error is None and self._attempts.commit_failed(failure, self.outcome, sys._getframe(1)):
                 return True
+            # A serializable transaction may replace the error of its body.
+            if error is not None and self._attempts.body_failed(failure, self.outcome, sys._getframe(1)):
+                return True
             raise
         if error is not None:
             return self._attempts.body_failed(error, self.outcome, sys._getframe(1))

@@ -198,7 +198,8 @@ class Transaction(Scans[AsyncTransaction]):
     def rollback(self) -> None:
         """Discard the writes and release the locks. Does nothing if the transaction has ended or never began.
 
-        If its client is closed, the locks expire instead.
+        If its client is closed, the locks expire instead. A pessimistic serializable transaction ends too, but then
+        raises ReadConflict if its reads did not fit together, unless the caller is handling a retryable error.
         """
         # By hand: a closed runtime runs nothing, but the transaction must end.
         try:

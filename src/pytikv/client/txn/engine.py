@@ -23,6 +23,7 @@ _HOMES: Final = {
     "SnapshotReader": "pytikv.client.txn.reads.snapshot_reader",
     "SnapshotScan": "pytikv.client.txn.reads.scan",
     "batches": "pytikv.client.txn.plan",
+    "refuse_mixed_state": "pytikv.client.txn.writes.giving_up",
     "run_bounded": "pytikv.client.requests.by_region",
 }
 
@@ -41,6 +42,7 @@ if TYPE_CHECKING:
     from pytikv.client.txn.reads.scan import SnapshotScan as SnapshotScan
     from pytikv.client.txn.reads.snapshot_reader import SnapshotReader as SnapshotReader
     from pytikv.client.txn.writes.ending import Ending as Ending
+    from pytikv.client.txn.writes.giving_up import refuse_mixed_state as refuse_mixed_state
     from pytikv.client.txn.writes.heartbeat import Heartbeats as Heartbeats
     from pytikv.client.txn.writes.lock_requests import Found as Found
     from pytikv.client.txn.writes.lock_requests import LockWish as LockWish

@@ -113,8 +113,8 @@ class ObservedTransaction(AsyncTransaction):
             if self._commit_ts is not None:
                 facts["commit_ts"] = self._commit_ts
 
-    def _abandon(self, *, waits: bool) -> CoroutineType[Any, Any, None]:
-        return _record(self, "txn_rollback", partial(super()._abandon, waits=waits))
+    def _abandon(self, reason: BaseException | None, *, waits: bool) -> CoroutineType[Any, Any, None]:
+        return _record(self, "txn_rollback", partial(super()._abandon, reason, waits=waits))
 
 
 class ObservedRetried(ObservedTransaction):

@@ -20,6 +20,7 @@ from __future__ import annotations
 
 import contextlib
 import logging
+import sys
 from collections.abc import Container, Coroutine, Generator, Iterable, Mapping
 from types import TracebackType
 from typing import Any, Final, TypeVar
@@ -454,7 +455,7 @@ class AsyncTransaction(AsyncScans):
         if error is None:
             await self.commit()
         else:
-            await self._abandon(waits=isinstance(error, Exception))
+            await self._abandon(error, waits=isinstance(error, Exception))
 
     async def commit(self) -> None:
         """Make all writes visible at once, at `commit_ts`. Without writes, nothing is sent.
@@ -503,24 +504,35 @@ class AsyncTransaction(AsyncScans):
     async def rollback(self) -> None:
         """Discard the writes and release the locks. Does nothing if the transaction has ended or never began.
 
-        If its client is closed, the locks expire instead.
+        If its client is closed, the locks expire instead. A pessimistic serializable transaction ends too, but then
+        raises ReadConflict if its reads did not fit together, unless the caller is handling a retryable error.
         """
         if self._life.state is OPEN:
             await self._wait_for_all()
         if self._life.state in (NEW, OPEN):
             self._life.enter()
             try:
-                await self._abandon(waits=True)
+                await self._abandon(sys.exception(), waits=True)
             finally:
                 self._life.leave()
 
-    async def _abandon(self, *, waits: bool) -> None:
+    async def _abandon(self, reason: BaseException | None, *, waits: bool) -> None:
         """Roll back. `waits`: return after the locks are released, instead of releasing them in the background.
 
         An operation may still run, if its caller was cancelled. That operation gets no more locks.
         """
         if self._writes.locks is not None:
             self._writes.locks.refuse()
+            if self._writes.log is not None and self._id is not None:
+                self._life.state = ROLLED_BACK
+                try:
+                    await engine.refuse_mixed_state(self._writes, self._options, self._id, reason)
+                except BaseException as error:
+                    await self._release(waits=isinstance(error, Exception))
+                    raise
+        await self._release(waits=waits)
+
+    async def _release(self, *, waits: bool) -> None:
         try:
             self._end(ROLLED_BACK)
             await self._writes.roll_back(waits=waits)

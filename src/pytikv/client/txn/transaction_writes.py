@@ -15,7 +15,6 @@ from pytikv.calls.current import end_of_call
 from pytikv.client.txn import engine
 from pytikv.client.txn.backend import TxnBackend
 from pytikv.client.txn.buffer import LOCKED, MUST_NOT_EXIST, WriteBuffer
-from pytikv.client.txn.serializable.conflicts import key_changed
 from pytikv.client.txn.serializable.read_log import ReadLog
 from pytikv.client.txn.sharing.tracker import Tracker
 from pytikv.client.txn.writes.savepoint import AllOrNone, Savepoint, Savepoints
@@ -178,11 +177,7 @@ class TransactionWrites:
             found = await locks.lock(keys, wish, self.backend.call(end))
         except KeyExists as error:
             if error.key is not None:
-                was_missing = log.saw_missing(error.key)
                 log.presences.add((error.key, True))
-                # No serial order would show the key as missing and then refuse it, and a retry sees the key.
-                if was_missing:
-                    raise key_changed(error.key, log.read_ts) from error
             raise
         log.presences.update((key, False) for key in unlocked if not self.buffer.flags(key) & LOCKED)
         return found

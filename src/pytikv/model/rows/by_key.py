@@ -11,12 +11,12 @@ from collections.abc import Callable, Sequence
 from typing import Any, Generic, TypeVar, cast
 
 from pytikv._dates import datetime
-from pytikv.client.txn.access import Reader
+from pytikv.client.txn.access import Reader, is_serializable
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.model.catalog.duties import Declaration
 from pytikv.model.catalog.table_catalog import Catalog
 from pytikv.model.errors import RowError
-from pytikv.model.rows.expiry import Expiry, is_expired, time_of
+from pytikv.model.rows.expiry import Expiry, is_expired, rely_on, time_of
 from pytikv.model.rows.former_keys import FormerKeys, may_have_former_keys
 from pytikv.model.rows.ids import Ids
 from pytikv.model.rows.indexes import Indexes, UncheckedValues, UniqueValues, UnsettledValues
@@ -96,7 +96,8 @@ class Rows(Generic[R]):
         if value is None:
             return None
         if self._expiry is not None:
-            return self._if_alive(txn, row_key, (value,), self._expiry, await time_of(txn))
+            record = self._if_alive(txn, row_key, (value,), self._expiry, await time_of(txn))
+            return self._relied_on(txn, (encoded,), [record])[0]
         if value.startswith(self._head):
             try:
                 return self.codec.decode_one(value)
@@ -121,6 +122,14 @@ class Rows(Generic[R]):
             raise
         return None if is_expired(self.records.get(record, expiry.field), now) else record
 
+    def _relied_on(self, txn: Reader, encoded_keys: Sequence[bytes], records: list[R | None]) -> list[R | None]:
+        """Return records that the program has asked for by their keys; see `rely_on`."""
+        if self._expiry is not None and is_serializable(txn):
+            for key, record in zip(encoded_keys, records, strict=True):
+                if record is not None:
+                    rely_on(txn, self.layout.row_key(key), self.records.get(record, self._expiry.field))
+        return records
+
     def records_of(self, txn: Reader, found: Sequence[tuple[bytes, bytes]]) -> list[R]:
         """Like `record`, for a page of stored keys and values of a table without groups."""
         records = self.codec.decode_page([value for _, value in found])
@@ -131,10 +140,13 @@ class Rows(Generic[R]):
         return await self.load(txn, await self._encoded(txn, keys))
 
     async def load(self, txn: Reader, encoded_keys: Sequence[bytes], read: Read | None = None) -> list[R | None]:
-        """Return the rows of encoded keys, None if missing. `read` replaces `txn.batch_get`."""
+        """Return the rows of encoded keys, None if missing. A query passes its own `read`."""
         if not encoded_keys:
             return []
-        return await self._load(txn, read or txn.batch_get, encoded_keys)
+        records = await self._load(txn, read or txn.batch_get, encoded_keys)
+        if self._expiry is None or read is not None:
+            return records
+        return self._relied_on(txn, encoded_keys, records)
 
     async def _load(self, txn: Reader, read: Read, encoded_keys: Sequence[bytes]) -> list[R | None]:
         await self.catalog.require_table(txn)
@@ -173,16 +185,29 @@ class Rows(Generic[R]):
             rows = await self.load(txn, encoded)
             await txn.lock_keys([self.layout.row_key(key) for key in encoded], wait=wait)
             return rows
-        return await self._load(txn, functools.partial(txn.batch_get_for_update, wait=wait), encoded)
+        rows = await self._load(txn, functools.partial(txn.batch_get_for_update, wait=wait), encoded)
+        return self._relied_on(txn, encoded, rows)
 
     async def get_fields(self, txn: Reader, keys: Sequence[Any], fields: Sequence[str]) -> list[dict[str, Any] | None]:
         """Return some fields of rows, and read only the values that contain them."""
         self.records.check_fields(fields)
         encoded = await self._encoded(txn, keys)
         if self.has_exact_fields:
+            if self._expiry is not None and is_serializable(txn):
+                return await self._fields_relied_on(txn, encoded, fields, self._expiry.field)
             return await self.load_fields(txn, txn.batch_get, encoded, fields)
         get, records = self.records.get, await self.load(txn, encoded)
         return [None if record is None else {field: get(record, field) for field in fields} for record in records]
+
+    async def _fields_relied_on(
+        self, txn: Reader, encoded: Sequence[bytes], fields: Sequence[str], expires: str
+    ) -> list[dict[str, Any] | None]:
+        """Like `_relied_on`, and load the fields."""
+        rows = await self.load_fields(txn, txn.batch_get, encoded, fields if expires in fields else (*fields, expires))
+        for key, row in zip(encoded, rows, strict=True):
+            if row is not None:
+                rely_on(txn, self.layout.row_key(key), row[expires] if expires in fields else row.pop(expires))
+        return rows
 
     async def load_fields(
         self, txn: Reader, read: Read, encoded: Sequence[bytes], fields: Sequence[str]
@@ -307,7 +332,8 @@ class Rows(Generic[R]):
         await self.catalog.require_table(txn)
         if value is None or self._expiry is None:
             return value is not None
-        return not await self.expired(txn.batch_get, self.stored.all_at({row_key: value}), await time_of(txn))
+        rows = self.stored.all_at({row_key: value})
+        return not await self._expiry.expired(txn.batch_get, rows, await time_of(txn), relier=txn)
 
     async def expired(self, read: Read, rows: Sequence[StoredRow], now: datetime.datetime) -> set[bytes]:
         """Return the stored keys of the rows that are expired, even if they do not fit the class."""

@@ -3,6 +3,9 @@
 A row is expired if the time in that field is not after the time of the reader's timestamp. The program's clock does not
 matter, so a snapshot always shows the same rows. The field is read as a record has it: with its default and upgrades.
 
+A serializable transaction commits only while the rows are live that it has found by their keys, or extends. Rows that a
+query finds do not count, because in a busy table one of them would expire during each attempt.
+
 A write that needs the key or a unique value of an expired row deletes that row in the same transaction, even if the row
 is one of those that it writes. So the stored rows always agree with their indexes, also for a release that does not
 declare the expiry and still sees every row.
@@ -15,7 +18,8 @@ from collections.abc import Awaitable, Callable, Iterable, Sequence
 from typing import Any, Final
 
 from pytikv._dates import datetime
-from pytikv.client.txn.access import read_ts
+from pytikv.client.txn.access import Reader, has_written, is_serializable, note_expiry, read_ts
+from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.model.errors import RowError
 from pytikv.model.rows.changes import Write
 from pytikv.model.rows.participants import Participant
@@ -23,12 +27,13 @@ from pytikv.model.rows.pending import Pending
 from pytikv.model.storage.layout import Entry, Layout
 from pytikv.model.storage.stored_rows import Read, StoredRow, StoredRows
 from pytikv.model.storage.tuples import decode, encode
-from pytikv.types import Timestamp
+from pytikv.types import MAX_TIMESTAMP, Timestamp
 
 LATE_S: Final = 10
 """Part of the table format: the next sweep finds the rows of a transaction that commits within this time."""
 
 _ENTRIES_IN_NOTE: Final = 256
+_LAST_MS: Final = Timestamp(MAX_TIMESTAMP).physical_ms
 _EPOCH: Final = datetime.datetime(1970, 1, 1, tzinfo=datetime.UTC)
 
 
@@ -51,6 +56,20 @@ async def time_of(txn: Any) -> datetime.datetime:
     A reader whose reads each see the newest data asks PD for the time, so call this once for a page of rows.
     """
     return time_at(await read_ts(txn))
+
+
+def rely_on(txn: Reader, row_key: bytes, until: object) -> None:
+    """Let a serializable transaction commit only while a stored row is live that it has found by its key."""
+    if is_serializable(txn) and isinstance(txn, AsyncTransaction) and not has_written(txn, row_key):
+        _commit_before(txn, row_key, until)
+
+
+def _commit_before(txn: AsyncTransaction, row_key: bytes, until: object) -> None:
+    if isinstance(until, datetime.datetime) and until.tzinfo is not None and until > time_at(txn.start_ts):
+        rounded_up_ms = -((_EPOCH - until) // datetime.timedelta(milliseconds=1))
+        # Timestamps end in the year 4199.
+        if rounded_up_ms <= _LAST_MS:
+            note_expiry(txn, row_key, Timestamp.compose(rounded_up_ms))
 
 
 def late_notes(layout: Layout, start_ts: int, entries: Iterable[Entry]) -> dict[bytes, bytes]:
@@ -86,21 +105,31 @@ class Expiry(Participant):
         except RowError:
             return None
 
-    async def expired(self, read: Read, rows: Sequence[StoredRow], now: datetime.datetime) -> set[bytes]:
-        """Return the stored keys of the rows that are expired. Groups are read only if needed."""
+    async def expired(
+        self, read: Read, rows: Sequence[StoredRow], now: datetime.datetime, relier: Reader | None = None
+    ) -> set[bytes]:
+        """Return the stored keys of the rows that are expired. Groups are read only if needed.
+
+        `relier`: the transaction that has asked for these rows by their keys.
+        """
         partial = [row for row in rows if self._stored.needs_groups(row, (self.field,))]
         whole = {row.row_key: row for row in await self._stored.whole(read, partial)}
+        if relier is not None and is_serializable(relier):
+            for row in rows:
+                rely_on(relier, row.row_key, self.until(whole.get(row.row_key, row)))
         return {row.row_key for row in rows if is_expired(self.until(whole.get(row.row_key, row)), now)}
 
     async def examine(self, write: Write[Any], pending: Pending) -> None:
         if write.judges_expiry and (old := [row.old for row in write.rows if row.old is not None]):
             write.now_ts = await read_ts(pending.txn)
-            expired = await self.expired(pending.read, old, time_at(write.now_ts))
+            expired = await self.expired(pending.read, old, time_at(write.now_ts), pending.txn)
             for row in write.rows:
                 row.is_expired = row.row_key in expired
 
     async def read_more(self, write: Write[Any], pending: Pending) -> None:
         """Delete the expired rows that have the unique values of new ones, unless these are expired too."""
+        if write.is_serializable:
+            self._rely_on_extended(write, pending.txn)
         if not any(entry.is_exclusive for _, new in write.written() for entry in new.entries):
             return
         write.now_ts = write.now_ts or await read_ts(pending.txn)
@@ -112,6 +141,15 @@ class Expiry(Participant):
         owners = set(taken.values()) - {b"", *(row.encoded_key for row in write.rows)}
         if await self._delete_expired(pending.txn, write.duty.layout.row_keys(sorted(owners)), within=pending):
             write.seen |= {key: None for key in taken if key in pending.writes and pending.writes[key] is None}
+
+    def _rely_on_extended(self, write: Write[Any], txn: AsyncTransaction) -> None:
+        """Keep a commit from reviving a row that others have seen as expired, also if a query has found it."""
+        for row, new in write.written():
+            until = None if row.old is None else self.until(row.old)
+            if not isinstance(until, datetime.datetime) or until.tzinfo is None:
+                continue
+            if not is_expired(getattr(new.record, self.field), until):
+                _commit_before(txn, row.row_key, until)
 
     def _is_past(self, write: Write[Any], record: Any) -> bool:
         return is_expired(getattr(record, self.field), time_at(write.now_ts))

@@ -77,7 +77,8 @@ def _guard_kept_entries(write: Write[Any], pending: Pending) -> None:
     """Spare the commit a check of the unique entries that were read, and turned out to be the rows' own."""
     for row in write.rows:
         for entry in row.before:
-            if entry.index_name in write.duty.ready and write.seen.get(entry.key) == entry.value:
+            is_read = write.seen.get(entry.key) == entry.value and entry.key not in pending.writes
+            if is_read and entry.index_name in write.duty.ready:
                 guard_read(pending.txn, entry.key, row.row_key)
 
 

@@ -182,8 +182,10 @@ def writing(
 
     # The transaction begins within the call, so its start_ts already orders it after all calls that have returned.
     options: TransactionOptions = {"causal": True}
-    if not is_query:
-        # A write by key locks all that it relies on, so a check of its reads would only cost time.
+    may_extend = table.expires is not None and operation.startswith(("put", "update"))
+    if not is_query and not may_extend:
+        # A write by key locks all that it relies on, so a check of its reads would only cost time. But no lock keeps a
+        # row from expiring.
         options["isolation"] = "SI"
     if operation.startswith("delete"):
         # The delete of a row with children asks for locks if it must be repeated.

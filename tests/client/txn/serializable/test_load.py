@@ -76,12 +76,35 @@ def test_a_scan_keeps_digests_in_place_of_its_pairs(db, monkeypatch):
     assert peaks[2] - peaks[1] < 400_000
 
 
-@pytest.mark.long(on_tikv=True)
-@pytest.mark.timeout(1800)
-def test_a_scan_of_a_million_pairs_takes_little_more_memory(new_place):
-    with new_place().connect(timeout=600) as db:
-        fill(db, 1_000_000)
-        assert peak_bytes(db, 1_000_000, "serializable") - peak_bytes(db, 1_000_000, "SI") < 20e6
+@pytest.mark.parametrize("kept_bytes", [read_log.KEPT_BYTES, 1000], ids=["pairs", "digests"])
+@pytest.mark.parametrize("reverse", [False, True])
+def test_taking_the_first_pair_again_and_again_keeps_the_check_linear(db, monkeypatch, reverse, kept_bytes):
+    monkeypatch.setattr(read_log, "KEPT_BYTES", kept_bytes)
+    fill(db, 61)
+    txn = db.begin(isolation="serializable")
+    for _ in range(60):
+        [(key, _)] = txn.scan(b"k", b"l", limit=1, reverse=reverse)
+        txn.delete(key)
+    _, stretches = txn._core._writes.log.used()
+    # The first page that has kept its pairs spans the digests once more.
+    assert sum(stretch.length + len(stretch.own) for stretch in stretches) <= 2 * 60
+    db.run(lambda other: other.put(b"k0000030 and a half", b""))
+    with pytest.raises(ReadConflict):
+        txn.commit()
+
+
+def test_a_key_counts_if_any_scan_has_read_it_from_the_store(db):
+    fill(db, 3)
+    txn = db.begin(isolation="serializable")
+    with txn.savepoint() as savepoint:
+        txn.delete(b"k0000001")
+        assert len(list(txn.scan(b"k", b"l"))) == 2
+        savepoint.rollback()
+    assert len(list(txn.scan(b"k", b"l"))) == 3
+    db.run(lambda other: other.put(b"k0000001", b"new"))
+    txn.put(b"out", b"")
+    with pytest.raises(ReadConflict, match="k0000001"):
+        txn.commit()
 
 
 def test_large_values_are_kept_as_digests(db, monkeypatch):

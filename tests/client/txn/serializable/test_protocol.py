@@ -233,6 +233,27 @@ def test_the_locks_outlive_a_long_check(store, monkeypatch):
     store.run(run(), node)
 
 
+@pytest.mark.parametrize("request_name", ["KvScan", "KvBatchGet"])
+def test_the_locks_outlive_a_check_of_many_reads_that_found_nothing(store, request_name):
+    node, reader = store.node(timeout=100), store.node(timeout=100)
+
+    async def run():
+        txn = await reads_and_writes(node, b"a", b"b")
+        if request_name == "KvScan":
+            for number in range(40):
+                assert not [pair async for pair in txn.scan_prefix(b"k%02d/" % number)]
+        else:
+            await txn.batch_get([b"k%d" % number for number in range(1100)])
+        until = node.rt.now() + 8
+        node.faults.append(Fault(request_name, "drop request", when=lambda _: node.rt.now() < until))
+        commit = node.rt.spawn(outcome_of(txn.commit()), name="commit")
+        await node.rt.sleep(0.1)
+        assert await reader.read(b"b") == [b"own"]
+        assert commit.result() is None
+
+    store.run(run(), node)
+
+
 def test_a_read_of_a_written_key_is_an_ordinary_write_conflict(store, node):
     async def run():
         txn = await reads_and_writes(node, b"a", b"a")

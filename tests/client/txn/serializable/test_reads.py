@@ -300,16 +300,6 @@ def test_a_refused_insert_is_a_read(db):
     assert not commits(txn)
 
 
-@pytest.mark.parametrize("read", [lambda txn: txn.get(b"k"), lambda txn: list(txn.scan(b"k", b"l"))])
-def test_an_insert_of_a_key_that_was_read_as_missing_can_be_retried(db, read):
-    txn = begin(db, pessimistic=True)
-    assert not read(txn)
-    write(db, {b"k": b"new"})
-    with pytest.raises(ReadConflict):
-        txn.insert(b"k", b"own")
-    assert not commits(txn)
-
-
 @BOTH
 def test_reads_at_a_given_start_ts_are_checked(db, pessimistic):
     write(db, {b"a": b"old", b"b": b"old"})

@@ -29,7 +29,15 @@ from pytikv.client.txn.plan import is_locked_by_prewrite, is_only_checked
 from pytikv.client.txn.reads.scan import SnapshotScan
 from pytikv.client.txn.reads.snapshot_reader import SnapshotReader
 from pytikv.client.txn.serializable import conflicts
-from pytikv.client.txn.serializable.decisions import Guard, Wave, lock_to_yield_to, patience_s, unguarded, waves
+from pytikv.client.txn.serializable.decisions import (
+    Guard,
+    Wave,
+    lock_to_yield_to,
+    may_take_long,
+    patience_s,
+    unguarded,
+    waves,
+)
 from pytikv.client.txn.serializable.read_log import ReadLog
 from pytikv.client.txn.serializable.stretches import Range, Seen, Stretch, is_as_seen
 from pytikv.observe.telemetry import as_step
@@ -72,6 +80,16 @@ def check_of(
     return ReadCheck(backend, options, reads, read_ts, own_id) if reads else None
 
 
+async def check_now(backend: TxnBackend, log: ReadLog, check: ReadCheck | None, call: Call) -> None:
+    """Raise ReadConflict unless all reads of a transaction that commits nothing hold at a new timestamp."""
+    if check is None and log.first_expiry is None:
+        return
+    ts = await backend.timestamp(call.backoffer.deadline)
+    log.refuse_expired(ts)
+    if check is not None:
+        await check.run(ts, call)
+
+
 def _guard_of_prewrite(buffer: WriteBuffer, owners: Mapping[bytes, bytes], key: bytes, seen: Seen) -> Guard:
     if is_locked_by_prewrite(buffer.get(key).flags):
         return Guard.HOLDS
@@ -107,7 +125,7 @@ class ReadCheck:
     @property
     def is_large(self) -> bool:
         """Whether the check may take so long that the transaction's locks need a heartbeat."""
-        return len(self._waves) > 1
+        return may_take_long(self._waves)
 
     async def run(self, ts: int, call: Call) -> None:
         """Raise ReadConflict unless all reads give the same at `ts`, which is from PD. Raises the errors of reads."""

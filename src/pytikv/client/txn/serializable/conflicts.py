@@ -22,6 +22,13 @@ def key_changed(key: bytes, start_ts: int) -> ReadConflict:
     return _conflict(text, owner, ReadConflict(key=key, start_ts=start_ts))
 
 
+def key_expired(key: bytes, start_ts: int) -> ReadConflict:
+    """Return the error for a row that was live when the transaction began."""
+    owner = _owner_of(key)
+    text = f"key {format_key(key)}{_shown(owner)} has expired since transaction {start_ts} began"
+    return _conflict(text, owner, ReadConflict(key=key, start_ts=start_ts))
+
+
 def range_changed(stretch: Stretch, key: bytes | None, start_ts: int) -> ReadConflict:
     """Return the error for a range. `key`: the first one that differs, if it is known."""
     owner = _owner_of(stretch.start if key is None else key)

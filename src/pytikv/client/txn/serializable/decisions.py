@@ -23,6 +23,8 @@ from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
 
 WAVE_BYTES: Final = 2 << 20
 """The reads that are repeated at the same time are closed at this size."""
+_QUICK_RANGES: Final = 32
+_QUICK_KEYS: Final = 1024
 _PATIENCE_PREWRITES: Final = 8
 _LEAST_PATIENCE_S: Final = 0.1
 _MOST_PATIENCE_S: Final = 1.0
@@ -76,6 +78,11 @@ def waves(keys: Sequence[tuple[bytes, Seen]], stretches: Sequence[Stretch]) -> l
         Wave([one for one in some if not isinstance(one, Stretch)], [one for one in some if isinstance(one, Stretch)])
         for some in batches(reads, _size_of, WAVE_BYTES)
     ]
+
+
+def may_take_long(reads: Sequence[Wave]) -> bool:
+    """Tell whether a check may outlast ordinary locks. Each range takes a request, even if it is empty."""
+    return len(reads) > 1 or any(len(keys) > _QUICK_KEYS or len(ranges) > _QUICK_RANGES for keys, ranges in reads)
 
 
 def _size_of(read: tuple[bytes, Seen] | Stretch) -> int:

@@ -88,14 +88,13 @@ class LoggedScan:
         # A caller that goes beyond a page has read all of it.
         if self._last is not None:
             self._last.progress = None
-        self._last = SeenPage(self._kind, bounds, pairs, self._own_keys(bounds), reverse=self._reverse)
-        self._reads.note_page(self._last)
+        self._last = self._reads.note_page(self._kind, bounds, pairs, self._own_keys(bounds), reverse=self._reverse)
         return self._last
 
-    def _own_keys(self, bounds: Range) -> frozenset[bytes]:
+    def _own_keys(self, bounds: Range) -> list[bytes]:
         keys: list[bytes] = []
         if self._own:
             view = self._own.view(*bounds, reverse=False)
             while entries := view.chunk(_OWN_CHUNK):
                 keys += [key for key, _ in entries]
-        return frozenset(keys)
+        return keys

@@ -14,10 +14,13 @@ from __future__ import annotations
 import collections
 import operator
 import weakref
+from bisect import bisect_left
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from typing import Final, NamedTuple, TypeVar, overload
 
 from pytikv.client.pages import Pair
+from pytikv.client.txn.serializable.conflicts import key_expired
+from pytikv.client.txn.serializable.own_keys import Cover, OwnKeys
 from pytikv.client.txn.serializable.stretches import (
     PAIR_BYTES,
     Kind,
@@ -25,6 +28,7 @@ from pytikv.client.txn.serializable.stretches import (
     Seen,
     Stretch,
     digest_of_value,
+    gaps,
     is_in,
     joined,
     size_of_pairs,
@@ -33,6 +37,10 @@ from pytikv.client.txn.serializable.stretches import (
 T = TypeVar("T")
 
 KEPT_BYTES: Final = 2 << 20
+_key_of: Final = operator.itemgetter(0)
+
+_Covers = collections.defaultdict[tuple[OwnKeys, Kind], Cover]
+"""What some pages have covered, for each series of pages and way of scanning."""
 
 
 class Progress:
@@ -80,49 +88,60 @@ class CountedPage(Sequence[T]):
 
 
 class SeenPage:
-    """A page of a scan and the range that it covers. `pairs` are in the order of the scan, with those of `own`."""
+    """A page of a scan and the range that it covers. It is the last page of the series `own`.
 
-    __slots__ = ("_bounds", "_folded", "_kind", "_own", "_pairs", "_reverse", "progress", "scan", "size")
+    `pairs` are in the order of the scan, with the transaction's own.
+    """
 
-    def __init__(self, kind: Kind, bounds: Range, pairs: list[Pair], own: frozenset[bytes], *, reverse: bool) -> None:
+    __slots__ = ("_bounds", "_kind", "_own", "_pairs", "_reverse", "folded", "number", "progress", "scan", "size")
+
+    def __init__(self, kind: Kind, bounds: Range, pairs: list[Pair], own: OwnKeys, *, reverse: bool) -> None:
         self._kind = kind
         self._bounds = bounds
         self._pairs = pairs
         self._own = own
         self._reverse = reverse
-        self._folded: list[Stretch] | None = None
+        self.number = own.last_page
         self.size = size_of_pairs(pairs)
+        self.folded: list[Stretch] | None = None
+        """What the page adds to the check, after its pairs were replaced by digests."""
         self.progress: Progress | None = None
         """Set while the caller may not have taken all pairs."""
         self.scan: weakref.ref[object] | None = None
         """The scan, which lives as long as the caller can take more pairs."""
 
-    def may_have(self, key: bytes) -> bool:
-        """Tell whether a key lies in the range of the whole page."""
-        start, end = self._bounds
-        return start <= key and (not end or key < end)
-
-    def stretches(self) -> list[Stretch]:
-        """Return what the caller has read of the page so far: one stretch, or none."""
-        if self._folded is not None:
-            return self._folded
-        (start, end), pairs = self._bounds, self._pairs
-        stored = [pair for pair in pairs if pair[0] not in self._own] if self._own else pairs
-        whole = Stretch(self._kind, start, end, stored[::-1] if self._reverse else stored, len(stored), self._own)
-        used = len(pairs) if self.progress is None else self.progress.used
-        if used == len(pairs):
-            return [whole]
-        if not used:
+    def stretches(self, covers: _Covers, unused: Sequence[Range] = ()) -> list[Stretch]:
+        """Return what the caller has read of the page so far, without `unused` and what earlier pages have covered."""
+        if self.folded is not None:
+            return self.folded
+        bounds = self._used_bounds()
+        if bounds is None:
             return []
-        last_key = pairs[used - 1][0]
-        return [whole.part(last_key, end) if self._reverse else whole.part(start, last_key + b"\0")]
+        cover, pairs = covers[self._own, self._kind], self._pairs[::-1] if self._reverse else self._pairs
+        return [self._stretch(pairs, *new) for used in gaps(*bounds, unused) for new in cover.add(*used)]
 
-    def fold(self) -> None:
-        """Replace the pairs by their digest."""
+    def _used_bounds(self) -> Range | None:
+        used = len(self._pairs) if self.progress is None else self.progress.used
+        if used == len(self._pairs):
+            return self._bounds
+        if not used:
+            return None
+        (start, end), last_key = self._bounds, self._pairs[used - 1][0]
+        return (last_key, end) if self._reverse else (start, last_key + b"\0")
+
+    def _stretch(self, ascending: list[Pair], start: bytes, end: bytes) -> Stretch:
+        high = bisect_left(ascending, end, key=_key_of) if end else len(ascending)
+        pairs = ascending[bisect_left(ascending, start, key=_key_of) : high]
+        own = self._own.within(self.number, (start, end))
+        stored = [pair for pair in pairs if pair[0] not in own] if own else pairs
+        return Stretch(self._kind, start, end, stored, len(stored), own)
+
+    def fold(self, covers: _Covers) -> None:
+        """Replace the pairs by digests. A query cannot take these back as unused, since later pages rely on them."""
         # A digest cannot grow, so a page that may still be iterated counts as a whole.
         if self.scan is not None and self.scan() is not None:
             self.progress = None
-        self._folded = [stretch.folded() for stretch in self.stretches()]
+        self.folded = [stretch.folded() for stretch in self.stretches(covers)]
         self._pairs, self.progress = [], None
 
 
@@ -162,16 +181,17 @@ class Reads:
         for key in keys:
             self.note_key(key, found.get(key))
 
-    def note_page(self, page: SeenPage) -> None:
-        """Note a page of a scan."""
+    def note_page(self, kind: Kind, bounds: Range, pairs: list[Pair], own: list[bytes], *, reverse: bool) -> SeenPage:
+        """Note a page of a scan. `own`: the keys in its range that the transaction had written, in ascending order."""
+        page = SeenPage(kind, bounds, pairs, self._room.keep_own(bounds, own), reverse=reverse)
         self.pages.append(page)
         self._room.keep_page(page)
+        return page
 
-    def used(self) -> tuple[Mapping[bytes, Seen], list[Stretch]]:
-        """Return the keys and ranges that count."""
-        stretches = [stretch for page in self.pages for stretch in page.stretches()]
+    def used(self) -> tuple[Mapping[bytes, Seen], list[Range]]:
+        """Return the keys that count, and the sorted ranges that do not."""
         if self.unused is None:
-            return self.keys, stretches
+            return self.keys, []
         unused = self.unused()
         ranges = sorted(unused.ranges)
         keys = {
@@ -179,18 +199,20 @@ class Reads:
             for key, seen in self.keys.items()
             if key in self._twice or not (key in unused.keys or is_in(key, ranges))
         }
-        return keys, [part for stretch in stretches for part in stretch.outside(ranges)]
+        return keys, ranges
 
 
 class _Room:
     """Limits the memory of one log."""
 
-    __slots__ = ("_page_bytes", "_pages", "_value_bytes")
+    __slots__ = ("_folded", "_own", "_page_bytes", "_pages", "_value_bytes")
 
     def __init__(self) -> None:
         self._value_bytes = 0
         self._page_bytes = 0
         self._pages: collections.deque[SeenPage] = collections.deque()
+        self._own = OwnKeys()
+        self._folded: _Covers = collections.defaultdict(Cover)
 
     def keep_value(self, value: bytes) -> Seen:
         """Return the value, or its digest if there is no room."""
@@ -210,6 +232,12 @@ class _Room:
         self._value_bytes += size
         return True
 
+    def keep_own(self, bounds: Range, keys: list[bytes]) -> OwnKeys:
+        """Add the own keys of a new page to the current series of pages or to a new one, and return that."""
+        while not self._own.add_page(bounds, keys):
+            self._own = OwnKeys()
+        return self._own
+
     def keep_page(self, page: SeenPage) -> None:
         """Make room for a page by folding the oldest ones."""
         if not page.size:
@@ -218,14 +246,14 @@ class _Room:
         while self._page_bytes > KEPT_BYTES and self._pages:
             oldest = self._pages.popleft()
             self._page_bytes -= oldest.size
-            oldest.fold()
+            oldest.fold(self._folded)
         self._pages.append(page)
 
 
 class ReadLog:
     """The reads of a transaction that reads at `read_ts`."""
 
-    __slots__ = ("_queries", "_room", "direct", "owners", "presences", "read_ts")
+    __slots__ = ("_queries", "_room", "direct", "first_expiry", "owners", "presences", "read_ts")
 
     def __init__(self, read_ts: int) -> None:
         self.read_ts = read_ts
@@ -234,7 +262,9 @@ class ReadLog:
         self.direct = Reads(self._room)
         """The reads that always count."""
         self.owners: dict[bytes, bytes] = {}
-        """For a key that only changes together with another one: that other key."""
+        """For a stored key that only changes together with another one: that other key. No rollback affects this."""
+        self.first_expiry: tuple[int, bytes] | None = None
+        """The first timestamp at which something that was read has expired, and its key."""
         self.presences: set[tuple[bytes, bool]] = set()
         """Keys with whether they exist, from lock requests that left no lock. These saw a later timestamp."""
 
@@ -247,21 +277,25 @@ class ReadLog:
         """Tell whether a key was read directly, and not only as a part of a range."""
         return key in self.direct.keys or (key, False) in self.presences or (key, True) in self.presences
 
-    def saw_missing(self, key: bytes) -> bool:
-        """Tell whether a read is known to have found that a key does not exist."""
-        for reads in (self.direct, *self._queries):
-            if key in reads.keys or any(page.may_have(key) for page in reads.pages):
-                keys, stretches = reads.used()
-                if (key in keys and keys[key] is None) or any(stretch.lacks(key) for stretch in stretches):
-                    return True
-        return (key, False) in self.presences
+    def note_expiry(self, key: bytes, ts: int) -> None:
+        """Note that a read of a key would give something else from a timestamp on, even if nobody writes it."""
+        if self.first_expiry is None or ts < self.first_expiry[0]:
+            self.first_expiry = ts, key
+
+    def refuse_expired(self, ts: int) -> None:
+        """Raise ReadConflict if something that was read has expired at a timestamp."""
+        if self.first_expiry is not None and self.first_expiry[0] <= ts:
+            raise key_expired(self.first_expiry[1], self.read_ts)
 
     def used(self) -> tuple[list[tuple[bytes, Seen]], list[Stretch]]:
         """Return all that counts. A key comes more than once only if it has `presences`."""
         keys: dict[bytes, Seen] = {}
-        stretches: list[Stretch] = []
+        pages: list[tuple[SeenPage, list[Range]]] = []
         for reads in (self.direct, *self._queries):
-            more_keys, more_stretches = reads.used()
+            more_keys, unused = reads.used()
             keys.update(more_keys)
-            stretches += more_stretches
+            pages += [(page, unused) for page in reads.pages]
+        pages.sort(key=lambda one: one[0].number)
+        covers: _Covers = collections.defaultdict(Cover)
+        stretches = [stretch for page, unused in pages for stretch in page.stretches(covers, unused)]
         return [*keys.items(), *sorted(self.presences)], joined(stretches)

@@ -98,12 +98,6 @@ class Stretch(NamedTuple):
         """The memory that a new read of the pairs takes."""
         return self.pairs.size if isinstance(self.pairs, Digest) else size_of_pairs(self.pairs)
 
-    def lacks(self, key: bytes) -> bool:
-        """Tell whether the stretch shows that a key does not exist. A digest shows nothing."""
-        if isinstance(self.pairs, Digest) or key in self.own or key < self.start or (self.end and key >= self.end):
-            return False
-        return key not in map(_key_of, self.pairs)
-
     def folded(self) -> Stretch:
         """Return the stretch with a digest in place of its pairs."""
         if isinstance(self.pairs, Digest) or not self.pairs:
@@ -127,30 +121,9 @@ class Stretch(NamedTuple):
     def _without_own(self, stored: list[Pair]) -> list[Pair]:
         return [pair for pair in stored if pair[0] not in self.own] if self.own else stored
 
-    def outside(self, ranges: Sequence[Range]) -> Iterator[Stretch]:
-        """Return the parts that lie in none of some ranges, which are sorted, disjoint and have an end.
 
-        A digest cannot be divided, so its stretch stays whole unless nothing is left of it.
-        """
-        parts = list(_gaps(self.start, self.end, ranges))
-        if isinstance(self.pairs, Digest):
-            yield from [self] if parts else []
-            return
-        for start, end in parts:
-            yield self.part(start, end)
-
-    def part(self, start: bytes, end: bytes) -> Stretch:
-        """Return the stretch of a part of the range. Nothing else may narrow a stretch, which must have no digest."""
-        assert not isinstance(self.pairs, Digest)
-        low = bisect_left(self.pairs, start, key=_key_of)
-        high = bisect_left(self.pairs, end, key=_key_of) if end else len(self.pairs)
-        # A neighbour that this stretch is joined with may have read the other keys before they were written.
-        own = frozenset([key for key in self.own if start <= key and (not end or key < end)])
-        return Stretch(self.kind, start, end, self.pairs[low:high], high - low, own)
-
-
-def _gaps(start: bytes, end: bytes, ranges: Sequence[Range]) -> Iterator[Range]:
-    """Return the parts of `[start, end)` between some ranges."""
+def gaps(start: bytes, end: bytes, ranges: Sequence[Range]) -> Iterator[Range]:
+    """Return the parts of `[start, end)` between some ranges, which are sorted, disjoint and have an end."""
     for at in range(bisect_right(ranges, start, key=operator.itemgetter(1)), len(ranges)):
         low, high = ranges[at]
         if end and low >= end:
@@ -163,7 +136,7 @@ def _gaps(start: bytes, end: bytes, ranges: Sequence[Range]) -> Iterator[Range]:
 
 
 def is_in(key: bytes, ranges: Sequence[Range]) -> bool:
-    """Tell whether a key lies in one of some ranges, which are as in `Stretch.outside`."""
+    """Tell whether a key lies in one of some ranges, which are as in `gaps`."""
     at = bisect_right(ranges, key, key=_key_of)
     return at > 0 and key < ranges[at - 1][1]
 

@@ -20,7 +20,8 @@ from pytikv.client.txn.plan import (
     plan_mutations,
 )
 from pytikv.client.txn.reads.snapshot_reader import SnapshotReader
-from pytikv.client.txn.serializable.check import ReadCheck, check_of
+from pytikv.client.txn.serializable.check import ReadCheck, check_now, check_of
+from pytikv.client.txn.serializable.expiring import NotExpired
 from pytikv.client.txn.serializable.read_log import ReadLog
 from pytikv.client.txn.writes.committer import Committer, DirectCommit
 from pytikv.client.txn.writes.pessimistic import PessimisticLocks
@@ -73,6 +74,8 @@ class Ending:
                 await self._refuse_changes()
             if writes.log is not None:
                 check = check_of(backend, self.options, writes.log, writes.buffer, locks, self.own_id)
+                if writes.log.first_expiry is not None:
+                    conditions = [*conditions, NotExpired(backend, writes.log)]
             directly: DirectCommit | None = backend.shared.get(DirectCommit)
             for condition in conditions:
                 if not condition.begin_commit():
@@ -93,9 +96,9 @@ class Ending:
                 await locks.roll_back(waits=False)
             raise
         if committer is None:
-            if check is not None and writes.log is not None and writes.log.presences:
+            if writes.log is not None and writes.log.presences:
                 # There is no commit, but reads at several timestamps must still all hold at one of them.
-                await check.run(await backend.timestamp(call.backoffer.deadline), call)
+                await check_now(backend, writes.log, check, call)
             self.outcome = _APPLIED
             return
         if writes.gives_way:
