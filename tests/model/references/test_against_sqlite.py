@@ -6,6 +6,7 @@
 import collections
 import contextlib
 import dataclasses
+import datetime
 import random
 import sqlite3
 
@@ -32,6 +33,11 @@ class Row:
     a: int | None = None
     b: int | None = None
     note: int = 0
+    changed: datetime.datetime | None = None
+
+
+def _columns(row):
+    return row.tenant, row.id, row.a, row.b, row.note
 
 
 class Pair:
@@ -49,20 +55,23 @@ class Pair:
 
     def _declare(self, name, names, prefix):
         rng, refs, indexes, clauses = self.rng, {}, ["note"], []
-        for field, share in (("id", 0.1), ("a", 0.9), ("b", 0.5)):
+        for field, share in (("id", 0.1), ("a", 0.9), ("b", 0.8)):
             if rng.random() < share:
                 # SQLite would set the tenant to NULL too.
-                actions = ["restrict", "cascade"] + ["set_null"] * (field != "id" and not self.lead)
+                actions = ["restrict", "cascade"] + ["set_null"] * 2 * (field != "id" and not self.lead)
                 fields, parent, action = (*self.lead, field), rng.choice(names), rng.choice(actions)
                 refs[fields], self.parents[name, field] = Ref(parent, action), parent
                 clauses.append(f", FOREIGN KEY ({', '.join(fields)}) REFERENCES {parent} ON DELETE {ACTIONS[action]}")
                 if field != "id":
-                    tails = [(field,), (Desc(field), "note"), (field, Desc("note"))]
+                    # With the last two, a `set_null` of the other reference moves the row's entry.
+                    other = "b" if field == "a" else "a"
+                    tails = [(field,), (Desc(field), "note"), (field, other), (field, Desc("changed"))]
                     indexes.append(Index(*self.lead, *rng.choice(tails)))
         columns = f"tenant INT, id INT, a INT, b INT, note INT, PRIMARY KEY ({', '.join(self.key)})"
         self.sql.execute(f"CREATE TABLE {name} ({columns}{''.join(clauses)})")
         key = (*self.lead, rng.choice(["id", Desc("id")]))
-        return Table(name, Row, key=key, index=indexes, refs=refs, shards=rng.choice([0, 0, 3]), prefix=prefix)
+        shards = rng.choice([0, 0, 3])
+        return Table(name, Row, key=key, index=indexes, refs=refs, updated="changed", shards=shards, prefix=prefix)
 
     def _value(self, table, field, tenant):
         """Return mostly the id of an existing parent, so that the tables fill up."""
@@ -88,7 +97,7 @@ class Pair:
         table = self.rng.choice(self.tables)
         rows = self._rows(table, self.rng.choice([1, 1, 4]))
         name, first = table.name, rows[0]
-        values = [part for row in rows for part in dataclasses.astuple(row)]
+        values = [part for row in rows for part in _columns(row)]
         insert = f"INSERT INTO {name} VALUES {', '.join(['(?, ?, ?, ?, ?)'] * len(rows))}"
         where = f"WHERE tenant = {first.tenant} AND id IN ({', '.join(str(row.id) for row in rows)})"
         kind = self.rng.choice(["insert", "put", "put", "put", "update", "delete"])
@@ -140,7 +149,7 @@ class Pair:
     def compare(self, reader):
         for table in self.tables:
             theirs = self.sql.execute(f"SELECT * FROM {table.name}")
-            assert set(map(dataclasses.astuple, table.query(reader))) == set(theirs), table.name
+            assert set(map(_columns, table.query(reader))) == set(theirs), table.name
 
 
 def _refusal_of(call):

@@ -2,13 +2,15 @@
 
 An optimistic transaction searches its snapshot. A child that commits later makes its commit conflict at a guard. A
 pessimistic transaction has waited for such children, so it searches at a new timestamp. It must hold the guards by
-then. Both see their own writes.
+then. Both see their own writes, and those that the call has decided: `set_null` may move a row's entry in any index.
 """
 
 from __future__ import annotations
 
+import bisect
 import collections
 import functools
+import itertools
 from collections.abc import Container, Sequence
 from typing import Any, Final, NamedTuple
 
@@ -25,6 +27,7 @@ from pytikv.model.storage.tuples import encode
 
 _SCANS_AT_ONCE: Final = 256
 _OWN_CHUNK: Final = 256
+_WORTH_A_SORT: Final = 64
 
 
 class Hit(NamedTuple):
@@ -35,12 +38,36 @@ class Hit(NamedTuple):
     value: bytes
 
 
+class _DecidedKeys:
+    """The keys of a call's writes, in order. All its searches share them, since a long chain has one for each row."""
+
+    def __init__(self, writes: dict[bytes, bytes | None]) -> None:
+        self._writes = writes
+        self._keys: list[bytes] = []
+
+    def pairs(self, start: bytes, end: bytes) -> list[tuple[bytes, bytes]]:
+        """Return the pairs that the call puts in a range."""
+        self._add_new()
+        keys = self._keys[bisect.bisect_left(self._keys, start) : bisect.bisect_left(self._keys, end)]
+        return [(key, value) for key in keys if (value := self._writes[key]) is not None]
+
+    def _add_new(self) -> None:
+        # No key leaves the writes, so the new ones are the last.
+        new = list(itertools.islice(reversed(self._writes), len(self._writes) - len(self._keys)))
+        if len(new) >= _WORTH_A_SORT:
+            self._keys = sorted(self._keys + new)
+        else:
+            for key in new:
+                bisect.insort(self._keys, key)
+
+
 class ChildSearch:
     """One search. `first` is the size of the first page for each parent."""
 
     def __init__(self, pending: Pending, referrer: Referrer, parents: Sequence[tuple[Any, ...]], first: int) -> None:
         self._txn = txn = pending.txn
         self._decided = pending.writes
+        self._decided_keys: _DecidedKeys = pending.shared.setdefault(_DecidedKeys, _DecidedKeys(pending.writes))
         self._keys_only = referrer.index is None
         self._paging = Paging(first=first, growth=max(1, 1024 // first), long_after=None)
         self._waiting = collections.deque((key, *span) for key in parents for span in referrer.ranges(key))
@@ -54,14 +81,15 @@ class ChildSearch:
         hits: list[Hit] = []
         while not hits and (self._open or self._waiting):
             reads = self._reads or await self._begin()
+            earlier: list[Hit] = []
             while self._waiting and len(self._open) < _SCANS_AT_ONCE:
                 parent, start, end = self._waiting.popleft()
-                hits += self._own_hits(parent, start, end)
+                hits += [Hit(parent, *pair) for pair in self._decided_keys.pairs(start, end)]
+                earlier += self._own_hits(parent, start, end)
                 pages = reads.scan(start, end, reverse=False, keys_only=self._keys_only, paging=self._paging)
                 self._open.append((parent, pages))
-            hits += await self._fetch(reads)
-            # The call itself may have deleted a row or an entry.
-            hits = [hit for hit in hits if self._decided.get(hit.key, b"") is not None]
+            earlier += await self._fetch(reads)
+            hits += [hit for hit in earlier if hit.key not in self._decided]
         return hits
 
     async def _begin(self) -> ParallelReads:
