@@ -20,6 +20,13 @@ class Pet:
     owner: int | None = None
 
 
+@dataclasses.dataclass
+class Visit:
+    id: int
+    payer: int
+    pet: int
+
+
 owners = Table("owner", Owner, key="id")
 pets = Table("pet", Pet, key="id", index=["owner"], refs={"owner": Ref(owners, "cascade")})
 UNRELATED = [Table("owner", Owner, key="id"), Table("pet", Pet, key="id", index=["owner"])]
@@ -87,3 +94,12 @@ def test_a_module_without_the_reference_cannot_delete_a_parent(run):
     done = run("table", "delete", "owner", "1", "--yes", "--tables", f"{__name__}:UNRELATED")
     assert (done.code > 0, "table 'pet'" in done.err) == (True, True)
     assert run("table", "query", "owner", "--count").out == "2\n"
+
+
+def test_a_delete_asks_although_a_child_restricts_it_that_the_cascade_removes(run, url):
+    refs = {"payer": Ref(owners), "pet": Ref(pets, "cascade")}
+    visits = Table("visit", Visit, key="id", index=["payer", "pet"], refs=refs)
+    with pytikv.TransactionClient.connect(url) as db:
+        visits.put(db, Visit(1, 1, 1))
+    done = run("table", "delete", "owner", "1", *BOTH)
+    assert (done.code, "which also deletes its rows of table 'pet'" in done.err) == (2, True)

@@ -144,7 +144,7 @@ def delete(
 
 
 def _cascades(db: TransactionClient, table: Table[Any], key: object) -> list[str]:
-    """Say what the delete of a row would do to its children. That is nothing if one of them prevents it."""
+    """Say what the delete of a row would do to its children, unless it is refused."""
     from pytikv.model.catalog.links import CASCADE, RESTRICT
     from pytikv.model.storage.dispatch import in_client
     from pytikv.model.upkeep.referred import links_in_use
@@ -156,9 +156,9 @@ def _cascades(db: TransactionClient, table: Table[Any], key: object) -> list[str
         return await links_in_use(await core.snapshot(), table.rows.catalog.declaration, parts)
 
     links = {} if table.schema.is_text else in_client(db, find)
-    if not all(is_declared and link.on_delete != RESTRICT for link, is_declared in links.items()):
-        return []
-    verbs = {link: "deletes" if link.on_delete == CASCADE else f"clears {link.name!r} in" for link in links}
+    # A restricting child does not prove a refusal: it may be expired, or go with the same cascade.
+    followed = [link for link, is_declared in links.items() if is_declared and link.on_delete != RESTRICT]
+    verbs = {link: "deletes" if link.on_delete == CASCADE else f"clears {link.name!r} in" for link in followed}
     return [f"{verb} its rows of table {link.child.name!r}" for link, verb in verbs.items()]
 
 
