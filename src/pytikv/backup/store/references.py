@@ -16,7 +16,9 @@ from pytikv.backup.spans import Span, meet, of_kind
 from pytikv.backup.store.marking import Markers, write_options
 from pytikv.backup.store.stores import Store, patiently, write_all
 from pytikv.client.txn.blocking import Transaction
+from pytikv.model.catalog.links import Link
 from pytikv.model.catalog.restored_links import Pair, Values, after_restore, before_restore, torn_pairs
+from pytikv.model.catalog.row import CatalogRow
 from pytikv.model.upkeep.footprint import Footprint, Place, footprint
 
 _EVERYTHING: Final = Span("txn", b"", b"")
@@ -32,15 +34,20 @@ class References:
         self._spans = of_kind("txn", spans)
         self._moves = moves
         self._pairs: set[Pair] = set()
+        self._replaced: list[Link] = []
+        """The links of the tables that the run overwrites."""
         self._is_damaged: Callable[[Place], bool] = lambda place: False
 
     def before(self, saved: Iterable[Footprint] = ()) -> None:
         """Call this before the first change. Without `moves`, `saved` has the source's tables in the spans."""
+        present: list[Footprint] = []
         if self._moves:
-            places = [move.restored.place for move in self._moves]
-            self._note(filter(None, (table_at(self._store.scan, place) for place in places)))
+            present += filter(None, (table_at(self._store.scan, move.restored.place) for move in self._moves))
         elif self._has_neighbours():
-            self._note([*saved, *self._tables()])
+            present += self._tables()
+            self._note(saved)
+        self._note(present)
+        self._replaced = [link for table in present for link in _links_of(table)]
         self._change(before_restore, self._spans)
 
     def lose(self, places: Collection[Place], *, is_any: bool) -> None:
@@ -60,7 +67,7 @@ class References:
             if self._has_neighbours():
                 self._note(self._tables())
             self._change(after_restore, ())
-        warn(*self._warnings())
+        warn(*self._warnings(), *self._removals())
 
     def _has_neighbours(self) -> bool:
         """Tell whether there are keys outside the spans. A link without its other table is not ready in any case."""
@@ -103,3 +110,17 @@ class References:
                 f"table {label(child)} refers to table {label(parent)}, and they were not restored whole from one "
                 "moment, so rows may lack their parents: run `pytikv table apply`, which checks that"
             )
+
+    def _removals(self) -> Iterator[str]:
+        for link in self._replaced:
+            table = table_at(self._store.scan, link.child)
+            if table is not None and not link.among(_links_of(table)):
+                yield (
+                    f"table {label(link.child)} no longer has the reference {link.name!r} to table "
+                    f"{label(link.target.place)}, because its source did not have it. A delete may now leave rows "
+                    "without a parent: run `pytikv table apply`, which checks the reference and stores it again"
+                )
+
+
+def _links_of(table: Footprint) -> list[Link]:
+    return CatalogRow.decode(table.catalog).links_of(table.place)

@@ -98,6 +98,7 @@ def test_a_child_from_before_the_reference_leaves_the_list_of_its_parent(db, tmp
     apply(db, tables)
     bring_back(how, db, tmp_path, other, posts)
     assert (states(db, posts), catalog(db, users).children) == ({}, set())
+    assert "no longer has the reference 'author'" in caplog.text
     assert LINK[0] in steps(plan(db, tables))
 
 
@@ -108,6 +109,7 @@ def test_both_tables_together_keep_the_reference(db, tables, tmp_path, other, op
         restore(tmp_path, store, replace=True, **options)
         assert (states(store, tables[1]), plan(store, tables)) == ({"author": True}, [])
     assert "parents" not in caplog.text
+    assert "reference" not in caplog.text
 
 
 @either_table
