@@ -10,6 +10,8 @@ import functools
 from collections.abc import Mapping, Sequence
 from typing import Any, Final, NamedTuple
 
+from pytikv.client.txn.access import backend_of, has_written, now_ts, snapshot_at
+from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.model.queries.leaves import one_of
 from pytikv.model.queries.lockstep import in_lockstep
 from pytikv.model.queries.pages import RowPages
@@ -46,10 +48,19 @@ class Parent(NamedTuple):
         encoded = {key: rows.layout.encoded(given_key(key)) for key in keys if None not in key}
         records = await rows.load(reads.txn, list(encoded.values()), reads.read)
         found = {key: record for key, record in zip(encoded, records, strict=True) if record is not None}
+        if len(found) < len(encoded) and isinstance(reads.txn, AsyncTransaction) and reads.txn.is_pessimistic:
+            found |= await self._newer(reads.txn, {key: one for key, one in encoded.items() if key not in found})
         if shown is not None:
             found = {key: {name: rows.records.get(record, name) for name in shown} for key, record in found.items()}
         results = dict(zip(found, await self.source.finish(reads, list(found.values())), strict=True))
         return [results.get(key) for key in keys]
+
+    async def _newer(self, txn: AsyncTransaction, encoded: Mapping[Key, bytes]) -> dict[Key, Any]:
+        """Read parents at present. A row that a pessimistic transaction has written may be newer than its snapshot."""
+        rows, backend = self.source.queries.rows, backend_of(txn)
+        wanted = {key: one for key, one in encoded.items() if not has_written(txn, rows.layout.row_key(one))}
+        records = await rows.load(snapshot_at(backend, await now_ts(backend)), list(wanted.values()))
+        return {key: record for key, record in zip(wanted, records, strict=True) if record is not None}
 
 
 class Children(NamedTuple):
