@@ -42,6 +42,6 @@ def parent_in_use(link: Link, done: str) -> SchemaError:
     child, parent = link.child.name, link.target.place.name
     first = "delete the children" if link.child == link.target.place else f"empty table {child!r}"
     return SchemaError(
-        f"table {parent!r} was not {done}, because {_reference(link)} refers to its rows: first {first}, or remove "
-        "the reference and run pytikv table apply"
+        f"table {parent!r} was not {done}, because {_reference(link)} refers to its rows: first {first}, set "
+        f"{link.name!r} to None in its rows, or remove the reference and run pytikv table apply"
     )
