@@ -1,14 +1,16 @@
 """Every way to write keeps references valid, and cascades are ordinary writes of their rows."""
 
+import contextlib
 import dataclasses
 import datetime
 import enum
 import gc
+import pickle
 
 import pytest
 
 from pytikv import TransactionTooLarge, WriteConflict
-from pytikv.model import Ref, ReferenceViolation, SchemaError, Table, bulk
+from pytikv.model import Index, Ref, ReferenceViolation, SchemaError, Table, bulk
 from pytikv.model.references import cascade
 from tests.support.expiry import at, stored_ids
 from tests.support.racing_references import Row
@@ -26,6 +28,14 @@ class Rich:
     changed: datetime.datetime | None = None
     revision: int = 0
     photo: bytes = b""
+
+
+@dataclasses.dataclass
+class Noted:
+    id: int
+    parent: int
+    note: int | None
+    changed: datetime.datetime | None = None
 
 
 def family(on_delete="restrict", cls=Row, **options):
@@ -294,3 +304,66 @@ def test_a_live_child_behind_expired_ones_still_restricts_and_a_sweep_needs_no_p
         users.delete(db, 1)
     posts.sweep(db)
     assert stored_ids(db, posts) == [20]
+
+
+@both_kinds
+@pytest.mark.parametrize("index", [("parent", "note"), ("parent", "changed"), Index("parent", covering=["note"])])
+@pytest.mark.parametrize("on_delete", ["restrict", "cascade"])
+def test_a_child_is_found_after_the_same_delete_has_changed_its_entry(db, on_delete, index, pessimistic):
+    users = Table("user", Row, key="id")
+    refs = {"note": Ref(users, "set_null"), "parent": Ref(users, on_delete)}
+    posts = Table("post", Noted, key="id", index=[index, "note"], updated="changed", refs=refs)
+    users.put(db, Row(1))
+    posts.put(db, Noted(1, 1, 1))
+    with contextlib.suppress(ReferenceViolation):
+        db.run(users.delete, 1, pessimistic=pessimistic)
+    assert users.count(db) == posts.count(db) == (on_delete == "restrict")
+
+
+@pytest.mark.parametrize(
+    "twin", [lambda users: pickle.loads(pickle.dumps(users)), lambda _: Table("user", Row, key="id")]
+)
+def test_every_declaration_of_a_parent_cascades(db, twin):
+    users, posts = family("cascade")
+    users.put_many(db, [Row(1), Row(2), Row(3)])
+    posts.put_many(db, [Row(1, 1), Row(2, 2)])
+    users = twin(users)
+    users.delete(db, 1)
+    with db.batch() as writer:
+        writer.put(posts, Row(2, 7))
+        writer.delete(users, 2)
+    assert list(posts.query(db)) == [Row(2, 2)]
+
+
+def test_a_parent_keeps_its_child_when_a_copy_of_that_is_collected(db):
+    users = Table("user", Row, key="id")
+    posts = Table("post", Row, key="id", index=["parent"], refs={"parent": Ref("user", "cascade")})
+    users.put(db, Row(1))
+    posts.put(db, Row(1, 1))
+    pickle.loads(pickle.dumps(posts))
+    gc.collect()
+    users.delete(db, 1)
+    assert posts.count(db) == 0
+
+
+def test_a_pessimistic_transaction_reads_the_newer_parent_of_a_child_that_it_wrote(db):
+    users, posts = family()
+    users.put(db, Row(1))
+    posts.put(db, Row(1, 1))
+    with db.begin(pessimistic=True) as txn:
+        posts.get(txn, 1)
+        users.put(db, Row(2))
+        posts.update(txn, 1, parent=2)
+        assert posts.select().with_related(users).all(txn) == [(Row(1, 2), Row(2))]
+
+
+def test_the_advice_of_truncate_empties_tables_that_refer_to_each_other(db):
+    teams = Table("team", Row, key="id", index=["parent"], refs={"parent": Ref("member")})
+    members = Table("member", Row, key="id", index=["parent"], refs={"parent": Ref(teams)})
+    teams.put(db, Row(1))
+    members.put(db, Row(1, 1))
+    teams.update(db, 1, parent=1)
+    with pytest.raises(SchemaError, match="set 'parent' to None"):
+        members.truncate(db)
+    teams.update_where(db, {"parent": None}, parent=1)
+    assert [table.truncate(db).rows for table in (members, teams)] == [1, 1]

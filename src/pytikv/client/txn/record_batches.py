@@ -29,7 +29,9 @@ If a flush is interrupted (KeyboardInterrupt, cancellation, a closed client), th
 sent but not reported as unprocessed, with an undetermined outcome.
 
 Tables with references are written in *stages*: puts with parents first, then deletions with children first. Within a
-table, a record that is refused because of another row is tried again with the others of its kind.
+table, a record that is refused because of another row is tried again with the others of its kind, and puts are tried
+again before the first deletion. A put that is still not written may have been meant to move its row away from a deleted
+parent, so a deletion that would cascade to that row is refused, also in a later flush.
 
 A batch is not one transaction: readers may see some records before others. To write all or nothing, use a transaction.
 
@@ -85,6 +87,8 @@ class Operation:
     size: int
     row: Any = None
     """The encoded row, which only `writer` understands. None: a deletion."""
+    row_key: bytes = b""
+    """The stored key of the row."""
 
 
 class RowWriter(Protocol):
@@ -107,6 +111,10 @@ class RowWriter(Protocol):
 
     def depends_on_others(self, error: TikvError) -> bool:
         """Tell whether a record was refused because of a row that the batch may still write or delete."""
+        ...
+
+    def reaches_unwritten(self, key: Any, put: Item) -> TikvError:
+        """Return the error for the deletion of a row, which would cascade to the row of a put that was not written."""
         ...
 
     def needs_id(self, record: Any) -> bool:
@@ -211,6 +219,7 @@ class AsyncBatchWriter(AsyncWriter[Item]):
         self._refused: dict[_Place, TikvError] = {}  # in this flush, by others' unique values or references
         self._lost: Counter[_Place] = Counter()  # in this flush, the undetermined commits of each row
         self._has_released = False  # whether a transaction since then may have removed such a reason
+        self._unwritten: dict[bytes, Item] = {}  # by row key, the open and the failed puts in tables with references
 
     async def put(self, table: TableLike[R], record: R) -> Item:
         """Add a record, which replaces the row with the same key. If the batch is full, write it.
@@ -270,19 +279,12 @@ class AsyncBatchWriter(AsyncWriter[Item]):
         """Write the collected records and return the result so far."""
         self._sent, self._waiting, self.waiting_bytes, self.is_full = self._waiting, {}, 0, False
         operations = list(map(self._sent.__getitem__, sorted(self._sent)))
-        backend = self._db._backend
         if operations:
             try:
-                for stage in _stages(operations):
-                    pieces = engine.batches(stage, _size_of, int(backend.prewrite_bytes * _ROOM))
-                    jobs = [partial(self._write, piece) for piece in pieces]
-                    await engine.run_bounded(backend.rt, jobs, self._concurrency)
-                # Rows that refer to each other in a cycle can only be written together.
-                self._has_released |= not all(isinstance(error, KeyExists) for error in self._refused.values())
-                while self._refused and self._has_released:
-                    self._has_released = False
-                    again, self._refused = [self._sent[place] for place in self._refused], {}
-                    await self._write(again)
+                early, late = _stages(operations)
+                self._note_unwritten(operations)
+                await self._write_stages(early)
+                await self._write_stages(late)
             finally:
                 for place, operation in self._sent.items():
                     self.result.note(operation.item, self._refused.get(place) or unanswered(), self._lost[place])
@@ -291,6 +293,30 @@ class AsyncBatchWriter(AsyncWriter[Item]):
                 self._met.clear()
                 self._lost.clear()
         return self._flushed()
+
+    def _note_unwritten(self, operations: Sequence[Operation]) -> None:
+        related = {writer for writer in set(map(_writer_of, operations)) if writer.rank}
+        for operation in operations if related else ():
+            if operation.row is None:
+                self._unwritten.pop(operation.row_key, None)
+            elif operation.writer in related:
+                self._unwritten[operation.row_key] = operation.item
+
+    async def _write_stages(self, stages: Sequence[Sequence[Operation]]) -> None:
+        """Write stages in turn. Then try the refused records again, for as long as that may help."""
+        backend = self._db._backend
+        for stage in stages:
+            pieces = engine.batches(stage, _size_of, int(backend.prewrite_bytes * _ROOM))
+            await engine.run_bounded(backend.rt, [partial(self._write, piece) for piece in pieces], self._concurrency)
+        # Rows that refer to each other in a cycle can only be written together.
+        if stages and not all(isinstance(error, KeyExists) for error in self._refused.values()):
+            self._has_released = True
+        while self._refused and self._has_released:
+            self._has_released = False
+            again, self._refused = [self._sent[place] for place in self._refused], {}
+            for may_cascade in (False, True):
+                if some := [operation for operation in again if _may_cascade(operation) == may_cascade]:
+                    await self._write(some)
 
     async def _write(self, operations: Sequence[Operation]) -> None:
         """Write records in one transaction. If one of them is refused, split them in half."""
@@ -312,6 +338,8 @@ class AsyncBatchWriter(AsyncWriter[Item]):
         else:
             for operation in operations:
                 del self._sent[operation.place]
+            for operation in operations if self._unwritten else ():
+                self._unwritten.pop(operation.row_key, None)
             self.result.written += len(operations)
 
     def _recorded(self, operations: Sequence[Operation], work: Coroutine[Any, Any, None]) -> Coroutine[Any, Any, None]:
@@ -334,9 +362,10 @@ class AsyncBatchWriter(AsyncWriter[Item]):
         await self._run(_apply, tables, operations)
 
     async def _run(self, work: _Work, tables: _Tables, operations: Sequence[Operation]) -> None:
+        spared = self._unwritten if _may_cascade(operations[0]) else {}
         for lost in range(_LOST_COMMITS):
             try:
-                has_released = await run_escalating(self._db, _bounded, work, tables, len(operations), **_OPTIONS)
+                has_released = await run_escalating(self._db, _bounded, work, tables, operations, spared, **_OPTIONS)
             except CommitUndetermined:
                 self._lost.update(operation.place for operation in operations)
                 if lost == _LOST_COMMITS - 1:
@@ -346,17 +375,22 @@ class AsyncBatchWriter(AsyncWriter[Item]):
                 return
 
 
-def _stages(operations: Sequence[Operation]) -> list[Sequence[Operation]]:
-    """Divide operations into groups that must be written one after the other."""
+def _may_cascade(operation: Operation) -> bool:
+    """Tell whether an operation is a deletion in a table with references. These share no transaction with others."""
+    return operation.row is None and operation.writer.rank > 0
+
+
+def _stages(operations: Sequence[Operation]) -> tuple[list[Sequence[Operation]], list[Sequence[Operation]]]:
+    """Divide operations into groups to write one after the other: those that cannot cascade, and those that may."""
     ranks = {writer: writer.rank for writer in set(map(_writer_of, operations))}
     if not any(ranks.values()):
-        return [operations]
-    stages: dict[tuple[bool, int], list[Operation]] = defaultdict(list)
+        return [operations], []
+    early: dict[int, list[Operation]] = defaultdict(list)
+    late: dict[int, list[Operation]] = defaultdict(list)
     for operation in operations:
         rank = ranks[operation.writer]
-        is_late = rank > 0 and operation.row is None
-        stages[is_late, -rank if is_late else rank].append(operation)
-    return [stages[order] for order in sorted(stages)]
+        (late if rank and operation.row is None else early)[rank].append(operation)
+    return [early[rank] for rank in sorted(early)], [late[rank] for rank in sorted(late, reverse=True)]
 
 
 def _by_table(operations: Sequence[Operation]) -> _Tables:
@@ -370,11 +404,16 @@ def _by_table(operations: Sequence[Operation]) -> _Tables:
     return tables
 
 
-async def _bounded(txn: AsyncTransaction, work: _Work, tables: _Tables, count: int) -> bool:
-    """Run `work` for `count` records. Raises StepTooLarge if several replace or delete too much."""
+async def _bounded(
+    txn: AsyncTransaction, work: _Work, tables: _Tables, operations: Sequence[Operation], spared: Mapping[bytes, Item]
+) -> bool:
+    """Run `work`. Refuse it if it changes a `spared` row, or if several records replace or delete too much."""
     has_released = await work(txn, tables)
+    for row_key, put in spared.items():
+        if txn._buffer.written(row_key) is not None:
+            raise operations[0].writer.reaches_unwritten(operations[0].item[1], put)
     # New rows replace nothing.
-    if count > 1 and (work is _apply or has_released):
+    if len(operations) > 1 and (work is _apply or has_released):
         await check_step(txn)
     return has_released
 

@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import dataclasses
 import weakref
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from typing import Any, NamedTuple
 
 from pytikv.model.catalog import groups
@@ -110,6 +110,8 @@ class Declaration:
         """The declared references, each with its parent."""
         self.children: weakref.WeakValueDictionary[Place, Declaration] = weakref.WeakValueDictionary()
         """The tables that declare a reference to this one."""
+        self.children_by_name: Callable[[], Mapping[Place, Declaration]] = dict
+        """Returns the tables that declare a reference to the stored table, through whichever object."""
         self.is_reflected = records.kind == "reflected"
         self._records = records
         self._codec = codec
@@ -203,6 +205,10 @@ class Declaration:
     def _declared_children(self) -> list[Declaration]:
         # `valuerefs` copies, so another thread may declare a child meanwhile.
         return list(filter(None, [reference() for reference in self.children.valuerefs()]))
+
+    def child_at(self, place: Place) -> Declaration | None:
+        """Return this program's declaration of a child table."""
+        return self.children.get(place) or self.children_by_name().get(place)
 
     def children_in(self, row: CatalogRow) -> frozenset[Place]:
         """Return the children that a row lists, and the declared ones."""

@@ -74,8 +74,11 @@ def links_between(child: Place, row: CatalogRow, parent: Declaration, is_copy: b
 
     `is_copy`: the parent was restored under another name.
     """
-    declaration = parent.children.get(child)
+    declaration = parent.child_at(child)
     declared = [] if declaration is None else declaration.declared_links(row)
+    if child not in parent.children:
+        # The child names another object, which may be meant for another store. A stored link shows that it is not.
+        declared = [link for link in declared if link.among(row.links_of(child))]
     declared = [link for link in declared if not row.is_detached(link, is_parent_copy=is_copy)]
     links = {link: False for link in row.links_of(child) if not link.among(declared)} | dict.fromkeys(declared, True)
     return {link: is_declared for link, is_declared in links.items() if link.target.place == parent.schema.place}
@@ -90,7 +93,7 @@ class _NoOtherLinks(LeasedCondition):
         self._parent = parent
         self._is_copy = is_copy
         self._child = child
-        self._declared = parent.children.get(child)
+        self._declared = parent.child_at(child)
         self._start_ts = start_ts
         self.referrers: list[Referrer] = []
 

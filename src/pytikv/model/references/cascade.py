@@ -23,7 +23,7 @@ from pytikv.model.references.children import Child, ChildSearch, Hit, children_a
 from pytikv.model.references.declaration import nullable_fields
 from pytikv.model.references.guards import all_guards, mark_key, refuse_unguarded
 from pytikv.model.references.parents import violation
-from pytikv.model.references.relations import Relations
+from pytikv.model.references.relations import Relations, declared_at
 from pytikv.model.rows.by_key import Rows
 from pytikv.model.rows.pending import Pending
 from pytikv.model.storage.layout import given_key
@@ -96,7 +96,8 @@ class Cascade:
         keys = [row.key for row in rows]
         searches = []
         for referrer in found:
-            child = table.children.get(referrer.link.child) if referrer.is_declared else None
+            place = referrer.link.child
+            child = (table.children.get(place) or declared_at(place)) if referrer.is_declared else None
             if child is not None:
                 await self._require_index(child.rows, referrer.index)
             searches.append(_Search(referrer, None if child is None else child.rows, keys))

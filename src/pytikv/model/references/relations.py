@@ -1,18 +1,21 @@
 """The references between the tables that this program declares. No I/O.
 
-A child keeps its parents alive, and a parent knows its children only while the program holds them.
+A child keeps its parents alive, and a parent knows its children only while the program holds them. A parent
+that is declared twice, or unpickled, finds the children of its namesakes by their latest declarations.
 """
 
 # ruff: noqa: SLF001 (the objects of this one class connect each other)
 
 from __future__ import annotations
 
+import functools
 import gc
 import itertools
 import weakref
 from collections.abc import Mapping
 from typing import Final
 
+from pytikv.model.catalog.duties import Declaration
 from pytikv.model.errors import SchemaError
 from pytikv.model.references.declaration import AnyTable, Ref, Reference, parent_name, refusal_of
 from pytikv.model.storage.place import Place
@@ -45,6 +48,7 @@ class Relations:
             child._connect(reference, parent)
             if parent is self:
                 child._awaited.discard(table.schema.name)
+        self.rows.catalog.declaration.children_by_name = functools.partial(_children_of, table.schema.place)
         _declared[next(_numbers)] = self
 
     @property
@@ -99,6 +103,12 @@ def declared_at(place: Place) -> Relations | None:
         if (one.rows.schema.name, one.rows.schema.prefix) == (place.name, place.prefix):
             return one
     return None
+
+
+def _children_of(parent: Place) -> dict[Place, Declaration]:
+    """Return the tables whose latest declaration refers to a stored table."""
+    latest = {one.rows.schema.place: one.rows.catalog.declaration for one in _all()}
+    return {place: one for place, one in latest.items() if any(link.target.place == parent for link in one.parents)}
 
 
 def _all() -> list[Relations]:

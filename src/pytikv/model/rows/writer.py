@@ -6,11 +6,11 @@ from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from typing import Any, Generic, TypeVar, cast
 
 from pytikv.client.txn.backend import TxnBackend
-from pytikv.client.txn.record_batches import Operation
+from pytikv.client.txn.record_batches import Item, Operation
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import TikvError
 from pytikv.model.catalog.table_catalog import Catalog
-from pytikv.model.errors import ReferenceViolation, read_only
+from pytikv.model.errors import ReferenceViolation, read_only, shown
 from pytikv.model.rows.changes import CONVERT, DELETE, INSERT, LOAD, PROGRAM, PUT, UPDATE, UPKEEP, RowChange, Write
 from pytikv.model.rows.ids import Ids
 from pytikv.model.rows.new_rows import Encoder, NewRow
@@ -180,7 +180,7 @@ class Writer(Generic[R]):
     @property
     def rank(self) -> int:
         """The number of tables that this one refers to, directly or not, with itself. 0 if it has no references."""
-        if not self._declaration.relatives:
+        if not self._declaration.relatives and not self._declaration.children_by_name():
             return 0
         found = [self._declaration]
         for one in found:
@@ -190,6 +190,14 @@ class Writer(Generic[R]):
     def depends_on_others(self, error: TikvError) -> bool:
         """Tell whether a record was refused because of its parent or its children."""
         return isinstance(error, ReferenceViolation)
+
+    def reaches_unwritten(self, key: Any, put: Item) -> TikvError:
+        """Return the error for the deletion of a row, which would cascade to the row of a put that was not written."""
+        text = (
+            f"the batch did not delete the row {shown(key)} of table {self.home[1]!r}, because that would delete or "
+            f"change the row {shown(put[1])} of table {put[0]!r}, whose put has failed: correct that put first"
+        )
+        return ReferenceViolation(text, table=put[0], parent=self.home[1], key=key)
 
     def needs_id(self, record: R) -> bool:
         """Tell whether the table's sequence fills the key of a record."""
@@ -215,14 +223,15 @@ class Writer(Generic[R]):
         new = self.encoder.new_row(record)
         new.has_new_id, new.is_loaded = id is not None, replaces
         place = self._layout.unsharded_key(new.encoded_key)
-        return Operation(self, place, (self.home[1], given_key(new.key)), new.size, new)
+        return Operation(self, place, (self.home[1], given_key(new.key)), new.size, new, new.row_key)
 
     def delete_operation(self, key: Any) -> Operation:
         """Check and encode the key of a row to delete. Raises RowError."""
         if self.encoder.records.kind == "reflected":
             raise read_only(self.home[1])
         encoded = self._layout.encoded(key)
-        return Operation(self, self._layout.unsharded_key(encoded), (self.home[1], key), len(encoded))
+        place, row_key = self._layout.unsharded_key(encoded), self._layout.row_key(encoded)
+        return Operation(self, place, (self.home[1], key), len(encoded), None, row_key)
 
     async def put_rows(self, txn: AsyncTransaction, rows: Sequence[NewRow[R]]) -> bool:
         """Write the rows of `put_operation` like `put`. Return whether that removed index entries of older rows."""

@@ -134,8 +134,9 @@ def test_a_rollback_to_a_class_without_the_field_takes_the_reference_out_of_use(
     posts.put(db, Post(1))
     Table("post", User, key="id", prefix=b"links/").put(db, User(2))
     assert states(db, posts) == {"author": False}
+    earlier = release()
     with db.begin() as txn:
-        assert referrers_of(txn, release()[0]) == []
+        assert referrers_of(txn, earlier[0]) == []
     posts.index_states(db)
     with db.begin() as txn, pytest.raises(SchemaError, match="has no index that is ready: run pytikv table apply"):
         referrers_of(txn, users)
