@@ -16,9 +16,7 @@ from pytikv.backup.spans import Span, meet, of_kind
 from pytikv.backup.store.marking import Markers, write_options
 from pytikv.backup.store.stores import Store, patiently, write_all
 from pytikv.client.txn.blocking import Transaction
-from pytikv.model.catalog.links import Link
-from pytikv.model.catalog.restored_links import Pair, Values, after_restore, before_restore, torn_pairs
-from pytikv.model.catalog.row import CatalogRow
+from pytikv.model.catalog.restored_links import Pair, Values, after_restore, before_restore, removed_links, torn_pairs
 from pytikv.model.upkeep.footprint import Footprint, Place, footprint
 
 _EVERYTHING: Final = Span("txn", b"", b"")
@@ -34,8 +32,8 @@ class References:
         self._spans = of_kind("txn", spans)
         self._moves = moves
         self._pairs: set[Pair] = set()
-        self._replaced: list[Link] = []
-        """The links of the tables that the run overwrites."""
+        self._replaced: list[Footprint] = []
+        """The tables that the run overwrites."""
         self._is_damaged: Callable[[Place], bool] = lambda place: False
 
     def before(self, saved: Iterable[Footprint] = ()) -> None:
@@ -47,7 +45,7 @@ class References:
             present += self._tables()
             self._note(saved)
         self._note(present)
-        self._replaced = [link for table in present for link in _links_of(table)]
+        self._replaced = present
         self._change(before_restore, self._spans)
 
     def lose(self, places: Collection[Place], *, is_any: bool) -> None:
@@ -112,15 +110,13 @@ class References:
             )
 
     def _removals(self) -> Iterator[str]:
-        for link in self._replaced:
-            table = table_at(self._store.scan, link.child)
-            if table is not None and not link.among(_links_of(table)):
+        for before in self._replaced:
+            if not removed_links(before.place, before.catalog, None):
+                continue  # it had none
+            after = table_at(self._store.scan, before.place)
+            for link in removed_links(before.place, before.catalog, after.catalog) if after else ():
                 yield (
                     f"table {label(link.child)} no longer has the reference {link.name!r} to table "
                     f"{label(link.target.place)}, because its source did not have it. A delete may now leave rows "
                     "without a parent: run `pytikv table apply`, which checks the reference and stores it again"
                 )
-
-
-def _links_of(table: Footprint) -> list[Link]:
-    return CatalogRow.decode(table.catalog).links_of(table.place)

@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable, Collection, Iterable, Mapping
 from typing import NamedTuple
 
+from pytikv.model.catalog.links import Link
 from pytikv.model.catalog.row import CatalogRow, is_catalog
 from pytikv.model.storage.place import Place
 
@@ -31,6 +32,12 @@ def torn_pairs(tables: Iterable[tuple[Place, bytes | None]], is_whole: Callable[
         pairs.update(Pair(place, link.target.place) for link in row.links_of(place))
         pairs.update(Pair(child, place) for child in row.children)
     return {pair for pair in pairs if not all(map(is_whole, pair))}
+
+
+def removed_links(place: Place, before: bytes | None, after: bytes | None) -> list[Link]:
+    """Return the links that a table loses if one catalog row replaces another."""
+    kept = CatalogRow.decode(after).links_of(place)
+    return [link for link in CatalogRow.decode(before).links_of(place) if not link.among(kept)]
 
 
 def before_restore(pairs: Collection[Pair], values: Values, now: int) -> dict[bytes, bytes]:
