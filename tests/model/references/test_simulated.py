@@ -110,7 +110,7 @@ def test_the_trips_of_calls():
         "delete of a child": 3,
         "delete of a parent without children": 4,
         "cascade through two levels": 8,
-        "serializable insert": 4,
+        "serializable insert": 3,
         "pessimistic insert": 9,
     }
 
