@@ -426,7 +426,7 @@ def test_a_tuple_of_fields_is_several_indexes_with_a_warning(option):
         ("is_", "c.email == None"),
         ("is_between", r"c.email.between\(low, high\)"),
         ("like", r"c.email.startswith\(text\)"),
-        ("desc", r"order_by=Desc\(c.email\)"),
+        ("desc", r"order_by\(Desc\(c.email\)\)"),
     ],
 )
 def test_an_unknown_attribute_of_a_column_says_what_to_write(name, advice):

@@ -99,7 +99,17 @@ def slow_lines(caplog, monkeypatch):
 
 def test_the_tests_know_every_method_of_a_table():
     methods = {name for name, _ in inspect.getmembers(Table, inspect.isfunction) if not name.startswith("_")}
-    assert methods - {"sweep", "arrow", "watch", "reflect"} == {*IN_TRANSACTION, *WITH_CLIENT}
+    assert methods - {"sweep", "arrow", "watch", "reflect", "select"} == {*IN_TRANSACTION, *WITH_CLIENT}
+
+
+def test_the_endings_of_select_are_counted_with_their_table(db, registry):
+    one = sales.select(id=1)
+    for ending in (one.all, one.one, one.count, one.exists):
+        ending(db)
+    one.update(db, state="x")
+    one.delete(db)
+    found = counts(registry, "tikv_table_operation_duration_seconds")
+    assert found == {(name, "ok", sales.name): 1 for name in ("all", "one", "count", "exists", "update", "delete")}
 
 
 def test_every_operation_is_counted_once_with_its_table(db, registry):
@@ -224,7 +234,7 @@ def test_the_log_of_calls_names_the_table_and_repeats_nothing(db, caplog):
 
 
 def test_nothing_is_recorded_while_nothing_observes(db, monkeypatch):
-    for name in ("dispatch.recorded", "queries.observing.recorded", "queries.observing._noted"):
+    for name in ("storage.dispatch.recorded", "queries.observing.recorded", "queries.observing._noted"):
         monkeypatch.setattr(f"pytikv.model.{name}", None)
     with db.begin() as txn:
         for name, (arguments, options) in IN_TRANSACTION.items():

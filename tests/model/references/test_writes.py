@@ -336,8 +336,8 @@ def test_every_declaration_of_a_parent_cascades(db, twin):
 
 
 def test_a_parent_keeps_its_child_when_a_copy_of_that_is_collected(db):
-    users = Table("user", Row, key="id")
-    posts = Table("post", Row, key="id", index=["parent"], refs={"parent": Ref("user", "cascade")})
+    users = Table("user", Row, key="id", prefix=b"copied")
+    posts = Table("post", Row, key="id", index=["parent"], refs={"parent": Ref("user", "cascade")}, prefix=b"copied")
     users.put(db, Row(1))
     posts.put(db, Row(1, 1))
     pickle.loads(pickle.dumps(posts))
@@ -358,8 +358,9 @@ def test_a_pessimistic_transaction_reads_the_newer_parent_of_a_child_that_it_wro
 
 
 def test_the_advice_of_truncate_empties_tables_that_refer_to_each_other(db):
-    teams = Table("team", Row, key="id", index=["parent"], refs={"parent": Ref("member")})
-    members = Table("member", Row, key="id", index=["parent"], refs={"parent": Ref(teams)})
+    # A name would also find a table of another test, unless the prefix differs.
+    teams = Table("team", Row, key="id", index=["parent"], refs={"parent": Ref("member")}, prefix=b"cycle")
+    members = Table("member", Row, key="id", index=["parent"], refs={"parent": Ref(teams)}, prefix=b"cycle")
     teams.put(db, Row(1))
     members.put(db, Row(1, 1))
     teams.update(db, 1, parent=1)
