@@ -176,8 +176,6 @@ def rc_ignores_locks(patch: pytest.MonkeyPatch) -> None:
         return dataclasses.replace(honest(self), isolation=kvrpcpb.RC) if self.isolation == "RC" else honest(self)
 
     patch.setattr(options.ReadOptions, "context", context)
-    # Options that an earlier test has left in the cache already have their context.
-    patch.setattr(options, "_make_cached", options._make)
 
 
 def latest_read_shares_a_status(patch: pytest.MonkeyPatch) -> None:

@@ -61,7 +61,7 @@ class SnapshotReader:
         self.options = options
         self.start_ts = start_ts
         self.backend = backend
-        self.context = options._context
+        self.context = options.context()
         """The context of requests, with the locks that were met so far."""
         self._is_latest = start_ts == MAX_TIMESTAMP
         self._visibility = backend.shared.get(Visibility) or Visibility.of(backend)
