@@ -12,7 +12,7 @@ import pytikv
 from pytikv import IncompleteWrite, backup
 from pytikv.model import QueryWarning, RowError, SchemaError, Sequence, Table, UniqueViolation, apply
 from pytikv.model.patterns import Counter, Lease
-from tests.support.command_line import run, url  # noqa: F401
+from tests.support.command_line import run, url  # noqa: F401 (fixtures)
 from tests.support.places import place  # noqa: F401
 
 

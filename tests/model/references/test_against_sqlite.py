@@ -109,7 +109,7 @@ class Pair:
         elif kind == "update":
             field = self.rng.choice(["a", "b", "note"])
             value = getattr(first, field)
-            ours = lambda: table.update(txn, self._key_of(first), **{field: value})  # noqa: E731
+            ours = lambda: table.update(txn, self._key_of(first), **{field: value})  # noqa: E731 (it runs later)
             theirs = (f"UPDATE {name} SET {field} = ? {where} AND id = {first.id}", [value])
         else:
             ours, theirs = (lambda: table.delete_many(txn, map(self._key_of, rows))), (f"DELETE FROM {name} {where}",)

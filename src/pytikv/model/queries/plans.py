@@ -72,7 +72,7 @@ class Plan:
     narrower: Callable[[], Plan | None] = dataclasses.field(default=lambda: None, compare=False)
     """Returns a plan that searches more conditions and sorts its rows, for when they are few; see `narrowing`."""
     is_narrower: bool = False
-    """Whether this is such a plan. It needs no `allow_sort`."""
+    """Whether `narrower` of another plan has made this one. It may then sort without `allow_sort`."""
     _ranges: list[Range] | None = dataclasses.field(default=None, compare=False)
     _heads: frozenset[bytes] = dataclasses.field(default=frozenset(), compare=False)
     _terms: int | None = dataclasses.field(default=None, compare=False)

@@ -22,7 +22,7 @@ T = TypeVar("T")
 
 
 def followed(reads: Reads, plan: Plan) -> tuple[Reads, Usage | None]:
-    """Return what a query reads its own ranges and rows through, and its usage. That is None if every pair counts."""
+    """Return the `Reads` for a query's own rows, and its `Usage`. The usage is None if no read can be left out."""
     if reads.own is None or reads.own.reads is None or plan.sort is not None:
         return reads, None
     # Related rows are read through `reads` too, and may lie in the same ranges.
@@ -44,7 +44,7 @@ class Usage:
         self._progress: Progress | None = None
 
     def took(self, pairs: Sequence[Found]) -> None:
-        """Note the next stored pairs. If there are none, the query has learned that its ranges have no more."""
+        """Note the stored pairs that the query works on next. An empty page is the end of its ranges."""
         # The values of rows may be large, and only those of entries are needed.
         self._page = [(key, b"") for key, _ in pairs] if self._plan.index is None else pairs
         self._returned, self._progress = (), None

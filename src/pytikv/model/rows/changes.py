@@ -31,7 +31,7 @@ class RowChange(Generic[R]):
     is_expired = False
     """Whether the old row is expired."""
     was_read = False
-    """Whether the transaction has read the row while it had another version; see `other_versions`."""
+    """Whether the transaction has read the row, and its version is not the class's; see `other_versions`."""
     before: Sequence[Entry] = ()
     """The entries that the old row has."""
     deletes: Collection[bytes] = ()

@@ -142,7 +142,7 @@ class Writer(Generic[R]):
     async def delete_expired(
         self, txn: AsyncTransaction, row_keys: Collection[bytes], *, within: Pending | None = None
     ) -> set[bytes]:
-        """Delete those of some rows that are expired, and return their stored keys."""
+        """Delete the expired rows among `row_keys`, and return their stored keys."""
         if not row_keys or self.encoder.schema.expires is None:
             return set()
         return {row.row_key for row in await self._delete_at(txn, row_keys, True, within)}

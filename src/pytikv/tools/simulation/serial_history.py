@@ -36,7 +36,7 @@ class Exists(NamedTuple):
 
 
 class Scan(NamedTuple):
-    """A scan of which at most `wanted` pairs were taken. None: all."""
+    """A scan. The transaction took at most `wanted` pairs, or all if that is None."""
 
     start: bytes
     end: bytes
