@@ -19,7 +19,7 @@ HEAD = """\
 client with their present values.
 """
 
-OBVIOUS = ("", "a string", "true or false")
+OBVIOUS = ("", "a string", "true or false", "labels", "addresses", "a callable that returns the user token")
 """Allowed values that the meaning of an option already implies."""
 
 SECTIONS = {
@@ -43,16 +43,27 @@ def files(package: Path) -> Iterator[tuple[Path, str]]:
 
 
 def section(title: str, name: str, use: str) -> str:
+    rows = rows_of(name)
+    head = f"## {title}\n\n{use}. In Python: `pytikv.{name}`."
+    if name == "ReadOptions":
+        shared = [option for option, text in rows_of("TxnOptions").items() if rows.get(option) == text]
+        head += f"\n\nAs in [transactions](#transactions): {', '.join(f'`{option}`' for option in shared)}."
+        rows = {option: text for option, text in rows.items() if option not in shared}
+    return "\n".join([head, "", "| option | default | meaning |", "|---|---|---|", *rows.values(), ""])
+
+
+def rows_of(name: str) -> dict[str, str]:
+    """Return the table row of each option of a class."""
     cls = getattr(pytikv, name)
     texts, hints = meanings(cls), get_type_hints(cls)
-    rows = [row(option, texts[option.name], hints[option.name]) for option in dataclasses.fields(cls) if option.init]
-    head = f"## {title}\n\n{use}. In Python: `pytikv.{name}`.\n\n| option | default | meaning |\n|---|---|---|"
-    return "\n".join([head, *rows, ""])
+    return {one.name: row(one, texts[one.name], hints[one.name]) for one in dataclasses.fields(cls) if one.init}
 
 
 def row(option: dataclasses.Field[Any], meaning: str, hint: Any) -> str:
     default = option.default_factory() if callable(option.default_factory) else option.default
     allowed = getattr(option.metadata["check"], "allowed", "") or choices(hint)
+    if "In text `" in meaning:  # the meaning has its own example
+        allowed = re.sub(r",? such as .*", "", allowed)
     if allowed not in OBVIOUS:
         meaning += f" {shortened(allowed)}"
     cells = [f"`{option.name}`", f"`{default!r}`", meaning.replace("``", "`")]
@@ -61,7 +72,7 @@ def row(option: dataclasses.Field[Any], meaning: str, hint: Any) -> str:
 
 def shortened(allowed: str) -> str:
     """Return the allowed values as a sentence. Of a number, the meaning and the default already tell the kind."""
-    ranged = re.fullmatch(r"(?:a number|a number of seconds|an integer) between (\S+) and (\S+)", allowed)
+    ranged = re.fullmatch(r"(?:a number|a number of (?:milli)?seconds|an integer) between (\S+) and (\S+)", allowed)
     if ranged:
         return f"Range: {ranged[1]}–{ranged[2]}."
     # Each policy has a section that lists its fields.
