@@ -5,6 +5,7 @@ import datetime
 import json
 import sys
 from dataclasses import dataclass
+from typing import Literal
 
 import pytest
 
@@ -180,6 +181,27 @@ def test_a_team_that_never_applies_is_compared_with_its_last_release(db):
     running(db, table(plan=(str, "trial"), age=(int, 0)))
     running(db, table(age=(int, 0)))
     assert_refused(db, table(age=(int, 0), plan=(str, "")), "t.plan", "use another name")
+
+
+@pytest.mark.parametrize("is_described", [True, False])
+@pytest.mark.parametrize(
+    "fields",
+    [
+        {"level": (Literal["low"], "low")},
+        {"level": (Literal["low", "high", "top"], "low")},
+        {"level": (Literal["low", "high"], "low"), "city": (str, "")},
+    ],
+)
+def test_a_write_of_the_new_release_changes_no_step_of_its_plan(db, fields, is_described):
+    if not is_described:
+        running(db, table())
+    running(db, table(level=(Literal["low", "high"], "low")))
+    new = table(**fields)
+    steps = plan(db, [new])
+    running(db, new)
+    assert plan(db, [new]) == steps
+    apply(db, [new])
+    assert plan(db, [new]) == []
 
 
 def test_a_running_release_can_become_strict(db):

@@ -161,7 +161,7 @@ class Admission:
     def _changes(self, releases: Releases, stored: Stored, row: CatalogRow) -> list[Difference]:
         if releases.has_run(self._release, stored, row.memory):
             return []
-        before, memory = releases.baseline(stored, row.memory)
+        before, memory = releases.baseline(self._comparisons.declared, stored, row.memory)
         oldest = row.oldest_version(MAX_TIMESTAMP)
         evidence = Evidence(
             memory=memory,

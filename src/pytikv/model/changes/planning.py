@@ -26,9 +26,11 @@ from pytikv.model.description.changes import AFTER, BEFORE, LATER, STOPPED, TIME
 from pytikv.model.description.differences import GROUP_MOVE, differences, stopped_queries
 from pytikv.model.description.evidence import Evidence
 from pytikv.model.description.matching import Matching
+from pytikv.model.description.memory import Memory
 from pytikv.model.description.misreads import misreads
 from pytikv.model.description.releases import Releases
 from pytikv.model.description.stored_form import Stored, digest_of
+from pytikv.model.description.value import Description
 from pytikv.model.errors import SchemaError
 from pytikv.model.records.fields import is_flat
 from pytikv.model.rows.expiry import time_at
@@ -132,7 +134,7 @@ async def _plan_of(
 
     ready = {name for name, status in report.items() if status.state == "ready"}
     trial = Trial(table, ready, time_at(await now_ts(backend)))
-    before, memory = (None, row.memory) if stored is None else releases.baseline(stored, row.memory)
+    before, memory = _baseline(table, releases, stored, row)
     history = History(table, before, memory, trial.misfits)
     upgrades = UpgradeTrial(table, before)
     rows = Sample(db, table, sample)
@@ -149,6 +151,15 @@ async def _plan_of(
     lost_fields = await history.lost_fields(await db.snapshot())
     migrates = not trial.has_damage and await _is_migration_due(db, findings, pace)
     return findings.plan(lost_fields, migrates=migrates)
+
+
+def _baseline(
+    table: Table[Any], releases: Releases, stored: Stored | None, row: CatalogRow
+) -> tuple[Description | None, Memory]:
+    """Return the description to compare with, if there is one, and the table's past."""
+    if stored is None:
+        return None, row.memory
+    return releases.baseline(table.description, stored, row.memory)
 
 
 async def _release_before(db: AsyncTransactionClient, table: Table[Any]) -> Stored | None:
@@ -232,7 +243,7 @@ class _Findings:
         if self.stored is None:
             found = list(stopped_queries(None, declared, evidence))
         else:
-            before, _ = self.releases.baseline(self.stored, self.row.memory)
+            before, _ = self.releases.baseline(declared, self.stored, self.row.memory)
             found = [*differences(before, declared, evidence), *self._unknown_releases(self.stored)]
         # One line for each kind of change is enough, and a row that does not fit says more than any.
         by_kind = {(one.change, one.name or one.reason): one for one in (*found, *self._found_in_sample())}
@@ -259,7 +270,7 @@ class _Findings:
         in_use = [name for name, state in row.index_states.items() if state == READY]
         blocked = declaration.duty(row).blocked
         wrong = [self.table.schema.indexes[name] for name, _ in self.trial.wrong_entries.found(self.trial.seen)]
-        before, memory = (None, row.memory) if self.stored is None else self.releases.baseline(self.stored, row.memory)
+        before, memory = _baseline(self.table, self.releases, self.stored, row)
         return Evidence(
             memory=memory,
             former_names=declaration.renames(row).keys() & row.renamed.keys(),

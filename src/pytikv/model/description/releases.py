@@ -20,6 +20,7 @@ from pytikv.model.description.memory import Memory
 from pytikv.model.description.stored_form import Stored, decode, digest_of, encode, without_empty
 from pytikv.model.description.value import Description
 from pytikv.model.errors import SchemaError
+from pytikv.model.storage.place import Place
 
 READS: Final = "reads"
 WRITES: Final = "writes"
@@ -85,6 +86,28 @@ class Release(NamedTuple):
         return all(other.tools.get(name, version) == version for name, version in self.tools.items())
 
 
+class Baseline(NamedTuple):
+    """A description to compare with, and the table's past at its time."""
+
+    description: Description
+    memory: Memory
+
+    @staticmethod
+    def decode(held: Mapping[str, Any], place: Place) -> Baseline:
+        """Read an element of the member `newest`."""
+        stored = decode(json.dumps(held["description"]).encode(), place)
+        return Baseline(stored.description, Memory.decode(held["memory"]))
+
+    def encode(self) -> dict[str, Any]:
+        """Return the element to store."""
+        memory = json.dumps(self.memory.encode(), default=sorted)
+        return {"description": json.loads(encode(self.description)), "memory": json.loads(memory)}
+
+    def is_of(self, declared: Description) -> bool:
+        """Tell whether this has the description of a declaration, whatever values its code reads."""
+        return digest_of(by_source(self.description)) == digest_of(by_source(declared))
+
+
 class Releases(NamedTuple):
     """All that is known about the strict use of one table."""
 
@@ -92,13 +115,13 @@ class Releases(NamedTuple):
     """In the order of their first use."""
     adopted: frozenset[str] = frozenset()
     """The digests of the descriptions that had written rows before the first strict writer."""
-    latest: tuple[Description, Memory] | None = None
-    """What `apply` would have stored for the newest writer, if that is not the stored description."""
+    newest: tuple[Baseline, ...] = ()
+    """What `apply` would have stored for the last two writers since the stored description."""
 
     @staticmethod
     def of(stored: Stored) -> Releases:
         """Decode the member of a stored description. Raises SchemaError if it is damaged."""
-        held, place, latest = stored.releases, stored.description.place, None
+        held, place = stored.releases, stored.description.place
         try:
             known = tuple(
                 Release(
@@ -106,23 +129,33 @@ class Releases(NamedTuple):
                 )
                 for one in held.get("known", ())
             )
-            if "latest" in held:
-                latest = decode(json.dumps(held["latest"]).encode(), place).description, Memory.decode(held["memory"])
-            return Releases(known, frozenset(held.get("adopted", ())), latest)
+            newest = tuple(Baseline.decode(one, place) for one in held.get("newest", ()))
+            return Releases(known, frozenset(held.get("adopted", ())), newest)
         except (ValueError, TypeError, LookupError, AttributeError) as error:
             raise SchemaError(f"table {place.name!r} has a damaged list of releases ({error!r})") from error
 
     def encode(self) -> dict[str, Any]:
         """Return the member to store."""
-        held: dict[str, Any] = {"known": [one._asdict() for one in self.known], "adopted": sorted(self.adopted)}
-        if self.latest is not None:
-            held["latest"] = json.loads(encode(self.latest[0]))
-            held["memory"] = json.loads(json.dumps(self.latest[1].encode(), default=sorted))
-        return held
+        return {
+            "known": [one._asdict() for one in self.known],
+            "adopted": sorted(self.adopted),
+            "newest": [one.encode() for one in self.newest],
+        }
 
-    def baseline(self, stored: Stored, memory: Memory) -> tuple[Description, Memory]:
-        """Return the description that a new release follows, with the table's past. `memory` is the catalog's."""
-        return self.latest or (stored.description, memory)
+    def baseline(self, declared: Description, stored: Stored, memory: Memory) -> Baseline:
+        """Return the release that a declaration follows. `memory` is the catalog's.
+
+        A declaration that has begun to write still follows the one before it, which may run beside it.
+        """
+        if not self.newest:
+            return Baseline(stored.description, memory)
+        *earlier, last = self.newest
+        if not last.is_of(declared):
+            return last
+        if not earlier:
+            return Baseline(stored.description, memory)
+        before, past = earlier[-1]
+        return Baseline(before, past.after_write(before, declared))
 
     def same_as(self, release: Release) -> list[Release]:
         """Return the known releases that have the declaration of this one."""
@@ -169,13 +202,15 @@ class Releases(NamedTuple):
         older, newer = self._around(release, self.has_run(release, stored, memory))
         new = release._replace(use=use, accepted=tuple(sorted(self.accepted(release))))
         known = tuple(one for one in (*older, new, *newer) if one is not own)[-_MAX_RELEASES:]
-        after = Releases(known, self._adopted(memory), self.latest)
+        after = Releases(known, self._adopted(memory), self.newest)
         if use != WRITES or release.digest in stored.earlier or any(one.use == WRITES for one in newer):
             return after
         if release.code == digest_of(by_source(stored.description)):
-            return after._replace(latest=None)
-        before, past = self.baseline(stored, memory)
-        return after._replace(latest=(declared, past.after_storing(before, declared)))
+            return after._replace(newest=())
+        if self.newest and self.newest[-1].is_of(declared):
+            return after
+        before, past = self.baseline(declared, stored, memory)
+        return after._replace(newest=(*self.newest[-1:], Baseline(declared, past.after_storing(before, declared))))
 
     def _around(self, release: Release, has_run: bool) -> tuple[tuple[Release, ...], tuple[Release, ...]]:
         """Return the releases before and after one. A rollback keeps its place, so it does not count as the newest."""
