@@ -140,9 +140,28 @@ def test_a_safe_change_needs_no_step(db, later):
     running(db, later())
 
 
-def test_an_empty_table_takes_any_class(db):
-    running(db, first()).delete(db, 1)
+def test_a_table_that_was_never_written_takes_any_class(db):
+    assert first().get(db, 1) is None
     running(db, second())
+
+
+def test_a_drained_table_needs_a_review_because_the_old_release_may_write_again(db):
+    running(db, first()).delete(db, 1)
+    renamed = table(tier=(str, "free"))
+    assert_refused(db, renamed, "t.tier", "renamed=")
+    accept(db, [renamed], ["t.tier"])
+    running(db, renamed)
+
+
+def test_a_field_that_was_only_read_keeps_its_default(db):
+    running(db, table())
+    assert first().get(db, 1).plan == "free"
+    assert_refused(db, second(), "t.plan", "its default was 'free'")
+    assert table(plan=(str, "free"), age=(int, 0)).get(db, 1).plan == "free"
+    assert_refused(db, second(), "t.plan", "its default was 'free'")
+    accept(db, [second()], ["t.plan"])
+    assert second().get(db, 1).plan == "trial"
+    assert again(db, first()).get(db, 1).plan == "free"
 
 
 @pytest.mark.parametrize("applies", ["never", "strictly", "plainly"])

@@ -9,7 +9,7 @@ from __future__ import annotations
 import contextlib
 import functools
 from collections.abc import Callable, Collection
-from typing import NamedTuple
+from typing import Final, NamedTuple
 
 from pytikv.client.txn.access import snapshot_at
 from pytikv.client.txn.backend import TxnBackend
@@ -22,18 +22,21 @@ from pytikv.model.catalog.followed import Followed, refuse_followed
 from pytikv.model.catalog.ignored_rules import IgnoredRules
 from pytikv.model.catalog.leases import Leases, share
 from pytikv.model.catalog.row import CatalogRow
-from pytikv.model.catalog.transitions import is_empty
-from pytikv.model.description.changes import Difference
+from pytikv.model.description.changes import Change, Difference
+from pytikv.model.description.differences import differences
 from pytikv.model.description.evidence import Evidence
 from pytikv.model.description.functions import reads_clock
 from pytikv.model.description.releases import READS, WRITES, Release, Releases
 from pytikv.model.description.reviews import to_review
 from pytikv.model.description.stored_form import Stored, with_releases
+from pytikv.model.description.value import Description
 from pytikv.model.errors import SchemaError
 from pytikv.settings.strictness import Hazard, report
 from pytikv.types import MAX_TIMESTAMP
 
 _Edit = Callable[[Releases, Stored, CatalogRow], Releases]
+_OF_READERS: Final = (Change.DEFAULT_CHANGED, Change.TYPE_CHANGED)
+"""The changes that give another value to a field which no row stores."""
 
 
 class Review(NamedTuple):
@@ -153,15 +156,15 @@ class Admission:
         if stored.digest == self._comparisons.digest:
             return review
         row = CatalogRow.decode(await snapshot.get(self._key))
+        # An empty table is no exception: a queue is often empty, while the release before goes on writing it.
         changes = self._changes(releases, stored, row)
-        if changes and await is_empty(snapshot, self._declaration.layout.everything()):
-            changes = []
         return review._replace(changes=tuple(changes), is_new=not releases.has_entry(self._release))
 
     def _changes(self, releases: Releases, stored: Stored, row: CatalogRow) -> list[Difference]:
         if releases.has_run(self._release, stored, row.memory):
             return []
-        before, memory = releases.baseline(self._comparisons.declared, stored, row.memory)
+        declared = self._comparisons.declared
+        before, memory = releases.baseline(declared, stored, row.memory)
         oldest = row.oldest_version(MAX_TIMESTAMP)
         evidence = Evidence(
             memory=memory,
@@ -169,8 +172,16 @@ class Admission:
             oldest_version=oldest,
             is_rewritten=oldest > memory.reshaped_at(before),
         )
-        compares_code = releases.compares_code(before, self._release)
-        return to_review(before, self._comparisons.declared, evidence, compares_code=compares_code)
+
+        def since(earlier: Description) -> list[Difference]:
+            return to_review(earlier, declared, evidence, compares_code=releases.compares_code(earlier, self._release))
+
+        changes = since(before)
+        if releases.reader is not None:
+            # A program that only reads may have a class of its own, so only its new fields count.
+            added = {one.name for one in differences(before, declared) if one.change is Change.FIELD_ADDED}
+            changes += [one for one in since(releases.reader) if one.name in added and one.change in _OF_READERS]
+        return changes
 
     async def accept(self, backend: TxnBackend, names: Collection[str]) -> bool:
         """Store that some steps were reviewed. Return False if the table has no description to store it in."""

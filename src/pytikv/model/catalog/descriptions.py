@@ -46,7 +46,7 @@ async def write_description(txn: AsyncTransaction, description: Description, sto
     elif not stored.is_of(description):
         earlier = [one for one in (*stored.earlier, stored.digest) if one != digest]
         # Strict clients compare with the new description from now on, and still know their releases.
-        releases = {name: one for name, one in stored.releases.items() if name != "newest"}
+        releases = {name: one for name, one in stored.releases.items() if name not in ("newest", "reader")}
         await txn.put(place.description_key, with_releases(encode(description, earlier[-_MAX_EARLIER:]), releases))
     old = None if stored is None else stored.description
     await _note(txn, place.catalog_key, digest, lambda memory: memory.after_storing(old, description))

@@ -42,6 +42,10 @@ def by_source(description: Description) -> Description:
     return _edited(description, lambda code: {label: one.partition("+")[0] for label, one in code.items()})
 
 
+def _is_same_source(one: Description, other: Description) -> bool:
+    return digest_of(by_source(one)) == digest_of(by_source(other))
+
+
 def by_labels(description: Description) -> Description:
     """Make all fingerprints compare equal, and keep what has one."""
     return _edited(description, lambda code: dict.fromkeys(code, ""))
@@ -56,7 +60,11 @@ def _edited(description: Description, edit: Callable[[Fingerprints], Fingerprint
 
     held = json.loads(encode(description), object_hook=edited)
     held["code"] = edit(description.code)
-    return decode(json.dumps(held).encode(), description.place).description
+    return _decoded(held, description.place)
+
+
+def _decoded(held: Mapping[str, Any], place: Place) -> Description:
+    return decode(json.dumps(held).encode(), place).description
 
 
 class Release(NamedTuple):
@@ -95,17 +103,12 @@ class Baseline(NamedTuple):
     @staticmethod
     def decode(held: Mapping[str, Any], place: Place) -> Baseline:
         """Read an element of the member `newest`."""
-        stored = decode(json.dumps(held["description"]).encode(), place)
-        return Baseline(stored.description, Memory.decode(held["memory"]))
+        return Baseline(_decoded(held["description"], place), Memory.decode(held["memory"]))
 
     def encode(self) -> dict[str, Any]:
         """Return the element to store."""
         memory = json.dumps(self.memory.encode(), default=sorted)
         return {"description": json.loads(encode(self.description)), "memory": json.loads(memory)}
-
-    def is_of(self, declared: Description) -> bool:
-        """Tell whether this has the description of a declaration, whatever values its code reads."""
-        return digest_of(by_source(self.description)) == digest_of(by_source(declared))
 
 
 class Releases(NamedTuple):
@@ -117,6 +120,8 @@ class Releases(NamedTuple):
     """The digests of the descriptions that had written rows before the first strict writer."""
     newest: tuple[Baseline, ...] = ()
     """What `apply` would have stored for the last two writers since the stored description."""
+    reader: Description | None = None
+    """The description of the newest release, if that has only read. Rows have had the defaults of its new fields."""
 
     @staticmethod
     def of(stored: Stored) -> Releases:
@@ -130,7 +135,8 @@ class Releases(NamedTuple):
                 for one in held.get("known", ())
             )
             newest = tuple(Baseline.decode(one, place) for one in held.get("newest", ()))
-            return Releases(known, frozenset(held.get("adopted", ())), newest)
+            reader = _decoded(held["reader"], place) if held.get("reader") else None
+            return Releases(known, frozenset(held.get("adopted", ())), newest, reader)
         except (ValueError, TypeError, LookupError, AttributeError) as error:
             raise SchemaError(f"table {place.name!r} has a damaged list of releases ({error!r})") from error
 
@@ -140,6 +146,7 @@ class Releases(NamedTuple):
             "known": [one._asdict() for one in self.known],
             "adopted": sorted(self.adopted),
             "newest": [one.encode() for one in self.newest],
+            "reader": None if self.reader is None else json.loads(encode(self.reader)),
         }
 
     def baseline(self, declared: Description, stored: Stored, memory: Memory) -> Baseline:
@@ -150,7 +157,7 @@ class Releases(NamedTuple):
         if not self.newest:
             return Baseline(stored.description, memory)
         *earlier, last = self.newest
-        if not last.is_of(declared):
+        if not _is_same_source(last.description, declared):
             return last
         if not earlier:
             return Baseline(stored.description, memory)
@@ -199,18 +206,26 @@ class Releases(NamedTuple):
         own = self._entry(release)
         if own is not None and own.use in (use, WRITES):
             return self
-        older, newer = self._around(release, self.has_run(release, stored, memory))
+        has_run = self.has_run(release, stored, memory)
+        older, newer = self._around(release, has_run)
         new = release._replace(use=use, accepted=tuple(sorted(self.accepted(release))))
         known = tuple(one for one in (*older, new, *newer) if one is not own)[-_MAX_RELEASES:]
-        after = Releases(known, self._adopted(memory), self.newest)
-        if use != WRITES or release.digest in stored.earlier or any(one.use == WRITES for one in newer):
+        after = self._replace(known=known, adopted=self._adopted(memory))
+        if use != WRITES:
+            return after if has_run else after._replace(reader=declared)
+        if release.digest in stored.earlier or any(one.use == WRITES for one in newer):
             return after
-        if release.code == digest_of(by_source(stored.description)):
-            return after._replace(newest=())
-        if self.newest and self.newest[-1].is_of(declared):
-            return after
-        before, past = self.baseline(declared, stored, memory)
-        return after._replace(newest=(*self.newest[-1:], Baseline(declared, past.after_storing(before, declared))))
+        if self.reader is not None and _is_same_source(self.reader, declared):
+            after = after._replace(reader=None)
+        return after._replace(newest=self._newest_with(declared, stored, memory))
+
+    def _newest_with(self, writer: Description, stored: Stored, memory: Memory) -> tuple[Baseline, ...]:
+        if _is_same_source(stored.description, writer):
+            return ()
+        if self.newest and _is_same_source(self.newest[-1].description, writer):
+            return self.newest
+        before, past = self.baseline(writer, stored, memory)
+        return (*self.newest[-1:], Baseline(writer, past.after_storing(before, writer)))
 
     def _around(self, release: Release, has_run: bool) -> tuple[tuple[Release, ...], tuple[Release, ...]]:
         """Return the releases before and after one. A rollback keeps its place, so it does not count as the newest."""
