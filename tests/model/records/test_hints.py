@@ -92,17 +92,6 @@ def test_the_names_that_a_model_reads():
     assert not hints.accepts_aliases(pydantic.create_model("Outer", rows=list[aliased("b")]))
 
 
-def test_an_own_init_needs_aliases_unless_it_takes_names():
-    base = aliased("x")
-    for init, config, needed in [
-        (lambda self, **data: None, {}, {"a": "x"}),
-        (lambda self, a, **data: None, {}, {}),
-        (lambda self, **data: None, {"validate_by_name": True}, {}),
-    ]:
-        assert hints.init_aliases(type("Own", (base,), {"__init__": init, "model_config": config})) == needed
-    assert hints.init_aliases(base) == {}
-
-
 def test_each_record_gets_its_own_default():
     classes = [
         dataclasses.make_dataclass("Row", [("value", list, dataclasses.field(default_factory=list))]),

@@ -152,7 +152,7 @@ class _MapBody(Body[R]):
         is_misread = bool(form.revivers(is_json))
 
         def field(name: str, raw: bytes) -> Any:
-            return form.read_field(name, of_fields[name](raw), is_json=is_json)
+            return form.read_field(name, of_fields[name](raw), is_json=is_json, is_stored=True)
 
         def whole(body: bytes) -> Any:
             found = form.revived(decode(body), is_json) if is_misread else decode(body)

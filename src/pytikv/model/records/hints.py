@@ -5,7 +5,6 @@ from __future__ import annotations
 import contextlib
 import dataclasses
 import enum
-import inspect
 import types
 import typing
 from collections.abc import Callable, Iterator, Sequence
@@ -219,16 +218,6 @@ def accepts_aliases(cls: Any) -> bool:
             if first in member_hints(model) and alias != name:
                 return False
     return True
-
-
-def init_aliases(cls: Any) -> dict[str, str]:
-    """Return the aliases by field that a model's own `__init__` needs, since `by_name` does not reach it."""
-    if not is_model(cls) or not cls.__pydantic_custom_init__:
-        return {}
-    if cls.model_config.get("validate_by_name") or cls.model_config.get("populate_by_name"):
-        return {}
-    parameters = inspect.signature(cls.__init__).parameters
-    return {name: alias for alias, name in aliases_of(cls).items() if name not in parameters}
 
 
 def dataclass_fields(cls: Any) -> tuple[dataclasses.Field[Any], ...]:

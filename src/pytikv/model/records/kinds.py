@@ -12,7 +12,7 @@ from typing import Any, Final, TypeVar
 from pytikv.model.errors import SchemaError, explained, shown
 from pytikv.model.records.classes import Records, require_msgspec
 from pytikv.model.records.fields import ClassView, has_records, kind_of, view_of
-from pytikv.model.records.hints import accepts_aliases, is_pydantic_dataclass, resolved_hints
+from pytikv.model.records.hints import accepts_aliases, input_names, is_pydantic_dataclass, resolved_hints
 from pytikv.model.records.remaking import RemadeRecords
 
 R = TypeVar("R")
@@ -116,7 +116,12 @@ class _Pydantic(RemadeRecords[R]):
         values |= changes
         # A read takes no aliases, but a dict that the program gives for a nested model may have them.
         by_alias = accepts_aliases(self.cls) and not self._without_records.issuperset(named)
+        # An extra field that has the name of an alias would be taken for that field.
+        aside = self.extras(record).keys() & input_names(self.cls).keys() if by_alias else ()
+        extras = {name: values.pop(name) for name in aside}
         new: R = self._form.validate(values, strict=False, by_name=True, by_alias=by_alias)
+        if extras:
+            typing.cast("Any", new).__pydantic_extra__.update(extras)
         self._form.check_strictly(values, changes.keys(), by_alias=by_alias)
         return new
 

@@ -109,18 +109,19 @@ class Plain:
             return encoded
         return self.encode_unsorted(_rebuilt(value, None, lambda number: _NAN_TEXTS.get(str(number), number)))
 
-    def decoder(self, hint: Any, *, strict: bool = True) -> Callable[[Any], Any]:
+    def decoder(self, hint: Any, *, strict: bool = True, is_stored: bool = False) -> Callable[[Any], Any]:
         """Return a function that decodes values of a type. Raises TypeError if msgspec does not support the type."""
-        decode: Callable[[Any], Any] = self.library.Decoder(hint, dec_hook=self._from_plain, strict=strict).decode
+        hook = functools.partial(self._from_plain, is_stored=is_stored)
+        decode: Callable[[Any], Any] = self.library.Decoder(hint, dec_hook=hook, strict=strict).decode
         if self._has_validators and _has_pydantic_dataclass(hint):
             return lambda body: with_validated(decode(body))
         return decode
 
     def stored_decoder(self, hint: Any, declared: Any = None) -> Callable[[Any], Any]:
         """Like `decoder`, and sorts number keys. `declared` is the type of the value, if `hint` does not tell it."""
-        return with_sorted_keys(self.decoder(hint), declared or hint, self.library)
+        return with_sorted_keys(self.decoder(hint, is_stored=True), declared or hint, self.library)
 
-    def _from_plain(self, hint: Any, found: Any) -> Any:
+    def _from_plain(self, hint: Any, found: Any, is_stored: bool = False) -> Any:
         """Return the value of a type that msgspec does not know. msgspec checks its class."""
         if unfrozen(hint) is not hint:
             return msgspec.convert(found, unfrozen(hint))
@@ -128,7 +129,7 @@ class Plain:
         if cls is not None and issubclass(cls, _TEXTS) and isinstance(found, str):
             return cls(found)
         if hasattr(cls, "__get_pydantic_core_schema__"):
-            return self._pydantic_reader(hint)(found)
+            return self._pydantic_reader(hint, is_stored)(found)
         if cls is not None and issubclass(cls, str) and isinstance(found, str):
             return cls(found)
         return found

@@ -21,7 +21,6 @@ from pytikv.model.records.hints import (
     arms_but_none,
     choices_of,
     class_of,
-    init_aliases,
     is_a,
     is_model,
     member_hints,
@@ -44,7 +43,7 @@ def reviver(hint: Any, is_json: bool, of_model: OfModel) -> Convert | None:
     made = functools.cache(lambda at: _arm_reviver(choices[at], is_json, of_model))
 
     def revive(found: Any) -> Any:
-        at = _best_arm(choices, found)
+        at = best_arm(choices, found)
         if found is None or at is None:
             return found
         return made(at)(found)
@@ -92,7 +91,7 @@ def _is_misread(arm: Any, is_json: bool) -> bool:
         return any(choice != stored_value(choice) for choice in typing.get_args(arm))
     if is_json and is_a(arm, Mapping) and typing.get_args(arm):
         return bool(_numbered_keys(typing.get_args(arm)[0]))
-    return (is_json and _is_bytes(arm)) or _is_own_text(arm) or bool(_disguised(arm, is_json) or init_aliases(arm))
+    return (is_json and _is_bytes(arm)) or _is_own_text(arm) or bool(_disguised(arm, is_json))
 
 
 def _numbered_keys(hint: Any) -> dict[str, Any]:
@@ -125,10 +124,10 @@ def _arm_reviver(arm: Any, is_json: bool, of_model: OfModel) -> Convert:
         # JSON has all keys as text.
         if args and is_json:
             keys = _numbered_keys(args[0])
-        return functools.partial(_with_items, lambda key: keys[key] if key in keys else parts[0](key), parts[-1])
+        return functools.partial(with_items, lambda key: keys[key] if key in keys else parts[0](key), parts[-1])
     if hasattr(cls, "get_secret_value"):
         return parts[0]
-    return functools.partial(_with_elements, parts)
+    return functools.partial(with_elements, parts)
 
 
 def _unchanged(found: Any) -> Any:
@@ -148,19 +147,21 @@ def with_members(revivers: Mapping[str, Convert], found: Any) -> Any:
     return found | {name: revive(found[name]) for name, revive in revivers.items() if name in found}
 
 
-def _with_items(key: Convert, value: Convert, found: Any) -> Any:
+def with_items(key: Convert, value: Convert, found: Any) -> Any:
+    """Return a decoded map with its keys and values prepared."""
     if type(found) is dict:
         return {key(name): value(one) for name, one in found.items()}
     return found
 
 
-def _with_elements(parts: list[Convert], found: Any) -> Any:
+def with_elements(parts: list[Convert], found: Any) -> Any:
+    """Return a decoded list with its elements prepared. The last function serves all further elements."""
     if not isinstance(found, (list, tuple)):
         return found
     return [parts[min(at, len(parts) - 1)](one) for at, one in enumerate(found)]
 
 
-def _best_arm(choices: list[Any], found: Any) -> int | None:
+def best_arm(choices: list[Any], found: Any) -> int | None:
     """Return the position of the alternative that a decoded value most likely belongs to, or None."""
     if len(choices) == 1:
         return 0

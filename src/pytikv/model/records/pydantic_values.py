@@ -26,7 +26,8 @@ import msgspec
 
 from pytikv._interrupts import pass_interrupt
 from pytikv.model.records.equality import is_exact, is_kept
-from pytikv.model.records.hints import aliases_of, init_aliases, member_hints, per_class
+from pytikv.model.records.hints import aliases_of, member_hints, per_class
+from pytikv.model.records.pydantic_aliases import may_reshape, model_placer, placer
 from pytikv.model.records.pydantic_revivers import Convert, reviver, with_members
 from pytikv.model.records.pydantic_schemas import Traits, field_schemas, has_strict_part, traits_of
 
@@ -59,8 +60,7 @@ class ModelForm:
         }
         self.encoded = frozenset(name for name, traits in self._traits.items() if traits.is_encoded)
         self._is_usual = not self.encoded and not cls.__pydantic_root_model__
-        own = cls.__pydantic_decorators__
-        self.may_reshape = bool(own.model_serializers and own.model_validators) and not cls.__pydantic_root_model__
+        self.may_reshape = may_reshape(cls)
         """Whether a stored body may have other members in place of the fields."""
         self._is_strict = has_strict_part(cls)
         self._validators = functools.cache(self._new_validators)
@@ -223,11 +223,11 @@ class ModelForm:
         except (LookupError, AttributeError, TypeError):
             pass  # a validator needs another field, whose stored form was refused
 
-    def read_field(self, name: str, found: Any, *, is_json: bool) -> Any:
-        """Return the value of one field from its decoded form. Raises ValueError."""
+    def read_field(self, name: str, found: Any, *, is_json: bool, is_stored: bool = False) -> Any:
+        """Return the value of one field from its decoded form, which a row or a file has. Raises ValueError."""
         if (revive := self.revivers(is_json).get(name)) is not None:
             found = revive(found)
-        *first, last = self._validators(name)
+        *first, last = self._validators(name, is_stored)
         for validate in first:
             with contextlib.suppress(TypeError, LookupError, AttributeError):  # it needs other fields of the record
                 return validate(found)
@@ -236,7 +236,7 @@ class ModelForm:
     def read_column(self, name: str, found: list[Any], *, is_json: bool) -> list[Any]:
         """Like `read_field`, for many values of a field that is not encoded."""
         revive = self.revivers(is_json).get(name)
-        (validate,) = self._validators(name)
+        (validate,) = self._validators(name, True)
         if revive is None:
             return list(map(validate, found))
         return list(map(validate, map(revive, found)))
@@ -248,13 +248,14 @@ class ModelForm:
         for name, schema in self._schemas.items():
             try:
                 value = self.revivers(is_json).get(name, lambda same: same)(found[name])
-                pydantic_core.SchemaValidator(schema).validate_python(value, **BY_NAME)
+                validate = functools.partial(pydantic_core.SchemaValidator(schema).validate_python, **BY_NAME)
+                _after(self._placer(name, True), validate)(value)
             except Exception:  # whatever the program's validator raises
                 pass_interrupt()
                 return name
         return ""
 
-    def _new_validators(self, name: str) -> list[Convert]:
+    def _new_validators(self, name: str, is_stored: bool) -> list[Convert]:
         """Return validators to try in turn: that of an encoded field, and that of its type."""
         import pydantic
         import pydantic_core
@@ -267,54 +268,65 @@ class ModelForm:
                 found = [pydantic.TypeAdapter(self._hints[name], config={"use_enum_values": True})]
         if name in self.encoded or not found:
             found.insert(0, pydantic_core.SchemaValidator(self._schemas[name]))
-        return [functools.partial(one.validate_python, **BY_NAME) for one in found]
+        place = self._placer(name, is_stored)
+        return [_after(place, functools.partial(one.validate_python, **BY_NAME)) for one in found]
+
+    def _placer(self, name: str, is_stored: bool) -> Convert | None:
+        return placer(self._hints[name], is_stored=is_stored and not self._traits[name].has_serializer)
 
 
 cached_form: Final = per_class(ModelForm)
 
 
 def _validator_of(cls: Any) -> Callable[..., Any]:
-    """Return `cls.model_validate`, or an adapter if `by_name` has no effect, as with SQLModel or an own `__init__`."""
+    """Return `cls.model_validate`, or an adapter if `by_name` does not reach all fields; see `pydantic_aliases`."""
     validate: Callable[..., Any] = cls.model_validate
     parameters = inspect.signature(validate).parameters
     if "by_name" in parameters or any(one.kind is one.VAR_KEYWORD for one in parameters.values()):
-        if needed := init_aliases(cls):
-            return lambda found, **options: validate(_renamed(found, needed), **options)
+        of_stored, of_input = placer(cls, is_stored=True), placer(cls, is_stored=False)
+    else:
+        validate = _without_options(cls, "strict" in parameters)
+        of_stored, of_input = model_placer(cls, is_stored=True), model_placer(cls, is_stored=False)
+    if of_stored is None or of_input is None:
         return validate
-    aliases = {name: alias for alias, name in aliases_of(cls).items()}
-    if cls.model_config.get("validate_by_alias") is False:
-        aliases = {}
+
+    def placing(found: Any, *, by_alias: bool, **options: Any) -> Any:
+        place = of_input if by_alias else of_stored
+        return validate(place(found), by_alias=by_alias, **options)
+
+    return placing
+
+
+def _without_options(cls: Any, takes_strict: bool) -> Callable[..., Any]:
+    """Adapt a `model_validate` that takes neither `by_name` nor `by_alias`, such as that of SQLModel."""
+    validate = cls.model_validate
     # SQLModel looks for relationships in the attributes of its input, and would find the `items` of a dict.
     needs_object = any(hasattr(dict, name) for name in getattr(cls, "__sqlmodel_relationships__", ()))
 
     def adapted(found: Any, *, strict: bool | None, **_: bool) -> Any:
-        found = _renamed(found, aliases)
         if isinstance(found, dict) and needs_object:
             found = types.SimpleNamespace(**found)
-        if "strict" in parameters:
+        if takes_strict:
             return validate(found, strict=strict)
         return validate(found)
 
     return adapted
 
 
-def _renamed(found: Any, aliases: Mapping[str, str]) -> Any:
-    if isinstance(found, dict) and aliases:
-        return {aliases.get(name, name): value for name, value in found.items()}
-    return found
-
-
 def _of_model(to_plain: Convert, cls: Any, is_json: bool) -> Convert:
-    form, aliases = cached_form(cls, True, to_plain), init_aliases(cls)
-    return lambda found: _renamed(form.revived(found, is_json), aliases)
+    return functools.partial(cached_form(cls, True, to_plain).revived, is_json=is_json)
 
 
-def pydantic_reader(to_plain: Convert, hint: Any, is_json: bool) -> Convert:
+def pydantic_reader(to_plain: Convert, hint: Any, is_stored: bool, *, is_json: bool) -> Convert:
     """Return a function that converts decoded values to a type of pydantic within another kind of record."""
     import pydantic
 
-    validate = pydantic.TypeAdapter(hint).validate_python
-    revive = reviver(hint, is_json, functools.partial(_of_model, to_plain))
-    if revive is None:
-        return functools.partial(validate, **BY_NAME)
-    return lambda found: validate(revive(found), **BY_NAME)
+    read: Convert = functools.partial(pydantic.TypeAdapter(hint).validate_python, **BY_NAME)
+    read = _after(placer(hint, is_stored=is_stored), read)
+    return _after(reviver(hint, is_json, functools.partial(_of_model, to_plain)), read)
+
+
+def _after(prepare: Convert | None, read: Convert) -> Convert:
+    if prepare is None:
+        return read
+    return lambda found: read(prepare(found))
