@@ -461,7 +461,7 @@ def test_a_change_is_safe_once_the_advice_of_plan_was_followed(db, fields, optio
     if "call migrate" in advice:
         raised.migrate(db)
     apply(db, [raised])
-    assert warnings(db, last, sample=None if "then let plan read all rows" in advice else 2) == []
+    assert warnings(db, last, sample=None if "call migrate" in advice else 2) == []
 
 
 def test_plan_does_not_advise_reading_all_rows_if_it_has_seen_one_without_the_field(db):

@@ -135,7 +135,7 @@ def test_the_hint_at_a_rename_names_the_likeliest_field_and_the_remedy():
     assert "renamed={'b': 'c'}" in reasons(described(A, field("b", FLOAT)), described(wide))
     assert "renamed={'a': 'c'}" in reasons(described(A, field("b")), described(wide))
     assert "cannot be read. If it was 'a'" in reasons(described(A), described(required("c")))
-    assert "'home.a', which is gone, convert the rows" in reasons(nested(A), nested(wide), converted={"a"})
+    assert "'home.a', which is gone, keep both fields" in reasons(nested(A), nested(wide), converted={"a"})
     assert "keep its number" in reasons(described(field("a", number=2)), described(field("c", number=3)))
 
 
@@ -398,7 +398,7 @@ def test_another_key_is_shown_with_its_directions():
 def test_a_computed_default_has_the_advice_that_stores_it():
     computed = field("a", code={"factory": "1"})
     old, raised = described(version=1), described(computed, **SECOND)
-    assert "raise the version to store it" in reasons(old, described(computed, version=1))
+    assert "backfill the field" in reasons(old, described(computed, version=1))
     assert "apply stores it" in reasons(old, raised)
     for evidence in ({"converted": {"a"}}, {"has_rows": False}):
         assert "COMPUTED_ADDED a" not in changes(old, raised, **evidence)

@@ -25,7 +25,7 @@ def no_index(link: Link) -> SchemaError:
     """A parent row is deleted, and its children cannot be found."""
     return SchemaError(
         f"rows of table {link.target.place.name!r} cannot be deleted, because {_reference(link)} has no index that "
-        "is ready: run pytikv table apply"
+        "is ready: run pytikv table apply. If the reference has a new field, do so when the old release has stopped"
     )
 
 

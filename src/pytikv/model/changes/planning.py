@@ -18,6 +18,7 @@ from pytikv.model.catalog.duties import IndexStatus
 from pytikv.model.catalog.row import READY, CatalogRow
 from pytikv.model.catalog.stored_links import read_links
 from pytikv.model.changes.history import History
+from pytikv.model.changes.late_indexes import stopped_writes
 from pytikv.model.changes.link_steps import LinkSteps
 from pytikv.model.changes.samples import Sample
 from pytikv.model.changes.trial import Trial
@@ -40,6 +41,9 @@ from pytikv.model.upkeep.maintenance import Maintenance
 from pytikv.types import MAX_TIMESTAMP
 
 logger: Final = logging.getLogger("pytikv")
+
+_NEED_ALL_ROWS: Final = (Change.DEFAULT_CHANGED, Change.RENAME_NEEDED, Change.UPGRADE_NEEDED)
+"""The changes that are safe if all rows are known to be up to date."""
 
 
 @pickled_in("pytikv.model.planning")
@@ -86,6 +90,8 @@ class Plan:
     lacks_mark: bool = False
     """Whether no migration is due, and the catalog does not say so yet. Later samples may not be the whole table."""
     review: Review = dataclasses.field(default_factory=Review)
+    stopped: list[Step] = dataclasses.field(default_factory=list)
+    """The writes that wait for an index. `plan_of` adds them to the warnings where strict clients are in use."""
 
 
 async def plan_of(db: AsyncTransactionClient, table: Table[Any], sample: int | None, pace: Pace | None) -> Plan:
@@ -94,18 +100,19 @@ async def plan_of(db: AsyncTransactionClient, table: Table[Any], sample: int | N
     plain = db.with_options(strict=False) if is_strict(db) else db
     review = await table.rows.catalog.admission.review(backend_of(db))
     planned = await _plan_of(plain, table, sample, pace, review.releases)
-    warnings = _reviewed(table, planned.warnings, review, strict=is_strict(db))
+    warnings = _reviewed(table, planned, review, strict=is_strict(db))
     return dataclasses.replace(planned, warnings=warnings, review=review)
 
 
-def _reviewed(table: Table[Any], warnings: list[Step], review: Review, *, strict: bool) -> list[Step]:
+def _reviewed(table: Table[Any], planned: Plan, review: Review, *, strict: bool) -> list[Step]:
     """Return the steps that need a decision, with what a strict client makes of each."""
-    steps, risky = list(warnings), {one.name for one in review.changes}
+    steps, risky = list(planned.warnings), {one.name for one in review.changes}
     # A strict client reads no rows, so it can object to what the sample has shown to be safe.
     if strict or review.releases.known:
         listed = {step.name for step in steps}
         missing = [one for one in review.changes if one.name not in listed]
-        steps += [Step(table.name, "note", one.name, one.reason, one.change.when) for one in missing]
+        steps += [_objection_step(table.name, one, rows_fit=not planned.misfits) for one in missing]
+        steps += planned.stopped
     for at, step in enumerate(steps):
         is_accepted = step.name in review.accepted
         is_refused = step.name in risky and not is_accepted
@@ -114,6 +121,14 @@ def _reviewed(table: Table[Any], warnings: list[Step], review: Review, *, strict
     if strict and (objection := table.rows.catalog.admission.objection()):
         steps.append(Step(table.name, "unsafe", "", objection, BEFORE, is_refused=True))
     return steps
+
+
+def _objection_step(table: str, difference: Difference, *, rows_fit: bool) -> Step:
+    """Return the step for a change that only the review of a strict client has found."""
+    change, name, reason = difference
+    if rows_fit and change in _NEED_ALL_ROWS:
+        return Step(table, "note", name, f"{reason}. No stored row is affected now", BEFORE)
+    return Step(table, "note", name, reason, change.when)
 
 
 async def _plan_of(
@@ -231,7 +246,10 @@ class _Findings:
         undeclared = {step.name for step in due if step.action == "drop"}
         marks = self.table.rows.catalog.declaration.marks
         lacks_mark = not migrates and any(self.row.indexes.get(mark) != READY for mark in marks[-1:])
-        return Plan(misfits, warnings, due, recoded - undeclared, lacks_mark)
+        late = [step.name for step in due if (step.action, step.when) == ("build", AFTER)]
+        found = stopped_writes(self.table.description, late)
+        stopped = [self._step(one.change.verdict, one.name, one.reason, one.change.when) for one in found]
+        return Plan(misfits, warnings, due, recoded - undeclared, lacks_mark, stopped=stopped)
 
     def _step(self, action: str, name: str, reason: str, when: str) -> Step:
         return Step(self.table.name, action, name, reason, when)
@@ -365,7 +383,8 @@ class _Findings:
         if self.stored is None or name in self.stored.description.indexes or not self._is_plain(name):
             return AFTER
         index, fields = self.table.schema.indexes[name], self.table.rows.records.fields
-        matches = Matching(self.stored.description, self.table.description).fields
+        before, _ = self.releases.baseline(self.table.description, self.stored, self.row.memory)
+        matches = Matching(before, self.table.description).fields
         kept = {one.name for one in matches if one.old.name == one.new.name and not one.unmatched}
         is_known = kept >= {*index.fields, *index.covering} and all(is_flat(fields[one].hint) for one in index.covering)
         return BEFORE if is_known and may_write_early else AFTER

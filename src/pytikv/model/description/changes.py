@@ -31,10 +31,12 @@ class Change(enum.Enum):
     FIELD_ADDED = "add a field with a default or an upgrade", "safe"
     REQUIRED_ADDED = "add a field without either", "unsafe"
     COMPUTED_ADDED = "add a field with a computed default", "note"
+    UNFIT_ADDED = "add a field with an invalid default", "note"
     NAME_REUSED = "add a field with a retired or former name", "unsafe"
     VALUES_FOUND = "add a field that rows already have", "note"
-    FIELD_REMOVED = "remove a field that has a default", "safe"
-    REQUIRED_REMOVED = "remove a field that has none", "unsafe", LATER
+    FIELD_REMOVED = "remove a field with a constant default", "safe"
+    COMPUTED_REMOVED = "remove a field with a computed default", "note", LATER
+    REQUIRED_REMOVED = "remove a field without a default", "unsafe", LATER
     FIELD_REPLACED = "remove a field and add another of a fitting type", "note"
     FIELD_FORBIDDEN = "add or remove a field of a nested record that forbids extra fields", "unsafe", LATER
     FIELD_RENAMED = "rename a field", "safe"
@@ -68,6 +70,7 @@ class Change(enum.Enum):
     UPGRADE_REMOVED = "remove an upgrade that no row needs", "safe"
     UPGRADE_NEEDED = "remove an upgrade earlier", "unsafe", LATER
     INDEX_ADDED = "add an index", "safe"
+    INDEX_LATE = "add a unique index or reference over a new field", "unsafe"
     INDEX_CHANGED = "change an index or its name", "unsafe", STOPPED
     INDEX_REMOVED = "remove an index over fields that stay", "safe"
     INDEX_ABANDONED = "remove an index that the new release cannot maintain", "unsafe", LATER

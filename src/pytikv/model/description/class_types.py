@@ -7,6 +7,7 @@ change with the versions of the libraries.
 from __future__ import annotations
 
 import enum
+import functools
 import types
 import typing
 from collections import abc
@@ -18,6 +19,7 @@ import msgspec
 from pytikv._dates import unfrozen
 from pytikv._interrupts import pass_interrupt
 from pytikv.model.description import class_traits
+from pytikv.model.description.default_trial import default_fault
 from pytikv.model.description.defaults import factory_of, is_constant
 from pytikv.model.description.field_types import (
     CLASS,
@@ -32,6 +34,7 @@ from pytikv.model.description.field_types import (
     with_words,
 )
 from pytikv.model.description.fingerprints import fingerprint, is_library
+from pytikv.model.description.matching import TOP
 from pytikv.model.description.stored_form import object_schema, without_empty
 from pytikv.model.description.value import FieldDescription
 from pytikv.model.records.fields import ClassView, Field, classes_of, view_of
@@ -62,7 +65,13 @@ def described(view: ClassView, properties: abc.Mapping[str, Any]) -> dict[str, A
     within = _Within(view.cls, class_traits.extra_setting(view.cls, "ignore"))
     fields = {field.name: field for field in known.fields(view, within)}
     computed = {name: known.schema(hint, _Within(view.cls)) for name, hint in properties.items()}
-    return {"fields": fields, "class_words": words, "properties": computed, "definitions": known.definitions}
+    return {
+        "fields": fields,
+        "class_words": words,
+        "properties": computed,
+        "definitions": known.definitions,
+        "try_default": functools.partial(default_fault, {**known.views, TOP: view}),
+    }
 
 
 class _ClassTypes:
@@ -70,6 +79,7 @@ class _ClassTypes:
 
     def __init__(self, cls: type) -> None:
         self.definitions: dict[str, Schema] = {}
+        self.views: dict[str, ClassView] = {}
         self._names: list[tuple[tuple[Any, str], str]] = []
         self._encode = Plain("json", cls).encode
 
@@ -136,6 +146,7 @@ class _ClassTypes:
             while name in self.definitions:
                 name += "_"
             self._names.append(((arm, extra), name))
+            self.views[name] = view
             self.definitions[name] = {}  # takes the name, since the class may contain itself
             self.definitions[name] = self._definition(view, extra)
         return {"$ref": REFERENCE + name}

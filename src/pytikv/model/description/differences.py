@@ -20,7 +20,7 @@ COMPARED: Final = frozenset(
         *("name", "prefix", "keys", "key", "shards", "codec", "compress", "version", "upgrades", "renamed"),
         *("fields", "definitions", "message", "descriptor", "has_extras", "groups"),
         *("indexes", "properties", "expires", "revision", "updated", "refs", "ids"),
-        *("class_words", "changes", "code", "has_meanings"),
+        *("class_words", "changes", "code", "has_meanings", "try_default"),
     }
 )
 """The attributes of a description that this module judges. A difference in any other is unsafe."""
@@ -103,8 +103,8 @@ def _of_upgrades(stored: Description, declared: Description, evidence: Evidence)
     for version in sorted(known - set(declared.upgrades)):
         if version < declared.version and evidence.oldest_version <= version and not evidence.has_all_rows:
             reason = (
-                f"upgrade[{version}] is gone, and rows outside the sample may still need it. They would be refused: "
-                "keep it until apply has run with all older releases stopped"
+                f"upgrade[{version}] is gone, and some rows may still need it. Reads would refuse them, and indexes "
+                "may miss them: keep it until a client that is not strict has run apply with all older releases stopped"
             )
             yield Difference(Change.UPGRADE_NEEDED, "", reason)
         elif version in stored.upgrades:
@@ -145,8 +145,8 @@ def _need_of_names(change: NameChange, declared: Description, evidence: Evidence
         return f"covering indexes may have its value only under the old name {oldest!r}: {advice}"
     if evidence.has_all_rows or evidence.is_rewritten:
         return ""
-    fault = f"rows outside the sample may have its value only under the old name {oldest!r}"
-    return f"{fault}: {advice}. If all rows have the new name, let plan read all rows"
+    fault = f"some rows may have its value only under the old name {oldest!r}"
+    return f"{fault}: {advice}. If all rows have the new name, accept this step"
 
 
 def _of_groups(stored: Description, declared: Description, names: dict[str, str]) -> Iterator[Difference]:

@@ -53,7 +53,7 @@ def way_to_rewrite(declared: Description) -> str:
     """Return advice on how to rewrite all rows in a way that `plan` can confirm."""
     if declared.keys == "text":
         # Such rows store no version, so `apply` finds none to migrate, and the catalog keeps no proof.
-        return "raise the version and call migrate, and then let plan read all rows"
+        return "raise the version and call migrate, and then accept this step"
     return "raise the version and run apply"
 
 

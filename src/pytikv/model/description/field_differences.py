@@ -6,6 +6,7 @@ from collections.abc import Collection, Iterator
 from typing import Any, Final
 
 from pytikv.model.description.changes import Change, Difference
+from pytikv.model.description.class_traits import note_words
 from pytikv.model.description.evidence import Evidence, way_to_rewrite
 from pytikv.model.description.field_types import CLASS, CODE, LIMITS, NULL, RANK, Schema, scalar_in
 from pytikv.model.description.fingerprints import changed_labels
@@ -15,6 +16,8 @@ from pytikv.model.description.misreads import declared_changes, swapped_names
 from pytikv.model.description.value import Description, FieldDescription
 
 _OF_DEFAULT: Final = ("default", "factory")
+_OF_THE_MOMENT: Final = ("datetime", "date", "time", "UUID")
+"""The types whose defaults programs often compute by mistake when the class is defined."""
 
 
 def field_differences(matching: Matching, evidence: Evidence) -> list[Difference]:
@@ -81,6 +84,12 @@ class _Judge:
         if _forbids(record.new):
             reason = f"is gone, and {record.new_name} forbids extra fields, so rows that have it cannot be read"
             return Difference(Change.FIELD_FORBIDDEN, name, reason)
+        if "factory" in field.code or _validates_default(record.old, field):
+            reason = (
+                "is gone, and the release before computes its default anew at each read of a row without it: first "
+                "deploy a constant default, or accept this step if that release does not use the value"
+            )
+            return Difference(Change.COMPUTED_REMOVED, name, reason)
         return Difference(Change.FIELD_REMOVED, name)
 
     def _added(self, record: RecordMatch, field: FieldDescription) -> Iterator[Difference]:
@@ -111,15 +120,19 @@ class _Judge:
         if "factory" in field.code and evidence.has_rows and (advice := self._way_to_store(record, is_converted)):
             reason = f"has a computed default, which old rows get anew at each read: {advice}"
             yield Difference(Change.COMPUTED_ADDED, name, reason)
+        is_filled = is_converted and not record.may_be_added
+        if not is_filled and (fault := self._declared.try_default(record.new_name, field.name)):
+            yield Difference(fault.change, name, fault.reason)
 
     def _way_to_store(self, record: RecordMatch, is_converted: bool) -> str:
         """Return advice on how to store a new field in all rows. It is empty if an upgrade fills the field."""
+        backfill = "begin with the default None, and backfill the field"
         if self._declared.keys == "text":
-            return "raise the version and call migrate"
+            return f"{backfill}. Or accept this step, raise the version and call migrate"
         if record.may_be_added:
-            return "the release before can add such records to any row, so raise the version once it has stopped"
+            return f"{backfill} once the release before has stopped, because that can add such records to any row"
         if self._declared.version <= self._stored.version:
-            return "raise the version to store it, and use it only from the next release on"
+            return backfill
         return "" if is_converted else "apply stores it, so use it only from the next release on"
 
     def _rename_hint(self, record: RecordMatch, field: FieldDescription) -> str:
@@ -132,7 +145,7 @@ class _Judge:
         if field.number:
             advice = "keep its number"
         elif record.path:
-            advice = "convert the rows with an upgrade"
+            advice = "keep both fields and backfill the new one"
         else:
             advice = f"declare renamed={{{old.stored_name!r}: {field.name!r}}}"
         return f"If it was {record.name_of(old)!r}, which is gone, {advice}, or its values are lost"
@@ -206,9 +219,12 @@ class _Judge:
         places = [(one.record.new_name, one.new.stored_name) for one in (field, *around)]
         if all(self._evidence.all_rows_store(*place) for place in places):
             return Difference(Change.DEFAULT_UNUSED, name)
-        advice = f"with the old default, first {way_to_rewrite(self._declared)}"
+        rewrite = way_to_rewrite(self._declared)
+        advice = f"with the old default, first backfill the field and then accept this step, or {rewrite}"
         if not any(place in self._evidence.lacking for place in places):
-            advice += ". If all rows have the field, let plan read all rows"
+            advice += ". If all rows have the field, accept this step"
+        if old.default and new.default and any(_stored_as(arm) in _OF_THE_MOMENT for arm in arms_of(new.schema)):
+            advice += ". A value that differs at each start, such as datetime.now(), must come from a default_factory"
         if not new.is_required:
             reason = f"{defaults}, which changes the rows that lack the field: {advice}"
             return Difference(Change.DEFAULT_CHANGED, name, reason)
@@ -234,6 +250,15 @@ class _Judge:
         if isinstance(old, list) and isinstance(new, list):
             return len(old) == len(new) and all(map(self._is_same_value, old, new))
         return bool(old == new)
+
+
+def _validates_default(record: Schema, field: FieldDescription) -> bool:
+    """Tell whether a validator of a stored field gets its default, and so may compute another value."""
+    if "validators" not in field.code:
+        return False
+    marked = note_words([{"validate_default": True}], object)[CODE]["annotations"]
+    is_marked = any(arm.get(CODE, {}).get("annotations") == marked for arm in arms_of(field.schema))
+    return is_marked or "setting validate_default" in record.get(CODE, {})
 
 
 def _forbids(record: Schema) -> bool:

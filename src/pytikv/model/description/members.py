@@ -78,11 +78,23 @@ def reused_values(name: str, others: Mapping[str, Any], new: Schema) -> Iterator
 
 def _of_values(name: str, before: _Names, after: _Names) -> Iterator[Difference]:
     if removed := _listed(before, after):
-        reason = f"no longer has {removed}, so this release cannot read a row with it: first convert such rows"
+        fault = "so this release cannot read such rows, and its indexes do not find them"
+        reason = f"no longer has {removed}, {fault}: first backfill them with another member"
+        if respelt := _respelt(before, after):
+            reason = f"{respelt}, {fault}: give the member the value that it had"
         yield Difference(Change.MEMBER_REMOVED, name, reason)
     if added := _listed(after, before):
         reason = f"now also has {added}, which the release before cannot read: write it only when that has stopped"
         yield Difference(Change.MEMBER_ADDED, name, reason)
+
+
+def _respelt(before: _Names, after: _Names) -> str:
+    """Describe a member that has kept its name and lost its value, or return an empty text."""
+    values = {member: value for value, names in after.items() for member in names}
+    for value, names in before.items():
+        if value not in after and names and names[0] in values:
+            return f"{names[0]} was stored as {json.loads(value)!r} and is now {json.loads(values[names[0]])!r}"
+    return ""
 
 
 def _listed(own: _Names, other: _Names) -> str:

@@ -19,6 +19,7 @@ from pytikv.model.description.value import Description
 _COPY: Final = "declare it as before, or give the new table another name or prefix and copy the rows"
 _RAISE: Final = "declare it as before. If the stored values do have the declared types, raise the table's version"
 _CONVERT: Final = "declare it as before, or raise the version and convert the field with Upgrade(..., changes=[...])"
+_BACKFILL: Final = "declare it as before. For other values, add a new field and backfill it"
 _APPLY: Final = ". If the field has no values, run pytikv table apply"
 
 _NO_MEMORY: Final = Memory()
@@ -109,7 +110,7 @@ def _of_members(matching: Matching, memory: Memory) -> Iterator[Misread]:
             continue
         reason = f"{field.name}: {moved[0].text}"
         if not has_bare_function:
-            yield Misread(reason, _CONVERT, name=field.name)
+            yield Misread(reason, _CONVERT if matching.declared.upgrades else _BACKFILL, name=field.name)
         elif all("enum" in new for old, new in arms if moves(old, new)):
             yield Misread(reason, _CONVERT, field.path, tuple(move.value for move in moved), name=field.name)
         else:

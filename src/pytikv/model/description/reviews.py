@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import dataclasses
 from collections.abc import Iterator
 from typing import Final
 
@@ -13,9 +14,9 @@ from pytikv.model.description.value import Description
 
 HARMLESS: Final = frozenset(
     {
-        # A row that does not fit raises RowError.
+        # A row that does not fit raises RowError, and each search finds it by the value that it has.
         *(Change.REQUIRED_REMOVED, Change.FIELD_FORBIDDEN, Change.LIMIT_CHANGED, Change.ABSENCE_CHANGED),
-        *(Change.MEMBER_ADDED, Change.MEMBER_REMOVED, Change.DEFAULT_REMOVED, Change.UPGRADE_NEEDED),
+        *(Change.MEMBER_ADDED, Change.DEFAULT_REMOVED),
         # The catalog refuses the calls that would go wrong, for every client.
         *(Change.INDEX_CHANGED, Change.INDEX_ABANDONED, Change.FIELD_MOVED, Change.PARENT_CHANGED),
         *(Change.CODEC_CHANGED, Change.KEY_CHANGED, Change.SHARDS_CHANGED),
@@ -24,19 +25,13 @@ HARMLESS: Final = frozenset(
         *(Change.ON_DELETE_CHANGED, Change.IDS_MOVED),
     }
 )
-"""The changes that `plan` reports, and that cannot give a wrong value. All its others need a review."""
+"""The changes that `plan` reports, and that cannot give a wrong value. For the others, see `_is_harmless`."""
 
 _REVISION: Final = (
     "is a new revision, which the release before does not raise, and its rows count as new records: rely on it only "
     "when that release has stopped and a backfill has written every row"
 )
 _EXPIRY: Final = "no longer lets rows expire, so the expired rows that were not swept are visible again"
-_WORDING: Final = {
-    "rows outside the sample": "rows",
-    "let plan read all rows": "accept this step",
-    "convert the rows with an upgrade": "keep both fields and backfill the new one",
-}
-"""The advice of `plan` that does not fit a strict client, which reads no sample and has no upgrades."""
 
 
 def to_review(
@@ -44,7 +39,8 @@ def to_review(
 ) -> list[Difference]:
     """Return the differences that can give wrong values. Without `compares_code`, fingerprints do not count."""
     reduced = by_source if compares_code else by_labels
-    return list(_risky(differences(reduced(before), reduced(declared), evidence), declared))
+    compared = dataclasses.replace(reduced(declared), try_default=declared.try_default)
+    return list(_risky(differences(reduced(before), compared, evidence), declared))
 
 
 def _risky(found: list[Difference], declared: Description) -> Iterator[Difference]:
@@ -53,11 +49,20 @@ def _risky(found: list[Difference], declared: Description) -> Iterator[Differenc
             yield one._replace(reason=_REVISION)
         elif one.change is Change.EXPIRY_CHANGED and declared.expires is None:
             yield one._replace(reason=_EXPIRY)
-        elif one.change.verdict != "safe" and one.change not in HARMLESS:
-            yield one._replace(reason=_reworded(one.reason))
+        elif one.change.verdict != "safe" and not _is_harmless(one, declared):
+            yield one
 
 
-def _reworded(reason: str) -> str:
-    for said, meant in _WORDING.items():
-        reason = reason.replace(said, meant)
-    return reason
+def _is_harmless(difference: Difference, declared: Description) -> bool:
+    # These rows raise RowError too, but a search by key or index passes them without a read.
+    if difference.change is Change.MEMBER_REMOVED:
+        return not _is_searched(difference.name.partition(".")[0], declared)
+    if difference.change is Change.UPGRADE_NEEDED:
+        return not declared.indexes
+    return difference.change in HARMLESS
+
+
+def _is_searched(field: str, declared: Description) -> bool:
+    """Tell whether the key or an index may have the values of a field. A property may be computed from any."""
+    parts = [*declared.key, *(part for index in declared.indexes.values() for part in index.parts)]
+    return any(part.field == field or part.field not in declared.fields for part in parts)

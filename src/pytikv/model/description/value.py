@@ -7,9 +7,10 @@ Functions cannot be described, so it has their `fingerprints`.
 from __future__ import annotations
 
 import dataclasses
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from typing import Any, NamedTuple
 
+from pytikv.model.description.changes import Change
 from pytikv.model.description.field_types import Schema, alternatives, type_text
 from pytikv.model.records.renames import stored_renames
 from pytikv.model.storage.place import Place
@@ -42,6 +43,17 @@ class FieldDescription(NamedTuple):
     def identity(self) -> str:
         """The key of the field in a stored value: its stored name, or its protobuf number as in `#3`."""
         return f"#{self.number}" if self.number else self.stored_name
+
+
+class DefaultFault(NamedTuple):
+    """Why a field's default is no value for the rows that lack the field."""
+
+    change: Change
+    reason: str
+
+
+def _no_fault(record: str, name: str) -> DefaultFault | None:
+    return None
 
 
 class IndexDescription(NamedTuple):
@@ -106,6 +118,10 @@ class Description:
     """The fingerprints of the upgrades ("upgrade 1"), and of the conditions and properties of indexes ("index age")."""
     has_meanings: bool = True
     """False if an earlier version of pytikv stored it, without names of members, constraints and fingerprints."""
+    try_default: Callable[[str, str], DefaultFault | None] = dataclasses.field(
+        default=_no_fault, compare=False, repr=False
+    )
+    """Tries a field's default, given the names of the record and the field. It needs the class, and is not stored."""
 
     @property
     def place(self) -> Place:

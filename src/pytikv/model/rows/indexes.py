@@ -138,7 +138,9 @@ class UncheckedValues(Participant):
 def _not_built(table: str, index: str) -> SchemaError:
     return SchemaError(
         f"the unique index {index!r} of table {table!r} is not built, so it cannot check this write, and nothing was "
-        "written: run pytikv table apply. If that finds duplicates, correct them with db.with_options(strict=False)"
+        "written: run pytikv table apply. Over a new field or a property, or with a condition, the index stays built "
+        "only when the old release has stopped. If apply finds duplicates, correct them with "
+        "db.with_options(strict=False)"
     )
 
 
