@@ -112,6 +112,7 @@ class Declaration:
         """The tables that declare a reference to this one."""
         self.children_by_name: Callable[[], Mapping[Place, Declaration]] = dict
         """Returns the tables that declare a reference to the stored table, through whichever object."""
+        self.cls = records.cls
         self.is_reflected = records.kind == "reflected"
         self._records = records
         self._codec = codec

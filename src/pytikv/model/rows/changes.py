@@ -73,6 +73,8 @@ class Write(Generic[R]):
     """Limits an update or delete to the rows that are expired (True), or are not (False)."""
     keeps_unknown = False
     """Whether a put keeps the stored fields that the class lacks; see `kept_fields`."""
+    other_fields: frozenset[str] = frozenset()
+    """The names that a class with extra fields keeps in such a put, because they are fields of other releases."""
     start_ts = 0
     """0 while a batch collects its records."""
     now_ts = 0

@@ -2,15 +2,22 @@
 
 Another release may have added such a field, or may still read one that this release has removed. So the put reads the
 row that it replaces. Groups that the class lacks stay in any case.
+
+A class with extra fields reads such a field as one of them. Only the catalog can tell the two apart.
 """
 
 from __future__ import annotations
 
 import contextlib
+import copy
 from typing import Any
 
-from pytikv.model.catalog.admission import Admission
+from pytikv.client.txn.access import backend_of
+from pytikv.client.txn.backend import TxnBackend
 from pytikv.model.catalog.duties import Duty
+from pytikv.model.catalog.leases import Leases
+from pytikv.model.catalog.table_catalog import Catalog
+from pytikv.model.description.matching import TOP
 from pytikv.model.errors import RowError
 from pytikv.model.records.bodies import REFUSALS
 from pytikv.model.rows.changes import LOAD, PROGRAM, PUT, Write
@@ -25,11 +32,11 @@ class KeptFields(Participant):
 
     sees_records = False
 
-    def __init__(self, admission: Admission) -> None:
-        self._admission = admission
+    def __init__(self, catalog: Catalog) -> None:
+        self._catalog = catalog
 
     def takes_part(self, duty: Duty) -> bool:
-        return self._admission.has_writers
+        return self._catalog.admission.has_writers
 
     async def examine(self, write: Write[Any], pending: Pending) -> None:
         if write.kind != PUT or write.source not in (PROGRAM, LOAD) or not write.is_strict:
@@ -39,6 +46,18 @@ class KeptFields(Participant):
         if any(place not in write.seen for place in places):
             await pending.fetch(write, places)
             write.find_old_rows()
+        if write.encoder.records.model and write.encoder.records.has_extras and _drops_extras(write):
+            write.other_fields = await self._other_fields(backend_of(pending.txn))
+
+    async def _other_fields(self, backend: TxnBackend) -> frozenset[str]:
+        """Return the stored names that only other releases have as fields."""
+        catalog = self._catalog
+        # A release notes its fields just before its first write, so a view within its lease may lack them.
+        row = (await Leases.of(backend, catalog.key).read(backend)).row
+        names = {*row.memory.undescribed.get(TOP, ()), *row.memory.retired.get(TOP, ())}
+        if (described := await catalog.comparisons.stored(backend, row)) is not None:
+            names.update(field.identity for field in described.fields.values())
+        return frozenset(names - catalog.declaration.stored_names)
 
     def revise(self, write: Write[Any]) -> None:
         for row, new in write.written() if write.keeps_unknown else ():
@@ -47,6 +66,28 @@ class KeptFields(Participant):
                 # A put must be able to replace a damaged row.
                 with contextlib.suppress(RowError, *REFUSALS):
                     row.new = _keeping(write, row.old, new)
+
+
+def _drops_extras(write: Write[Any]) -> bool:
+    """Tell whether an old row has an extra field that its new row lacks."""
+    encoder = write.encoder
+    for _, new in write.written():
+        places = encoder.stored.places(new.encoded_key)
+        held = [value for place in places if (value := write.seen.get(place)) is not None]
+        with contextlib.suppress(RowError, *REFUSALS):
+            if held and (extras := encoder.records.extras(encoder.codec.decode(held))):
+                record = encoder.codec.decode([new.puts[place] for place in places])
+                if extras.keys() - encoder.records.extras(record).keys():
+                    return True
+    return False
+
+
+def _without_extras(record: Any, names: frozenset[str]) -> Any:
+    """Return a copy of a pydantic model without some of its extra fields."""
+    extras = {name: value for name, value in record.__pydantic_extra__.items() if name not in names}
+    record = copy.copy(record)
+    object.__setattr__(record, "__pydantic_extra__", extras)
+    return record
 
 
 def _keeping(write: Write[Any], old: StoredRow, new: NewRow[Any]) -> NewRow[Any]:
@@ -61,6 +102,8 @@ def _keeping(write: Write[Any], old: StoredRow, new: NewRow[Any]) -> NewRow[Any]
     if before is None:
         with contextlib.suppress(RowError):
             before = codec.decode(held)
+    if before is not None and write.other_fields:
+        before = _without_extras(before, write.other_fields)
     is_message = encoder.records.kind == "protobuf"
     if before is not None and not is_message and held == [codec.encode(before)]:
         return new

@@ -30,7 +30,7 @@ class Way:
 
     def __init__(self, catalog: Catalog, others: OtherVersions, participants: tuple[Participant, ...]) -> None:
         # The rules that keep what other releases have stored come last, because they need the final records.
-        self._last = (KeptFields(catalog.admission), others)
+        self._last = (KeptFields(catalog), others)
         self.participants = (*participants, *self._last)
         self._catalog = catalog
         self._others = others

@@ -1,0 +1,39 @@
+"""A strict put tells the fields of other releases from the extra fields of its own class."""
+
+import pydantic
+import pytest
+
+from pytikv.model import Table, apply
+from pytikv.model.batch import batch
+
+
+class Old(pydantic.BaseModel, extra="allow"):
+    id: int
+    name: str = ""
+
+
+class New(Old):
+    lang: str = "en"
+
+
+@pytest.mark.parametrize("is_applied", [False, True])
+@pytest.mark.parametrize("options", [{}, {"index": ["name"]}, {"groups": {"more": ["name"]}}])
+def test_a_put_keeps_the_field_of_another_release_and_replaces_extra_fields(new_place, is_applied, options):
+    old, new = (Table("open_user", cls, key="id", **options) for cls in (Old, New))
+    place = new_place()
+    with place.connect(strict=True) as db:
+        old.put(db, Old(id=1, name="a", note="x"))
+        new.update(db, 1, lang="no")
+        if is_applied:
+            apply(db, [new])
+
+        old.put(db, Old(id=1, name="b", color="red"))
+        assert new.get(db, 1) == New(id=1, name="b", lang="no", color="red")
+        with batch(db) as rows:
+            rows.put(old, Old(id=1, name="c"))
+        assert new.get(db, 1) == New(id=1, name="c", lang="no")
+
+        old.put(db, Old(id=1, lang="de"))
+        assert new.get(db, 1).lang == "de"
+        old.put(db.with_options(strict=False), Old(id=1))
+        assert new.get(db, 1).lang == "en"
