@@ -183,7 +183,7 @@ class Table(EarlierQueries[R], TableUpkeep[R], TakesFields):
         self._options["refs"] = {} if refs is None else checked_refs(refs, self.rows)
         self.references = Relations(self, self._options["refs"])
         self.rows.writer.add(References(self.references))
-        self.rows.catalog.admission.ignored = IgnoredRules(self.schema, records, self._options)
+        self.rows.catalog.admission.ignored = IgnoredRules(self.rows.catalog.declaration, records, self._options)
         self.rows.catalog.comparisons.describe = describer(self.schema, records, row_codec, self._options)
 
     def __getstate__(self) -> dict[str, Any]:

@@ -6,10 +6,11 @@ from collections.abc import Mapping
 from typing import Any, Final
 
 from pytikv._dates import datetime
+from pytikv.model.catalog.duties import Declaration
 from pytikv.model.errors import SchemaError
 from pytikv.model.records.classes import Records
-from pytikv.model.records.sql_rules import Rule, sql_rules
-from pytikv.model.storage.table_schema import IndexSchema, TableSchema
+from pytikv.model.records.sql_rules import Rule, sql_names, sql_rules
+from pytikv.model.storage.table_schema import IndexSchema
 from pytikv.settings.strictness import Hazard, report
 
 _ON_DELETE: Final = {"CASCADE": "cascade", "SET NULL": "set_null", "RESTRICT": "restrict", "NO ACTION": "restrict"}
@@ -18,13 +19,23 @@ _ON_DELETE: Final = {"CASCADE": "cascade", "SET NULL": "set_null", "RESTRICT": "
 class IgnoredRules:
     """The rules of one table's class that have no effect. `options` are the arguments of the table."""
 
-    def __init__(self, schema: TableSchema, records: Records[Any], options: Mapping[str, Any]) -> None:
-        self._schema = schema
+    def __init__(self, declaration: Declaration, records: Records[Any], options: Mapping[str, Any]) -> None:
+        self._declaration = declaration
+        self._schema = declaration.schema
         self._records = records
         self._options = options
+        self._rules = sql_rules(records.cls)
         self._has_warned = False
-        self.remedies = list(dict.fromkeys(filter(None, map(self._remedy, sql_rules(records.cls)))))
+        self._judged: tuple[object, list[str]] = (None, [])
+
+    @property
+    def remedies(self) -> list[str]:
         """For each ignored rule, what it is and what to write."""
+        # A parent may be declared after its child. The declaration then gets a new map of parents.
+        parents = self._declaration.parents
+        if self._judged[0] is not parents:
+            self._judged = (parents, list(dict.fromkeys(filter(None, map(self._remedy, self._rules)))))
+        return self._judged[1]
 
     def report(self, *, strict: bool) -> None:
         """Raise SchemaError at each use by a strict client. Warn at the first use by another."""
@@ -45,6 +56,10 @@ class IgnoredRules:
                 return self._of_unique(rule)
             case "foreign_key":
                 return self._of_foreign_key(rule)
+            case "not_null":
+                return self._of_not_null(rule.fields[0], rule.detail or "nullable=False")
+            case "other":
+                return rule.detail
             case "onupdate":
                 return self._of_onupdate(rule.fields[0], rule.detail)
             case "default":
@@ -96,13 +111,39 @@ class IgnoredRules:
         for fields, ref in self._options["refs"].items():
             # A reference may have further fields, such as a tenant that is part of all keys.
             if set(rule.fields) <= set(fields) and wanted in (None, ref.on_delete):
-                return ""
+                return self._of_parent(rule, fields)
         action = "" if wanted in (None, "restrict") else f", on_delete={wanted!r}"
         line = f"refs={{{spec}: Ref({rule.detail!r}{action})}}"
         paths = [self._schema.key_fields, *(index.fields for index in self._schema.indexes.values())]
         if not any(path[: len(rule.fields)] == rule.fields for path in paths):
             line = f"index=[{spec}], {line}"
+        if rule.targets != ("id",):
+            line += f"; the key of table {rule.detail!r} must be {_spec(rule.targets)}"
         return f"the foreign key {spec}: declare the table with {line}"
+
+    def _of_parent(self, rule: Rule, fields: tuple[str, ...]) -> str:
+        """Compare a foreign key with the parent of the reference over `fields`."""
+        parent = next((one for link, one in self._declaration.parents.items() if link.fields == fields), None)
+        if parent is None:
+            return ""  # no row can be written until the parent is declared
+        subject, name = f"the foreign key {_spec(rule.fields)}", parent.schema.name
+        tables, by_column = sql_names(parent.cls)
+        if tables and rule.detail not in (name, *tables):
+            return f"{subject}, whose Ref names table {name!r}, which stores {tables[0]!r}: refer to {rule.detail!r}"
+        key = dict(zip(fields, parent.schema.key_fields, strict=True))
+        wanted = tuple(by_column.get(column, column) for column in rule.targets)
+        if tuple(key[field] for field in rule.fields) == wanted:
+            return ""
+        return (
+            f"{subject} to {_spec(wanted)}, because a Ref refers to the key of table {name!r}: declare that table with "
+            f"key={_spec(wanted)}, or store its key {_spec(parent.schema.key_fields)} in this class"
+        )
+
+    def _of_not_null(self, name: str, keyword: str) -> str:
+        is_set = name in self._schema.key_fields or name in self._set_by_table()
+        if is_set or type(None) not in (self._records.classes_of(name) or ()):
+            return ""
+        return f"{keyword} of {name!r}: remove None from its type and its default"
 
     def _of_onupdate(self, name: str, keyword: str) -> str:
         if name in (self._options["updated"], self._options["revision"]):

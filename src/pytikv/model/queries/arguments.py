@@ -14,6 +14,7 @@ from pytikv.model.queries.formulas import check_subjects, refuse_hidden
 from pytikv.model.queries.query import Query
 from pytikv.model.queries.subqueries import Subquery
 from pytikv.model.records.classes import Records
+from pytikv.model.records.sql_expressions import sql_advice
 from pytikv.model.records.values import ValueType
 from pytikv.model.storage.table_schema import Part, verdict
 from pytikv.model.storage.tuples import Desc
@@ -50,6 +51,8 @@ def with_conditions(
         elif callable(given):
             refuse_hidden(given)
             where = Functions((*functions_of(where), given))
+        elif advice := sql_advice(given):
+            raise WrongType(f"a condition must compare a field of table.c, but this is {advice}")
         else:
             raise WrongType(
                 f"a condition must compare a field of table.c, as in table.c.age >= 18, but this is {shown(given)}."
@@ -110,7 +113,8 @@ def checked_order(types: FieldTypes[R], fields: Sequence[object]) -> tuple[Part,
     for one in fields:
         field = name_of(one.value if isinstance(one, Desc) else one)
         if not isinstance(field, str):
-            raise WrongType(f"order_by must be a field, Desc(field) or several of these, not {shown(one)}")
+            given = sql_advice(field) or shown(one)
+            raise WrongType(f"order_by must be a field, Desc(field) or several of these, not {given}")
         types.of(field)
         if field in parts:
             raise types.records.error("is in order_by twice", field)

@@ -24,6 +24,7 @@ from pytikv.model.queries.leaves import (
 from pytikv.model.queries.nested import Nested, Path, hint_of
 from pytikv.model.queries.subqueries import InQuery, Subquery
 from pytikv.model.records.classes import Records
+from pytikv.model.records.sql_expressions import sql_advice
 from pytikv.model.records.values import Subject, ValueType, names_of
 from pytikv.model.storage.table_schema import TableSchema
 
@@ -341,7 +342,7 @@ class Columns:
 
     def __getitem__(self, name: str) -> Column:
         if not isinstance(name, str):
-            raise WrongType(f"the name of a field must be a str, not {type(name).__name__}")
+            raise WrongType(f"the name of a field must be a str, not {sql_advice(name) or type(name).__name__}")
         return self.__column(name)
 
     def __getattr__(self, name: str) -> Column:

@@ -30,6 +30,7 @@ from pytikv.model.records.fields import ClassView, Field, is_flat, property_of
 from pytikv.model.records.hints import aliases_of, arms, class_of, member_hints, per_class, wire_names_of
 from pytikv.model.records.known import has_plain_defaults, runs_code
 from pytikv.model.records.nested_defaults import class_defaults
+from pytikv.model.records.sql_expressions import sql_advice
 from pytikv.model.records.values import Subject, ValueType, fits, names_of
 from pytikv.settings.strictness import Hazard, report
 
@@ -338,16 +339,25 @@ class Records(ABC, Generic[R]):
 
     def refuse_impossible(self, changes: Mapping[str, Any]) -> None:
         """Raise RowError for a value that its field cannot have, unless the code of the class may correct it."""
+        for name, value in changes.items():
+            if advice := sql_advice(value):
+                raise self.error(f"cannot be {advice}", name)
         if self.runs_code:
             return
         for name, value in changes.items():
             if name in self.fields and (text := self.type_of(name).objection_to_change(value)):
                 raise self.error(text, name)
 
+    def validation_advice(self) -> str:
+        """Return a sentence for the error about a record that its class would reject or change, or an empty text."""
+        return ""
+
     def check_fields(self, names: Iterable[object]) -> None:
         """Raise RowError unless each name is that of a field."""
         for name in names:
             if not isinstance(name, str) or name not in self.fields:
+                if advice := sql_advice(name):
+                    raise self.error(f"needs a field, not {advice}")
                 raise self.error(f"has no field {name!r}; it has {', '.join(self.fields)}")
 
 

@@ -158,7 +158,7 @@ class RowCodec(Framing[R]):
             text = f"does not match the declared type{held} ({explained(error)})"
             if self._may_reject_stored_form(name, value):
                 text += ". A validator must also accept the stored form of a value, such as a date in ISO 8601"
-            raise self._records.error(text, name) from error
+            raise self._records.error(text + self._records.validation_advice(), name) from error
 
     def _may_reject_stored_form(self, name: str, value: object) -> bool:
         """Tell whether a validator of a field, or without `name` of the model, got a value in another form."""
@@ -193,6 +193,7 @@ class RowCodec(Framing[R]):
             )
             if self._records.runs_code:
                 text += ". If the class computes it, make it a property"
+            text += self._records.validation_advice()
         return self._records.error(text, name)
 
     def encode(self, record: Any, names: Iterable[str] | None = None, *, is_group: bool = False) -> bytes:

@@ -86,6 +86,14 @@ class _Pydantic(RemadeRecords[R]):
                 warnings.warn(str(self.error(text, name)), stacklevel=1)
         return is_ordinary
 
+    def validation_advice(self) -> str:
+        if not typing.cast("Any", self.cls).model_config.get("table"):
+            return ""
+        name = self.cls.__name__
+        return (
+            f". With table=True, {name}(...) does not validate: create the record with {name}.model_validate({{...}})"
+        )
+
     def values(self, record: Any, names: Iterable[str]) -> dict[str, Any]:
         return self._form.values(record, names)
 

@@ -1,6 +1,7 @@
 """The rules that a class of SQLModel or SQLAlchemy declares for a SQL database. No I/O.
 
 Neither library is imported. A class without their attributes, such as an ordinary pydantic model, has no rules.
+A kind of constraint, option or column type that is not known here is a rule that no table keeps.
 """
 
 from __future__ import annotations
@@ -8,7 +9,20 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 from typing import Any, Final, Literal, NamedTuple
 
-Kind = Literal["primary_key", "unique", "foreign_key", "onupdate", "default", "version", "check", "relationship"]
+from pytikv.model.records.sql_types import Declared, class_names, type_remedies
+
+Kind = Literal[
+    "primary_key",
+    "unique",
+    "foreign_key",
+    "not_null",
+    "onupdate",
+    "default",
+    "version",
+    "check",
+    "relationship",
+    "other",
+]
 
 _BY_KEYWORD: Final[Mapping[str, Kind]] = {
     "onupdate": "onupdate",
@@ -16,6 +30,9 @@ _BY_KEYWORD: Final[Mapping[str, Kind]] = {
     "server_default": "default",
     "default": "default",
 }
+_HARMLESS_OPTIONS: Final = frozenset({"using", "include", "with", "ops", "concurrently", "tablespace", "clustered"})
+"""The options of a constraint or a unique index, without their dialect, that only affect storage."""
+_EVENTS: Final = tuple(f"{when}_{write}" for when in ("before", "after") for write in ("insert", "update", "delete"))
 
 
 class Rule(NamedTuple):
@@ -24,28 +41,44 @@ class Rule(NamedTuple):
     kind: Kind
     fields: tuple[str, ...]
     detail: str = ""
-    """The parent of a foreign key, the keyword of a column, the text of a check, or the name of an index."""
+    """The parent of a foreign key, the keyword of a column, the text of a check, or the name of an index.
+
+    For the kind "other", which no table can keep, it says what the rule is and what to write.
+    """
     on_delete: str = ""
     """The action of a foreign key, in the words of SQL."""
     is_partial: bool = False
     """Whether a unique index has a condition."""
     is_computed: bool = False
     """Whether a unique index has an expression."""
+    targets: tuple[str, ...] = ()
+    """The columns of the parent that a foreign key refers to."""
 
 
 def sql_rules(cls: Any) -> list[Rule]:
     """Return the rules of a class."""
     rules = [Rule("relationship", (name,)) for name in getattr(cls, "__sqlmodel_relationships__", ())]
     if hasattr(getattr(cls, "__table__", None), "constraints") and hasattr(cls, "__mapper__"):
-        rules += _of_table(cls.__table__, cls.__mapper__)
+        rules += _of_table(cls)
     else:
         for name, info in getattr(cls, "__pydantic_fields__", {}).items():
-            rules += _of_field(name, info)
+            rules += _of_field(cls, name, info)
+        # The primary keys of several fields are one rule.
+        key = tuple(dict.fromkeys(rule.fields[0] for rule in rules if rule.kind == "primary_key"))
+        rules = [rule._replace(fields=key) if rule.kind == "primary_key" else rule for rule in rules]
     return sorted(set(rules))
 
 
-def _of_table(table: Any, mapper: Any) -> Iterator[Rule]:
-    names = {column.key: name for name, column in mapper.columns.items()}
+def sql_names(cls: Any) -> tuple[list[str], dict[str, str]]:
+    """Return the SQL tables of a class, and its fields by their columns. Both are empty without `table=True`."""
+    if not hasattr(cls, "__mapper__"):
+        return [], {}
+    mapper = cls.__mapper__
+    return [table.fullname for table in mapper.tables], {column.key: name for name, column in mapper.columns.items()}
+
+
+def _of_table(cls: Any) -> Iterator[Rule]:
+    table, mapper, names = cls.__table__, cls.__mapper__, sql_names(cls)[1]
 
     def fields_of(columns: Any) -> tuple[str, ...]:
         return tuple(names.get(column.key, column.key) for column in columns)
@@ -55,25 +88,72 @@ def _of_table(table: Any, mapper: Any) -> Iterator[Rule]:
     for index in table.indexes:
         if index.unique:
             yield _of_index(index, fields_of(index.columns))
+    for holder in (*table.constraints, *(index for index in table.indexes if index.unique)):
+        yield from _of_options(holder, fields_of(holder.columns))
     for column in table.columns:
-        yield from _of_keywords(fields_of([column]), {name: getattr(column, name) for name in _BY_KEYWORD})
-        for constraint in column.constraints:
-            yield from _of_constraint(constraint, fields_of([column]))
+        yield from _of_column(cls, fields_of([column])[0], column)
     if mapper.version_id_col is not None:
         yield Rule("version", fields_of([mapper.version_id_col]))
+    for event in _EVENTS:
+        if getattr(mapper.dispatch, event):
+            yield Rule("other", (), f"the listener of {event}: remove it, and call its code where you write")
+
+
+def _of_column(cls: Any, name: str, column: Any) -> Iterator[Rule]:
+    yield from _of_type(cls, name, column.type)
+    # A column of JSON stores None as a value.
+    if not column.nullable and not getattr(column.type, "should_evaluate_none", False):
+        yield Rule("not_null", (name,))
+    if column.computed is not None:
+        yield from _of_constraint(column.computed, (name,))
+    else:
+        yield from _of_keywords((name,), {keyword: getattr(column, keyword) for keyword in _BY_KEYWORD})
+    for constraint in column.constraints:
+        yield from _of_constraint(constraint, (name,))
+
+
+def _of_type(cls: Any, name: str, column_type: Any) -> Iterator[Rule]:
+    if (info := getattr(cls, "__pydantic_fields__", {}).get(name)) is not None:
+        for remedy in type_remedies(column_type, Declared(name, info.annotation, tuple(info.metadata))):
+            yield Rule("other", (name,), remedy)
 
 
 def _of_constraint(constraint: Any, fields: tuple[str, ...]) -> Iterator[Rule]:
-    kinds = {one.__name__ for one in type(constraint).__mro__}
-    if "PrimaryKeyConstraint" in kinds and fields:
-        yield Rule("primary_key", fields)
+    """Yield the rule of a constraint, or of another argument of a column."""
+    kinds = class_names(constraint)
+    if "PrimaryKeyConstraint" in kinds:
+        if fields:
+            yield Rule("primary_key", fields)
     elif "UniqueConstraint" in kinds:
         yield Rule("unique", fields)
     elif "ForeignKeyConstraint" in kinds:
-        yield _foreign_key(fields, constraint.elements[0].target_fullname, constraint.ondelete)
-    # The check that belongs to a type, such as an enumeration, is made by the field's type too.
-    elif "CheckConstraint" in kinds and not getattr(constraint, "_type_bound", False):
-        yield Rule("check", fields, str(constraint.sqltext))
+        yield _foreign_key(fields, [key.target_fullname for key in constraint.elements], constraint.ondelete)
+    elif "ForeignKey" in kinds:
+        yield _foreign_key(fields, [constraint.target_fullname], constraint.ondelete)
+    elif "CheckConstraint" in kinds:
+        # The check that belongs to a type, such as an enumeration, is judged with that type.
+        if not getattr(constraint, "_type_bound", False):
+            yield Rule("check", fields, str(constraint.sqltext))
+    elif "Computed" in kinds:
+        yield Rule("other", fields, f"the computed column {fields[0]!r}: replace it with a property")
+    elif kinds & {"Identity", "DefaultGenerator", "FetchedValue"}:
+        yield Rule("default", fields, type(constraint).__name__)
+    else:
+        text = f"the {type(constraint).__name__} on {list(fields)}: remove it, and check it in a transaction"
+        yield Rule("other", fields, text)
+
+
+def _of_options(holder: Any, fields: tuple[str, ...]) -> Iterator[Rule]:
+    """Yield the options of a constraint or a unique index that affect which rows it allows."""
+    given = {name: value for name, value in holder.dialect_kwargs.items() if value is not None and value is not False}
+    if len(fields) > 1 and str(getattr(holder, "match", None) or "SIMPLE").upper() != "SIMPLE":
+        given["match"] = holder.match
+    for name in given:
+        option = name.partition("_")[2]
+        if option == "nulls_not_distinct":
+            yield from (Rule("not_null", (field,), name) for field in fields)
+        elif option != "where" and option not in _HARMLESS_OPTIONS:
+            yield Rule("other", fields, f"the option {name} of the constraint on {list(fields)}: remove it")
 
 
 def _of_index(index: Any, fields: tuple[str, ...]) -> Rule:
@@ -85,9 +165,13 @@ def _of_index(index: Any, fields: tuple[str, ...]) -> Rule:
     return Rule("unique", fields, name, is_partial=is_partial, is_computed=is_computed)
 
 
-def _foreign_key(fields: tuple[str, ...], target: str, on_delete: object) -> Rule:
+def _foreign_key(fields: tuple[str, ...], targets: list[str], on_delete: object) -> Rule:
     action = on_delete.upper() if isinstance(on_delete, str) else ""
-    return Rule("foreign_key", fields, target.rpartition(".")[0] or target, action)
+    parent, _, column = targets[0].rpartition(".")
+    if not parent:
+        # SQLAlchemy then takes the column that has the field's name.
+        return Rule("foreign_key", fields, column, action, targets=fields)
+    return Rule("foreign_key", fields, parent, action, targets=tuple(one.rpartition(".")[2] for one in targets))
 
 
 def _of_keywords(fields: tuple[str, ...], keywords: Mapping[str, Any]) -> Iterator[Rule]:
@@ -96,19 +180,38 @@ def _of_keywords(fields: tuple[str, ...], keywords: Mapping[str, Any]) -> Iterat
             yield Rule(kind, fields, name)
 
 
-def _of_field(name: str, info: Any) -> Iterator[Rule]:
+def _of_field(cls: Any, name: str, info: Any) -> Iterator[Rule]:
     """Yield the rules in the `Field` of a SQLModel class without `table=True`."""
     # Depending on its version, SQLModel keeps its arguments in the field or in its metadata.
     for held in (info, *info.metadata):
         if not type(held).__module__.startswith("sqlmodel."):
             continue
-        column: Any = getattr(held, "sa_column", None)
-        if getattr(held, "unique", None) is True or getattr(column, "unique", None) is True:
+        given = {keyword: _argument(held, keyword) for keyword in ("primary_key", "unique", "nullable")}
+        given.update(_argument(held, "sa_column_kwargs") or {})
+        yield from _of_keywords((name,), given)
+        arguments = list(_argument(held, "sa_column_args") or ())
+        if (column := _argument(held, "sa_column")) is not None:
+            yield from _of_column(cls, name, column)
+            given.update(primary_key=column.primary_key, unique=column.unique)
+            arguments += column.foreign_keys
+
+        if given["primary_key"]:
+            yield Rule("primary_key", (name,))
+        if given["unique"]:
             yield Rule("unique", (name,))
-        if isinstance(target := getattr(held, "foreign_key", None), str):
-            yield _foreign_key((name,), target, getattr(held, "ondelete", None))
-        for key in getattr(column, "foreign_keys", ()):
-            yield _foreign_key((name,), key.target_fullname, key.ondelete)
-        yield from _of_keywords((name,), {one: getattr(column, one, None) for one in _BY_KEYWORD})
-        if isinstance(keywords := getattr(held, "sa_column_kwargs", None), Mapping):
-            yield from _of_keywords((name,), keywords)
+        if given["nullable"] is False:
+            yield Rule("not_null", (name,))
+        if target := _argument(held, "foreign_key"):
+            yield _foreign_key((name,), [target], _argument(held, "ondelete"))
+        if (column_type := _argument(held, "sa_type")) is not None:
+            yield from _of_type(cls, name, column_type)
+        for argument in arguments:
+            # A text is the name of the column.
+            if not isinstance(argument, str):
+                yield from _of_constraint(argument, (name,))
+
+
+def _argument(held: Any, keyword: str) -> Any:
+    """Return an argument of SQLModel's `Field`, or None if it was not given."""
+    value = getattr(held, keyword, None)
+    return None if "PydanticUndefinedType" in class_names(value) else value

@@ -20,6 +20,7 @@ from pytikv.model.errors import RowError, shown
 from pytikv.model.records.fields import classes_of, is_flat
 from pytikv.model.records.hints import arms, class_of, is_a, is_record, member_hints
 from pytikv.model.records.pydantic_schemas import may_leave_type
+from pytikv.model.records.sql_expressions import sql_advice
 from pytikv.model.records.value_checks import ValueCheck, has_literal
 
 NUMBERS: Final = (bool, int, float, decimal.Decimal)
@@ -228,7 +229,7 @@ class ValueType:
         raise self._misfit(value, classes)
 
     def _misfit(self, value: object, classes: tuple[type, ...]) -> RowError:
-        text = f"contains {names_of(classes)}, so it cannot be {shown(value)}"
+        text = f"contains {names_of(classes)}, so it cannot be {sql_advice(value) or shown(value)}"
         if members := [repr(member.value) for cls in self._enums for member in cls]:
             text += f"; the values are {', '.join(members[:10])}"
         return self.subject.error(text)

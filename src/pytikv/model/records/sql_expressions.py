@@ -1,0 +1,22 @@
+"""Recognize the attributes and expressions of SQLAlchemy, which users of SQLModel write by habit. No I/O."""
+
+from __future__ import annotations
+
+from typing import Any
+
+
+def sql_advice(value: object) -> str:
+    """Describe a value such as `User.age + 1`, and what to write. Empty for a value that is not of SQLAlchemy."""
+    if not type(value).__module__.startswith("sqlalchemy.") or not hasattr(value, "get_children"):
+        return ""
+    name = _field_in(value) or "name"
+    return f"an expression of SQLAlchemy, which tables cannot use: write table.c.{name} for the attribute of the class"
+
+
+def _field_in(expression: Any) -> str:
+    """Return the first field that an expression names, or an empty text."""
+    if hasattr(expression, "class_"):
+        return str(expression.key)
+    if name := getattr(expression, "_annotations", {}).get("proxy_key"):
+        return str(name)
+    return next(filter(None, map(_field_in, expression.get_children())), "")
