@@ -112,7 +112,7 @@ class Maintenance(TableJob):
         async def step(txn: AsyncTransaction, found: Sequence[Found], position: bytes | None) -> int:
             old = self._stored.all_at({key: value for key, value in found if self._is_older(key, value)})
             changed = await self._rewrite(txn, old, convert, keeps_unknown)
-            await self._tidy(txn, found, removed_names, removed_groups)
+            tidied = await self._tidy(txn, found, removed_names, removed_groups)
 
             def edit(row: CatalogRow) -> None:
                 row.upgraded |= dict.fromkeys(sorted(changed), upgrades_to)
@@ -121,7 +121,7 @@ class Maintenance(TableJob):
 
             if position is not None or changed:
                 await revise(self._catalog, txn, edit)
-            return len(old)
+            return len(tidied.union(row.row_key for row in old))
 
         after = (await self._db.run(self._catalog.read)).work.get(work)
         again = None if self._schema.is_text else step
@@ -194,21 +194,29 @@ class Maintenance(TableJob):
             return {}
         return row.memory.removed_names(stored, comparisons.declared)
 
-    async def _tidy(self, txn: AsyncTransaction, found: Sequence[Found], names: Names, groups: Collection[str]) -> None:
-        """Delete removed fields and groups, and store the present names, also in rows of the present version."""
+    async def _tidy(
+        self, txn: AsyncTransaction, found: Sequence[Found], names: Names, groups: Collection[str]
+    ) -> set[bytes]:
+        """Delete removed fields and groups, and store the present names, also in rows of the present version.
+
+        Return the keys of the rows that this has changed.
+        """
+        changed: set[bytes] = set()
         # The update of an older release keeps the version of a row.
         if names:
-            await self._rewrite_current(txn, found, functools.partial(self._has_any, names), keeps_unknown=False)
-        await self._delete_groups(txn, found, groups)
+            has_removed = functools.partial(self._has_any, names)
+            changed |= await self._rewrite_current(txn, found, has_removed, keeps_unknown=False)
+        changed |= await self._delete_groups(txn, found, groups)
         # A release from before a rename leaves the present names stale.
         if self._declaration.renamed and not self._schema.is_text:
-            await self._rewrite_current(txn, found, self._has_stale_name, keeps_unknown=True)
+            changed |= await self._rewrite_current(txn, found, self._has_stale_name, keeps_unknown=True)
         await self._rename_in_entries(txn, [row_key for row_key, _ in found])
+        return changed
 
     async def _rewrite_current(
         self, txn: AsyncTransaction, found: Sequence[Found], is_due: Callable[[_Fields], bool], keeps_unknown: bool
-    ) -> None:
-        """Write those rows of the present version again whose stored fields pass a test."""
+    ) -> set[bytes]:
+        """Write those rows of the present version again whose stored fields pass a test. Return their keys."""
         codec, due = self._rows.codec, []
         own = {key: value for key, value in found if codec.version_of(value) == self._declaration.version}
         for row in await self._stored.whole(txn.batch_get, self._stored.all_at(own)):
@@ -216,6 +224,7 @@ class Maintenance(TableJob):
                 if is_due(plain_fields(codec, self._rows.records, row.values)):
                     due.append(row)
         await self._rewrite(txn, due, None, keeps_unknown)
+        return {row.row_key for row in due}
 
     def _has_any(self, names: Names, fields: _Fields) -> bool:
         declared, records = self._catalog.comparisons.declared, [(TOP, fields)]
@@ -247,14 +256,18 @@ class Maintenance(TableJob):
             }
             await write_all(txn, outdated)
 
-    async def _delete_groups(self, txn: AsyncTransaction, found: Sequence[Found], groups: Collection[str]) -> None:
+    async def _delete_groups(
+        self, txn: AsyncTransaction, found: Sequence[Found], groups: Collection[str]
+    ) -> set[bytes]:
         """Delete groups, also in rows of the present version: a `put` raises the version and keeps unknown groups."""
         if not groups:
-            return
+            return set()
         version_of, version = self._rows.codec.version_of, self._declaration.version
         rows = self._stored.all_at({key: value for key, value in found if version_of(value) <= version})
-        keys = [self._layout.group_key(row.encoded_key, group) for row in rows for group in groups]
-        await write_all(txn, dict.fromkeys(await read_to_write(txn, keys)))
+        owners = {self._layout.group_key(row.encoded_key, group): row.row_key for row in rows for group in groups}
+        stored = await read_to_write(txn, list(owners))
+        await write_all(txn, dict.fromkeys(stored))
+        return {owners[key] for key in stored}
 
     async def needs_migration(self) -> bool:
         """Tell whether a row has an older version than the class. If none has, this reads all rows."""
