@@ -420,7 +420,7 @@ class Table(EarlierQueries[R], TableUpkeep[R], TakesFields):
         A value such as `table.c.views + 1` is computed from the row that is replaced.
 
         Stored fields that the class does not have stay as they are. A program of another release may need them. `put`
-        removes them. A named field is stored even if a validator already shows its new value.
+        keeps them only with a strict client. A named field is stored even if a validator already shows its new value.
 
         Raises RowError for an unknown field, a wrong value or a change of the key or the revision, and UniqueViolation.
         """
@@ -429,7 +429,7 @@ class Table(EarlierQueries[R], TableUpkeep[R], TakesFields):
         key = changes.pop("key", ...) if key is ... else key
         if key is ...:
             raise WrongType("update needs the key of a row: update(txn, key, field=value)")
-        new, update = Assignments(self.rows.records, changes), self.rows.writer.update
+        new, update = Assignments(self.rows.records, changes, strict=is_strict(txn)), self.rows.writer.update
         return writing(
             self.schema, "update", txn, update, key, new.given, new.compute, fields=new.given, computed=new.formulas
         )

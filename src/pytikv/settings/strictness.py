@@ -48,9 +48,11 @@ class Hazard(enum.Enum):
     UNCLEAR_KEYWORD = "a keyword of a query can mean two things, or cannot match", Signal.WARNING
     PAIR_AS_RANGE = "a call that changes rows takes a pair of integers as a range", Signal.NONE
     UNTYPED_RANGE = "the bounds of a range cannot be checked, because a property has no type", Signal.WARNING
+    READ_BESIDE_TRANSACTION = "a table is given the client for a read inside a transaction's block", Signal.NONE
 
     # --- writes ---
     IGNORED_CHANGE = "an update names a field that the class computes", Signal.WARNING
+    COLUMN_AS_TEXT = "an update stores the name of a column in place of its value", Signal.NONE
     SUBCLASS = "a record of a subclass would be read back as the table's class", Signal.NONE
     UNCHECKED_UNIQUE = "a unique index is not built, so it cannot check a write", Signal.NONE
     WRITE_BESIDE_TRANSACTION = "a table is given the client for a write inside a transaction's block", Signal.NONE

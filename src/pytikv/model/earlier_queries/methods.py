@@ -305,7 +305,7 @@ class EarlierQueries(Generic[R]):
             raise WrongType(f"update_where takes a dict of changes before its conditions, not {shown(changes)}")
         if not changes:
             raise self.rows.records.error("needs at least one change for update_where")
-        assignments = Assignments(self.rows.records, changes)
+        assignments = Assignments(self.rows.records, changes, strict=is_strict(db))
         for field in assignments.formulas:
             # After a lost commit it repeats its step, which would count twice.
             raise self.rows.records.error("cannot be computed by update_where: call select(...).update", field)

@@ -19,6 +19,7 @@ from pytikv.model.queries.column_texts import HiddenName, Note, noted, take_note
 from pytikv.model.queries.conditions import MAX_DEPTH, Condition, Read
 from pytikv.model.records.classes import Records
 from pytikv.model.records.values import Subject
+from pytikv.settings.strictness import Hazard, report
 
 R = TypeVar("R")
 
@@ -176,12 +177,14 @@ class Assignments(Generic[R]):
     """The changes of an update, whose values may be columns or formulas.
 
     Raises RowError for one of another table. The name or text of a column is refused too, except by an earlier call
-    without formulas: there it has always been stored, and may be meant as a label.
+    without formulas of a client that is not `strict`: there it has always been stored, and may be meant as a label.
     """
 
     __slots__ = ("_records", "formulas", "given")
 
-    def __init__(self, records: Records[R], changes: Mapping[str, object], *, is_select: bool = False) -> None:
+    def __init__(
+        self, records: Records[R], changes: Mapping[str, object], *, is_select: bool = False, strict: bool = False
+    ) -> None:
         self._records = records
         notes = take_notes()
         self.given = records.reusable(changes)
@@ -192,11 +195,15 @@ class Assignments(Generic[R]):
                 check_subjects(records, _subjects_of(value), "a value from")
                 self.formulas[name] = value
                 del self.given[name]
-        if is_select or self.formulas:
+        try:
             for value in self.given.values():
                 refuse_hidden(value)
             for note in notes:
                 self._refuse_text(note, changes)
+        except RowError as error:
+            if is_select or self.formulas:
+                raise
+            report(Hazard.COLUMN_AS_TEXT, error, strict=strict)
         if self.formulas:
             records.refuse_unknown(self.formulas)
 
