@@ -80,12 +80,18 @@ def test_a_write_beside_a_transaction_can_be_asked_for(db, new_place):
 
 
 def test_a_task_that_a_transaction_starts_may_write_with_the_client(new_place):
-    async def background(db):
-        await parts.put(db, Part(1))
+    async def background(db, done):
+        try:
+            await parts.put(db, Part(1))
+        finally:
+            done.set()
 
     async def main(store):
         async with pytikv.AsyncTransactionClient.connect(store.url, **store.options, strict=True) as db, db.begin():
-            await asyncio.create_task(background(db))
+            done = asyncio.Event()
+            task = asyncio.create_task(background(db, done))
+            await done.wait()
+            await task
             with pytest.raises(pytikv.InvalidArgument, match="inside a transaction"):
                 await parts.put(db, Part(2, "b"))
 
@@ -100,10 +106,11 @@ def test_patterns_and_jobs_work(place):  # noqa: F811
             lease.guard(txn)
             lease.renew(db)
             counter.add(txn, 2)
-            counter.add_now(db)
+            # The same counter could choose the key that the transaction has written.
+            Counter("visits").add_now(db)
             parts.put_many(txn, [Part(sequence.next(db), str(number)) for number in range(5)])
         lease.release(db)
-        assert counter.value(db) == 3
+        assert (counter.value(db), Counter("visits").value(db)) == (2, 1)
 
         assert parts.select().backfill(db, lambda part: {"limit": 7}).changed == 5
         assert parts.update_where(db, {"limit": 8}, parts.c.code == "0").changed == 1

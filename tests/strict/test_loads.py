@@ -76,6 +76,7 @@ def test_only_named_columns_are_dropped(db, source, table):
     with pytest.raises(IncompleteWrite, match=r"rows written: 0.*drop_columns=\['stok'\]") as caught:
         load(db, table, rows, drop_columns=["note"])
     assert (caught.value.outcome, table.get(db, 1)) == (Outcome.NOT_APPLIED, None)
+    assert not [note for note in caught.value.result.notes if "ignored" in note or "over stored" in note]
     assert load(db, table, rows, drop_columns=["note", "stok"]).rows == 1
     assert load(db, table, rows, drop_columns=True, reset_fields=True).notes == []
 

@@ -22,7 +22,15 @@ from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.client.txn.record_batches import AsyncBatchWriter, BatchWriter, Item
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import WrongType
-from pytikv.model.storage.dispatch import AsyncReadable, AsyncReader, Readable, in_transaction, listed, recorded
+from pytikv.model.storage.dispatch import (
+    AsyncReadable,
+    AsyncReader,
+    Readable,
+    in_transaction,
+    listed,
+    reader_of,
+    recorded,
+)
 from pytikv.model.table import Table
 
 __all__ = ["AsyncBatchWriter", "BatchWriter", "Item", "batch", "multi_get"]
@@ -89,7 +97,7 @@ def multi_get(
     """
     keys = {table: listed("keys", of_table) for table, of_table in wanted.items()}
     names = {table: listed("fields", of_table) for table, of_table in (fields or {}).items()}
-    return in_transaction(txn, _multi_get, keys, names)
+    return in_transaction(reader_of(txn), _multi_get, keys, names)
 
 
 async def _multi_get(

@@ -37,9 +37,10 @@ from pathlib import Path
 from typing import Any, Final, Protocol, TypeVar, overload
 
 from pytikv.client.arguments import check_count
-from pytikv.client.txn.access import core_of, is_strict
+from pytikv.client.txn.access import backend_of, core_of, is_strict
 from pytikv.client.txn.blocking import TransactionClient
 from pytikv.client.txn.client import AsyncTransactionClient
+from pytikv.client.txn.open_blocks import check_write
 from pytikv.errors import InvalidArgument, TikvError, WrongType  # noqa: F401 (for the hints of LoadReport)
 from pytikv.model.errors import read_only
 from pytikv.model.files.releases import Allowed, Release
@@ -167,7 +168,7 @@ def load(
         concurrency: Number of transactions at once, 1 to 1024.
         on_progress: Function that is called with the report as it grows.
         drop_columns: Columns that match no field and may be left out, such as "note" or "address.floor", or True.
-        reset_fields: The fields that may get their defaults in stored rows because the source lacks them, or True.
+        reset_fields: Fields that may lose their stored values if the source lacks them, such as "address.zip", or True.
         keep_last: Whether the source may have several rows with one key, of which the last is kept.
 
     Raises:
@@ -177,10 +178,11 @@ def load(
         OSError: The file cannot be read.
     """
     _check_arguments(db, table, rows, max_errors, split)
+    check_write(backend_of(core_of(db)), "load", table.name)
     report = LoadReport()
     reading = Reading(format, delimiter, columns, null, encoding, decimal, date_format, time_zone, sheet)
     note = functools.partial(warn_of, report, table.name)
-    release = _release_of(table, note, drop_columns, reset_fields, follows_rows=is_strict(db))
+    release = _release_of(table, note, drop_columns, reset_fields, strict=is_strict(db))
     source = row_source(release, rows, reading)
     state = None if checkpoint is None else source.checkpoint(Path(checkpoint), table.name, note)
     core, wave_bytes = core_of(db), check_count("max_bytes", max_bytes)
@@ -210,10 +212,10 @@ def _release_of(
     drop_columns: Allowed = False,
     reset_fields: Allowed = False,
     *,
-    follows_rows: bool = False,
+    strict: bool = False,
 ) -> Release:
     rows = table.rows
     oldest = (rows.stored.upgrades or rows.codec).version
     own = [one.owns[0] for one in rows.writer.way.participants if one.owns is not None]
     allowed = _allowed("drop_columns", drop_columns), _allowed("reset_fields", reset_fields)
-    return Release(rows.records, note, rows.codec.renamed, oldest, table.schema.key_fields, own, *allowed, follows_rows)
+    return Release(rows.records, note, rows.codec.renamed, oldest, table.schema.key_fields, own, *allowed, strict)

@@ -131,6 +131,8 @@ def export(
         csv = CsvWriter(delimiter_for(name, delimiter), null, spreadsheet=spreadsheet)
         form = TextFiles(table.rows, chosen, csv, null, is_packed=name.lower().endswith(".gz"))
         if name == "-":
-            return on_whole_table(table.schema, "export", db, export_to_stdout, table, form, ts, on_progress)
+            return on_whole_table(
+                table.schema, "export", db, export_to_stdout, table, form, ts, on_progress, writes=False
+            )
     job = FileExport(table, form, Path(target), names_folder(name) or Path(target).is_dir(), on_progress)
-    return on_whole_table(table.schema, "export", db, job.run, ts, concurrency)
+    return on_whole_table(table.schema, "export", db, job.run, ts, concurrency, writes=False)

@@ -47,6 +47,12 @@ class BadRow(NamedTuple):
     reason: str
 
 
+class ShortRow(list[str]):
+    """The cells of a record that has ended after `width` of them. The others are filled in as empty."""
+
+    width = 0
+
+
 class QuotedText(str):
     """A quoted cell with a text that would otherwise mean null."""
 
@@ -196,8 +202,13 @@ class CsvRecords:
         if not self.min_width <= len(cells) <= width:
             yield BadRow(self.line, f"{len(cells)} fields, but the header has {width}")
         else:
-            cells = self._with_nulls(cells, lines) + [""] * (width - len(cells))
-            yield (self.line,), ([cell.strip() for cell in cells] if self.is_padded else cells,)
+            cells = self._with_nulls(cells, lines)
+            if self.is_padded:
+                cells = [cell.strip() for cell in cells]
+            if len(cells) < width:
+                short = ShortRow(cells + [""] * (width - len(cells)))
+                cells, short.width = short, len(cells)
+            yield (self.line,), (cells,)
 
     def _with_nulls(self, cells: list[str], lines: Sequence[str]) -> list[str]:
         """Replace quoted cells that look like null by `QuotedText`."""

@@ -1,6 +1,9 @@
 """The transactions of strict clients whose `with` block the running code is in. `run` and `attempts` have one too.
 
-A task that is started inside a block does not belong to it, because it may run long after the transaction.
+A table's call that is given the client there is no part of the transaction, which is nearly always a slip.
+
+A task that is started inside a block belongs to it only while the block waits for it. Any other may be meant to run
+beside the transaction, or long after it.
 """
 
 from __future__ import annotations
@@ -11,6 +14,11 @@ from typing import Final, NamedTuple, Protocol
 
 from pytikv.client.txn.backend import TxnBackend
 from pytikv.client.txn.sharing.callers import current_caller
+from pytikv.client.txn.sharing.ledger import Caller
+from pytikv.errors import InvalidArgument
+from pytikv.rt.awaiting import is_waiting_for
+from pytikv.rt.running_task import running_task
+from pytikv.settings.strictness import Hazard, report
 
 
 class _Transaction(Protocol):
@@ -21,12 +29,20 @@ class _Transaction(Protocol):
 class _Block(NamedTuple):
     txn: weakref.ref[_Transaction]
     connection_id: int
-    caller: object
+    caller: Caller
 
     @property
     def is_open(self) -> bool:
         txn = self.txn()
         return txn is not None and txn.is_open
+
+    def has_running_code(self, backend: TxnBackend) -> bool:
+        if not self.is_open or self.connection_id != id(backend.shared):
+            return False
+        if self.caller is current_caller():
+            return True
+        owner = self.caller.task()
+        return owner is not None and is_waiting_for(owner, running_task())
 
 
 _blocks: Final[ContextVar[tuple[_Block, ...]]] = ContextVar("pytikv_open_blocks", default=())
@@ -38,9 +54,24 @@ def enter_block(txn: _Transaction, backend: TxnBackend) -> None:
     _blocks.set((*outer, _Block(weakref.ref(txn), id(backend.shared), current_caller())))
 
 
-def is_in_block(backend: TxnBackend) -> bool:
-    """Tell whether the running code is in the block of a transaction with the same connection."""
+def check_read(backend: TxnBackend) -> None:
+    """Report a table's read that was given the client in the block of a transaction with the same connection."""
     for block in _blocks.get():
-        if block.is_open and block.connection_id == id(backend.shared) and block.caller is current_caller():
-            return True
-    return False
+        if block.has_running_code(backend):
+            error = InvalidArgument(
+                "a table's read was given the client inside a transaction, so it would miss the transaction's writes, "
+                "and the commit would not check it: pass the transaction, or db.snapshot() to read outside it"
+            )
+            report(Hazard.READ_BESIDE_TRANSACTION, error, strict=backend.config.strict)
+
+
+def check_write(backend: TxnBackend, operation: str, table: str) -> None:
+    """Like `check_read`, for an operation that writes."""
+    for block in _blocks.get():
+        if block.has_running_code(backend):
+            error = InvalidArgument(
+                f"{operation} of table {table!r} was given the client inside a transaction, so a rollback would not "
+                "undo it. Nothing was written: pass the transaction to a call that takes one, or write after the "
+                "block. A db.run of its own inside the block stays too, but is repeated with each attempt"
+            )
+            report(Hazard.WRITE_BESIDE_TRANSACTION, error, strict=backend.config.strict)

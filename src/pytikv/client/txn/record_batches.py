@@ -53,6 +53,7 @@ from pytikv.client.batch_writers import AsyncWriter, Writer
 from pytikv.client.txn import engine
 from pytikv.client.txn.backend import TxnBackend
 from pytikv.client.txn.escalation import Runner, run_escalating
+from pytikv.client.txn.open_blocks import check_write
 from pytikv.client.txn.shared_state import Slot
 from pytikv.client.txn.step_size import check_step
 from pytikv.client.txn.transaction import AsyncTransaction
@@ -270,6 +271,8 @@ class AsyncBatchWriter(AsyncWriter[Item]):
     def _add(self, operation: Operation) -> Item:
         if self._is_closed:
             raise InvalidArgument("the batch has ended: begin another")
+        if self._is_strict:
+            check_write(self._db._backend, "a batch", operation.item[0])
         self._waiting[operation.place] = operation
         self.waiting_bytes += operation.size
         self.is_full = self.waiting_bytes >= self._max_bytes or len(self._waiting) >= self._max_items

@@ -17,7 +17,8 @@ from pytikv._dates import datetime
 from pytikv.errors import WrongType
 from pytikv.model.arrow.shapes import NO_ZONE, Shape, arrow_type, hint_shape, message_shape, scalar_shape
 from pytikv.model.errors import RowError, explained, shown
-from pytikv.model.files.text_rows import AS_JSON, EXTRAS, TextRows
+from pytikv.model.files.columns import EXTRAS
+from pytikv.model.files.text_rows import AS_JSON, TextRows
 from pytikv.model.files.typed_cells import allows_none, null_is_none
 from pytikv.model.records.classes import Records
 from pytikv.model.storage.layout import given_key

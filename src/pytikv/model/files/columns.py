@@ -5,16 +5,18 @@ from __future__ import annotations
 import contextlib
 import functools
 import inspect
+import json
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import Any, Final, Generic, NamedTuple, Protocol, TypeVar
 
 from pytikv.errors import InvalidArgument
 from pytikv.model.errors import shown
 from pytikv.model.files.nested_names import NestedNames
+from pytikv.model.files.releases import Release
 from pytikv.model.files.text_values import has_texts
 from pytikv.model.records.classes import Records
 from pytikv.model.records.fields import Field
-from pytikv.transfer.csv_rows import FILE_NULLS, BadRow, Note
+from pytikv.transfer.csv_rows import FILE_NULLS, BadRow, Note, ShortRow
 
 R = TypeVar("R")
 Numbered = tuple[int, Any]
@@ -24,6 +26,8 @@ Pieces = Iterable[tuple[Sequence[int], Sequence[Sequence[Any]]] | BadRow]
 
 DEFAULT: Final = object()
 """Stands for the default of a field that cannot be None."""
+EXTRAS: Final = "model_extra"
+"""Stands for the extra fields of a pydantic model in CSV. pydantic reserves the name."""
 _UNUSUAL: Final = (ValueError, TypeError, LookupError, ArithmeticError)
 """Raised by the readers of columns for a cell that must be read on its own."""
 
@@ -114,6 +118,47 @@ class Column(NamedTuple):
     cells: _CellReader
 
 
+class GivenCells:
+    """Tells a load which fields each row gives: not those after its end, or whose cells stand for their defaults."""
+
+    def __init__(self, release: Release, columns: Sequence[Column], nulls: frozenset[str]) -> None:
+        self._release = release
+        self._nulls = nulls
+        self._all: dict[str, Any] = dict.fromkeys(column.name for column in columns)
+        records = release.records
+        # A default of None is what an empty cell means anyway. Protobuf has no other way to write its defaults.
+        optional = [one for one in records.fields.values() if not one.is_required and records.kind != "protobuf"]
+        self._doubtful = {one.name for one in optional if not one.constant or one.constant[0] is not None}
+        self._looked_at = {*self._doubtful, *release.nested, EXTRAS}
+
+    def followed(
+        self, columns: Sequence[Column], rows: Sequence[Sequence[Any]], found: Iterable[Numbered | BadRow]
+    ) -> Iterator[Numbered | BadRow]:
+        """Yield what was `found` in some rows, and set `Release.given` before each record."""
+        some = [column for column in columns if column.name in self._looked_at]
+        for cells, row in zip(rows, found, strict=True):
+            if not isinstance(row, BadRow):
+                given = self._given(some, cells)
+                if isinstance(cells, ShortRow):
+                    absent = {column.name for column in columns if column.at >= cells.width}
+                    given = {name: value for name, value in given.items() if name not in absent}
+                self._release.given = given
+            yield row
+
+    def _given(self, columns: Sequence[Column], cells: Sequence[Any]) -> dict[str, Any]:
+        given = self._all
+        for at, name, reader in columns:
+            cell = cells[at]
+            is_empty = cell is None or (isinstance(cell, str) and cell in self._nulls)
+            if is_empty and name in self._doubtful and reader.one(cell) is DEFAULT:
+                given = {other: value for other, value in given.items() if other != name}
+            elif name in self._release.nested:
+                given = given | {name: cell}
+            elif name == EXTRAS and not is_empty:
+                given = json.loads(cell) | given
+        return given
+
+
 class RowReader(Generic[R]):
     """Converts rows with known columns. `make` returns the record of some values."""
 
@@ -123,16 +168,18 @@ class RowReader(Generic[R]):
         columns: Sequence[Column],
         make: Callable[[dict[str, Any]], R],
         nested: NestedNames | None,
+        given: GivenCells | None,
     ) -> None:
         self._records = records
         self.columns = columns
         self._make = make
         self._nested = nested
+        self._given = given
 
     def with_cells(self, cells: Callable[[Column], _CellReader]) -> RowReader[R]:
         """Return a reader of the same columns that converts their cells in another way."""
         columns = [one._replace(cells=cells(one)) for one in self.columns]
-        return RowReader(self._records, columns, self._make, self._nested)
+        return RowReader(self._records, columns, self._make, self._nested, self._given)
 
     def one(self, cells: Sequence[Any]) -> R:
         """Return the record of a row. Raises RowError."""
@@ -158,6 +205,10 @@ class RowReader(Generic[R]):
 
     def numbered(self, lines: Sequence[int], rows: Sequence[Sequence[Any]]) -> Iterator[Numbered | BadRow]:
         """Return the records of rows with their lines. They are converted at once unless they have an unusual cell."""
+        found = self._converted(lines, rows)
+        return found if self._given is None else self._given.followed(self.columns, rows, found)
+
+    def _converted(self, lines: Sequence[int], rows: Sequence[Sequence[Any]]) -> Iterator[Numbered | BadRow]:
         found = self.many(rows)
         if found is None:
             return read_each(zip(lines, rows, strict=True), self.one)

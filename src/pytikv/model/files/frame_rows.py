@@ -110,7 +110,6 @@ class ParquetRows:
                 constants, in_both = self._partitions(file, frame)
                 expected = self._values(in_both)
                 reader = self._reader(tuple(frame.names), tuple(constants))
-                self._texts.note_given(self._wanted.columns_of([*frame.names, *constants]))
                 for row in frame_rows(frame, reader, constants.values()):
                     self._done += 1
                     if isinstance(row, BadRow):

@@ -15,8 +15,9 @@ from typing import Any, Final, Generic, TypeVar
 from pytikv._dates import datetime
 from pytikv.errors import InvalidArgument
 from pytikv.model.errors import RowError
+from pytikv.model.files.columns import EXTRAS
 from pytikv.model.files.notations import Form, orders_of
-from pytikv.model.files.text_rows import AS_JSON, EXTRAS, TextRows, has_decimals
+from pytikv.model.files.text_rows import AS_JSON, TextRows, has_decimals
 from pytikv.model.files.text_values import has_dates, has_numbers
 from pytikv.model.records.hints import aliases_of
 from pytikv.transfer.csv_head import match_names
@@ -64,9 +65,11 @@ class ObjectReader(Generic[R]):
         dated = {*self._dates, *(alias for alias, name in self._aliases.items() if name in self._dates)}
         self._misread_dates = dated if is_model else set()
         self._given: set[str] = set()
-        is_wanted = self._release is not None and self._release.follows_rows
-        self._follows_rows = is_wanted and records.kind != "protobuf" and not texts.may_reshape
+        is_wanted = self._release is not None and self._release.strict
+        self._follows_rows = is_wanted and records.kind != "protobuf"
         self._last_names: tuple[str, ...] | None = None
+        self._last_fields: dict[str, Any] = {}
+        self._last_nested: list[tuple[str, str]] = []
         self._plain: dict[tuple[str, ...], tuple[str, ...] | None] = {}
         """Combinations of names that match the class, each with the names that its decoder needs instead."""
 
@@ -81,9 +84,8 @@ class ObjectReader(Generic[R]):
             members = self._release.members(members)
             text = self._join(members).decode()
         names = tuple(members)
-        if self._follows_rows and names != self._last_names:
-            self._last_names = names
-            self._texts.note_given(self.fields_of(names))
+        if self._follows_rows:
+            self._note_given(names, members)
         if names not in self._plain and not self._look(names):
             return self._by_members(text)
         if (self._has_decimals and _LONG_NUMBER.search(text)) or self._needs_comma(text) or self._needs_names(members):
@@ -100,6 +102,15 @@ class ObjectReader(Generic[R]):
         if self._texts.nested:
             self._texts.nested.in_object(members)
         return record
+
+    def _note_given(self, names: tuple[str, ...], members: Mapping[str, Any]) -> None:
+        assert self._release is not None
+        if names != self._last_names:
+            fields = self.fields_of(names)
+            self._last_names, self._last_fields = names, dict.fromkeys(fields)
+            self._last_nested = [pair for pair in zip(names, fields, strict=True) if pair[1] in self._release.nested]
+        nested = {field: bytes(members[name]) for name, field in self._last_nested}
+        self._release.given = self._last_fields | nested if nested else self._last_fields
 
     def note_missing(self) -> None:
         """Report the fields that no object had. Protobuf leaves defaults out, and a validator may fill any field."""

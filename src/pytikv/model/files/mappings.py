@@ -26,7 +26,7 @@ class MappingReader(Generic[R]):
         self._seen: set[str] = set()
         self._given: set[str] = set()
         self._ignored = 0
-        self._follows_rows = release is not None and release.follows_rows and self._records.kind != "protobuf"
+        self._follows_rows = release is not None and release.strict and self._records.kind != "protobuf"
 
     def __call__(self, row: Mapping[str, Any]) -> R:
         """Return the record of a mapping. Raises RowError."""
@@ -36,11 +36,19 @@ class MappingReader(Generic[R]):
         if self._texts.nested:
             self._texts.nested.in_mapping(row)
         # A validator of pydantic may have filled a field from other members.
-        filled = getattr(record, "model_fields_set", ())
-        self._given.update(filled)
+        self._given.update(getattr(record, "model_fields_set", ()))
         if self._follows_rows:
-            self._texts.note_given([*filled, *(self._fields.get(name, "") for name in row)])
+            self._note_given(row)
         return record
+
+    def _note_given(self, row: Mapping[str, Any]) -> None:
+        release = self._texts.release
+        assert release is not None
+        given = dict.fromkeys(row)
+        for name in row if release.nested else ():
+            if self._fields.get(name) in release.nested:
+                given[name] = _outline(row[name])
+        release.given = given
 
     def note_missing(self) -> None:
         """Report the fields that no mapping had. Protobuf leaves defaults out."""
@@ -64,6 +72,15 @@ class MappingReader(Generic[R]):
             self._texts.note_dropped(name, f"{name!r} is not a field of table {self._records.table!r} and is ignored")
         else:
             self._texts.note_dropped(name, "further names are ignored too")
+
+
+def _outline(value: Any) -> Any:
+    """Return the names and items within a value, which the source may change for its next row."""
+    if isinstance(value, Mapping):
+        return {name: _outline(member) for name, member in value.items()}
+    if isinstance(value, (list, tuple)):
+        return list(map(_outline, value))
+    return None
 
 
 def _fields_by_name(records: Records[Any]) -> dict[str, str]:

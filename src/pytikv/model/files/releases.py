@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import dataclasses
+import itertools
 from collections.abc import Callable, Collection, Mapping, Sequence
 from typing import Any
 
 from pytikv.model.records.classes import Records
 from pytikv.model.records.framing import BODY, VERSION
+from pytikv.model.records.hints import member_hints, reachable
 
 Allowed = bool | Collection[str]
 """All names, none, or some."""
@@ -33,15 +35,22 @@ class Release:
     own: Sequence[str]
     drop_columns: Allowed = False
     reset_fields: Allowed = False
-    follows_rows: bool = False
-    """Whether `given` must be set for each row of a source whose rows differ."""
+    strict: bool = False
+    """Whether the client is strict. The readers then set `given` for each row."""
 
     def __post_init__(self) -> None:
-        self.given: Collection[str] | None = None
-        """The fields that the source has for the row that was read last. None: all."""
+        self.given: Mapping[str, Any] | None = None
+        """The members that the source has for the row that was read last. None: it is a whole record.
+
+        Those of the `nested` fields have their values or the text of their JSON, and the others None.
+        """
+        fields = self.records.fields.values()
+        self.nested = {one.name for one in fields if any(map(member_hints, reachable(one.hint)))}
+        """The fields that may have fields within them."""
+        self._needed = {one.name for one in fields if not one.is_required and not self.may_reset(one.name)}
+        self._needed.difference_update(self.key, self.own)
         self.dropped: dict[str, None] = {}
         """The names in the source that the load has left out without being told to."""
-        self._lacking: tuple[Collection[str] | None, list[str]] = (None, [])
         self.names = frozenset((VERSION, BODY, *self.renamed))
         """The members that `members` acts on."""
 
@@ -74,13 +83,21 @@ class Release:
     def note_missing(self, given: Collection[str]) -> None:
         """Report the fields that a source does not give, because a load resets them in stored rows."""
         if missing := list(map(repr, self._reset_by(given))):
-            self.note(f"the source lacks {', '.join(missing)}: defaults are written, also over stored values")
+            effect = "new rows get defaults" if self.strict else "defaults are written, also over stored values"
+            self.note(f"the source lacks {', '.join(missing)}: {effect}")
 
-    def lacking(self) -> list[str]:
-        """Return the fields that the last row would reset, although the load was not told to."""
-        if self.given is not self._lacking[0]:
-            self._lacking = (self.given, [] if self.given is None else self._reset_by(self.given))
-        return self._lacking[1]
+    def may_reset(self, path: str) -> bool:
+        """Tell whether the load was told that it may reset a field such as "address.zip", or one that contains it."""
+        return any(_allows(self.reset_fields, name) for name in itertools.accumulate(path.split("."), "{}.{}".format))
+
+    def partial(self) -> Mapping[str, Any] | None:
+        """Return `given`, or None if the last row surely resets nothing that it may not."""
+        given = self.given
+        if given is None or self.reset_fields is True:
+            return None
+        if self.nested or self.records.has_extras or not given.keys() >= self._needed:
+            return given
+        return None
 
     def _reset_by(self, given: Collection[str]) -> list[str]:
         known = {*given, *self.key, *self.own}
@@ -91,4 +108,6 @@ class Release:
         """Report a name of the source that matches no field, unless the load was told to drop it."""
         if not _allows(self.drop_columns, name):
             self.dropped[name] = None
-            self.note(note)
+            # A strict load stops, and its error names what it would have dropped.
+            if not self.strict:
+                self.note(note)

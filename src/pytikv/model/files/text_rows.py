@@ -27,7 +27,7 @@ from typing import Any, Final, Generic, TypeVar
 
 from pytikv.errors import InvalidArgument
 from pytikv.model.errors import RowError, explained, shown
-from pytikv.model.files.columns import DEFAULT, Cells, Column, RowReader
+from pytikv.model.files.columns import DEFAULT, EXTRAS, Cells, Column, GivenCells, RowReader
 from pytikv.model.files.members import renamer
 from pytikv.model.files.nested_names import NestedNames
 from pytikv.model.files.notations import ANY_FORM, Form, for_one_value
@@ -54,8 +54,6 @@ R = TypeVar("R")
 
 AS_JSON: Final = ":json"
 """Ends the name of a column whose cells are JSON."""
-EXTRAS: Final = "model_extra"
-"""Stands for the extra fields of a pydantic model in CSV. pydantic reserves the name."""
 
 _NAN: Final = re.compile(r'"(?:NaN|-?Infinity)"')
 _EXTRAS_FIELD: Final = Field(EXTRAS, Any, None, dict)
@@ -194,7 +192,12 @@ class TextRows(Generic[R]):
                 f"table {self.records.table!r} needs {need}, but the columns are {', '.join(filter(None, names))}: if "
                 "the file has no header, pass columns=... with their names"
             )
-        return RowReader(self.records, taken, self._make, self.nested)
+        return RowReader(self.records, taken, self._make, self.nested, self._follower(taken))
+
+    def _follower(self, columns: Sequence[Column]) -> GivenCells | None:
+        if self.release is None or not self.release.strict:
+            return None
+        return GivenCells(self.release, columns, self.nulls)
 
     def note_ignored(self, columns: Sequence[str]) -> None:
         """Tell `note` of each column that is no field."""
@@ -210,15 +213,8 @@ class TextRows(Generic[R]):
         if self.release:
             self.release.note_dropped(name, note)
 
-    def note_given(self, columns: Collection[str] | None) -> None:
-        """Tell the load which columns the next rows have. None: all, or it is unknown."""
-        if self.release:
-            has_all = columns is None or EXTRAS + AS_JSON in columns
-            self.release.given = None if has_all else [name.removesuffix(AS_JSON) for name in columns or ()]
-
     def note_missing(self, columns: Collection[str]) -> None:
         """Tell the load of the fields that have no column, unless the column `model_extra:json` may fill them."""
-        self.note_given(columns)
         if self.release and EXTRAS + AS_JSON not in columns:
             self.release.note_missing([name.removesuffix(AS_JSON) for name in columns])
 

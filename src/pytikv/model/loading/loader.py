@@ -20,7 +20,7 @@ from pytikv.errors import IncompleteWrite, InvalidArgument, KeyExists, Outcome, 
 from pytikv.model.batch import AsyncBatchWriter
 from pytikv.model.files.row_source import Numbered, OpenedRows, RowStream
 from pytikv.model.loading.load_keys import LoadKeys
-from pytikv.model.loading.losses import Losses
+from pytikv.model.loading.losses import Losses, Reset
 from pytikv.model.loading.presplit import borders_of, sample_of
 from pytikv.model.storage.dispatch import recorded_in_client
 from pytikv.model.table import Table
@@ -255,7 +255,7 @@ class Loader:
         # The hashes of numbers collide, as those of -1 and -2 do.
         self._duplicates.add(map(repr, map(_key_of_item, self._latest)), len(self._added))
         try:
-            await self._losses.check_wave(self._duplicates.count)
+            self._losses.check_wave(self._duplicates.count)
             await self._keys.before_wave(backend_of(self._db), map(_key_of_item, self._latest))
         except TikvError as failure:
             settle(failure, report.rows)
@@ -267,8 +267,8 @@ class Loader:
         for at, error in sorted(errors.items()):
             if _is_refusal(error):
                 report.errors.append(Refused(self._added[at][0], str(error)))
-            else:
-                report.error = report.error or error
+            elif report.error is None:
+                report.error = InvalidArgument(str(error)) if isinstance(error, Reset) else error
         report.errors.sort()
         is_in_doubt = any(error.outcome is not Outcome.NOT_APPLIED for error in errors.values())
         report.duplicates, self._added = self._duplicates.count, []

@@ -71,7 +71,7 @@ def _entry_keys(rows: Rows[R], types: FieldTypes[R], index: IndexSchema, fields:
     choices = []
     for name in index.fields:
         if fields[name] is None:
-            raise rows.records.error(f"may have several rows with None in index {index.name!r}: use query")
+            raise rows.records.error(f"may have several rows with None in index {index.name!r}: use select")
         kind = types.of_element(name) if name == index.each else types.of(name)
         choices.append(_keys(kind, converted(kind, fields[name]), is_text=rows.schema.is_text))
     return [rows.layout.unique_key(index, values) for values in itertools.product(*choices)]

@@ -44,6 +44,8 @@ class NewRow(Generic[R]):
     has_new_id: bool = False
     """Whether its id comes from the table's sequence. Such a row never replaces another."""
     is_loaded: bool = False
+    check_old: Callable[[R], None] | None = None
+    """For a strict load: gets the record that this row replaces, in the transaction that writes, and may raise."""
 
 
 class Encoder(Generic[R]):

@@ -237,7 +237,18 @@ class Writer(Generic[R]):
         """Write the rows of `put_operation` like `put`. Return whether that removed index entries of older rows."""
         write = self._of_rows(PUT, LOAD if rows and rows[0].is_loaded else PROGRAM, rows)
         await self.way.run(txn, write)
+        if checks := {new.row_key: new.check_old for new in rows if new.check_old is not None}:
+            self._check_old_rows(write, checks)
         return any(row.deletes for row in write.rows)
+
+    def _check_old_rows(self, write: Write[R], checks: Mapping[bytes, Callable[[R], None]]) -> None:
+        """Show the replaced records to their checks. An error rolls back the transaction, which is the batch's own."""
+        assert write.keeps_unknown  # so the whole rows were read
+        stored = self.encoder.stored
+        for row in write.rows:
+            if row.old is not None and not row.is_expired and row.row_key in checks:
+                values = [write.seen.get(place) for place in stored.places(row.encoded_key)]
+                checks[row.row_key](stored.record(row.row_key, [value for value in values if value is not None]))
 
     async def insertions(
         self, txn: AsyncTransaction, rows: Sequence[NewRow[R]]

@@ -8,7 +8,8 @@ Tasks may share an asynchronous transaction. Its calls then run one after anothe
 transaction what it writes, so that no task loses the update of another (`client.txn.sharing`).
 
 A client can stand in for a transaction. A read then gets a new snapshot, and a write its own transaction with retries.
-A write saves a timestamp; the decision 0019 has the argument.
+A write saves a timestamp; the decision 0019 has the argument. Inside the block of a transaction, a strict client
+cannot stand in for it (`client.txn.open_blocks`).
 
 The functions that take a table and the name of an operation also record it for metrics, traces and logs (see
 `observe.tables`). While nothing observes the client, they only check a flag.
@@ -25,7 +26,6 @@ from pytikv.client.txn.access import (
     core_of,
     in_turn,
     is_observed,
-    is_strict,
     record_call,
     runtime_of,
     telemetry_of,
@@ -34,15 +34,14 @@ from pytikv.client.txn.access import (
 from pytikv.client.txn.blocking import Snapshot, Transaction, TransactionClient
 from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.client.txn.escalation import run_escalating
-from pytikv.client.txn.open_blocks import is_in_block
+from pytikv.client.txn.open_blocks import check_read, check_write
 from pytikv.client.txn.sharing.tracker import READS, Intent
 from pytikv.client.txn.snapshot import AsyncSnapshot
 from pytikv.client.txn.transaction import AsyncTransaction
-from pytikv.errors import InvalidArgument, WrongType
+from pytikv.errors import WrongType
 from pytikv.model.errors import shown
 from pytikv.model.storage.table_schema import TableSchema
 from pytikv.observe.tables import METHOD_PREFIX
-from pytikv.settings.strictness import Hazard, report
 
 if TYPE_CHECKING:
     from pytikv.client.txn.option_types import TransactionOptions
@@ -65,7 +64,16 @@ _CLIENTS: Final = (TransactionClient, AsyncTransactionClient)
 
 
 def reader_of(txn: object) -> BlockingReader | AsyncReader:
-    """Return a transaction or snapshot as it is, and for a client a snapshot of the present. Raises WrongType."""
+    """Return a transaction or snapshot as it is, and for a client a snapshot of the present, for a table's read.
+
+    Raises WrongType, and InvalidArgument for a strict client inside a transaction.
+    """
+    if isinstance(txn, _CLIENTS):
+        check_read(backend_of(core_of(txn)))
+    return _reader_of(txn)
+
+
+def _reader_of(txn: object) -> BlockingReader | AsyncReader:
     if isinstance(txn, _BLOCKING + _ASYNC):
         return txn
     if isinstance(txn, _CLIENTS):
@@ -103,7 +111,7 @@ def listed(name: str, values: Iterable[T]) -> tuple[T, ...]:
 
 def in_transaction(txn: object, work: Work[T], *args: object, intent: Intent = READS) -> Any:
     """Run `work`, which only reads if `txn` is not a transaction."""
-    reader = reader_of(txn)
+    reader = _reader_of(txn)
     if isinstance(reader, AsyncTransaction):
         return in_turn(reader, work, reader, *args, intent=intent)
     if isinstance(reader, AsyncSnapshot):
@@ -174,8 +182,7 @@ def writing(
         raise WrongType("a snapshot is read-only: write in a transaction (with db.begin() as txn), or pass the client")
     if not isinstance(txn, _CLIENTS):
         raise no_transaction(txn)
-    if is_in_block(backend_of(core_of(txn))):
-        report(Hazard.WRITE_BESIDE_TRANSACTION, _beside_transaction(table, operation), strict=is_strict(txn))
+    check_write(backend_of(core_of(txn)), operation, table.name)
 
     def attempt(own: AsyncTransaction) -> Coroutine[Any, Any, T]:
         return recorded(table, operation, own, work, *args)
@@ -193,13 +200,6 @@ def writing(
     else:
         running = core_of(txn).run(attempt, **options)
     return runtime_of(txn).run(running) if isinstance(txn, TransactionClient) else running
-
-
-def _beside_transaction(table: TableSchema, operation: str) -> InvalidArgument:
-    return InvalidArgument(
-        f"{operation} of table {table.name!r} was given the client inside a transaction, so a rollback would not undo "
-        "it. Nothing was written: pass the transaction, or call it in a db.run of its own if it must stay"
-    )
 
 
 def locking(table: TableSchema, operation: str, txn: object, work: Work[T], *args: object) -> Any:
@@ -220,8 +220,12 @@ def recorded(
     return record_call(txn, METHOD_PREFIX + operation, {"table": table.name}, work, txn, *args)
 
 
-def on_whole_table(table: TableSchema, operation: str, db: object, work: Work[T], *args: object) -> Any:
+def on_whole_table(
+    table: TableSchema, operation: str, db: object, work: Work[T], *args: object, writes: bool = True
+) -> Any:
     """Like `in_client`, as an operation of a table."""
+    if writes and isinstance(db, _CLIENTS):
+        check_write(backend_of(core_of(db)), operation, table.name)
     return in_client(db, lambda core: recorded_in_client(table, operation, core, counted(work, core, *args)))
 
 

@@ -34,13 +34,24 @@ class TableUpkeep(Generic[R]):
 
     rows: Rows[R]
 
-    def _run_job(self, operation: str, db: object, work: Work[Any]) -> Any:
-        return on_whole_table(self.rows.schema, operation, db, work)
+    def _run_job(self, operation: str, db: object, work: Work[Any], *, writes: bool = True) -> Any:
+        return on_whole_table(self.rows.schema, operation, db, work, writes=writes)
 
-    def _maintain(self, operation: str, db: object, pace: Pace, on_progress: OnProgress | None, work: _Task) -> Any:
+    def _maintain(
+        self,
+        operation: str,
+        db: object,
+        pace: Pace,
+        on_progress: OnProgress | None,
+        work: _Task,
+        *,
+        writes: bool = True,
+    ) -> Any:
         from pytikv.model.upkeep.maintenance import Maintenance
 
-        return self._run_job(operation, db, lambda core: work(Maintenance(core, self.rows, pace, on_progress)))
+        return self._run_job(
+            operation, db, lambda core: work(Maintenance(core, self.rows, pace, on_progress)), writes=writes
+        )
 
     @overload  # generated
     def build_index(
@@ -139,7 +150,9 @@ class TableUpkeep(Generic[R]):
         from pytikv.model.upkeep.checks import Check
 
         pace = Pace(batch, jobs, rate)
-        return self._run_job("check", db, lambda core: Check(core, self.rows, pace, on_progress, repair).run(after))
+        return self._run_job(
+            "check", db, lambda core: Check(core, self.rows, pace, on_progress, repair).run(after), writes=repair
+        )
 
     @overload  # generated
     def migrate(
@@ -253,7 +266,7 @@ class TableUpkeep(Generic[R]):
     def index_states(self, db: AsyncTransactionClient) -> Coroutine[Any, Any, dict[str, str]]: ...
     def index_states(self, db: Any) -> Any:
         """Return the state of each index: "ready", "building", or "missing" until `build_index` runs."""
-        return self._run_job("index_states", db, lambda core: self.rows.catalog.states(backend_of(core)))
+        return self._run_job("index_states", db, lambda core: self.rows.catalog.states(backend_of(core)), writes=False)
 
     @overload  # generated
     def index_report(self, db: TransactionClient) -> dict[str, IndexStatus]: ...
@@ -264,7 +277,7 @@ class TableUpkeep(Generic[R]):
 
         Raises SchemaError if the table has rows that were stored with another key or other shards.
         """
-        return self._run_job("index_report", db, lambda core: self.rows.catalog.report(backend_of(core)))
+        return self._run_job("index_report", db, lambda core: self.rows.catalog.report(backend_of(core)), writes=False)
 
     @overload  # generated
     def needs_migration(self, db: TransactionClient) -> bool: ...
@@ -272,7 +285,7 @@ class TableUpkeep(Generic[R]):
     def needs_migration(self, db: AsyncTransactionClient) -> Coroutine[Any, Any, bool]: ...
     def needs_migration(self, db: Any) -> Any:
         """Return whether a row has an older version than the table. Reads until it finds one, and writes nothing."""
-        return self._maintain("needs_migration", db, Pace(), None, lambda job: job.needs_migration())
+        return self._maintain("needs_migration", db, Pace(), None, lambda job: job.needs_migration(), writes=False)
 
     @overload  # generated
     def watch(self, db: TransactionClient, **options: Unpack[WatchOptions]) -> Watch[RecordChange[R]]: ...

@@ -1,0 +1,44 @@
+"""Tells whether one asyncio task is waiting for another.
+
+asyncio has no public way to ask this before Python 3.14. But whatever waits for a future has given it a callback, and
+the callbacks of asyncio itself lead to the waiting task. With a callback of any other form, the answer is no.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import functools
+from collections.abc import Iterator
+from typing import Any
+
+
+def is_waiting_for(waiter: Any, task: Any) -> bool:
+    """Tell whether `waiter` awaits `task` now: itself, or through `wait_for`, `gather`, `wait` or a task group."""
+    pending, seen = [task], {id(task)}
+    while pending:
+        for callback, _ in getattr(pending.pop(), "_callbacks", None) or ():
+            for future in _held_by(callback):
+                if future is waiter:
+                    return True
+                if hasattr(future, "_asyncio_future_blocking") and id(future) not in seen:
+                    seen.add(id(future))
+                    pending.append(future)
+    return False
+
+
+def _held_by(callback: Any) -> Iterator[Any]:
+    """Yield the objects among which are the futures that a callback wakes."""
+    if (owner := getattr(callback, "__self__", None)) is not None:
+        # A task group has this future only while its block ends. Until then its tasks run in the background.
+        yield getattr(owner, "_on_completed_fut", owner)
+    elif isinstance(callback, functools.partial):
+        if _is_of_asyncio(callback.func):
+            yield from callback.args
+    elif _is_of_asyncio(callback):
+        for cell in getattr(callback, "__closure__", None) or ():
+            with contextlib.suppress(ValueError):  # the variable is not set yet
+                yield cell.cell_contents
+
+
+def _is_of_asyncio(function: Any) -> bool:
+    return getattr(function, "__module__", None) == "asyncio.tasks"
