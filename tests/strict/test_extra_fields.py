@@ -1,5 +1,7 @@
 """A strict put tells the fields of other releases from the extra fields of its own class."""
 
+import dataclasses
+
 import pydantic
 import pytest
 
@@ -37,3 +39,25 @@ def test_a_put_keeps_the_field_of_another_release_and_replaces_extra_fields(new_
         assert new.get(db, 1).lang == "de"
         old.put(db.with_options(strict=False), Old(id=1))
         assert new.get(db, 1).lang == "en"
+
+
+def test_a_put_keeps_the_field_of_another_release_in_a_nested_record(new_place):
+    @dataclasses.dataclass
+    class OldTeam:
+        id: int
+        users: list[Old]
+
+    @dataclasses.dataclass
+    class NewTeam:
+        id: int
+        users: list[New]
+
+    old, new = (Table("open_team", cls, key="id") for cls in (OldTeam, NewTeam))
+    with new_place().connect(strict=True) as db:
+        old.put(db, OldTeam(1, []))
+        for is_applied in (False, True):
+            new.put(db, NewTeam(1, [New(id=7, lang="no", note="x")]))
+            if is_applied:
+                apply(db, [new])
+            old.put(db, OldTeam(1, [Old(id=8), Old(id=7, name="b")]))
+            assert new.get(db, 1).users == [New(id=8), New(id=7, name="b", lang="no")]

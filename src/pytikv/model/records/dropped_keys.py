@@ -69,12 +69,12 @@ class _Search:
     @functools.cached_property
     def _made(self) -> set[type]:
         """The classes that pydantic has chosen."""
-        return {type(part) for part in _records_and_maps(self._record)}
+        return {type(part) for part in records_and_maps(self._record)}
 
     @functools.cached_property
     def _map_sizes(self) -> set[int]:
         """The sizes of the dicts in the new value. Their keys may have been converted."""
-        parts = _records_and_maps(getattr(self._record, self._field, None))
+        parts = records_and_maps(getattr(self._record, self._field, None))
         return {len(part) for part in parts if isinstance(part, Mapping)}
 
     def _in_union(self, given: object, choices: Any, cls: Any) -> str | None:
@@ -179,7 +179,8 @@ def _is_other_tag(value: object, node: Schema) -> bool:
     return node["type"] == "literal" and value not in node["expected"]
 
 
-def _records_and_maps(value: object) -> Iterator[object]:
+def records_and_maps(value: object) -> Iterator[object]:
+    """Yield the records and maps in a value, at any depth, each before its parts."""
     parts: Iterable[object] = ()
     if is_record(type(value)):
         yield value
@@ -190,4 +191,4 @@ def _records_and_maps(value: object) -> Iterator[object]:
     elif isinstance(value, _COLLECTIONS):
         parts = value
     for part in parts:
-        yield from _records_and_maps(part)
+        yield from records_and_maps(part)

@@ -73,8 +73,8 @@ class Write(Generic[R]):
     """Limits an update or delete to the rows that are expired (True), or are not (False)."""
     keeps_unknown = False
     """Whether a put keeps the stored fields that the class lacks; see `kept_fields`."""
-    other_fields: frozenset[str] = frozenset()
-    """The names that a class with extra fields keeps in such a put, because they are fields of other releases."""
+    other_fields: Mapping[str, set[str]] | None = None
+    """The fields of other releases, by class, which such a put keeps even if the class reads them as extra fields."""
     start_ts = 0
     """0 while a batch collects its records."""
     now_ts = 0

@@ -9,7 +9,6 @@ A class with extra fields reads such a field as one of them. Only the catalog ca
 from __future__ import annotations
 
 import contextlib
-import copy
 from typing import Any
 
 from pytikv.client.txn.access import backend_of
@@ -17,9 +16,10 @@ from pytikv.client.txn.backend import TxnBackend
 from pytikv.model.catalog.duties import Duty
 from pytikv.model.catalog.leases import Leases
 from pytikv.model.catalog.table_catalog import Catalog
-from pytikv.model.description.matching import TOP
+from pytikv.model.description.matching import TOP, Matching
 from pytikv.model.errors import RowError
 from pytikv.model.records.bodies import REFUSALS
+from pytikv.model.records.extras import extra_names, may_have_extras, remove_extras
 from pytikv.model.rows.changes import LOAD, PROGRAM, PUT, Write
 from pytikv.model.rows.new_rows import Encoder, NewRow
 from pytikv.model.rows.participants import Participant
@@ -46,18 +46,22 @@ class KeptFields(Participant):
         if any(place not in write.seen for place in places):
             await pending.fetch(write, places)
             write.find_old_rows()
-        if write.encoder.records.model and write.encoder.records.has_extras and _drops_extras(write):
+        if write.encoder.records.kind != "protobuf" and _drops_extras(write):
             write.other_fields = await self._other_fields(backend_of(pending.txn))
 
-    async def _other_fields(self, backend: TxnBackend) -> frozenset[str]:
-        """Return the stored names that only other releases have as fields."""
+    async def _other_fields(self, backend: TxnBackend) -> dict[str, set[str]]:
+        """Return the names that are fields in any release, by the name that their class has in this one."""
         catalog = self._catalog
         # A release notes its fields just before its first write, so a view within its lease may lack them.
         row = (await Leases.of(backend, catalog.key).read(backend)).row
-        names = {*row.memory.undescribed.get(TOP, ()), *row.memory.retired.get(TOP, ())}
-        if (described := await catalog.comparisons.stored(backend, row)) is not None:
-            names.update(field.identity for field in described.fields.values())
-        return frozenset(names - catalog.declaration.stored_names)
+        described = await catalog.comparisons.stored(backend, row)
+        found: dict[str, set[str]] = {}
+        for one in Matching(described, catalog.comparisons.declared).records if described else ():
+            # A description tells namesakes apart by underscores at the end.
+            names = found.setdefault(one.new_name.rstrip("_"), set())
+            names.update(one.old_fields)
+            names.update(row.memory.undescribed.get(one.old_name, ()), row.memory.retired.get(one.old_name, ()))
+        return found
 
     def revise(self, write: Write[Any]) -> None:
         for row, new in write.written() if write.keeps_unknown else ():
@@ -71,23 +75,17 @@ class KeptFields(Participant):
 def _drops_extras(write: Write[Any]) -> bool:
     """Tell whether an old row has an extra field that its new row lacks."""
     encoder = write.encoder
+    if not may_have_extras(encoder.records.cls):
+        return False
     for _, new in write.written():
         places = encoder.stored.places(new.encoded_key)
         held = [value for place in places if (value := write.seen.get(place)) is not None]
         with contextlib.suppress(RowError, *REFUSALS):
-            if held and (extras := encoder.records.extras(encoder.codec.decode(held))):
+            if held and (extras := extra_names(encoder.codec.decode(held))):
                 record = encoder.codec.decode([new.puts[place] for place in places])
-                if extras.keys() - encoder.records.extras(record).keys():
+                if extras - extra_names(record):
                     return True
     return False
-
-
-def _without_extras(record: Any, names: frozenset[str]) -> Any:
-    """Return a copy of a pydantic model without some of its extra fields."""
-    extras = {name: value for name, value in record.__pydantic_extra__.items() if name not in names}
-    record = copy.copy(record)
-    object.__setattr__(record, "__pydantic_extra__", extras)
-    return record
 
 
 def _keeping(write: Write[Any], old: StoredRow, new: NewRow[Any]) -> NewRow[Any]:
@@ -98,12 +96,13 @@ def _keeping(write: Write[Any], old: StoredRow, new: NewRow[Any]) -> NewRow[Any]
     held = [value for value in values if value is not None]
     if encoder.stored.is_old(held[0]):
         return new  # the row needs an upgrade that is gone, so the meaning of its values is unknown
-    before = old.record
+    # The record of the old row must stay as it is for other rules.
+    before = None if write.other_fields else old.record
     if before is None:
         with contextlib.suppress(RowError):
             before = codec.decode(held)
     if before is not None and write.other_fields:
-        before = _without_extras(before, write.other_fields)
+        remove_extras(before, write.other_fields[TOP], write.other_fields)
     is_message = encoder.records.kind == "protobuf"
     if before is not None and not is_message and held == [codec.encode(before)]:
         return new
