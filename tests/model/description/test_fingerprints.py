@@ -13,7 +13,9 @@ import uuid
 
 import pytest
 
-from pytikv.model.description.fingerprints import changed_labels, fingerprint
+from pytikv.model.description.fingerprint_parts import changed_labels
+from pytikv.model.description.fingerprints import REVISION, fingerprint
+from pytikv.model.description.releases import by_source, first_digest
 from pytikv.model.description.stored_form import digest_of
 from tests.model.description.sources import load
 from tests.support.earlier_release import tables
@@ -62,8 +64,11 @@ def test_a_fingerprint_that_was_stored_without_values_still_matches(printed):
 
 
 def test_descriptions_are_the_same_with_every_python_and_pydantic():
-    digests = [digest_of(table.description) for table, _ in tables() if not table.description.message]
+    described = [table.description for table, _ in tables() if not table.description.message]
+    digests = list(map(first_digest, described))
     assert digests == ["b0707f4995307361", "a9a70fae48526541", "79686198b49da1d7", "1b6d5b5ec0869e2e"]
+    # If these change, strict clients refuse unchanged classes unless REVISION is raised.
+    assert (REVISION, [digest_of(by_source(one)) for one in described]) == (2, digests)
 
 
 @pytest.mark.parametrize(

@@ -174,7 +174,7 @@ class Admission:
         )
 
         def since(earlier: Description) -> list[Difference]:
-            return to_review(earlier, declared, evidence, compares_code=releases.compares_code(earlier, self._release))
+            return to_review(earlier, declared, evidence, releases.comparable(earlier, self._release))
 
         changes = since(before)
         if releases.reader is not None:

@@ -29,7 +29,7 @@ from pytikv.model.description.evidence import Evidence
 from pytikv.model.description.matching import Matching
 from pytikv.model.description.memory import Memory
 from pytikv.model.description.misreads import misreads
-from pytikv.model.description.releases import Releases
+from pytikv.model.description.releases import Releases, first_digest
 from pytikv.model.description.stored_form import Stored, digest_of
 from pytikv.model.description.value import Description
 from pytikv.model.errors import SchemaError
@@ -275,12 +275,17 @@ class _Findings:
 
     def _unknown_releases(self, stored: Stored) -> Iterator[Difference]:
         known = {*stored.earlier, stored.digest, *(one.digest for one in self.releases.known)}
-        if self.row.memory.writers - known - {digest_of(self.table.description)}:
+        known |= {first_digest(stored.description), *(one.first for one in self.releases.known)}
+        if self.row.memory.writers - known - self._digests():
             reason = (
                 "a release has written rows without storing its description, so plan cannot compare with it: run apply "
                 "with the release that is deployed"
             )
             yield Difference(Change.APPLY_SKIPPED, "", reason)
+
+    def _digests(self) -> set[str]:
+        """Return the digests that the versions of pytikv have for the declaration."""
+        return {digest_of(self.table.description), first_digest(self.table.description)}
 
     def _evidence(self) -> Evidence:
         row, declaration = self.row, self.table.rows.catalog.declaration
@@ -332,7 +337,7 @@ class _Findings:
                 "other entries: queries miss these rows until apply has run"
             )
             yield Difference(Change.CODE_CHANGED, name, reason)
-        elif not self.stored.is_of(self.table.description):
+        elif self.stored.digest not in self._digests():
             reason = "a validator, property or condition has changed, so queries miss rows of the other release"
             duplicates = ", and duplicates can get in" if self.table.schema.indexes[name].is_unique else ""
             yield Difference(Change.VALIDATOR_CHANGED, name, reason + duplicates)

@@ -11,7 +11,13 @@ from collections.abc import Iterable, Iterator
 from typing import Any, Final
 
 from pytikv.model.description.field_types import CODE, LIMITS
-from pytikv.model.description.fingerprints import attributes_of, fingerprint, is_library
+from pytikv.model.description.fingerprints import (
+    attributes_of,
+    fingerprint,
+    is_library,
+    is_of_records_library,
+    partial_fingerprint,
+)
 from pytikv.model.records.hints import is_model
 from pytikv.model.records.known import is_read_method, is_read_setting
 
@@ -25,6 +31,11 @@ _DOCUMENTING_SETTINGS: Final = (
     *("arbitrary_types_allowed", "defer_build", "hide_input_in_errors", "ignored_types", "loc_by_alias"),
     *("protected_namespaces", "use_attribute_docstrings", "validation_error_cause", "registry"),
 )
+_CONVERTING_SETTINGS: Final = (
+    *("str_to_lower", "str_to_upper", "str_strip_whitespace"),
+    *("use_enum_values", "coerce_numbers_to_str", "validate_default"),
+)
+"""The settings that only a program sets. A new version of a library may set any other."""
 _HOOKS: Final = ("model_post_init", "model_validate", "_missing_")
 _OF_FIELDS: Final = ("validators", "field_validators", "field_serializers")
 _OF_RECORDS: Final = ("root_validators", "model_validators", "model_serializers")
@@ -40,6 +51,8 @@ def note_words(notes: Iterable[Any], owner: type) -> dict[str, Any]:
     """Translate the arguments of `Annotated` into keywords for `with_words`."""
     limits: dict[str, Any] = {}
     others: list[Any] = []
+    counted: list[Any] = []
+    portable: list[Any] = []
     for note in _flattened(notes):
         given = _given(note)
         if is_library(type(note)) and not isinstance(note, type):
@@ -47,13 +60,20 @@ def note_words(notes: Iterable[Any], owner: type) -> dict[str, Any]:
             given.pop("strict", None)
             if not given and (_has_limits(note) or type(note).__name__ == "Meta"):
                 continue
-            others.append([type(note).__name__.lstrip("_"), given])
+            kind = type(note).__name__.lstrip("_")
+            others.append([kind, given])
+            if kind == "FieldInfoMetadata":
+                continue  # SQLModel's options for SQL, which pytikv 0.2.0 has counted
+            counted.append([kind, given])
+            # How a library represents an annotation is its own affair, but not the functions that it is given.
+            portable += [[kind, one] for one in given.values() if callable(one) and not is_of_records_library(one)]
         else:
-            others.append(note)
+            for listed in (others, counted, portable):
+                listed.append(note)
 
     words = {LIMITS: dict(sorted(limits.items()))}
     if others:
-        words[CODE] = {"annotations": fingerprint(others, owner)}
+        words[CODE] = {"annotations": partial_fingerprint(others, owner, counted=counted, portable=portable)}
     return words
 
 
@@ -129,7 +149,14 @@ def class_code(cls: Any) -> dict[str, str]:
             parts[f"setting {name}"] = [value]
     if not is_library(type(cls)):
         parts["metaclass"] = [type(cls)]
-    return {label: fingerprint(one, cls) for label, one in sorted(parts.items())}
+    return {label: _class_fingerprint(label, one, cls) for label, one in sorted(parts.items())}
+
+
+def _class_fingerprint(label: str, parts: list[Any], cls: type) -> str:
+    kind, _, name = label.partition(" ")
+    if kind == "setting" and name not in _CONVERTING_SETTINGS:
+        return partial_fingerprint(parts, cls, counted=parts, portable=[])
+    return fingerprint(parts, cls)
 
 
 def _decorated(cls: Any, kinds: Iterable[str], field: str | None) -> dict[str, list[Any]]:

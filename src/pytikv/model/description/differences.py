@@ -9,7 +9,7 @@ from typing import Final
 from pytikv.model.description.changes import Change, Difference
 from pytikv.model.description.evidence import Evidence, way_to_rewrite
 from pytikv.model.description.field_differences import field_differences
-from pytikv.model.description.fingerprints import changed_labels
+from pytikv.model.description.fingerprint_parts import changed_labels
 from pytikv.model.description.index_code import changed_index_code
 from pytikv.model.description.matching import Matching, NameChange
 from pytikv.model.description.value import Description

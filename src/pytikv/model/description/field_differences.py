@@ -9,7 +9,7 @@ from pytikv.model.description.changes import Change, Difference
 from pytikv.model.description.class_traits import note_words
 from pytikv.model.description.evidence import Evidence, way_to_rewrite
 from pytikv.model.description.field_types import CLASS, CODE, LIMITS, NULL, RANK, Schema, scalar_in
-from pytikv.model.description.fingerprints import changed_labels
+from pytikv.model.description.fingerprint_parts import changed_labels
 from pytikv.model.description.matching import TOP, FieldMatch, Matching, RecordMatch, arms_of
 from pytikv.model.description.members import member_differences, reused_values
 from pytikv.model.description.misreads import declared_changes, swapped_names

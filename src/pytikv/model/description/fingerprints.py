@@ -1,15 +1,11 @@
 """Fingerprints of what a description cannot express: functions, classes and other objects of the program.
 
 A function counts by its syntax tree, without comments, docstrings, annotations and the names of its variables, and by
-the helpers and constants that it uses. What belongs to Python or to a library of records counts by its name alone. So
-an upgrade of those changes no fingerprint.
+the program's helpers and constants that it uses; see `homes`. A function without source counts by its bytecode. What
+belongs to Python or to a library of records counts by its name alone, and not at all if a function only uses it.
 
 The source of a constant does not always show its value. So the code of a table's class, which may compute the entries
-of indexes, gets a second part after a `+`, with the values that it reads. Earlier versions of pytikv stored only the
-first part, and then only that is compared.
-
-A function without source counts by its bytecode. Its fingerprint begins with the Python version, and is compared only
-with those of the same version.
+of indexes, also gets a digest with the values that it reads. `fingerprint_parts` has the stored form.
 """
 
 from __future__ import annotations
@@ -21,10 +17,11 @@ import inspect
 import re
 import sys
 import types
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator
 from typing import Any, Final
 
 from pytikv._interrupts import pass_interrupt
+from pytikv.model.description.fingerprint_parts import NOTHING, Parts
 from pytikv.model.description.functions import (
     UNKNOWN,
     assignment_text,
@@ -33,10 +30,15 @@ from pytikv.model.description.functions import (
     references,
     source_text,
 )
+from pytikv.model.description.homes import ModuleFile
+from pytikv.model.description.imports import imported_constant, inner_imports
 from pytikv.model.description.stored_form import checksum
 from pytikv.model.records.fields import kind_of
 from pytikv.model.records.hints import class_of, is_model, reachable
 from pytikv.model.records.scalars import BY_CLASS
+
+REVISION: Final = 2
+"""Raise it when an unchanged class gets another `Parts.source`, or strict clients would refuse that class."""
 
 _LIBRARIES: Final = frozenset(
     "annotated_types google msgspec pydantic pydantic_core pytikv sqlalchemy sqlmodel typing_extensions".split()  # noqa: SIM905 (shorter)
@@ -47,19 +49,43 @@ _CONTAINERS: Final = (list, tuple, set, frozenset)
 _PROPERTIES: Final = (property, functools.cached_property)
 
 
+class _Rules(enum.Enum):
+    """Which helpers of a function count."""
+
+    PRESENT = "those of the program"
+    FIRST = "those of its package that its module imports, as in pytikv 0.2.0"
+    FIRST_OF_FILE = "like FIRST, but the module of the first function is in no package"
+
+
 def fingerprint(value: Any, owner: type | None = None) -> str:
     """Return a short text that changes with a value or its code.
 
     Functions may use methods of `owner` and of the classes within it. Without an owner, as for a computed default, a
     constant counts only by its source, since its value may differ in each run.
     """
-    of_source = _digest(_Reader(owner), value)
+    source, values = _digests(value, owner, _Rules.PRESENT)
+    return Parts(*_first_digests(value, owner), source, values, source).encode()
+
+
+def partial_fingerprint(found: list[Any], owner: type, *, counted: list[Any], portable: list[Any]) -> str:
+    """Like `fingerprint` of `found`, of which only some count, and only some are the same with any libraries."""
+    source, values = _digests(counted, owner, _Rules.PRESENT) if counted else (NOTHING, NOTHING)
+    of_portable = _digest(_Reader(owner, _Rules.PRESENT), portable) if portable else NOTHING
+    return Parts(*_first_digests(found, owner), source, values, of_portable).encode()
+
+
+def _first_digests(value: Any, owner: type | None) -> tuple[str, str, str]:
+    return *_digests(value, owner, _Rules.FIRST), _digest(_Reader(owner, _Rules.FIRST_OF_FILE), value)
+
+
+def _digests(value: Any, owner: type | None, rules: _Rules) -> tuple[str, str]:
+    """Return the digests without and with the values that code reads."""
+    of_source = _digest(_Reader(owner, rules), value)
     if owner is None:
-        return of_source
-    reader = _ValueReader(owner)
+        return of_source, of_source
+    reader = _ValueReader(owner, rules)
     _digest(reader, value)  # finds the classes, which a function may get from a helper that is read after it
-    of_values = _digest(reader, value)
-    return of_source if of_values == of_source else f"{of_source}+{of_values}"
+    return of_source, _digest(reader, value)
 
 
 def _digest(reader: _Reader, value: Any) -> str:
@@ -73,22 +99,6 @@ def _digest(reader: _Reader, value: Any) -> str:
     if reader.has_bytecode:
         return f"{sys.implementation.cache_tag}:{digest}"
     return digest
-
-
-def changed_labels(old: Mapping[str, str], new: Mapping[str, str]) -> list[str]:
-    """Return the labels of the fingerprints that were added, removed or changed."""
-    return [label for label in sorted({*old, *new}) if not _is_same(old.get(label, ""), new.get(label, ""))]
-
-
-def _is_same(old: str, new: str) -> bool:
-    return all(map(_is_same_part, old.split("+"), new.split("+")))
-
-
-def _is_same_part(old: str, new: str) -> bool:
-    old_python, new_python = old.rpartition(":")[0], new.rpartition(":")[0]
-    if old_python and new_python and old_python != new_python:
-        return True
-    return old == new
 
 
 def is_library(value: Any) -> bool:
@@ -108,6 +118,39 @@ def _package(value: Any) -> str:
         # A wrapper claims the module of the function that it wraps.
         module = value.__globals__.get("__name__")
     return str(module or "").partition(".")[0]
+
+
+def is_of_records_library(value: Any) -> bool:
+    """Tell whether a function or class belongs to a library of records."""
+    return _package(value) in _LIBRARIES
+
+
+def _namespace(value: Any) -> dict[str, Any]:
+    """Return the global names of the module that defines a function or class."""
+    if isinstance(value, types.FunctionType):
+        return value.__globals__
+    return getattr(sys.modules.get(str(getattr(value, "__module__", ""))), "__dict__", {})
+
+
+def _innermost(value: Any) -> Any:
+    """Return the function within decorators, partial calls and the kinds of methods."""
+    if isinstance(value, functools.partial):
+        return _innermost(value.func)
+    if isinstance(value, property):
+        return value.fget
+    if isinstance(value, (types.FunctionType, types.MethodType, classmethod, staticmethod)):
+        return inspect.unwrap(getattr(value, "__func__", value))
+    return value
+
+
+def _is_own(value: Any, function: types.FunctionType) -> bool:
+    """Tell whether a function or class belongs to the same program as a function."""
+    if _package(value) == _package(function):
+        return True
+    if is_library(value):
+        return False
+    module, other = ModuleFile.of(function.__globals__), ModuleFile.of(_namespace(value))
+    return module is not None and other is not None and module.home.has(other.home)
 
 
 def is_data(value: Any) -> bool:
@@ -132,8 +175,10 @@ def attributes_of(value: Any) -> dict[str, Any]:
 class _Reader:
     """Builds the text for the fingerprint of one value and everything that it uses."""
 
-    def __init__(self, owner: type | None) -> None:
+    def __init__(self, owner: type | None, rules: _Rules) -> None:
         self._owner = owner
+        self._rules = rules
+        self._first_module: dict[str, Any] | None = None
         self.seen: dict[int, Any] = {}
         self.has_bytecode = False
 
@@ -194,6 +239,7 @@ class _Reader:
         return self.text(parts)
 
     def _of_function(self, function: types.FunctionType) -> str:
+        self._first_module = self._first_module or function.__globals__
         source = source_text(function)
         if source is None:
             self.has_bytecode = True
@@ -201,6 +247,8 @@ class _Reader:
         defaults = [*(function.__defaults__ or ()), *(function.__kwdefaults__ or {}).values()]
         used = sorted(dict(references(function)).items())
         texts = [self._of_reference(function, name, value) for name, value in used]
+        if self._rules is _Rules.PRESENT:
+            texts += inner_imports(function)
         return self.text([source, [one for one in defaults if is_data(one)], [text for text in texts if text]])
 
     def _of_reference(self, function: types.FunctionType, name: str, value: Any) -> str:
@@ -210,14 +258,28 @@ class _Reader:
         if isinstance(value, type):
             return ""
         if callable(value):
-            is_near = _package(value) == _package(function) or name in function.__code__.co_freevars
+            is_near = name in function.__code__.co_freevars or self._is_near(value, function)
             return self.text(value) if is_near else ""
         if (assigned := assignment_text(function, name)) is not None:
             return assigned
         is_state = type(value) in (list, dict, set) or name not in function.__code__.co_freevars
         if is_data(value) and (name.rpartition(".")[2].isupper() or not is_state):
-            return self.text(value)
+            return self._of_constant(function, name, value)
         return ""
+
+    def _is_near(self, value: Any, function: types.FunctionType) -> bool:
+        """Tell whether a helper or a class that a function uses counts."""
+        if self._rules is _Rules.PRESENT:
+            return _is_own(value, function) or _is_own(_innermost(value), function)
+        if self._rules is _Rules.FIRST_OF_FILE and function.__globals__ is self._first_module:
+            return _namespace(value) is function.__globals__
+        return _package(value) == _package(function)
+
+    def _of_constant(self, function: types.FunctionType, name: str, value: Any) -> str:
+        if self._rules is not _Rules.PRESENT or isinstance(value, enum.Enum):
+            return self.text(value)
+        texts = imported_constant(function, name)
+        return self.text(value) if texts is None else "".join(texts)
 
     def _of_attribute(self, name: str) -> str:
         """Return the text of each method or constant that a name may mean, as in `self.status.is_open`."""
@@ -233,6 +295,8 @@ class _Reader:
 
     def _of_member(self, cls: type, name: str) -> str:
         member = inspect.getattr_static(cls, name.removeprefix("."), None)
+        if self._rules is _Rules.PRESENT and _is_inherited_from_library(cls, name.removeprefix(".")):
+            return ""
         is_code = isinstance(member, (types.FunctionType, *_PROPERTIES)) or hasattr(member, "__wrapped__")
         if is_code or (name.isupper() and member is not None and is_data(member)):
             return self.text(member)
@@ -250,7 +314,7 @@ class _ValueReader(_Reader):
             return ""
         holder = value.__self__ if isinstance(value, types.MethodType) else value
         cls = holder if isinstance(holder, type) else type(holder)
-        if _package(cls) == _package(function) and cls not in self._classes:
+        if cls not in self._classes and self._is_near(cls, function):
             self._classes.append(cls)
         if isinstance(value, enum.EnumType) and not is_library(value):
             return self.text(list(value.__members__))
@@ -265,6 +329,10 @@ class _ValueReader(_Reader):
         classes = [cls for cls in self._classes if kind_of(cls) is None]
         held = [inspect.getattr_static(one, name, UNKNOWN) for one in (*objects, *classes)]
         return "".join(self.text(one) for one in held if is_data(one))
+
+
+def _is_inherited_from_library(cls: type, name: str) -> bool:
+    return is_library(next((base for base in cls.__mro__ if name in vars(base)), cls))
 
 
 def _own_members(cls: type) -> Iterator[tuple[str, Any]]:

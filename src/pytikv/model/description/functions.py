@@ -87,15 +87,34 @@ def _cells(function: types.FunctionType) -> dict[str, Any]:
     return cells
 
 
-def source_text(function: types.FunctionType) -> str | None:
-    """Return the syntax tree of a function as a text that is the same in each Python. None: it has no source."""
+def syntax_of(function: types.FunctionType) -> _Function | None:
+    """Return the syntax tree of a function, or None if it has no source."""
     code, module = function.__code__, _module_of(function)
     nodes = [node for node in module.functions.get(code.co_firstlineno, ()) if _is_source_of(node, code)]
-    if not nodes:
-        return None
     # If lambdas are nested, the last one that contains the code is the innermost.
-    node = nodes[-1]
-    return _tree_text([node.args, node.body], _variables(node))
+    return nodes[-1] if nodes else None
+
+
+def source_text(function: types.FunctionType) -> str | None:
+    """Return the syntax tree of a function as a text that is the same in each Python. None: it has no source."""
+    node = syntax_of(function)
+    return None if node is None else _tree_text([node.args, node.body], _variables(node))
+
+
+def definition_text(statement: ast.stmt) -> tuple[str, set[str]]:
+    """Like `source_text`, for a `def` or an assignment. Also returns the outer names that it reads."""
+    variables = _variables(statement) if isinstance(statement, ast.FunctionDef) else {}
+    return _tree_text(statement, variables), set(_names_in(statement)) - variables.keys()
+
+
+def _names_in(node: Any) -> Iterator[str]:
+    if isinstance(node, ast.Name):
+        yield node.id
+    elif isinstance(node, list):
+        for one in node:
+            yield from _names_in(one)
+    elif isinstance(node, ast.AST):
+        yield from _names_in([one for name, one in ast.iter_fields(node) if name not in _IGNORED])
 
 
 def assignment_text(function: types.FunctionType, name: str) -> str | None:
@@ -132,6 +151,7 @@ class _Module:
     """The functions of a source file by their first line, and the values of its global names."""
 
     def __init__(self, tree: ast.Module) -> None:
+        self.tree = tree
         self.functions: dict[int, list[_Function]] = {}
         self.assigned: dict[str, list[ast.expr]] = {}
         for node in ast.walk(tree):
@@ -155,13 +175,14 @@ def _module_of(function: types.FunctionType) -> _Module:
     path = function.__code__.co_filename
     # Python 3.13 keeps the text of `python -c` under this name, which all generated functions have too.
     if path == "<string>":
-        return _parsed("")
+        return parsed("")
     linecache.checkcache(path)
-    return _parsed("".join(linecache.getlines(path, function.__globals__)))
+    return parsed("".join(linecache.getlines(path, function.__globals__)))
 
 
-@functools.lru_cache(maxsize=8)
-def _parsed(source: str) -> _Module:
+@functools.lru_cache(maxsize=32)
+def parsed(source: str) -> _Module:
+    """Parse a module. It is empty if that fails."""
     try:
         return _Module(ast.parse(source))
     except (SyntaxError, ValueError, RecursionError):

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from pytikv.model.description.field_types import CODE
-from pytikv.model.description.fingerprints import changed_labels
+from pytikv.model.description.fingerprint_parts import changed_labels
 from pytikv.model.description.matching import TOP, Matching
 from pytikv.model.description.value import Description
 

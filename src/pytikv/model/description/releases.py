@@ -3,8 +3,9 @@
 This is the member `releases` of the stored description. With it, a release that has run is never refused later, and the
 next one is compared with it even if nobody runs `apply`.
 
-Fingerprints may change with the versions of Python and of the libraries, here called *tools*. So a release is also
-known by a digest without them.
+Any fingerprint may change with the version of Python, whose bytecode shows what a function uses, and those of
+annotations and settings with the versions of pydantic and SQLModel. These are called *tools* here. So a release is also
+known by digests without such fingerprints.
 """
 
 from __future__ import annotations
@@ -14,8 +15,9 @@ import sys
 from collections.abc import Callable, Collection, Mapping
 from typing import Any, Final, NamedTuple
 
-from pytikv._version import __version__
 from pytikv.model.description.field_types import CODE
+from pytikv.model.description.fingerprint_parts import NOTHING, Parts
+from pytikv.model.description.fingerprints import REVISION
 from pytikv.model.description.memory import Memory
 from pytikv.model.description.stored_form import Stored, decode, digest_of, encode, without_empty
 from pytikv.model.description.value import Description
@@ -26,20 +28,39 @@ READS: Final = "reads"
 WRITES: Final = "writes"
 
 _MAX_RELEASES: Final = 64
-_LIBRARIES: Final = ("msgspec", "pydantic", "sqlalchemy", "sqlmodel")
+_LIBRARIES: Final = ("pydantic", "sqlmodel")
 
 Fingerprints = Mapping[str, str]
+Reduction = Callable[[Description], Description]
 
 
 def tools() -> dict[str, str]:
     """Return the versions of what this program's fingerprints may depend on."""
     loaded = {name: str(getattr(sys.modules.get(name), "__version__", "")) for name in _LIBRARIES}
-    return {"python": "{}.{}".format(*sys.version_info), "pytikv": __version__, **without_empty(loaded)}
+    return {"python": "{}.{}".format(*sys.version_info), "fingerprints": str(REVISION), **without_empty(loaded)}
 
 
 def by_source(description: Description) -> Description:
     """Leave out the values that code reads. They may be settings, which differ between processes of one release."""
-    return _edited(description, lambda code: {label: one.partition("+")[0] for label, one in code.items()})
+    return _with_part(description, lambda parts: parts.source)
+
+
+def by_portable(description: Description) -> Description:
+    """Like `by_source`, and also leave out what may depend on the version of a library."""
+    return _with_part(description, lambda parts: parts.portable)
+
+
+def first_digest(description: Description) -> str:
+    """Return the digest that pytikv 0.2.0 has for the same declaration."""
+    return digest_of(_with_part(description, lambda parts: parts.first))
+
+
+def _with_part(description: Description, part: Callable[[Parts], str]) -> Description:
+    def edit(code: Fingerprints) -> Fingerprints:
+        chosen = {label: part(Parts.decode(one)) for label, one in code.items()}
+        return {label: one for label, one in chosen.items() if one != NOTHING}
+
+    return _edited(description, edit)
 
 
 def _is_same_source(one: Description, other: Description) -> bool:
@@ -53,9 +74,11 @@ def by_labels(description: Description) -> Description:
 
 def _edited(description: Description, edit: Callable[[Fingerprints], Fingerprints]) -> Description:
     def edited(members: dict[str, Any]) -> dict[str, Any]:
+        # The order of the members stays, since it counts in a digest.
         for word in members.keys() & {CODE, "x-field-code"}:
-            if code := edit(members.pop(word)):
-                members[word] = code
+            members[word] = edit(members[word])
+            if not members[word]:
+                del members[word]
         return members
 
     held = json.loads(encode(description), object_hook=edited)
@@ -74,8 +97,12 @@ class Release(NamedTuple):
     """The digest of its description."""
     code: str
     """The digest without the values that its code reads."""
+    portable: str
+    """Like `code`, without what may depend on the version of a library."""
     shape: str
     """The digest without any code."""
+    first: str
+    """The digest that pytikv 0.2.0 has for it."""
     tools: Mapping[str, str]
     use: str = ""
     """READS or WRITES. Empty if it has not run yet."""
@@ -85,13 +112,33 @@ class Release(NamedTuple):
     @staticmethod
     def of(description: Description) -> Release:
         """Return the release of this program that has a description."""
-        forms = (description, by_source(description), _edited(description, lambda _: {}))
-        digest, code, shape = map(digest_of, forms)
-        return Release(digest, code, shape, tools())
+        forms = (description, by_source(description), by_portable(description), _edited(description, lambda _: {}))
+        digest, code, portable, shape = map(digest_of, forms)
+        return Release(digest, code, portable, shape, first_digest(description), tools())
+
+    @staticmethod
+    def decode(held: Mapping[str, Any]) -> Release:
+        """Read an element of the member `known`."""
+        digest, code, portable, shape, first = (held[name] for name in ("digest", "code", "portable", "shape", "first"))
+        return Release(digest, code, portable, shape, first, dict(held["tools"]), held["use"], tuple(held["accepted"]))
+
+    def has_python_of(self, other: Release) -> bool:
+        """Tell whether the two differ in no tools but libraries, so that their portable parts can be compared."""
+        return all(other.tools.get(name) == version for name, version in self.tools.items() if name not in _LIBRARIES)
 
     def has_tools_of(self, other: Release) -> bool:
         """Tell whether the fingerprints of the two can be compared. A process need not load each library."""
         return all(other.tools.get(name, version) == version for name, version in self.tools.items())
+
+
+def _predecessors(
+    alike: list[Release], has_same_tools: Callable[[Release], bool], digest: Callable[[Release], str]
+) -> list[Release]:
+    """Return the releases that may be the present one with other tools."""
+    others = [one for one in alike if not has_same_tools(one)]
+    before, now = set(map(digest, others)), set(map(digest, filter(has_same_tools, alike)))
+    # Other tools may have changed each earlier fingerprint, unless one has stayed or all have their successor.
+    return others if len(now) < len(before) and now.isdisjoint(before) else []
 
 
 class Baseline(NamedTuple):
@@ -128,12 +175,7 @@ class Releases(NamedTuple):
         """Decode the member of a stored description. Raises SchemaError if it is damaged."""
         held, place = stored.releases, stored.description.place
         try:
-            known = tuple(
-                Release(
-                    one["digest"], one["code"], one["shape"], dict(one["tools"]), one["use"], tuple(one["accepted"])
-                )
-                for one in held.get("known", ())
-            )
+            known = tuple(map(Release.decode, held.get("known", ())))
             newest = tuple(Baseline.decode(one, place) for one in held.get("newest", ()))
             reader = _decoded(held["reader"], place) if held.get("reader") else None
             return Releases(known, frozenset(held.get("adopted", ())), newest, reader)
@@ -168,11 +210,11 @@ class Releases(NamedTuple):
         """Return the known releases that have the declaration of this one."""
         if same := [one for one in self.known if one.code == release.code]:
             return same
+        alike = [one for one in self.known if one.portable == release.portable]
+        if same := _predecessors(alike, release.has_tools_of, lambda one: one.code):
+            return same
         alike = [one for one in self.known if one.shape == release.shape]
-        others = [one for one in alike if not release.has_tools_of(one)]
-        before, now = {one.code for one in others}, {one.code for one in alike if release.has_tools_of(one)}
-        # Other tools may have changed each earlier fingerprint, unless one has stayed or all have their successor.
-        return others if len(now) < len(before) and now.isdisjoint(before) else []
+        return _predecessors(alike, release.has_python_of, lambda one: one.portable)
 
     def accepted(self, release: Release) -> frozenset[str]:
         """Return the names of the steps that were reviewed for a release."""
@@ -185,14 +227,25 @@ class Releases(NamedTuple):
 
     def has_run(self, release: Release, stored: Stored, memory: Memory) -> bool:
         """Tell whether a release has used the table or was applied."""
-        if release.digest in (stored.digest, *stored.earlier, *self._adopted(memory)):
+        digests = {release.digest}
+        # The digest of pytikv 0.2.0 overlooks some helpers, so it stands only for the first strict release that has it.
+        if not any(one.use and one.first == release.first for one in self.known):
+            digests.add(release.first)
+        if not digests.isdisjoint((stored.digest, *stored.earlier, *self._adopted(memory))):
             return True
         return any(one.use for one in self.same_as(release))
 
-    def compares_code(self, before: Description, release: Release) -> bool:
-        """Tell whether a description is known to have its fingerprints from the tools of a release."""
+    def comparable(self, before: Description, release: Release) -> Reduction:
+        """Return the function that keeps those fingerprints of a description which a release can be compared with."""
         code = digest_of(by_source(before))
-        return any(one.code == code and one.has_tools_of(release) for one in self.known)
+        runs = [one for one in self.known if one.code == code]
+        if any(map(release.has_tools_of, runs)):
+            return by_source
+        # A description of pytikv 0.2.0 does not say which fingerprints are portable.
+        portable = digest_of(by_portable(before))
+        if any(one.portable == portable and release.has_python_of(one) for one in runs):
+            return by_portable
+        return by_labels
 
     def after_accepting(self, release: Release, names: Collection[str]) -> Releases:
         """Return the state in which some more steps of a release are reviewed."""

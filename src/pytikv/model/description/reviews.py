@@ -9,7 +9,7 @@ from typing import Final
 from pytikv.model.description.changes import Change, Difference
 from pytikv.model.description.differences import differences
 from pytikv.model.description.evidence import Evidence
-from pytikv.model.description.releases import by_labels, by_source
+from pytikv.model.description.releases import Reduction
 from pytikv.model.description.value import Description
 
 HARMLESS: Final = frozenset(
@@ -34,11 +34,8 @@ _REVISION: Final = (
 _EXPIRY: Final = "no longer lets rows expire, so the expired rows that were not swept are visible again"
 
 
-def to_review(
-    before: Description, declared: Description, evidence: Evidence, *, compares_code: bool
-) -> list[Difference]:
-    """Return the differences that can give wrong values. Without `compares_code`, fingerprints do not count."""
-    reduced = by_source if compares_code else by_labels
+def to_review(before: Description, declared: Description, evidence: Evidence, reduced: Reduction) -> list[Difference]:
+    """Return the differences that can give wrong values. `reduced` keeps the fingerprints that can be compared."""
     compared = dataclasses.replace(reduced(declared), try_default=declared.try_default)
     return list(_risky(differences(reduced(before), compared, evidence), declared))
 

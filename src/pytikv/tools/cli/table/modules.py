@@ -2,7 +2,7 @@
 
 The module is given as `shop.tables` or `tables.py`, optionally with an attribute: `shop.tables:users`. Without an
 attribute, all tables of the module are used. The attribute can also be a list or dict of tables. The working directory
-is searched first, as with `python -m`.
+is searched first, as with `python -m`. A file is imported under the name that a program would use for it.
 """
 
 from __future__ import annotations
@@ -186,7 +186,28 @@ def _import(name: str) -> Any:
         raise Failure(f"module {name} cannot be imported: {type(error).__name__}: {error}", code=USAGE) from error
 
 
+def _module_name(path: Path) -> str | None:
+    """Return the name by which an import finds a file in a package, or None."""
+    path = path.resolve(strict=True)
+    searched = [Path(entry).resolve() for entry in sys.path]
+    top = path
+    while top.parent not in searched and top.parent.name and (top.parent / "__init__.py").is_file():
+        top = top.parent
+    # A package need not have an `__init__.py`. But `src` is none if the package in it is installed.
+    if top == path or not top.name.isidentifier() or importlib.util.find_spec(top.name) is None:
+        top = next((one for one in (top, *top.parents) if one.parent in searched), top)
+    parts = path.relative_to(top.parent).with_suffix("").parts
+    if top == path or not all(part.isidentifier() for part in parts):
+        return None
+    spec = importlib.util.find_spec(top.name)
+    if not any(Path(one).resolve() == top for one in (spec and spec.submodule_search_locations) or ()):
+        return None
+    return ".".join(parts).removesuffix(".__init__")
+
+
 def _import_file(path: Path) -> Any:
+    if (name := _module_name(path)) is not None:
+        return importlib.import_module(name)
     spec = importlib.util.spec_from_file_location(path.stem, path)
     if spec is None or spec.loader is None:
         raise FileNotFoundError(path)
