@@ -163,3 +163,24 @@ def test_after_the_backfill_a_changed_default_is_due_for_review(db):
 def test_a_default_that_differs_at_each_start_is_told_to_be_a_factory(db):
     running(db, table(at=(datetime.datetime, datetime.datetime(2026, 1, 1))))
     assert_refused(db, table(at=(datetime.datetime, datetime.datetime(2026, 1, 2))), "t.at", "default_factory")
+
+
+# --- a type that now allows None --------------------------------------------------------------------------------------
+
+
+@pytest.mark.parametrize("options", [{}, {"index": ["name"]}], ids=str)
+def test_allowing_none_is_unsafe_for_the_old_release_and_not_refused(db, options):
+    old = running(db, table(name=str, options=options), name="ann")
+    new = table(name=str | None, options=options)
+    assert [(step.name, step.is_refused) for step in unsafe(db, new)] == [("name", False)]
+    new.put(db, new.cls(2, None))
+    assert new.select(name="ann").allow_scan().count(db) == 1
+    with pytest.raises(RowError):
+        old.get(db, 2)
+
+
+@pytest.mark.parametrize("name", [(str | None, None), (int | None, 0), (str | int | None, "")], ids=str)
+def test_allowing_none_hides_no_other_change(db, name):
+    running(db, table())
+    apply(db, [table(name=(str, ""))])
+    assert_refused(db, table(name=name), "t.name")

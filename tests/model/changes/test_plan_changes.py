@@ -144,7 +144,8 @@ def test_the_reference_lists_every_kind_of_change():
 def test_every_kind_of_change_has_an_example():
     tested_below = {Change.NUMBER_CHANGED, Change.EXTRAS_CHANGED, Change.OTHER} | OF_UPGRADES
     tested_below |= OF_REFERENCES | {Change.UPDATED_ADDED, Change.UPDATED_REMOVED}
-    tested_below |= {Change.UNFIT_ADDED, Change.COMPUTED_REMOVED, Change.INDEX_LATE}  # in tests/strict
+    # These are in tests/strict.
+    tested_below |= {Change.UNFIT_ADDED, Change.COMPUTED_REMOVED, Change.INDEX_LATE, Change.NONE_ALLOWED}
     assert {example.change for example in EXAMPLES} | tested_below | OF_MEANINGS | OF_THE_PAST == set(Change)
 
 

@@ -44,6 +44,7 @@ class Change(enum.Enum):
     RENAME_NEEDED = "remove a rename earlier", "unsafe", LATER
     NUMBER_CHANGED = "change the number or stored name of a field", "unsafe"
     TYPE_CHANGED = "change a type", "unsafe"
+    NONE_ALLOWED = "allow None", "unsafe"
     LIMIT_CHANGED = "change a constraint", "unsafe"
     MEMBER_ADDED = "append a member to an enumeration", "unsafe"
     MEMBER_REMOVED = "remove a member", "unsafe"

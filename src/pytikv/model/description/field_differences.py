@@ -133,7 +133,7 @@ class _Judge:
             return f"{backfill} once the release before has stopped, because that can add such records to any row"
         if self._declared.version <= self._stored.version:
             return backfill
-        return "" if is_converted else "apply stores it, so use it only from the next release on"
+        return "" if is_converted else "accept this step. Then apply stores it, so use it only from the next release on"
 
     def _rename_hint(self, record: RecordMatch, field: FieldDescription) -> str:
         """Return a hint if a new field may be a removed one under another name, or an empty string."""
@@ -182,8 +182,11 @@ class _Judge:
         yield from of_members
         if any(one.change is Change.MEMBERS_MOVED for one in of_members):
             return
-        if field.unmatched:
-            types = f"its type was {_type_text(self._stored, old)} and is now {_type_text(self._declared, new)}"
+        if _only_gains_none(field):
+            reason = f"{self._types_text(field)}: the release before cannot read None, so write it only later"
+            yield Difference(Change.NONE_ALLOWED, name, reason)
+        elif field.unmatched:
+            types = self._types_text(field)
             yield Difference(Change.TYPE_CHANGED, name, f"{types}, so one release may not read what the other writes")
             return
         yield from self._of_default(field)
@@ -191,6 +194,9 @@ class _Judge:
             yield from _of_code(name, old.validators, new.validators)
             for pair in field.arms:
                 yield from _of_words(name, *pair)
+
+    def _types_text(self, field: FieldMatch) -> str:
+        return f"its type was {_type_text(self._stored, field.old)} and is now {_type_text(self._declared, field.new)}"
 
     def _of_members(self, field: FieldMatch) -> Iterator[Difference]:
         for old, new in field.arms:
@@ -259,6 +265,12 @@ def _validates_default(record: Schema, field: FieldDescription) -> bool:
     marked = note_words([{"validate_default": True}], object)[CODE]["annotations"]
     is_marked = any(arm.get(CODE, {}).get("annotations") == marked for arm in arms_of(field.schema))
     return is_marked or "setting validate_default" in record.get(CODE, {})
+
+
+def _only_gains_none(field: FieldMatch) -> bool:
+    """Tell whether a field has its former type, or None. In protobuf, that turns a stored default into None."""
+    before, after = arms_of(field.old.schema), arms_of(field.new.schema)
+    return field.unmatched == [field.new.schema] and after == [*before, NULL] and not field.new.number
 
 
 def _forbids(record: Schema) -> bool:

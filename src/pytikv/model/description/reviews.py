@@ -16,7 +16,7 @@ HARMLESS: Final = frozenset(
     {
         # A row that does not fit raises RowError, and each search finds it by the value that it has.
         *(Change.REQUIRED_REMOVED, Change.FIELD_FORBIDDEN, Change.LIMIT_CHANGED, Change.ABSENCE_CHANGED),
-        *(Change.MEMBER_ADDED, Change.DEFAULT_REMOVED),
+        *(Change.MEMBER_ADDED, Change.NONE_ALLOWED, Change.DEFAULT_REMOVED),
         # The catalog refuses the calls that would go wrong, for every client.
         *(Change.INDEX_CHANGED, Change.INDEX_ABANDONED, Change.FIELD_MOVED, Change.PARENT_CHANGED),
         *(Change.CODEC_CHANGED, Change.KEY_CHANGED, Change.SHARDS_CHANGED),
