@@ -68,6 +68,7 @@ class Hazard(enum.Enum):
     # --- declarations ---
     IGNORED_DECLARATION = "a class declares a rule that its table does not keep", Signal.WARNING
     INDEXED_CLOCK = "a property or condition of an index reads the clock", Signal.NONE
+    STAMPED_FIELD = "the code of a class sets a stored field to the present time at each read", Signal.NONE
     SHARED_TEXT_KEYS = "a check finds that the indexes of two tables have the same text keys", Signal.LOG
 
     # --- changed classes and stored values ---

@@ -28,6 +28,7 @@ from pytikv.model.description.evidence import Evidence
 from pytikv.model.description.functions import reads_clock
 from pytikv.model.description.releases import READS, WRITES, Release, Releases
 from pytikv.model.description.reviews import to_review
+from pytikv.model.description.stamps import stamped_fields
 from pytikv.model.description.stored_form import Stored, with_releases
 from pytikv.model.description.value import Description
 from pytikv.model.errors import SchemaError
@@ -114,6 +115,8 @@ class Admission:
         for name, index in self._declaration.schema.indexes.items():
             if any(map(reads_clock, self._declaration.index_functions(index))):
                 report(Hazard.INDEXED_CLOCK, _indexed_clock(declared.name, name), strict=strict)
+        if stamped := stamped_fields(self._declaration.cls):
+            report(Hazard.STAMPED_FIELD, _stamped(declared.name, stamped[0]), strict=strict)
         if review.refused:
             report(Hazard.UNREVIEWED_CHANGE, _unreviewed(declared.name, review.refused), strict=strict)
 
@@ -220,6 +223,14 @@ def _indexed_clock(table: str, index: str) -> SchemaError:
     return SchemaError(
         f"index {index!r} of table {table!r} reads the clock, so its entries go out of date and queries would miss "
         "rows. A strict client does not use the table: index the time itself, and compare it in the query"
+    )
+
+
+def _stamped(table: str, field: str) -> SchemaError:
+    return SchemaError(
+        f"the class of table {table!r} sets {field} to the present time whenever it builds a record, so each read "
+        "would replace the stored value. A strict client does not use the table: give the field a default_factory, "
+        "set it only if it is None, or declare it as updated="
     )
 
 

@@ -114,6 +114,7 @@ class Declaration:
         """Returns the tables that declare a reference to the stored table, through whichever object."""
         self.cls = records.cls
         self.is_reflected = records.kind == "reflected"
+        self.cls = records.cls
         self._records = records
         self._codec = codec
 
