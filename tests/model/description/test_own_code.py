@@ -268,3 +268,19 @@ def test_what_version_0_2_has_stored_still_matches(release, tmp_path, history):
         assert plan(client, [one]) == []
         if history == "module":
             assert_refused(client, release(modules | {"utils": UTILS.replace("10", "3")}), "t.name")
+
+
+def test_a_constant_of_another_distribution_counts_by_its_value(db, release):
+    def with_width(width):
+        modules = sources(LAYOUTS[1], UTILS.replace("WIDTH = 10", "from vendor import WIDTH"))
+        return release(modules | {"vendor": f"WIDTH = {width}"}, wheels=[["vendor"]])
+
+    running(db, with_width(10))
+    assert_refused(db, with_width(3), "t.name")
+
+
+def test_a_long_chain_of_imported_helpers_counts_to_its_end(release):
+    chain = "".join(f"def step{n}(text): return step{n + 1}(text)\n" for n in range(600))
+    utils = f"{chain}def clean(text): return step0(text)\ndef step600(text): return text.strip()\n"
+    before, after = (release(sources(LAYOUTS[-1], one)) for one in (utils, utils.replace("strip", "title")))
+    assert before.description != after.description

@@ -278,8 +278,10 @@ class _Reader:
     def _of_constant(self, function: types.FunctionType, name: str, value: Any) -> str:
         if self._rules is not _Rules.PRESENT or isinstance(value, enum.Enum):
             return self.text(value)
-        texts = imported_constant(function, name)
-        return self.text(value) if texts is None else "".join(texts)
+        package, texts = imported_constant(function, name)
+        if package in _LIBRARIES:
+            return ""
+        return "".join(texts) or self.text(value)
 
     def _of_attribute(self, name: str) -> str:
         """Return the text of each method or constant that a name may mean, as in `self.status.is_open`."""

@@ -23,35 +23,64 @@ def inner_imports(function: types.FunctionType) -> list[str]:
         return []
     search = _Search()
     search.follow_imports(module, node)
-    return sorted(search.texts)
+    return search.texts()
 
 
-def imported_constant(function: types.FunctionType, name: str) -> list[str] | None:
-    """Like `inner_imports`, for a global name such as `config.LIMIT`. None: its module does not import it."""
+def imported_constant(function: types.FunctionType, name: str) -> tuple[str, list[str]]:
+    """Return the package from which a function's module imports a name such as `config.LIMIT`, and its texts.
+
+    The package is empty for a relative import and for none. There are texts only for the program's own modules.
+    """
     head, *attributes = name.split(".")
     module = ModuleFile.of(function.__globals__)
     if module is None or head in function.__code__.co_freevars:
-        return None
-    if not any(isinstance(one, _Import) for one in _bindings(parsed(module.source()).tree, head)):
-        return None
+        return "", []
     search = _Search()
-    search.follow(module, head, frozenset(attributes))
-    return sorted(search.texts)
+    for statement in search.bindings(module, head):
+        if isinstance(statement, _Import):
+            search.follow(module, head, frozenset(attributes))
+            return _origin(statement, head).partition(".")[0], search.texts()
+    return "", []
+
+
+def _origin(statement: _Import, name: str) -> str:
+    if isinstance(statement, ast.ImportFrom):
+        return "" if statement.level else statement.module or ""
+    return statement.names[_names_of(statement).index(name)].name
 
 
 class _Search:
     """Collects definitions. `attributes` has the names that the using code reads from anything."""
 
     def __init__(self) -> None:
-        self.texts: set[str] = set()
+        self._waiting: list[tuple[ModuleFile, ast.stmt]] = []
         self._seen: set[object] = set()
+        self._scopes: dict[ModuleFile, dict[str, list[ast.stmt]]] = {}
+
+    def texts(self) -> list[str]:
+        """Return the texts of what was added, and of all that it uses."""
+        texts = set()
+        while self._waiting:
+            module, statement = self._waiting.pop()
+            text, names = definition_text(statement)
+            texts.add(text)
+            self.follow_imports(module, statement)
+            attributes = _attributes_in(statement)
+            for name in names:
+                self.follow(module, name, attributes)
+        return sorted(texts)
+
+    def bindings(self, module: ModuleFile, name: str) -> list[ast.stmt]:
+        """Return the statements that give a global name its value."""
+        if module not in self._scopes:
+            self._scopes[module] = _scope_of(parsed(module.source()).tree)
+        return self._scopes[module].get(name, [])
 
     def follow(self, module: ModuleFile, name: str, attributes: frozenset[str]) -> None:
         """Add what a global name of a module means."""
         if not self._is_new(module, name, attributes):
             return
-        tree = parsed(module.source()).tree
-        found = list(_bindings(tree, name))
+        found = self.bindings(module, name)
         for statement in found:
             if isinstance(statement, _Import):
                 self._follow_import(module, statement, name, attributes)
@@ -61,7 +90,7 @@ class _Search:
                 self._add(module, statement)
         if found:
             return
-        for statement in _bindings(tree, "*"):
+        for statement in self.bindings(module, "*"):
             if isinstance(statement, ast.ImportFrom):
                 self._enter(module.imported(statement.module or "", statement.level), frozenset({name}), attributes)
 
@@ -93,22 +122,17 @@ class _Search:
 
     def _add_members(self, module: ModuleFile, cls: ast.ClassDef, attributes: frozenset[str]) -> None:
         """Add only the methods and constants in use, so that a class may gain fields."""
+        members = _scope_of(cls)
         for name in attributes:
-            for member in _bindings(cls, name):
+            for member in members.get(name, ()):
                 if isinstance(member, ast.FunctionDef) or name.isupper():
                     self._add(module, member)
                     if self._is_new(module, cls.name, member.lineno):
                         self._add_members(module, cls, _attributes_in(member))
 
     def _add(self, module: ModuleFile, statement: ast.stmt) -> None:
-        if not self._is_new(module, statement.lineno, statement.col_offset):
-            return
-        text, names = definition_text(statement)
-        self.texts.add(text)
-        self.follow_imports(module, statement)
-        attributes = _attributes_in(statement)
-        for name in names:
-            self.follow(module, name, attributes)
+        if self._is_new(module, statement.lineno, statement.col_offset):
+            self._waiting.append((module, statement))
 
     def _is_new(self, *key: object) -> bool:
         is_new = key not in self._seen
@@ -116,12 +140,20 @@ class _Search:
         return is_new
 
 
-def _bindings(scope: ast.AST, name: str) -> Iterator[ast.stmt]:
-    """Yield the statements of a module or class that give a name its value, also within `if` and `try`."""
+def _scope_of(scope: ast.AST) -> dict[str, list[ast.stmt]]:
+    """Return the statements of a module or class by the names to which they give a value."""
+    found: dict[str, list[ast.stmt]] = {}
+    for statement in _statements(scope):
+        for name in _names_of(statement):
+            found.setdefault(name, []).append(statement)
+    return found
+
+
+def _statements(scope: ast.AST) -> Iterator[ast.stmt]:
     for node in ast.iter_child_nodes(scope):
         if isinstance(node, (ast.If, ast.Try, ast.ExceptHandler, ast.With)):
-            yield from _bindings(node, name)
-        elif isinstance(node, ast.stmt) and name in _names_of(node):
+            yield from _statements(node)
+        elif isinstance(node, ast.stmt):
             yield node
 
 
