@@ -5,7 +5,7 @@ import datetime
 import json
 import uuid
 from dataclasses import dataclass, field
-from typing import Literal, NotRequired, TypedDict
+from typing import Literal, NamedTuple, NotRequired, TypedDict
 
 import msgspec
 import pyarrow as pa
@@ -29,6 +29,11 @@ class Hours(TypedDict):
     closes: NotRequired[int]
 
 
+class Spot(NamedTuple):
+    street: str
+    floor: int = 0
+
+
 @dataclass
 class Shop:
     id: int
@@ -36,6 +41,7 @@ class Shop:
     branches: list[Address] = field(default_factory=list)
     by_floor: dict[int, Address] = field(default_factory=dict)
     hours: Hours | None = None
+    spot: Spot | None = None
 
 
 @dataclass
@@ -119,6 +125,7 @@ def test_fields_within_fields(db, source):
         (Shop(1, branches=[oslo]), {"branches": [{"city": "Olso"}]}, "branches.zip"),
         (Shop(1, by_floor={2: oslo}), {"by_floor": {2: given}}, "by_floor.zip"),
         (Shop(1, hours={"opens": 8, "closes": 17}), {"hours": {"opens": 9}}, "hours.closes"),
+        (Shop(1, spot=Spot("a", 2)), {"spot": ["b"]}, "spot.floor"),
     ]:
         assert_protected(db, shops, stored, source({"id": 1, **row}), name)
 
@@ -191,6 +198,34 @@ def test_a_field_that_the_class_fills_may_change_only_if_its_stored_value_was_de
     assert_protected(db, pages, cls(id=1, title="A", slug="custom"), rows, "slug")
     load(db, pages, source({"id": 1, "title": "C", "token": "t"}))
     assert pages.get(db, 1).slug == "c"
+
+
+def test_the_items_of_a_list_are_each_made_again_only_once(db):
+    made = []
+
+    @dataclass
+    class Line:
+        number: int
+        price: int
+        double: int = 0
+        note: str = ""
+
+        def __post_init__(self):
+            self.double = self.double or 2 * self.price
+
+    @dataclass
+    class Order:
+        id: int
+        lines: list[Line]
+
+        def __post_init__(self):
+            made.append(self.id)
+
+    orders = Table("reset_order", Order, key="id")
+    orders.put(db, Order(1, [Line(number, 1, note="n") for number in range(100)]))
+    rows = [{"id": 1, "lines": [{"number": number, "price": 2} for number in range(100)]}]
+    assert_protected(db, orders, orders.get(db, 1), rows, "lines.note")
+    assert len(made) < 100
 
 
 def test_a_class_may_derive_a_field_within_another(db):

@@ -42,6 +42,7 @@ class Resets:
     def __init__(self, release: Release) -> None:
         self._release = release
         self._records: dict[type, Records[Any]] = {release.records.cls: release.records}
+        self._found: list[str] = []
 
     def of_row(self, old: Any, new: Any, given: Mapping[str, Any]) -> list[str]:
         """Return the fields, such as "stock" or "address.zip", that lose their values without permission."""
@@ -49,8 +50,15 @@ class Resets:
         members = dict.fromkeys([*release.key, *release.own])
         for name, value in given.items():
             members[release.renamed.get(name, name)] = _parsed(value)
-        found = self._in_record(records, old, new, members, "", lambda record: record)
-        return [name for name in dict.fromkeys(found) if not release.may_reset(name)]
+        self._found = []
+        for name in self._in_record(records, old, new, members, "", _as_it_is):
+            if self._is_open(name):
+                self._found.append(name)
+        return self._found
+
+    def _is_open(self, path: str) -> bool:
+        """Tell whether a field still needs a look. Each item of a list has the same ones."""
+        return path not in self._found and not self._release.may_reset(path)
 
     def _in_value(self, old: Any, new: Any, given: Any, hint: Any, path: str, settle: _Settle) -> Iterator[str]:
         if type(old) is not type(new) or not isinstance(given, (dict, list)) or is_kept(old, new, hint):
@@ -58,9 +66,9 @@ class Resets:
         if getattr(new, "__pydantic_root_model__", False):
             given = {"root": given}
         if isinstance(given, list):
-            if isinstance(new, tuple) and hasattr(new, "_fields"):
-                members = dict(zip(new._fields, given, strict=False))
-                yield from self._in_mapping(old._asdict(), new._asdict(), members, type(new), path, lambda one: one)
+            if names := getattr(new, "_fields", ()):
+                before, after, members = (dict(zip(names, one, strict=False)) for one in (old, new, given))
+                yield from self._in_mapping(before, after, members, type(new), path, _as_it_is)
             elif isinstance(new, (list, tuple, collections.deque, Set)):
                 yield from self._in_items(old, new, given, hint, path, settle)
         elif is_record(type(new)):
@@ -85,9 +93,11 @@ class Resets:
             remade = functools.partial(_remade, records, old, name, settle)
             if name in members:
                 yield from self._in_value(before, after, members[name], field.hint, f"{path}{name}.", remade)
-            elif not field.is_required and not is_kept(before, after, field.hint):
+            elif not field.is_required and not is_kept(before, after, field.hint) and self._is_open(path + name):
+                # The record alone comes first, because a copy of all around it for each item takes quadratic time.
+                alone = functools.partial(_remade, records, old, name, _as_it_is)
                 is_filled = reads_others and field.constant and not is_kept(field.constant[0], after, field.hint)
-                if not is_filled and not _is_derived(before, remade, field.hint):
+                if not is_filled and not any(_is_derived(before, way, field.hint) for way in (alone, remade)):
                     yield path + name
         if EXTRAS not in given:
             yield from (path + name for name in records.extras(old) if name not in records.extras(new))
@@ -120,6 +130,10 @@ class Resets:
         for old_at, new_at in _pairs(before, after):
             placed = functools.partial(_placed, before, old_at, lambda items: list(settle(type(old)(items))))
             yield from self._in_value(before[old_at], after[new_at], given[new_at], hint, path, placed)
+
+
+def _as_it_is(value: Any) -> Any:
+    return value
 
 
 def _parsed(given: Any) -> Any:
