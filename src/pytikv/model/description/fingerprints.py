@@ -136,10 +136,10 @@ def _innermost(value: Any) -> Any:
     """Return the function within decorators, partial calls and the kinds of methods."""
     if isinstance(value, functools.partial):
         return _innermost(value.func)
-    if isinstance(value, property):
-        return value.fget
-    if isinstance(value, (types.FunctionType, types.MethodType, classmethod, staticmethod)):
-        return inspect.unwrap(getattr(value, "__func__", value))
+    if isinstance(value, (types.MethodType, classmethod, staticmethod)):
+        return _innermost(value.__func__)
+    if isinstance(value, types.FunctionType):
+        return inspect.unwrap(value)
     return value
 
 

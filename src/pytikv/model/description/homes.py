@@ -2,13 +2,13 @@
 
 Two modules do if they are in the same package, or if they are imported from the same folder and no installer has put
 them there separately. That a file is in site-packages says nothing, because the program itself may be installed.
+Only the program's own files and the installer's records are read.
 """
 
 from __future__ import annotations
 
 import functools
 import importlib.machinery
-import os
 from collections.abc import Mapping
 from pathlib import Path
 from typing import Any, NamedTuple
@@ -57,7 +57,7 @@ class ModuleFile(NamedTuple):
         depth = name.count(".") + is_package
         if depth >= len(path.parents):
             return None
-        return ModuleFile(Path(os.path.realpath(path.parents[depth])), name, is_package)
+        return ModuleFile(path.parents[depth].resolve(), name, is_package)
 
     @property
     def home(self) -> Home:

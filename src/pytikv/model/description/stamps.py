@@ -6,9 +6,7 @@ Only what the source proves is found: the value is the time and nothing of the r
 from __future__ import annotations
 
 import ast
-import datetime
 import inspect
-import time
 import types
 from collections.abc import Iterator
 from typing import Any, Final
@@ -17,10 +15,8 @@ from pytikv.model.description.functions import references, syntax_of
 from pytikv.model.records.fields import view_of
 from pytikv.model.records.hints import is_model, reachable
 
-_CLOCKS: Final = (
-    *(time.time, time.time_ns, datetime.date.today),
-    *(datetime.datetime.today, datetime.datetime.now, datetime.datetime.utcnow),
-)
+_CLOCKS: Final = ("time", "time_ns", "date.today", "datetime.today", "datetime.now", "datetime.utcnow")
+"""The qualified names of Python's built-in functions that return the present time."""
 _FORMS: Final = ("replace", "date", "astimezone", "isoformat", "timestamp", "year")
 """The attributes of a time that give the same time in another form."""
 _CONVERSIONS: Final = ("int", "round", "str")
@@ -115,6 +111,6 @@ def _is_time(value: ast.expr, function: types.FunctionType) -> bool:
             return _is_time(inner, function)
         case ast.Call(called):
             meant = dict(references(function)).get(ast.unparse(called))
-            return isinstance(meant, types.BuiltinFunctionType) and meant in _CLOCKS
+            return isinstance(meant, types.BuiltinFunctionType) and meant.__qualname__ in _CLOCKS
         case _:
             return False
