@@ -9,15 +9,15 @@ from __future__ import annotations
 
 import functools
 import importlib.machinery
+import os
 from collections.abc import Mapping
-from pathlib import Path
 from typing import Any, NamedTuple
 
 
 class Home(NamedTuple):
     """Where a module is imported from."""
 
-    folder: Path
+    folder: str
     """The folder that has its top-level package."""
     top: str
     """The name of that package, or of the module if it is in none."""
@@ -37,7 +37,7 @@ class Home(NamedTuple):
 class ModuleFile(NamedTuple):
     """A module that need not be imported."""
 
-    folder: Path
+    folder: str
     """The entry of `sys.path` in which its name is found."""
     name: str
     is_package: bool = False
@@ -48,23 +48,23 @@ class ModuleFile(NamedTuple):
         file = namespace.get("__file__")
         if not isinstance(file, str):
             return None
-        path = Path(file).absolute()
+        folder, base = os.path.split(os.path.abspath(file))
+        stem = base.partition(".")[0]
         # A module that is run with `python -m` has its real name only in its spec, and a script has none.
         name = getattr(namespace.get("__spec__"), "name", "__main__")
-        is_package = path.stem == "__init__"
+        is_package = stem == "__init__"
         if name == "__main__":
-            name = path.stem
-        depth = name.count(".") + is_package
-        if depth >= len(path.parents):
-            return None
-        return ModuleFile(path.parents[depth].resolve(), name, is_package)
+            name = stem
+        for _ in range(name.count(".") + is_package):
+            folder = os.path.dirname(folder)
+        return ModuleFile(os.path.realpath(folder), name, is_package)
 
     @property
     def home(self) -> Home:
         """Its home. A script within a package has that of the package."""
         folder, top = self.folder, self.name.partition(".")[0]
-        while folder != folder.parent and (folder / "__init__.py").is_file():
-            folder, top = folder.parent, folder.name
+        while os.path.basename(folder) and os.path.isfile(os.path.join(folder, "__init__.py")):
+            folder, top = os.path.split(folder)
         return Home(folder, top)
 
     def imported(self, name: str, level: int = 0) -> ModuleFile | None:
@@ -93,17 +93,17 @@ class ModuleFile(NamedTuple):
 
     def _spec(self) -> importlib.machinery.ModuleSpec | None:
         *packages, last = self.name.split(".")
-        return importlib.machinery.PathFinder.find_spec(last, [str(self.folder.joinpath(*packages))])
+        return importlib.machinery.PathFinder.find_spec(last, [os.path.join(self.folder, *packages)])
 
 
 @functools.lru_cache(maxsize=16)
-def _distributions(folder: Path) -> dict[str, int]:
+def _distributions(folder: str) -> dict[str, int]:
     """Number the distributions that are installed in a folder, by the names of their top-level modules."""
     # Few programs get here, and the import is slow.
     import importlib.metadata
 
     found: dict[str, int] = {}
-    for number, one in enumerate(importlib.metadata.distributions(path=[str(folder)])):
+    for number, one in enumerate(importlib.metadata.distributions(path=[folder])):
         # Only an installer writes RECORD. The egg-info that a build leaves in a checkout has none.
         tops = {line.partition("/")[0] for line in (one.read_text("RECORD") or "").splitlines()}
         found |= dict.fromkeys((top.partition(".")[0] for top in tops), number)
