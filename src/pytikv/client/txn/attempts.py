@@ -2,7 +2,9 @@
 
 An attempt is retried if its error is `retryable`, the error's outcome is NOT_APPLIED and the transaction did not
 commit. A commit whose response was lost is never retried. The waits are random, up to a limit that doubles from
-`BASE_S` to `CAP_S`, so that conflicting transactions do not meet again.
+`BASE_S` to `CAP_S`, so that conflicting transactions do not meet again. A crowd of serializable transactions needs
+longer waits, because the locks of each attempt hold up all the others. So a commit that gave way to another one gets a
+second limit, which starts at several times the length of its attempt and doubles up to `CROWD_CAP_S`.
 
 If the caller gives a number of attempts, that is the limit. Otherwise new attempts start until the time of one call is
 over. No limit interrupts a running attempt, and none starts after the ambient deadline. The last error is raised; its
@@ -24,6 +26,7 @@ from __future__ import annotations
 import dataclasses
 import dis
 import logging
+import math
 import sys
 import weakref
 from collections.abc import Callable, Collection, Iterable
@@ -36,6 +39,7 @@ from pytikv.errors import (
     DeadlineExceeded,
     InvalidArgument,
     Outcome,
+    ReadConflict,
     TikvError,
     TransactionError,
     WriteConflict,
@@ -53,10 +57,17 @@ NOT_GIVEN: Final = cast("None", ...)
 """The default of `attempts` in `run`. It means None, but a None in the call may be meant for a field."""
 BASE_S: Final = 0.004
 CAP_S: Final = 0.5
+CROWD_CAP_S: Final = 8.0
+_CROWD_ATTEMPTS: Final = 8
+_CROWD_START_S: Final = 4.0
 
 _ADVICE: Final = (
     "; to wait for the others instead, read all that the writes depend on with get_for_update, and only then pass "
     "pessimistic=True: with that option, a write after a plain get can lose an update"
+)
+_READ_ADVICE: Final = (
+    "; if many transactions count or sum the same rows, keep the total in one row, read only that row, with "
+    "get_for_update, and pass pessimistic=True: then they wait for each other"
 )
 _LEFT: Final = (
     "the transaction was not retried, because the loop over `attempts` does not continue directly after the `with` "
@@ -113,6 +124,14 @@ def may_retry(error: BaseException, outcome: Outcome | None) -> bool:
     return outcome in (None, Outcome.NOT_APPLIED)
 
 
+def _crowd_limit_s(last_s: float, attempt_s: float) -> float:
+    """Return the limit of the wait after a commit has given way to another. `last_s`: the limit before, or 0."""
+    # A crowd that overloads the client or the store makes attempts slow, so their length shows its size. But a
+    # transaction may also be slow by itself.
+    start_s = min(_CROWD_ATTEMPTS * attempt_s, _CROWD_START_S)
+    return min(max(2 * last_s, start_s), CROWD_CAP_S)
+
+
 @dataclasses.dataclass(slots=True, eq=False, repr=False)
 class Attempts:
     """Counts the attempts of one `run` or one loop. Belongs to one task or thread."""
@@ -126,9 +145,14 @@ class Attempts:
     """False if a pessimistic transaction with the same options would conflict too, or be refused."""
     is_strict: bool = False
     began: float = 0.0
+    attempt_began: float = 0.0
     made: int = 0
     conflicts: tuple[int, float, str] | None = None
     """How many attempts ended with a conflict, and when and how the last of them did."""
+    crowd_s: float = 0.0
+    """The limit of the waits after commits that gave way to others."""
+    read_advice: str = ""
+    """What to add to the error if the time runs out after a ReadConflict."""
     wants_more: bool = True
     is_open: bool = False
     alarm: weakref.ref[object] | None = None
@@ -147,7 +171,7 @@ class Attempts:
         if not self.wants_more:
             return False
         if not self.made:
-            self.began = self.rt.now()
+            self.began = self.attempt_began = self.rt.now()
         self.alarm = None
         self.is_open = True
         self.wants_more = False
@@ -167,28 +191,37 @@ class Attempts:
             return False
         now = self.rt.now()
         until = end_of_call(self.began, self.options) if self.limit is None else current_deadline()
-        left_s = CAP_S * 2 if until is None else until - now
+        left_s = math.inf if until is None else until - now
         if self.made == self.limit or left_s < BASE_S:
             self._explain(error, now)
             gave_up(error)
             return False
         if isinstance(error, TransactionError):
             self.conflicts = (1 if self.conflicts is None else self.conflicts[0] + 1), now, str(error)
+        if isinstance(error, ReadConflict):
+            self.read_advice = _READ_ADVICE
+            if error.conflict_start_ts:
+                self.crowd_s = _crowd_limit_s(self.crowd_s, now - self.attempt_began)
         longest = min(CAP_S, BASE_S * (1 << min(self.made - 1, 20)))
+        # Near the deadline a crowd must still spread out, and not wake up together at half of the time that is left.
+        longest = max(longest, min(self.crowd_s, left_s / 2))
         self.wait_s = min(self.rt.rng.uniform(0, longest), left_s / 2)
+        self.attempt_began = now + self.wait_s
         self.wants_more = True
         return True
 
     def _name_conflicts(self, error: BaseException, count: int, until: float, last: str) -> None:
         conflicts = "1 conflict" if count == 1 else f"{count} conflicts"
         text = f"the time ran out after {conflicts} in {until - self.began:.3g} s. The last: {last}. Then: {error}"
-        error.args = (text, *error.args[1:])
+        error.args = (text + self.read_advice, *error.args[1:])
 
     def _explain(self, error: BaseException, now: float) -> None:
         """Add the number of attempts to the text of the last error."""
         attempts = "1 attempt" if self.made == 1 else f"{self.made} attempts"
         should_lock = isinstance(error, WriteConflict) and self.would_locks_help and not self.is_pessimistic
         advice = _ADVICE if should_lock else ""
+        if isinstance(error, ReadConflict):
+            advice = _READ_ADVICE
         text = f"{error} (gave up after {attempts} in {now - self.began:.3g} s{advice})"
         error.args = (text, *error.args[1:])
 

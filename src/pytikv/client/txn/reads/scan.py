@@ -3,7 +3,7 @@
 A page lies in one region and asks only for the part of the range in that region. A page with fewer pairs than requested
 means the end of the region, not of the range.
 
-All locks in a page are resolved together. The pairs before the first lock are returned, and the scan continues at the
+The locks in a page are resolved together. The pairs before the first lock are returned, and the scan continues at the
 locked key. After an error of the whole request, the page is requested again, because its pairs may be incomplete. A
 page that is read ahead leaves locks alone: the caller may never get there, or may be committing and own these locks.
 

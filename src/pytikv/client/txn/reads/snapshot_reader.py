@@ -30,6 +30,7 @@ from pytikv.client.requests.call import Call
 from pytikv.client.txn.backend import RequestContext, TxnBackend, shared_service
 from pytikv.client.txn.key_errors import key_error
 from pytikv.client.txn.locks.resolver import LockResolver
+from pytikv.client.txn.locks.status_cache import TxnStatusCache
 from pytikv.client.txn.options import ReadOptions
 from pytikv.client.txn.reads.visibility import Visibility
 from pytikv.errors import InvalidArgument, Outcome, TikvError
@@ -55,7 +56,9 @@ class SnapshotReader:
     """Reads users' keys at `start_ts`. Safe for many tasks and threads."""
 
     before_wait: Callable[[Sequence[kvrpcpb.LockInfo]], None] | None = None
-    """Gets the locks of running transactions before the reader waits for them, and may raise instead."""
+    """Gets the locks that are still in the way before the reader waits for one of them, and may raise instead."""
+    on_check_met: Callable[[], None] | None = None
+    """Called when the reader meets a lock of a serializable commit."""
 
     def __init__(self, backend: TxnBackend, start_ts: int, options: ReadOptions) -> None:
         self.options = options
@@ -208,8 +211,12 @@ class SnapshotReader:
         self, locks: Sequence[kvrpcpb.LockInfo], call: Call, context: RequestContext, *, at_once: bool
     ) -> RequestContext:
         known = (len(context.resolved_locks), len(context.committed_locks))
+        if self.on_check_met is not None and not all(lock.min_commit_ts for lock in locks):
+            self.on_check_met()
         try:
-            found = await LockResolver.of(self.backend).resolve_for_read(locks, self.start_ts, call, at_once=at_once)
+            resolver = LockResolver.of(self.backend)
+            asked = _worth_asking(locks, resolver.statuses, passed=sum(known))
+            found = await resolver.resolve_for_read(asked, self.start_ts, call, at_once=at_once)
             context = _with_locks(context, found.ignore, found.access)
             if not self._is_latest:
                 self.context = _with_locks(self.context, found.ignore, found.access)
@@ -246,6 +253,19 @@ class SnapshotReader:
         if size <= self._cache_left:
             self._cache_left -= size
             self._cache.update(values)
+
+
+def _worth_asking(locks: Sequence[kvrpcpb.LockInfo], ended: TxnStatusCache, passed: int) -> Sequence[kvrpcpb.LockInfo]:
+    """Return the locks to resolve before the next read. That read meets the others again, if they are still there.
+
+    A lock without `min_commit_ts` cannot be pushed, so one running transaction of this kind is enough to make the
+    reader wait, and most others are gone afterwards. The oldest stays longest, so it is asked first. One more is asked
+    for each transaction that the reader has `passed`: if all are dead, the number doubles with each read.
+    """
+    checks = {lock.lock_version for lock in locks if not lock.min_commit_ts}
+    unknown = sorted(start_ts for start_ts in checks if ended.get(start_ts) is None)
+    later = set(unknown[1 + passed :])
+    return [lock for lock in locks if lock.lock_version not in later]
 
 
 def _with_locks(context: RequestContext, ignore: Sequence[int], access: Sequence[int]) -> RequestContext:

@@ -6,8 +6,8 @@ read must be known to agree with the locked value.
 
 *Locks of others.* A check runs while its transaction holds locks that readers cannot pass, so two checks can meet each
 other's locks. The younger transaction gives up at once and the older one waits, so the oldest always goes on. Any other
-holder may be in its prewrite, waiting for a lock of the checking transaction. So no check waits longer than a commit
-should take. Giving up costs little: the holder is writing something that the transaction has read.
+holder may be in its prewrite, waiting for a lock of the checking transaction. So no check waits longer for one
+holder than a commit should take. Giving up costs little: the holder is writing something that the transaction has read.
 """
 
 from __future__ import annotations

@@ -253,7 +253,7 @@ class _Room:
 class ReadLog:
     """The reads of a transaction that reads at `read_ts`."""
 
-    __slots__ = ("_queries", "_room", "direct", "first_expiry", "owners", "presences", "read_ts")
+    __slots__ = ("_queries", "_room", "direct", "first_expiry", "is_contended", "owners", "presences", "read_ts")
 
     def __init__(self, read_ts: int) -> None:
         self.read_ts = read_ts
@@ -267,6 +267,12 @@ class ReadLog:
         """The first timestamp at which something that was read has expired, and its key."""
         self.presences: set[tuple[bytes, bool]] = set()
         """Keys with whether they exist, from lock requests that left no lock. These saw a later timestamp."""
+        self.is_contended = False
+        """Whether a read has met the lock of another serializable commit."""
+
+    def note_contention(self) -> None:
+        """Note that the reads are likely to be outdated at the commit."""
+        self.is_contended = True
 
     def new_query(self, unused: Callable[[], Unused]) -> Reads:
         """Return the place for the reads of a query."""

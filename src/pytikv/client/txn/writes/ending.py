@@ -86,6 +86,8 @@ class Ending:
             # All other commits ask PD anyway.
             if locks is not None and self.options.causal:
                 await locks.catch_up(call)
+            if check is not None and writes.log is not None and writes.log.is_contended and not check.is_large:
+                await check.look(call)
             if pipeline is not None and pipeline.has_flushed:
                 committer = await pipeline.committer(call)
             else:
