@@ -66,8 +66,8 @@ _ADVICE: Final = (
     "pessimistic=True: with that option, a write after a plain get can lose an update"
 )
 _READ_ADVICE: Final = (
-    "; if many transactions count or sum the same rows, keep the total in one row, read only that row, with "
-    "get_for_update, and pass pessimistic=True: then they wait for each other"
+    "; if many transactions depend on the same rows, pass pessimistic=True and let each begin with get_for_update of "
+    "one row, such as their parent: then they wait for each other"
 )
 _LEFT: Final = (
     "the transaction was not retried, because the loop over `attempts` does not continue directly after the `with` "
@@ -144,6 +144,9 @@ class Attempts:
     would_locks_help: bool = True
     """False if a pessimistic transaction with the same options would conflict too, or be refused."""
     is_strict: bool = False
+    first_lock: list[bytes] | None = None
+    """Pessimistic and serializable: the keys that an attempt has locked before it read anything. The next attempt waits
+    for them before it takes its read timestamp, or each commit would outdate the reads of all who wait behind it."""
     began: float = 0.0
     attempt_began: float = 0.0
     made: int = 0

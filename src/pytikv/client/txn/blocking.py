@@ -61,7 +61,7 @@ class TransactionClient(Administration[AsyncTransactionClient]):
         rt, factories, backend = self._rt, self._core._factories, self._core._backend
         while True:
             tries.begin()
-            core = factories.retried(backend, options())
+            core = factories.next_of(tries, backend, options())
             try:
                 rt.run(core._begin())
                 with Transaction(core, rt) as txn:
@@ -291,7 +291,7 @@ class TransactionAttempts:
         while self._attempts.begin():
             if self._attempts.wait_s:
                 self._rt.run(self._rt.sleep(self._attempts.wait_s))
-            core = self._core._factories.retried(self._core._backend, self._options)
+            core = self._core._factories.next_of(self._attempts, self._core._backend, self._options)
             try:
                 self._rt.run(core._begin())
                 return _Attempt(core, self._rt, self._attempts)

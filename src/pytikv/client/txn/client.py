@@ -161,7 +161,11 @@ class AsyncTransactionClient(AsyncAdministration):
             check_count("attempts", limit, high=_MAX_ATTEMPTS)
         backend = self._backend
         would_locks_help = options.start_ts is None and not options.pipelined and options.isolation != "serializable"
-        return Attempts(backend.rt, limit, backend.config, options.pessimistic, would_locks_help, backend.config.strict)
+        config = backend.config
+        tries = Attempts(backend.rt, limit, config, options.pessimistic, would_locks_help, config.strict)
+        if options.pessimistic and options.isolation == "serializable" and options.start_ts is None:
+            tries.first_lock = []
+        return tries
 
     def _run(
         self, fn: Callable[..., Awaitable[T]], args: tuple[Any, ...], tries: Attempts, options: Callable[[], TxnOptions]

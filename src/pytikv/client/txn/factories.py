@@ -28,6 +28,7 @@ class AsyncAttempt(AsyncTransaction):
     def __init__(self, backend: TxnBackend, options: TxnOptions, attempts: Attempts) -> None:
         super().__init__(backend, options)
         self._attempts = attempts
+        self._writes.first_lock = attempts.first_lock
 
     async def __aexit__(  # type: ignore[override]  # a plain transaction suppresses nothing
         self, kind: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
@@ -56,6 +57,12 @@ class Factories(NamedTuple):
     retried: type[AsyncTransaction]
     """The transactions of `run` and of a blocking loop."""
 
+    def next_of(self, tries: Attempts, backend: TxnBackend, options: TxnOptions) -> AsyncTransaction:
+        """Return the transaction for the next attempt of `run` or of a blocking loop."""
+        txn = self.retried(backend, options)
+        txn._writes.first_lock = tries.first_lock
+        return txn
+
 
 PLAIN: Final = Factories(AsyncTransaction, AsyncAttempt, AsyncSnapshot, AsyncTransaction)
 
@@ -71,7 +78,7 @@ async def run_retried(
     """Await `fn(txn, *args)` in new transactions until one commits, or `tries` gives up."""
     while True:
         tries.begin()
-        txn = factories.retried(backend, options())
+        txn = factories.next_of(tries, backend, options())
         try:
             async with txn:
                 result = fn(txn, *args)

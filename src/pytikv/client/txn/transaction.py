@@ -146,9 +146,11 @@ class AsyncTransaction(AsyncScans):
                 writes.locks = engine.PessimisticLocks(backend, options, ts, self._begun_s, self._buffer)
             if options.pipelined:
                 writes.pipeline = engine.Pipeline(backend, options, ts, self._begun_s, self._buffer)
+            self._drop_guard = DropGuard(ts, writes)
+            if writes.first_lock and writes.locks is not None:
+                await self._begin_with_lock(writes.locks, writes.first_lock)
             if options.isolation == "serializable":
                 writes.log = ReadLog(self.start_ts)
-            self._drop_guard = DropGuard(ts, writes)
             self._life.state = OPEN
         finally:
             self._life.leave()
@@ -168,6 +170,14 @@ class AsyncTransaction(AsyncScans):
         self._start_ts, self._id = given, own_id
         return own_id
 
+    async def _begin_with_lock(self, locks: engine.PessimisticLocks, keys: list[bytes]) -> None:
+        """Wait for a lock before the read timestamp is fixed. The id stays, and with it the place in the queue."""
+        try:
+            self._start_ts = await locks.lock_before_start(keys, self._backend.call())
+        except BaseException:
+            await self._release(waits=False)
+            raise
+
     async def __aenter__(self: _Self) -> _Self:
         if self._life.state is NEW:
             await self._begin()
@@ -179,7 +189,7 @@ class AsyncTransaction(AsyncScans):
     def start_ts(self) -> Timestamp:
         """The transaction's read timestamp. Raises InvalidArgument before the transaction begins.
 
-        It is also the id in its locks, unless it was given as an option.
+        It is also the id in its locks, unless it was given as an option, or a retry has begun by waiting for a lock.
         """
         if self._start_ts is None:
             raise InvalidArgument(f"the transaction {NEW.value}")

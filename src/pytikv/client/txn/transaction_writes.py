@@ -24,7 +24,7 @@ from pytikv.errors import InvalidArgument, KeyExists, format_key
 class TransactionWrites:
     """Every write and lock of one transaction goes through this object."""
 
-    __slots__ = ("backend", "buffer", "gives_way", "locks", "log", "pipeline", "savepoints", "tracker")
+    __slots__ = ("backend", "buffer", "first_lock", "gives_way", "locks", "log", "pipeline", "savepoints", "tracker")
 
     def __init__(self, backend: TxnBackend, buffer: WriteBuffer, tracker: Tracker | None) -> None:
         self.backend = backend
@@ -37,6 +37,8 @@ class TransactionWrites:
         """What a serializable transaction has read."""
         self.gives_way = False
         """Whether an optimistic commit conflicts with pessimistic locks, instead of waiting for them."""
+        self.first_lock: list[bytes] | None = None
+        """Shared with the other attempts of a `run` or a loop; see `Attempts.first_lock`."""
 
     # --- without a request: only if there are neither `locks` nor a `pipeline` ----------------------------------------
 
@@ -173,6 +175,7 @@ class TransactionWrites:
         # The value shows whether an earlier read still holds, so that the commit need not read the key again.
         if len(unlocked) == len(keys) and any(map(log.has_key, keys)):
             wish = wish._replace(returns_values=True)
+        is_first = locks.primary is None and log.is_empty and _always_waits(wish)
         try:
             found = await locks.lock(keys, wish, self.backend.call(end))
         except KeyExists as error:
@@ -180,6 +183,8 @@ class TransactionWrites:
                 log.presences.add((error.key, True))
             raise
         log.presences.update((key, False) for key in unlocked if not self.buffer.flags(key) & LOCKED)
+        if is_first and self.first_lock is not None:
+            self.first_lock[:] = keys
         return found
 
     def locked_pairs(self, keys: Sequence[bytes], found: Mapping[bytes, engine.Found]) -> dict[bytes, bytes]:
@@ -200,6 +205,11 @@ class TransactionWrites:
             await self.pipeline.roll_back()
         if self.locks is not None:
             await self.locks.roll_back(waits=waits)
+
+
+def _always_waits(wish: engine.LockWish) -> bool:
+    """Tell whether a lock request asks for nothing but an exclusive lock, and waits for it as long as it can."""
+    return wish.wait_s is None and not (wish.only_if_exists or wish.is_shared or wish.must_not_exist)
 
 
 def _exists(key: bytes) -> KeyExists:

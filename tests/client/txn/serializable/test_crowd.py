@@ -103,4 +103,4 @@ def test_the_last_error_says_what_helps(node, last):
     for error in ReadConflict("changed"), last("the end"):
         assert tries.begin()
         tries.failed(error, Outcome.NOT_APPLIED)
-    assert "keep the total in one row" in str(error)
+    assert "let each begin with get_for_update" in str(error)

@@ -56,7 +56,7 @@ class Ending:
     writes: Writes
     read_ts: Timestamp
     own_id: Timestamp
-    """The start_ts in the transaction's locks. It is `read_ts` itself, unless that was given as an option."""
+    """The start_ts in the transaction's locks. `read_ts` is older if it was given, and newer after `first_lock`."""
     begun_s: float
     outcome: Outcome = _NOT_APPLIED
     commit_ts: Timestamp | None = None
@@ -70,7 +70,7 @@ class Ending:
         try:
             if writes.savepoints is not None:
                 writes.savepoints.check_commit()
-            if self.own_id is not self.read_ts:
+            if self.own_id > self.read_ts:
                 await self._refuse_changes()
             if writes.log is not None:
                 check = check_of(backend, self.options, writes.log, writes.buffer, locks, self.own_id)
