@@ -59,7 +59,7 @@ class Transaction(Scans[AsyncTransaction]):
     def start_ts(self) -> Timestamp:
         """The transaction's read timestamp. Raises InvalidArgument before the transaction begins.
 
-        It is also the id in its locks, unless it was given as an option.
+        It is also the id in its locks, unless it was given as an option, or a retry has begun by waiting for a lock.
         """
         return self._core.start_ts
 
