@@ -25,8 +25,8 @@ class Seat:
     guest: int
 
 
-flights = Table("flight", Flight, key="id")
-seats = Table("seat", Seat, key=("flight", "guest"), refs={"flight": Ref(flights)})
+flights = Table("locked_flight", Flight, key="id")
+seats = Table("locked_seat", Seat, key=("flight", "guest"), refs={"flight": Ref(flights)})
 
 
 def run(db, work):

@@ -149,7 +149,7 @@ class GivenCells:
         given = self._all
         for at, name, reader in columns:
             cell = cells[at]
-            is_empty = cell is None or (isinstance(cell, str) and cell in self._nulls)
+            is_empty = self._is_empty(cell)
             if is_empty and name in self._doubtful and reader.one(cell) is DEFAULT:
                 given = {other: value for other, value in given.items() if other != name}
             elif name in self._release.nested:
@@ -157,6 +157,9 @@ class GivenCells:
             elif name == EXTRAS and not is_empty:
                 given = json.loads(cell) | given
         return given
+
+    def _is_empty(self, cell: object) -> bool:
+        return cell is None or (isinstance(cell, str) and cell in self._nulls)
 
 
 class RowReader(Generic[R]):

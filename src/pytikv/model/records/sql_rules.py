@@ -81,7 +81,8 @@ def _of_table(cls: Any) -> Iterator[Rule]:
     table, mapper, names = cls.__table__, cls.__mapper__, sql_names(cls)[1]
 
     def fields_of(columns: Any) -> tuple[str, ...]:
-        return tuple(names.get(column.key, column.key) for column in columns)
+        keys: list[str] = [column.key for column in columns]
+        return tuple(names.get(key, key) for key in keys)
 
     for constraint in table.constraints:
         yield from _of_constraint(constraint, fields_of(constraint.columns))
