@@ -9,7 +9,7 @@ from pytikv.model.description.changes import Change, Difference
 from pytikv.model.description.class_traits import note_words
 from pytikv.model.description.evidence import Evidence, way_to_rewrite
 from pytikv.model.description.field_types import CLASS, CODE, LIMITS, NULL, RANK, Schema, scalar_in
-from pytikv.model.description.fingerprint_parts import changed_labels
+from pytikv.model.description.fingerprint_parts import Parts, changed_labels
 from pytikv.model.description.matching import TOP, FieldMatch, Matching, RecordMatch, arms_of
 from pytikv.model.description.members import member_differences, reused_values
 from pytikv.model.description.misreads import declared_changes, swapped_names
@@ -263,7 +263,8 @@ def _validates_default(record: Schema, field: FieldDescription) -> bool:
     if "validators" not in field.code:
         return False
     marked = note_words([{"validate_default": True}], object)[CODE]["annotations"]
-    is_marked = any(arm.get(CODE, {}).get("annotations") == marked for arm in arms_of(field.schema))
+    held = [arm.get(CODE, {}).get("annotations", "") for arm in arms_of(field.schema)]
+    is_marked = any(Parts.decode(one).source == Parts.decode(marked).source for one in held)
     return is_marked or "setting validate_default" in record.get(CODE, {})
 
 

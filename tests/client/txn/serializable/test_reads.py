@@ -342,7 +342,7 @@ def test_the_error_names_the_key_and_nothing_stays_behind(place, pessimistic):
         assert db.run(lambda other: other.get_for_update(OUT), pessimistic=True) is None
 
 
-def test_run_starts_again_and_advises_one_row_for_a_total(db):
+def test_run_starts_again_and_advises_a_lock_on_one_row(db):
     seen = []
 
     def count(txn, disturbs):
@@ -353,7 +353,7 @@ def test_run_starts_again_and_advises_one_row_for_a_total(db):
 
     db.run(count, 2, isolation="serializable")
     assert seen == [0, 1, 2]
-    with pytest.raises(ReadConflict, match=r"gave up after 2 attempts in \S+ s; if many transactions count"):
+    with pytest.raises(ReadConflict, match=r"gave up after 2 attempts in \S+ s; if many transactions depend"):
         db.run(count, 100, isolation="serializable", attempts=2)
 
 
