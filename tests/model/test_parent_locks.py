@@ -129,7 +129,7 @@ def test_a_retry_that_fails_to_begin_releases_its_lock(db, monkeypatch):
     monkeypatch.setattr(PessimisticLocks, "lock_before_start", lock_and_fail)
     work, was_free = outdated_once(db, lambda txn: txn.get_for_update(b"parent"))
     with pytest.raises(pytikv.ConnectionFailed):
-        run(db, work)
+        db.run(work, attempts=2, **OPTIONS)
     assert was_free == [True]
     # The lock itself would last for 20 s.
     db.run(lambda txn: txn.lock_keys([b"parent"], wait=15), pessimistic=True, attempts=1)

@@ -178,7 +178,6 @@ def load(
         OSError: The file cannot be read.
     """
     _check_arguments(db, table, rows, max_errors, split)
-    check_write(backend_of(core_of(db)), "load", table.name)
     report = LoadReport()
     reading = Reading(format, delimiter, columns, null, encoding, decimal, date_format, time_zone, sheet)
     note = functools.partial(warn_of, report, table.name)
@@ -200,6 +199,7 @@ def _check_arguments(db: object, table: Table[Any], rows: object, max_errors: in
         raise InvalidArgument("split reads the rows twice: give it a list or a file, not an iterator")
     if not isinstance(db, (TransactionClient, AsyncTransactionClient)):
         raise WrongType(f"the first argument must be a transaction client, not {type(db).__name__}")
+    check_write(backend_of(core_of(db)), "load", table.name)
 
 
 def _allowed(name: str, given: Allowed) -> Allowed:
