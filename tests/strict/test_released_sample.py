@@ -1,0 +1,83 @@
+"""The reviews, releases and references that version 0.3.0 has stored keep their meaning.
+
+`python -m tests.strict.test_released_sample` printed `released_sample.json` with that version. Do not renew it.
+"""
+
+import datetime
+import json
+import pathlib
+from dataclasses import dataclass
+
+import pytest
+import time_machine
+
+import pytikv
+from pytikv.model import Ref, ReferenceViolation, SchemaError, Table, accept, plan
+
+SAMPLE = pathlib.Path(__file__).with_name("released_sample.json")
+WRITTEN = datetime.datetime(2020, 1, 1, tzinfo=datetime.UTC)
+
+
+def release(tier):
+    """Return the tables of the release in which teams have this default."""
+
+    @dataclass
+    class Team:
+        id: int
+        name: str
+        plan: str = tier
+
+        def __post_init__(self):
+            self.name = self.name.strip()
+
+    @dataclass
+    class Member:
+        id: int
+        team: int
+        saved: datetime.datetime | None = None
+
+    teams = Table("sample_team", Team, key="id")
+    return teams, Table("sample_member", Member, key="id", index=["team"], refs={"team": Ref(teams)}, updated="saved")
+
+
+def write(db):
+    teams, members = release("free")
+    teams.put(db, teams.cls(1, "owls"))
+    members.put(db, members.cls(1, team=1))
+    for tier in ("trial", "gold"):
+        teams, _ = release(tier)
+        accept(db, [teams], ["sample_team.plan"])
+        teams.update(db, 1, name="owls")
+    accept(db, [release("reviewed")[0]], ["sample_team.plan"])
+
+
+@pytest.fixture
+def restored(db):
+    pairs = json.loads(SAMPLE.read_text())
+    db.run(lambda txn: txn.batch_put({bytes.fromhex(key): bytes.fromhex(value) for key, value in pairs.items()}))
+    return db.with_options(strict=True)
+
+
+@pytest.mark.parametrize("tier", ["free", "trial", "gold", "reviewed"])
+def test_a_release_that_has_run_or_was_reviewed_is_let_in(restored, tier):
+    teams, _ = release(tier)
+    assert not any(step.is_refused for step in plan(restored, [teams]))
+    assert teams.update(restored, 1, name="larks") == teams.cls(1, "larks", "free")
+
+
+def test_a_new_release_is_compared_with_the_last_writer(restored):
+    with pytest.raises(SchemaError, match="its default was 'gold'"):
+        release("other")[0].get(restored, 1)
+
+
+def test_the_reference_holds_for_a_program_that_declares_only_the_parent(restored):
+    teams, members = release("gold")
+    assert members.get(restored, 1).saved.date() == WRITTEN.date()
+    with pytest.raises(ReferenceViolation):
+        Table("sample_team", teams.cls, key="id").delete(restored, 1)
+
+
+if __name__ == "__main__":
+    with time_machine.travel(WRITTEN), pytikv.TransactionClient.connect("embedded://:memory:", strict=True) as client:
+        write(client)
+        print(json.dumps({key.hex(): value.hex() for key, value in client.snapshot().scan(b"", b"\xff")}, indent=1))
