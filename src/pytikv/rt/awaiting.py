@@ -27,7 +27,7 @@ def is_waiting_for(waiter: Any, task: Any) -> bool:
 
 
 def _held_by(callback: Any) -> Iterator[Any]:
-    """Yield the objects among which are the futures that a callback wakes."""
+    """Yield the objects that a callback refers to. They include the futures that it wakes."""
     if (owner := getattr(callback, "__self__", None)) is not None:
         # A task group has this future only while its block ends. Until then its tasks run in the background.
         yield getattr(owner, "_on_completed_fut", owner)

@@ -245,6 +245,7 @@ t = Table("t", Row, key="id", index=["name", Index("id", name="named", where=lam
 def test_what_version_0_2_has_stored_still_matches(release, tmp_path, history):
     archive, url = tmp_path / "release.zip", f"embedded://{tmp_path}/store"
     if subprocess.run(["git", "archive", "-0", "-o", archive, "ff8a47f2:src"], cwd=ROOT, check=False).returncode:
+        # The code of an earlier release comes from git, which a source archive does not have.
         pytest.skip("this copy lacks the repository's history")
 
     def write_with_0_2(spec="app.models"):

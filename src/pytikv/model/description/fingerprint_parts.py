@@ -21,13 +21,13 @@ class Parts(NamedTuple):
     first_source: str
     """Like `source`, by the rules of pytikv 0.2.0."""
     first_values: str
-    """Like `values`, by those rules."""
+    """Like `values`, by the rules of pytikv 0.2.0."""
     first_of_file: str
     """What that version had for `first_source` if `--tables` named a file."""
     source: str
-    """Of the code."""
+    """The digest of the code."""
     values: str
-    """Of the code and the values that it reads."""
+    """The digest of the code and the values that it reads."""
     portable: str
     """Like `source`, without what may depend on the version of a library."""
 

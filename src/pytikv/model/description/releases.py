@@ -123,7 +123,7 @@ class Release(NamedTuple):
         return Release(digest, code, portable, shape, first, dict(held["tools"]), held["use"], tuple(held["accepted"]))
 
     def has_python_of(self, other: Release) -> bool:
-        """Tell whether the two differ in no tools but libraries, so that their portable parts can be compared."""
+        """Tell whether two releases have the same Python and rules for fingerprints. Their libraries may differ."""
         return all(other.tools.get(name) == version for name, version in self.tools.items() if name not in _LIBRARIES)
 
     def has_tools_of(self, other: Release) -> bool:
@@ -166,7 +166,7 @@ class Releases(NamedTuple):
     adopted: frozenset[str] = frozenset()
     """The digests of the descriptions that had written rows before the first strict writer."""
     newest: tuple[Baseline, ...] = ()
-    """What `apply` would have stored for the last two writers since the stored description."""
+    """The last two releases that have written as strict clients since a description was stored."""
     reader: Description | None = None
     """The description of the newest release, if that has only read. Rows have had the defaults of its new fields."""
 

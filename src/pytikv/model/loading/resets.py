@@ -1,7 +1,7 @@
 """Find the stored values that a loaded row would replace although its source does not give them. No I/O.
 
-What a source has *given* for a value has the form of its JSON: a dict of the members of an object, or a list of items.
-Anything else means the whole value.
+The argument `given` says which parts of a value the source has: a dict for the members of an object, or a list for its
+items. Anything else means that the source has the whole value.
 
 A field that the source lacks may change only if the class *derives* it: made again from the other stored values, the
 record gets the stored value too. So a slug follows its title, but a custom slug or a random token is not replaced.
