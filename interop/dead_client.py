@@ -1,7 +1,7 @@
 """Leaves the locks of a client that crashed: of prewrites, pessimistic locks, and commits of only the primary.
 
-It uses the protocol layer of our client (`pytikv.client.txn.backend`), so it sends the same requests, to remote and
-embedded stores, but stops at the chosen step. The first key of a transaction is its primary.
+It uses the protocol layer of our client (`pytikv.client.txn.backend.interface`), so it sends the same requests, to
+remote and embedded stores, but stops at the chosen step. The first key of a transaction is its primary.
 """
 
 from __future__ import annotations
@@ -12,8 +12,8 @@ from typing import Any
 from pytikv.client.base import client_config
 from pytikv.client.connections.rpcs import KV_COMMIT, KV_PESSIMISTIC_LOCK, KV_PREWRITE, Rpc
 from pytikv.client.requests.sender import Call
-from pytikv.client.txn.backend import open_txn_backend
-from pytikv.client.txn.key_batches import for_each_batch, send_to_key
+from pytikv.client.txn.backend.interface import open_txn_backend
+from pytikv.client.txn.backend.key_batches import for_each_batch, send_to_key
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
 from pytikv.rt.caller import CallerRuntime
 

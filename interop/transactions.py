@@ -18,7 +18,7 @@ from collections.abc import Callable, Sequence
 from dead_client import DeadClient
 
 import pytikv
-from pytikv.client.txn.reads.visibility import Visibility
+from pytikv.client.txn.gc.visibility import Visibility
 
 _SEEN = {"prewrite": b"before", "committed": b"after", "async": b"after"}
 _SHARED = 50

@@ -18,7 +18,7 @@ import typer.testing
 from hypothesis import HealthCheck, settings
 from hypothesis.internal.conjecture import providers
 
-from pytikv.client.txn.reads.visibility import Visibility
+from pytikv.client.txn.gc.visibility import Visibility
 from pytikv.cluster import ports
 from pytikv.model.storage import registry
 from tests.support import older_tikv, selection, watch_witness

@@ -16,7 +16,7 @@ import pytest
 
 import pytikv
 from pytikv._moved import MOVED, MOVED_NAMES
-from pytikv.client.txn.backend import GcState
+from pytikv.client.txn.backend.interface import GcState
 from pytikv.model import CheckReport, Problem, RowExists, Step, Table
 from pytikv.model.bulk import LoadReport, Refused
 from pytikv.model.export import ExportReport

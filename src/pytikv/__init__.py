@@ -75,8 +75,8 @@ if TYPE_CHECKING:
     from pytikv.client.txn.admin.locks import LockInfo
     from pytikv.client.txn.admin.mvcc import MvccInfo, MvccLock, MvccVersion
     from pytikv.client.txn.admin.range_task import Progress
-    from pytikv.client.txn.backend import GcState
-    from pytikv.client.txn.blocking import Snapshot, Transaction, TransactionClient
+    from pytikv.client.txn.backend.interface import GcState
+    from pytikv.client.txn.blocking.client import Snapshot, Transaction, TransactionClient
     from pytikv.client.txn.client import AsyncTransactionClient
     from pytikv.client.txn.options import ReadOptions, TxnOptions
     from pytikv.client.txn.snapshot import AsyncSnapshot
@@ -174,7 +174,7 @@ _LAZY = {
     "Change": "pytikv.client.watch.changes",
     "ChangeSet": "pytikv.client.watch.changes",
     "GcReport": "pytikv.client.txn.admin.gc",
-    "GcState": "pytikv.client.txn.backend",
+    "GcState": "pytikv.client.txn.backend.interface",
     "Lag": "pytikv.client.watch.changes",
     "LockInfo": "pytikv.client.txn.admin.locks",
     "MvccInfo": "pytikv.client.txn.admin.mvcc",
@@ -183,9 +183,9 @@ _LAZY = {
     "Progress": "pytikv.client.txn.admin.range_task",
     "RawClient": "pytikv.client.raw.blocking",
     "ReadOptions": "pytikv.client.txn.options",
-    "Snapshot": "pytikv.client.txn.blocking",
-    "Transaction": "pytikv.client.txn.blocking",
-    "TransactionClient": "pytikv.client.txn.blocking",
+    "Snapshot": "pytikv.client.txn.blocking.client",
+    "Transaction": "pytikv.client.txn.blocking.client",
+    "TransactionClient": "pytikv.client.txn.blocking.client",
     "TxnOptions": "pytikv.client.txn.options",
     "Watch": "pytikv.client.watch.blocking",
     "profile": "pytikv.observe.profile",

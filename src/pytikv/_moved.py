@@ -39,6 +39,13 @@ MOVED: Final = {
 """Each former path, and the module that has its names now."""
 
 MOVED_NAMES: Final = {
+    "pytikv.client.txn.backend": {"GcState": "pytikv.client.txn.backend.interface"},
+    "pytikv.client.txn.blocking": {
+        "Snapshot": "pytikv.client.txn.blocking.snapshot",
+        "Transaction": "pytikv.client.txn.blocking.transaction",
+        "TransactionAttempts": "pytikv.client.txn.blocking.client",
+        "TransactionClient": "pytikv.client.txn.blocking.client",
+    },
     "pytikv.model.patterns.versions": {"StaleRow": "pytikv.model.errors"},
     "pytikv.model.queries.conditions": {
         "Between": "pytikv.model.queries.leaves",

@@ -15,7 +15,7 @@ import pytest
 
 import pytikv
 from pytikv.backup import list_backups, unfinished, verify
-from pytikv.client.txn.reads.visibility import Visibility
+from pytikv.client.txn.gc.visibility import Visibility
 from pytikv.cluster import LocalCluster
 from tests.backup.following import Process, restored
 from tests.backup.running import command

@@ -16,7 +16,7 @@ import pytest
 
 import pytikv
 from pytikv.backup import backup, restore, unfinished, verify
-from pytikv.client.txn.reads.visibility import Visibility
+from pytikv.client.txn.gc.visibility import Visibility
 from pytikv.cluster import LocalCluster
 from pytikv.model import Table
 

@@ -29,8 +29,8 @@ import pytikv
 from pytikv import AsyncRawClient, AsyncTransactionClient, Outcome, TikvError, backup, model
 from pytikv.client.batch_result import BatchResult
 from pytikv.client.connections import rpcs
-from pytikv.client.txn.key_batches import send_to_key
-from pytikv.client.txn.reads.visibility import Visibility
+from pytikv.client.txn.backend.key_batches import send_to_key
+from pytikv.client.txn.gc.visibility import Visibility
 from pytikv.codec import api
 from pytikv.model import Select, Table, bulk
 from pytikv.model.patterns import Adaptive, Counter, Lease, Sequence

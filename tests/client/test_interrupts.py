@@ -225,7 +225,7 @@ def test_at_every_point_of_a_batch_put(clients, monkeypatch):
 
 @interrupts_calls
 @pytest.mark.own_server("repeats the commit dozens of times, and the store plays no part")
-@pytest.mark.parametrize("path", ["client/txn/writes/committer.py", "client/txn/background.py"])
+@pytest.mark.parametrize("path", ["client/txn/writes/committer.py", "client/txn/backend/background.py"])
 def test_an_interrupted_pipelined_commit_has_a_true_outcome(new_place, path):
     with new_place("served v2").connect() as db:
         for number in itertools.count():

@@ -91,7 +91,7 @@ def test_no_test_runs_without_the_binaries(tmp_path, value, said):
 
 @pytest.mark.long
 def test_a_cluster_is_reused_until_a_test_changes_it_for_good(folder, monkeypatch):
-    monkeypatch.setattr("pytikv.client.txn.reads.visibility.Visibility.notice_s", 0.0)
+    monkeypatch.setattr("pytikv.client.txn.gc.visibility.Visibility.notice_s", 0.0)
 
     def use(work):
         with stores.empty("1") as url, pytikv.TransactionClient.connect(url) as db:

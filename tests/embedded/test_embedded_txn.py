@@ -336,7 +336,7 @@ def test_run_and_attempts_try_again(db: pytikv.TransactionClient) -> None:
 @pytest.mark.long
 def test_a_hot_key_is_tried_for_as_long_as_there_is_time(target: str, monkeypatch: pytest.MonkeyPatch) -> None:
     """Not only for ten attempts."""
-    monkeypatch.setattr("pytikv.client.txn.attempts.CAP_S", 0.004)
+    monkeypatch.setattr("pytikv.client.txn.retries.attempts.CAP_S", 0.004)
     with pytikv.TransactionClient.connect(target) as db:
         tries = []
 

@@ -68,7 +68,7 @@ def test_an_option_is_declared_once(package):
     types = (package / "client/option_types.py").read_text()
     assert types.index("class RawViewOptions") < types.index("    pace: int | None\n") < types.index("    pace: int\n")
     assert " pace," in (package / "client/raw/blocking.py").read_text()
-    assert " pace," not in (package / "client/txn/blocking.py").read_text()
+    assert " pace," not in (package / "client/txn/blocking/client.py").read_text()
 
 
 def test_a_method_by_hand_needs_the_parameters_of_its_original(package):

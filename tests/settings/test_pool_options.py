@@ -10,7 +10,7 @@ import pytest
 
 import pytikv
 from pytikv.client.requests.contexts import ContextMaker
-from pytikv.client.txn.background import Background
+from pytikv.client.txn.backend.background import Background
 from pytikv.codec.api import raw_v1
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
 from pytikv.settings.client_config import ClientConfig

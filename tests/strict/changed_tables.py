@@ -5,7 +5,7 @@ import dataclasses
 import pytest
 
 import pytikv
-from pytikv.client.txn.access import backend_of, core_of
+from pytikv.client.txn.for_tables.access import backend_of, core_of
 from pytikv.model import SchemaError, Table, plan
 from pytikv.model.catalog.leases import Leases
 

@@ -21,8 +21,8 @@ import pytest
 
 import pytikv
 from pytikv.client.connections.rpcs import KV_PREWRITE
-from pytikv.client.txn.key_batches import for_each_batch
-from pytikv.client.txn.reads.visibility import Visibility
+from pytikv.client.txn.backend.key_batches import for_each_batch
+from pytikv.client.txn.gc.visibility import Visibility
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
 from pytikv.testing.real_stores import RealStores
 from tests.support.serving import Serving

@@ -15,7 +15,7 @@ import pytest
 from pytikv.client.connections.backoff import REGION_MISS
 from pytikv.client.pages import DEFAULT_BATCH_SIZE, BatchSize, Paging, ScanSpec, paging_of
 from pytikv.client.requests.sender import Call, RegionStale
-from pytikv.client.txn.backend import DEFAULT_CONTEXT, GcState, RequestContext
+from pytikv.client.txn.backend.interface import DEFAULT_CONTEXT, GcState, RequestContext
 from pytikv.client.txn.locks.resolver import LockResolver
 from pytikv.client.txn.options import ReadOptions
 from pytikv.client.txn.reads.scan import SnapshotScan

@@ -16,7 +16,7 @@ import pytest
 
 from pytikv.client.connections.backoff import REGION_MISS, TIKV_RPC
 from pytikv.client.requests.sender import Call, RegionStale
-from pytikv.client.txn.backend import GcState, RequestContext
+from pytikv.client.txn.backend.interface import GcState, RequestContext
 from pytikv.client.txn.options import ReadOptions, TxnOptions
 from pytikv.client.txn.reads.snapshot_reader import SnapshotReader
 from pytikv.client.txn.transaction import AsyncTransaction

@@ -6,8 +6,8 @@ import dataclasses
 from operator import attrgetter
 from typing import Final
 
-from pytikv.client.txn.buffer import DELETED, MUST_NOT_EXIST, WriteBuffer
 from pytikv.client.txn.options import TxnOptions
+from pytikv.client.txn.state.buffer import DELETED, MUST_NOT_EXIST, WriteBuffer
 from pytikv.codec import memcomparable
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
 from pytikv.server.storage.actions.model import Mutation

@@ -28,7 +28,7 @@ from pytikv.settings.url import Target
 from pytikv.types import Checksum, CompareAndSwap, KeyRange
 
 if TYPE_CHECKING:
-    from pytikv.client.txn.backend import TxnBackend
+    from pytikv.client.txn.backend.interface import TxnBackend
 
 ItemT = TypeVar("ItemT")
 

@@ -37,12 +37,12 @@ from pytikv.client.connections.rpc_errors import AnswerTooLarge
 from pytikv.client.connections.rpcs import KV_BATCH_GET, KV_GET, KV_PESSIMISTIC_LOCK, KV_SCAN, SPLIT_REGION, Rpc
 from pytikv.client.requests.by_region import Piece
 from pytikv.client.requests.call import Call
-from pytikv.client.txn.backend import DEFAULT_CONTEXT, ItemT, RequestContext
-from pytikv.client.txn.buffer import WriteBuffer
-from pytikv.client.txn.conditions import OWN_STORE
+from pytikv.client.txn.backend.interface import DEFAULT_CONTEXT, ItemT, RequestContext
+from pytikv.client.txn.backend.shared_state import Shared, new_shared
+from pytikv.client.txn.gc.visibility import Visibility
 from pytikv.client.txn.options import TxnOptions
-from pytikv.client.txn.reads.visibility import Visibility
-from pytikv.client.txn.shared_state import Shared, new_shared
+from pytikv.client.txn.state.buffer import WriteBuffer
+from pytikv.client.txn.state.conditions import OWN_STORE
 from pytikv.client.txn.writes.committer import DirectCommit, undetermined
 from pytikv.embedded.direct_commit import may_be_direct, simple_mutations
 from pytikv.embedded.store import INLINE_KEYS, Opened, open_embedded
@@ -295,7 +295,7 @@ class EmbeddedTxn(EmbeddedPd):
 
 
 async def open_txn(rt: Runtime, target: Target, config: ClientConfig) -> EmbeddedTxn:
-    """Open the store at `target`. Called by `client.txn.backend.open_txn_backend`."""
+    """Open the store at `target`. Called by `client.txn.backend.interface.open_txn_backend`."""
     opened = await open_embedded(rt, target, config, is_raw=False)
     if opened.store.api_version is ApiVersion.V1TTL:
         opened.store.release()

@@ -9,7 +9,7 @@ from typing import Any, Final
 
 from google.protobuf.message import Message
 
-from pytikv.client.txn.backend import RequestContext
+from pytikv.client.txn.backend.interface import RequestContext
 from pytikv.codec.columns import Columns
 from pytikv.errors import ClientClosed
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb

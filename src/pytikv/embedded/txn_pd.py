@@ -12,8 +12,8 @@ from collections.abc import Callable
 from typing import Any, Final
 
 from pytikv.calls.outcome import count_writes
-from pytikv.client.txn.backend import GcState, TxnBackend
-from pytikv.client.txn.reads.visibility import Visibility
+from pytikv.client.txn.backend.interface import GcState, TxnBackend
+from pytikv.client.txn.gc.visibility import Visibility
 from pytikv.embedded.store import EmbeddedView, Opened
 from pytikv.errors import InvalidArgument
 from pytikv.rt.interface import Runtime

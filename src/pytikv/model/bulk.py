@@ -37,10 +37,10 @@ from pathlib import Path
 from typing import Any, Final, Protocol, TypeVar, overload
 
 from pytikv.client.arguments import check_count
-from pytikv.client.txn.access import backend_of, core_of, is_strict
-from pytikv.client.txn.blocking import TransactionClient
+from pytikv.client.txn.blocking.client import TransactionClient
 from pytikv.client.txn.client import AsyncTransactionClient
-from pytikv.client.txn.open_blocks import check_write
+from pytikv.client.txn.for_tables.access import backend_of, core_of, is_strict
+from pytikv.client.txn.state.open_blocks import check_write
 from pytikv.errors import InvalidArgument, TikvError, WrongType  # noqa: F401 (for the hints of LoadReport)
 from pytikv.model.errors import read_only
 from pytikv.model.files.releases import Allowed, Release

@@ -25,7 +25,7 @@ from pathlib import Path
 from typing import Any, Final, overload
 
 from pytikv.client.arguments import check_count
-from pytikv.client.txn.blocking import TransactionClient
+from pytikv.client.txn.blocking.client import TransactionClient
 from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.errors import InvalidArgument
 from pytikv.model.files.arrow_input import require_pyarrow

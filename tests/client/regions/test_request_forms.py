@@ -13,9 +13,9 @@ import pytikv
 from pytikv.client.connections import rpcs
 from pytikv.client.regions import features
 from pytikv.client.regions.features import Feature
-from pytikv.client.txn.background import Background
-from pytikv.client.txn.key_batches import send_to_key
-from pytikv.client.txn.reads.visibility import Visibility
+from pytikv.client.txn.backend.background import Background
+from pytikv.client.txn.backend.key_batches import send_to_key
+from pytikv.client.txn.gc.visibility import Visibility
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
 from pytikv.proto import metapb_pb2 as metapb
 from pytikv.server.pd.state.region_map import RegionMap

@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 import pytikv
-from pytikv.client.txn.backend import DEFAULT_CONTEXT, RequestContext
+from pytikv.client.txn.backend.interface import DEFAULT_CONTEXT, RequestContext
 from pytikv.client.txn.options import ReadOptions, TxnOptions, read_options, txn_options
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
 

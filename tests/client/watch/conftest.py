@@ -8,7 +8,7 @@ import threading
 import pytest
 
 import pytikv
-from pytikv.client.txn.reads.visibility import Visibility
+from pytikv.client.txn.gc.visibility import Visibility
 from pytikv.client.watch import feed, stalls, subscriptions
 from pytikv.embedded import feeds
 from pytikv.server import serve

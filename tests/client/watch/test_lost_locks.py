@@ -6,7 +6,7 @@ import pytest
 
 import pytikv
 from pytikv.client.regions.features import Feature
-from pytikv.client.txn.access import use_start_ts_as_id
+from pytikv.client.txn.for_tables.access import use_start_ts_as_id
 from pytikv.client.watch import stalls
 from tests.client.watch.conftest import QUICK, read_up_to, write
 from tests.support.cases import in_turn

@@ -5,7 +5,7 @@ import enum
 
 import pytest
 
-from pytikv.client.txn.access import backend_of, core_of
+from pytikv.client.txn.for_tables.access import backend_of, core_of
 from pytikv.model import SchemaError, Table, apply, plan
 from pytikv.model.catalog import misread_rows
 from pytikv.model.catalog.leases import Leases

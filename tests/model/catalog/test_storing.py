@@ -6,7 +6,7 @@ import datetime
 import pytest
 
 import pytikv
-from pytikv.client.txn.access import backend_of, core_of, runtime_of
+from pytikv.client.txn.for_tables.access import backend_of, core_of, runtime_of
 from pytikv.model import SchemaError, Table, apply, plan
 from pytikv.model.catalog import comparisons, leases
 from pytikv.model.catalog.descriptions import note_repair, save_description

@@ -8,8 +8,8 @@ from typing import Any
 
 import pytest
 
-from pytikv.client.txn.access import snapshot_at
 from pytikv.client.txn.client import AsyncTransactionClient
+from pytikv.client.txn.for_tables.access import snapshot_at
 from pytikv.errors import TikvError
 from pytikv.model import Table
 from pytikv.model.patterns import (

@@ -4,7 +4,7 @@ import dataclasses
 
 import pytest
 
-from pytikv.client.txn.access import core_of
+from pytikv.client.txn.for_tables.access import core_of
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import WrongType
 from pytikv.model import Desc, Index, RowError, Table, UniqueViolation

@@ -4,7 +4,7 @@ import dataclasses
 
 import pytest
 
-from pytikv.client.txn.access import ParallelReads
+from pytikv.client.txn.for_tables.access import ParallelReads
 from pytikv.model import Table
 from pytikv.model.queries import ranges
 from pytikv.model.queries.pages import RowPages

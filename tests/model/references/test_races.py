@@ -5,7 +5,7 @@ import itertools
 import pytest
 
 from pytikv import InvalidArgument, KeyLocked, WriteConflict
-from pytikv.client.txn.buffer import LOCKED
+from pytikv.client.txn.state.buffer import LOCKED
 from pytikv.model import Ref, ReferenceViolation, Table
 from pytikv.model.references import guards
 from tests.support.places import place

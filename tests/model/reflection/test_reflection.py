@@ -16,7 +16,7 @@ from google.protobuf import struct_pb2
 from pyarrow import parquet
 
 from pytikv import WrongType
-from pytikv.client.txn.access import backend_of, core_of, runtime_of
+from pytikv.client.txn.for_tables.access import backend_of, core_of, runtime_of
 from pytikv.model import Desc, Index, ReflectedTable, RowError, SchemaError, Table, apply, plan
 from pytikv.model.batch import multi_get
 from pytikv.model.bulk import load

@@ -10,7 +10,7 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 import pytikv
-from pytikv.client.txn.access import backend_of
+from pytikv.client.txn.for_tables.access import backend_of
 from pytikv.errors import StorageError
 from pytikv.model import RowError, RowExists, SchemaError, Sequence, Table, bulk
 from pytikv.model.export import export

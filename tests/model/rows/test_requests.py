@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from pytikv.client.txn.access import has_written
+from pytikv.client.txn.for_tables.access import has_written
 from pytikv.model import Table
 from pytikv.model.storage.tuples import encode
 from pytikv.testing.sim import World

@@ -11,7 +11,7 @@ import functools
 import pytest
 
 import pytikv
-from pytikv.client.txn.sharing import ledger
+from pytikv.client.txn.state.sharing import ledger
 from pytikv.errors import InvalidArgument
 from pytikv.model import Table
 from pytikv.model.patterns import Counter

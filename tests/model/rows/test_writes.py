@@ -5,7 +5,7 @@ import itertools
 
 import pytest
 
-from pytikv.client.txn.access import core_of, has_written
+from pytikv.client.txn.for_tables.access import core_of, has_written
 from pytikv.model import Index, RowError, RowExists, Sequence, UniqueViolation
 from pytikv.model.rows.changes import PUT, decide
 from pytikv.model.rows.new_rows import SURELY_STORABLE

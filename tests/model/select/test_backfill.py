@@ -3,7 +3,7 @@
 import pytest
 
 from pytikv import AsyncTransaction, InvalidArgument
-from pytikv.client.txn.access import core_of
+from pytikv.client.txn.for_tables.access import core_of
 from pytikv.model import Progress, UniqueViolation
 from tests.model.rows.test_round_trips import simulate
 from tests.model.select.conftest import Item, items_table

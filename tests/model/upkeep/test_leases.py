@@ -9,7 +9,7 @@ import itertools
 import pytest
 
 from pytikv import AsyncTransactionClient, deadline
-from pytikv.client.txn.access import backend_of
+from pytikv.client.txn.for_tables.access import backend_of
 from pytikv.errors import DeadlineExceeded, TikvError, TransactionAborted
 from pytikv.model import Index, SchemaError, Table, UniqueViolation
 from pytikv.model.catalog.leases import LEASE_S, Leases

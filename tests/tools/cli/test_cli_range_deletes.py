@@ -12,7 +12,7 @@ KEYS = [b"a", b"b1", b"b2", b"b3", b"c", b"\xff\xff"]
 
 @pytest.fixture
 def url(new_place, monkeypatch):
-    monkeypatch.setattr("pytikv.client.txn.range_deletes._MOST_PAIRS", 2)
+    monkeypatch.setattr("pytikv.client.txn.for_tables.range_deletes._MOST_PAIRS", 2)
     url = new_place("embedded v1").url
     with pytikv.TransactionClient.connect(url) as db:
         db.run(lambda txn: [txn.put(key, b"x" * 400) for key in KEYS])

@@ -7,7 +7,7 @@ import uuid
 import pytest
 
 import pytikv
-from pytikv.client.txn.access import core_of
+from pytikv.client.txn.for_tables.access import core_of
 from pytikv.model import SchemaError, Table
 from pytikv.model.catalog import leases
 from pytikv.model.storage.dispatch import in_client

@@ -149,7 +149,7 @@ def test_gc(run: Run) -> None:
 
 
 def test_gc_says_in_a_pipe_what_it_waits_for(run: Run, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("pytikv.client.txn.reads.visibility.Visibility.notice_s", 0.0)
+    monkeypatch.setattr("pytikv.client.txn.gc.visibility.Visibility.notice_s", 0.0)
     with Serving() as server:
         done = run("gc", "--json", "--url", server.url)
     assert done.err == "waiting up to 100 s, until all readers know the new safe point\n"

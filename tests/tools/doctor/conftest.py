@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from pytikv.client.txn.reads.visibility import Visibility
+from pytikv.client.txn.gc.visibility import Visibility
 
 
 @pytest.fixture(autouse=True)

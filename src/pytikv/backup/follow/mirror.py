@@ -24,7 +24,7 @@ from pytikv.backup.store.marking import Markers, passed_on_record, write_options
 from pytikv.backup.store.stores import Store, write_all
 from pytikv.backup.store.tables import outwait_catalogs
 from pytikv.client.bulk_access import flush_portion
-from pytikv.client.txn.blocking import Transaction
+from pytikv.client.txn.blocking.client import Transaction
 from pytikv.errors import TikvError, UnsupportedByServer
 from pytikv.types import Timestamp
 

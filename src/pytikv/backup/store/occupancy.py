@@ -21,8 +21,8 @@ from pytikv.backup.store.marking import Markers
 from pytikv.backup.store.reader import Reader
 from pytikv.backup.store.stores import Store, edge_key, patiently
 from pytikv.client.raw.blocking import RawClient
-from pytikv.client.txn.blocking import Snapshot, Transaction
-from pytikv.client.txn.range_deletes import delete_first
+from pytikv.client.txn.blocking.client import Snapshot, Transaction
+from pytikv.client.txn.for_tables.range_deletes import delete_first
 from pytikv.errors import format_key
 from pytikv.model.upkeep.footprint import Footprint, Place, footprint, is_catalog
 

@@ -15,7 +15,7 @@ from pytikv.backup.plan.tables import Move
 from pytikv.backup.spans import Span, meet, of_kind
 from pytikv.backup.store.marking import Markers, write_options
 from pytikv.backup.store.stores import Store, patiently, write_all
-from pytikv.client.txn.blocking import Transaction
+from pytikv.client.txn.blocking.client import Transaction
 from pytikv.model.catalog.restored_links import Pair, Values, after_restore, before_restore, removed_links, torn_pairs
 from pytikv.model.upkeep.footprint import Footprint, Place, footprint
 

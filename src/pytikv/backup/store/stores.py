@@ -15,7 +15,7 @@ from pytikv.client.base import ConnectTarget
 from pytikv.client.bulk_access import confirm_version
 from pytikv.client.raw.blocking import RawClient
 from pytikv.client.raw.client import AsyncRawClient
-from pytikv.client.txn.blocking import Snapshot, Transaction, TransactionClient
+from pytikv.client.txn.blocking.client import Snapshot, Transaction, TransactionClient
 from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.codec import memcomparable
 from pytikv.errors import CommitUndetermined, InvalidArgument, TikvError, UnsupportedByServer, format_key

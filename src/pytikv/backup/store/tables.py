@@ -14,7 +14,7 @@ from pytikv.backup.store.references import References
 from pytikv.backup.store.stores import write_all
 from pytikv.backup.store.writer import Writer
 from pytikv.client.pages import Pair
-from pytikv.client.txn.blocking import Transaction
+from pytikv.client.txn.blocking.client import Transaction
 from pytikv.model.catalog import leases
 from pytikv.model.upkeep.footprint import later_sequence
 

@@ -25,7 +25,7 @@ from pytikv.backup.store.occupancy import clear
 from pytikv.backup.store.reader import PAGE_BYTES
 from pytikv.backup.store.stores import Store, patiently
 from pytikv.calls.current import deadline
-from pytikv.client.txn.blocking import Transaction
+from pytikv.client.txn.blocking.client import Transaction
 from pytikv.errors import (
     DeadlineExceeded,
     InvalidArgument,

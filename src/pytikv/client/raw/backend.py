@@ -21,7 +21,7 @@ from pytikv.settings.client_config import ClientConfig
 from pytikv.types import Checksum, CompareAndSwap, KeyRange
 
 if TYPE_CHECKING:
-    from pytikv.client.txn.backend import TxnBackend
+    from pytikv.client.txn.backend.interface import TxnBackend
     from pytikv.codec.api import KeyCodec
     from pytikv.settings.url import Target
 

@@ -45,7 +45,7 @@ from pytikv.settings.url import Target
 from pytikv.types import Checksum, CompareAndSwap, KeyRange
 
 if TYPE_CHECKING:
-    from pytikv.client.txn.backend import TxnBackend
+    from pytikv.client.txn.backend.interface import TxnBackend
 
 _LARGEST: Final = b"\xff" * MAX_KEY_SIZE
 _TTL_REQUESTS: Final = 64
@@ -71,8 +71,8 @@ class RemoteRaw(RemoteView):
     @cached_property
     def _txn_backend(self) -> TxnBackend:
         # The import is here because most raw programs never need transactions.
-        from pytikv.client.txn.remote import RemoteTxn
-        from pytikv.client.txn.shared_state import new_shared
+        from pytikv.client.txn.backend.remote import RemoteTxn
+        from pytikv.client.txn.backend.shared_state import new_shared
 
         return RemoteTxn(self._cluster, self.config, self.codec.for_transactions(), new_shared())
 

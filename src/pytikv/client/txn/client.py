@@ -1,7 +1,7 @@
 """The asyncio client for transactions: begins transactions and snapshots, and retries them.
 
-Any number of tasks of one event loop may share a client; the calls of a transaction take turns. `with_options` returns
-another client and does not affect transactions that have begun.
+Any number of tasks of one event loop may share a client; the calls of a transaction run in order. `with_options`
+returns another client and does not affect transactions that have begun.
 
 `close` waits up to `timeout` for the background work of committed transactions. Transactions that are still open cannot
 be used any more, and their locks expire.
@@ -18,11 +18,11 @@ from pytikv.client.batch_result import MAX_BYTES
 from pytikv.client.observed import recorded
 from pytikv.client.txn import engine
 from pytikv.client.txn.admin.facade import AsyncAdministration
-from pytikv.client.txn.attempts import NOT_GIVEN, Attempts, refuse_fields_as_options, shows_none
-from pytikv.client.txn.backend import STOP_SAFE_TIMESTAMP, WATCHES, TxnBackend, open_txn_backend
+from pytikv.client.txn.backend.interface import STOP_SAFE_TIMESTAMP, WATCHES, TxnBackend, open_txn_backend
 from pytikv.client.txn.factories import PLAIN, Factories, run_retried
+from pytikv.client.txn.for_tables.record_batches import AsyncBatchWriter
 from pytikv.client.txn.options import TxnOptions, read_options, txn_options
-from pytikv.client.txn.record_batches import AsyncBatchWriter
+from pytikv.client.txn.retries.attempts import NOT_GIVEN, Attempts, refuse_fields_as_options, shows_none
 from pytikv.client.txn.snapshot import AsyncSnapshot
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import ClientClosed, WrongType
@@ -253,7 +253,7 @@ class AsyncTransactionClient(AsyncAdministration):
         Raises InvalidArgument, UnsupportedByServer, and SnapshotTooOld if `start_ts` is below the GC safe point.
         """
         # The import is here because most programs never watch.
-        from pytikv.client.txn.watching import new_watch
+        from pytikv.client.txn.for_tables.watching import new_watch
 
         return new_watch(
             self._connection,

@@ -18,7 +18,7 @@ from collections.abc import Callable, Mapping
 from dataclasses import field
 from typing import Any, Final, Literal, cast, get_args
 
-from pytikv.client.txn.backend import DEFAULT_CONTEXT, RequestContext
+from pytikv.client.txn.backend.interface import DEFAULT_CONTEXT, RequestContext
 from pytikv.errors import InvalidArgument, WrongType
 from pytikv.settings.client_config import Priority, ReplicaRead
 from pytikv.settings.kinds import relatives

@@ -16,7 +16,7 @@ from pytikv.client.connections.shared_loads import SharedLoads
 from pytikv.client.pages import Pages, ScanSpec
 from pytikv.client.scans import AsyncScans
 from pytikv.client.txn import engine
-from pytikv.client.txn.backend import TxnBackend
+from pytikv.client.txn.backend.interface import TxnBackend
 from pytikv.client.txn.options import ReadOptions
 from pytikv.client.txn.reads.read_only import ReadOnly
 from pytikv.errors import InvalidArgument, UnsupportedByServer

@@ -1,12 +1,12 @@
 """The asyncio transaction: its state, and the calls that change it. The blocking class runs these coroutines.
 
-The transaction checks the arguments of a call, takes its turn, and hands it to the part that does the work:
+The transaction checks the arguments of a call, takes the token, and hands it to the part that does the work:
 
-    Lifecycle           whether it is open, and that one operation runs at a time          `lifecycle`
-    WriteBuffer         its writes until the commit                                        `buffer`
-    Tracker             asyncio: refuses a write that would lose another task's update     `sharing.tracker`
-    TransactionReads    reads the buffer and the stores                                    `transaction_reads`
-    TransactionWrites   writes and locks; has the savepoints, locks and pipeline           `transaction_writes`
+    Lifecycle           whether it is open, and that one operation runs at a time          `state.lifecycle`
+    WriteBuffer         its writes until the commit                                        `state.buffer`
+    Tracker             asyncio: refuses a write that would lose another task's update     `state.sharing`
+    TransactionReads    reads the buffer and the stores                                    `reads.transaction_reads`
+    TransactionWrites   writes and locks; has the savepoints, locks and pipeline           `writes.transaction_writes`
     ReadLog             serializable: what was read, for the check at the commit           `serializable.read_log`
     Ending              runs the commit, where an optimistic transaction finds conflicts   `writes.ending`
 
@@ -38,20 +38,20 @@ from pytikv.client.arguments import (
 from pytikv.client.pages import Pages, ScanSpec
 from pytikv.client.scans import AsyncScans
 from pytikv.client.txn import engine
-from pytikv.client.txn.backend import TxnBackend
-from pytikv.client.txn.buffer import ASSERT_EXIST, ASSERT_NOT_EXIST, WriteBuffer
-from pytikv.client.txn.conditions import Condition
-from pytikv.client.txn.drop_guard import Disarmed, DropGuard
-from pytikv.client.txn.lifecycle import COMMITTED, FAILED, NEW, OPEN, ROLLED_BACK, Lifecycle, State
-from pytikv.client.txn.open_blocks import enter_block
+from pytikv.client.txn.backend.interface import TxnBackend
 from pytikv.client.txn.options import TxnOptions
+from pytikv.client.txn.reads.transaction_reads import TransactionReads
+from pytikv.client.txn.reads.transaction_scan import TransactionScan
 from pytikv.client.txn.serializable.read_log import ReadLog
-from pytikv.client.txn.sharing.tracker import Tracker
-from pytikv.client.txn.transaction_reads import TransactionReads
-from pytikv.client.txn.transaction_scan import TransactionScan
-from pytikv.client.txn.transaction_writes import TransactionWrites
-from pytikv.client.txn.turns import wait_for_turn
-from pytikv.client.txn.writes.savepoint import Savepoint
+from pytikv.client.txn.state.buffer import ASSERT_EXIST, ASSERT_NOT_EXIST, WriteBuffer
+from pytikv.client.txn.state.conditions import Condition
+from pytikv.client.txn.state.drop_guard import Disarmed, DropGuard
+from pytikv.client.txn.state.lifecycle import COMMITTED, FAILED, NEW, OPEN, ROLLED_BACK, Lifecycle, State
+from pytikv.client.txn.state.open_blocks import enter_block
+from pytikv.client.txn.state.savepoint import Savepoint
+from pytikv.client.txn.state.sharing.tracker import Tracker
+from pytikv.client.txn.state.task_order import wait_for_token
+from pytikv.client.txn.writes.transaction_writes import TransactionWrites
 from pytikv.errors import ClientClosed, InvalidArgument, Outcome, format_key
 from pytikv.types import Timestamp
 
@@ -105,7 +105,7 @@ class AsyncTransaction(AsyncScans):
         self._backend = backend
         self._options = options
         self._life = Lifecycle()
-        self._calls: Lifecycle | None = None  # the turns of the calls of tables; see `access.in_turn`
+        self._calls: Lifecycle | None = None  # the order of the calls of tables; see `access.in_order`
         self._buffer = buffer = WriteBuffer(
             options.max_entry_bytes, None if options.pipelined else options.max_txn_bytes
         )
@@ -220,23 +220,23 @@ class AsyncTransaction(AsyncScans):
         """Whether the transaction sends writes to the stores while it runs."""
         return self._options.pipelined
 
-    async def _wait(self, turns: Lifecycle | None = None) -> None:
-        """Wait for the operations that other tasks have started, or for their calls in `turns`."""
-        turns = turns or self._life
-        if turns.resume():
+    async def _wait(self, order: Lifecycle | None = None) -> None:
+        """Wait for the operations that other tasks have started, or for their calls in `order`."""
+        order = order or self._life
+        if order.resume():
             return
         if self._buffer.stages:
             raise InvalidArgument(_SHARED_SAVEPOINT)
-        await wait_for_turn(turns, self._backend.rt)
+        await wait_for_token(order, self._backend.rt)
 
     async def _wait_for_all(self) -> None:
         """Wait for the calls of tables, which take several operations, and for all other operations."""
         if self._calls is not None and not self._calls.token:
-            await wait_for_turn(self._calls, self._backend.rt)
+            await wait_for_token(self._calls, self._backend.rt)
             with self._calls:
-                pass  # this passes the turn on
+                pass  # this passes the token on
         if not self._life.token:
-            await wait_for_turn(self._life, self._backend.rt)
+            await wait_for_token(self._life, self._backend.rt)
 
     # --- reading ------------------------------------------------------------------------------------------------------
 

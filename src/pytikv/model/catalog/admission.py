@@ -11,8 +11,8 @@ import functools
 from collections.abc import Callable, Collection
 from typing import Final, NamedTuple
 
-from pytikv.client.txn.access import snapshot_at
-from pytikv.client.txn.backend import TxnBackend
+from pytikv.client.txn.backend.interface import TxnBackend
+from pytikv.client.txn.for_tables.access import snapshot_at
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import TikvError
 from pytikv.model.catalog.comparisons import Comparisons

@@ -13,8 +13,8 @@ import functools
 from collections.abc import Callable
 from typing import Any
 
-from pytikv.client.txn.access import snapshot_at
-from pytikv.client.txn.backend import TxnBackend
+from pytikv.client.txn.backend.interface import TxnBackend
+from pytikv.client.txn.for_tables.access import snapshot_at
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.model.catalog.descriptions import note_writer, read_stored, run_repeatable, write_description
 from pytikv.model.catalog.leases import View

@@ -9,8 +9,8 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable
 from typing import Final, TypeVar
 
-from pytikv.client.txn.access import Reader, run_alone
-from pytikv.client.txn.backend import TxnBackend
+from pytikv.client.txn.backend.interface import TxnBackend
+from pytikv.client.txn.for_tables.access import Reader, run_alone
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.model.catalog.followed import refuse_followed
 from pytikv.model.catalog.leases import Leases

@@ -18,8 +18,8 @@ from typing import Any, Final, NamedTuple, TypeVar
 
 from pytikv.calls.current import end_of_call
 from pytikv.client.connections.shared_loads import SharedLoads
-from pytikv.client.txn.access import now_ts, own_store, shared_service, snapshot_at
-from pytikv.client.txn.backend import TxnBackend
+from pytikv.client.txn.backend.interface import TxnBackend
+from pytikv.client.txn.for_tables.access import now_ts, own_store, shared_service, snapshot_at
 from pytikv.errors import DeadlineExceeded
 from pytikv.model.catalog.row import CatalogRow
 from pytikv.types import Timestamp
@@ -176,7 +176,7 @@ class Leases:
 
 
 class LeasedCondition:
-    """A condition of a commit (see `client.txn.conditions`) that holds while a view does. A subclass adds `renew`."""
+    """A commit's condition (`client.txn.state.conditions`) that holds while a view does. A subclass adds `renew`."""
 
     __slots__ = ("_leases", "_view")
 

@@ -11,8 +11,8 @@ import logging
 from collections.abc import Iterable, Sequence
 from typing import Final
 
-from pytikv.client.txn.access import snapshot_at
-from pytikv.client.txn.backend import TxnBackend
+from pytikv.client.txn.backend.interface import TxnBackend
+from pytikv.client.txn.for_tables.access import snapshot_at
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.model.catalog.duties import Declaration
 from pytikv.model.catalog.followed import Followed, refuse_followed

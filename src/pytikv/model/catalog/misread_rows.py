@@ -11,7 +11,7 @@ import contextlib
 from collections.abc import Iterator, Sequence
 from typing import Any, Final
 
-from pytikv.client.txn.access import Reader
+from pytikv.client.txn.for_tables.access import Reader
 from pytikv.model.description.misreads import Misread, other_codec
 from pytikv.model.errors import RowError
 from pytikv.model.records.framing import codec_of

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Collection
 
-from pytikv.client.txn.access import Reader
+from pytikv.client.txn.for_tables.access import Reader
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.model.catalog.row import CatalogRow, is_catalog
 from pytikv.model.errors import SchemaError

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import NamedTuple
 
-from pytikv.client.txn.access import Reader
+from pytikv.client.txn.for_tables.access import Reader
 from pytikv.model.catalog.links import Link
 from pytikv.model.catalog.row import CatalogRow
 from pytikv.model.storage.place import Place

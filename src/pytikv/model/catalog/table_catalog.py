@@ -21,7 +21,8 @@ import weakref
 from collections.abc import Callable, Hashable
 from typing import Any, Final
 
-from pytikv.client.txn.access import (
+from pytikv.client.txn.backend.interface import TxnBackend
+from pytikv.client.txn.for_tables.access import (
     Reader,
     backend_of,
     conditions_of,
@@ -31,7 +32,6 @@ from pytikv.client.txn.access import (
     reads_newest,
     snapshot_at,
 )
-from pytikv.client.txn.backend import TxnBackend
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import TransactionAborted
 from pytikv.model.catalog import link_refusals

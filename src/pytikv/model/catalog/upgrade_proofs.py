@@ -19,8 +19,8 @@ import logging
 from collections.abc import Sequence
 from typing import Any, Final
 
-from pytikv.client.txn.access import now_ts, snapshot_at
-from pytikv.client.txn.backend import TxnBackend
+from pytikv.client.txn.backend.interface import TxnBackend
+from pytikv.client.txn.for_tables.access import now_ts, snapshot_at
 from pytikv.client.txn.snapshot import AsyncSnapshot
 from pytikv.errors import DeadlineExceeded, TikvError
 from pytikv.model.catalog.duties import Declaration

@@ -5,8 +5,8 @@ from __future__ import annotations
 import dataclasses
 from typing import Any
 
-from pytikv.client.txn.access import backend_of
 from pytikv.client.txn.client import AsyncTransactionClient
+from pytikv.client.txn.for_tables.access import backend_of
 from pytikv.errors import InvalidArgument
 from pytikv.model.changes.planning import Plan, Step, plan_of
 from pytikv.model.errors import SchemaError

@@ -10,8 +10,8 @@ from typing import Any, Final
 
 from pytikv._moved import pickled_in
 from pytikv._pickles import loads_older_pickles
-from pytikv.client.txn.access import backend_of, is_strict, now_ts, snapshot_at
 from pytikv.client.txn.client import AsyncTransactionClient
+from pytikv.client.txn.for_tables.access import backend_of, is_strict, now_ts, snapshot_at
 from pytikv.model.catalog.admission import Review
 from pytikv.model.catalog.descriptions import read_stored
 from pytikv.model.catalog.duties import IndexStatus

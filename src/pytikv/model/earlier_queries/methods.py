@@ -12,9 +12,9 @@ from collections.abc import AsyncIterator, Callable, Coroutine, Iterator, Mappin
 from typing import TYPE_CHECKING, Any, Generic, TypeVar, cast, overload
 
 from pytikv.client.arguments import check_count
-from pytikv.client.txn.access import is_strict
-from pytikv.client.txn.blocking import Snapshot, TransactionClient
+from pytikv.client.txn.blocking.client import Snapshot, TransactionClient
 from pytikv.client.txn.client import AsyncTransactionClient
+from pytikv.client.txn.for_tables.access import is_strict
 from pytikv.client.txn.snapshot import AsyncSnapshot
 from pytikv.errors import WrongType
 from pytikv.model.earlier_queries.parser import Parser

@@ -11,7 +11,7 @@ import itertools
 from collections.abc import Callable, Iterable, Iterator
 from typing import Any, Final, Generic, TypeVar
 
-from pytikv.client.txn.backend import TxnBackend
+from pytikv.client.txn.backend.interface import TxnBackend
 from pytikv.model.errors import RowError
 from pytikv.model.files.columns import Numbered
 from pytikv.model.rows.by_key import Rows

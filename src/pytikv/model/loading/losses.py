@@ -13,7 +13,7 @@ from collections.abc import Callable, Iterator, Mapping
 from typing import Any
 
 from pytikv.client.txn.client import AsyncTransactionClient
-from pytikv.client.txn.record_batches import Operation
+from pytikv.client.txn.for_tables.record_batches import Operation
 from pytikv.errors import InvalidArgument, TikvError
 from pytikv.model.errors import shown
 from pytikv.model.files.columns import Numbered

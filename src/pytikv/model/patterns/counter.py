@@ -16,10 +16,10 @@ from collections.abc import Coroutine
 from typing import Any, Final, overload
 
 from pytikv.client.arguments import check_count
-from pytikv.client.txn.access import Reader, backend_of, has_written, is_serializable, snapshot_at
-from pytikv.client.txn.blocking import TransactionClient
+from pytikv.client.txn.blocking.client import TransactionClient
 from pytikv.client.txn.client import AsyncTransactionClient
-from pytikv.client.txn.sharing.tracker import ADDS
+from pytikv.client.txn.for_tables.access import Reader, backend_of, has_written, is_serializable, snapshot_at
+from pytikv.client.txn.state.sharing.tracker import ADDS
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import WrongType
 from pytikv.model.patterns.names import name_key

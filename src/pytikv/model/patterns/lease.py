@@ -26,11 +26,19 @@ import threading
 from collections.abc import Awaitable, Callable, Coroutine
 from typing import Any, Final, overload
 
-from pytikv.client.txn.access import Reader, backend_of, conditions_of, is_serializable, is_strict, now_ts, snapshot_at
-from pytikv.client.txn.backend import TxnBackend
-from pytikv.client.txn.blocking import Transaction, TransactionClient
+from pytikv.client.txn.backend.interface import TxnBackend
+from pytikv.client.txn.blocking.client import Transaction, TransactionClient
 from pytikv.client.txn.client import AsyncTransactionClient
-from pytikv.client.txn.restores import last_restore
+from pytikv.client.txn.for_tables.access import (
+    Reader,
+    backend_of,
+    conditions_of,
+    is_serializable,
+    is_strict,
+    now_ts,
+    snapshot_at,
+)
+from pytikv.client.txn.for_tables.restores import last_restore
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import ClientClosed, InvalidArgument, TransactionError, WriteConflict
 from pytikv.model.patterns.names import name_key

@@ -14,9 +14,9 @@ from collections.abc import Coroutine
 from typing import Any, Final, overload
 
 from pytikv.client.arguments import check_count
-from pytikv.client.txn.access import backend_of
-from pytikv.client.txn.blocking import TransactionClient
+from pytikv.client.txn.blocking.client import TransactionClient
 from pytikv.client.txn.client import AsyncTransactionClient
+from pytikv.client.txn.for_tables.access import backend_of
 from pytikv.model.patterns.names import name_key
 from pytikv.model.rows.id_blocks import IdBlocks
 from pytikv.model.storage.dispatch import in_client

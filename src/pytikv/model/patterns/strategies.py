@@ -27,7 +27,10 @@ from typing import Any, Final, Self, TypeVar, cast, overload
 
 from pytikv.calls.current import end_of_call
 from pytikv.client.arguments import check_count
-from pytikv.client.txn.access import (
+from pytikv.client.txn.backend.interface import TxnBackend
+from pytikv.client.txn.blocking.client import TransactionClient
+from pytikv.client.txn.client import AsyncTransactionClient
+from pytikv.client.txn.for_tables.access import (
     NOT_GIVEN,
     backend_of,
     core_of,
@@ -35,9 +38,6 @@ from pytikv.client.txn.access import (
     run_with_options,
     runtime_of,
 )
-from pytikv.client.txn.backend import TxnBackend
-from pytikv.client.txn.blocking import TransactionClient
-from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.client.txn.options import TxnOptions
 from pytikv.errors import WrongType
 from pytikv.model.patterns.estimate import Range

@@ -12,7 +12,7 @@ import typing
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Any, Generic, TypeVar, cast
 
-from pytikv.client.txn.access import Reader
+from pytikv.client.txn.for_tables.access import Reader
 from pytikv.model.errors import RowError, SchemaError
 from pytikv.model.queries.columns import FieldTypes, has_elements
 from pytikv.model.queries.observing import noted

@@ -16,7 +16,7 @@ import types
 from collections.abc import Iterable, Sequence
 from typing import Any, Final, Generic, TypeVar, cast
 
-from pytikv.client.txn.access import Reader, reads_newest
+from pytikv.client.txn.for_tables.access import Reader, reads_newest
 from pytikv.model.errors import RowError
 from pytikv.model.queries.plans import Plan
 from pytikv.model.queries.ranges import Reads

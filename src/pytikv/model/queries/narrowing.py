@@ -10,7 +10,7 @@ from __future__ import annotations
 from typing import Final, TypeVar
 
 from pytikv.client.pages import Paging
-from pytikv.client.txn.access import Unused
+from pytikv.client.txn.for_tables.access import Unused
 from pytikv.model.errors import SchemaError
 from pytikv.model.queries.plans import Plan
 from pytikv.model.queries.query import Query

@@ -6,7 +6,7 @@ import functools
 from collections.abc import Callable, Coroutine
 from typing import TypeVar
 
-from pytikv.client.txn.access import is_observed
+from pytikv.client.txn.for_tables.access import is_observed
 from pytikv.model.queries.pages import RowPages
 from pytikv.model.storage.dispatch import recorded
 from pytikv.observe.tables import table_of

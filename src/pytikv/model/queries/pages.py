@@ -18,7 +18,7 @@ import functools
 from collections.abc import Sequence
 from typing import Final, Generic, TypeVar, cast
 
-from pytikv.client.txn.access import Reader, has_writes, reads_newest
+from pytikv.client.txn.for_tables.access import Reader, has_writes, reads_newest
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.model.queries.filtering import Filter
 from pytikv.model.queries.loading import Loaded, Loader, keys_of_rows, rereads_rows

@@ -6,8 +6,8 @@ import functools
 from collections.abc import Awaitable, Callable, Sequence
 from typing import TYPE_CHECKING, Any, Generic, NamedTuple, TypeVar
 
-from pytikv.client.txn.access import Reader, core_of
-from pytikv.client.txn.blocking import Snapshot, Transaction
+from pytikv.client.txn.blocking.client import Snapshot, Transaction
+from pytikv.client.txn.for_tables.access import Reader, core_of
 from pytikv.model.errors import RowMissing, shown
 from pytikv.model.queries.columns import Columns, FieldTypes
 from pytikv.model.queries.explaining import explain_plan, explain_run

@@ -18,7 +18,7 @@ from collections.abc import Awaitable, Callable, Coroutine, Sequence
 from typing import Any, Final
 
 from pytikv.client.pages import LARGE_PAGE_BYTES, Paging
-from pytikv.client.txn.access import ParallelReads, Reader, Unused, batch_get_as_of, reads_single_keys
+from pytikv.client.txn.for_tables.access import ParallelReads, Reader, Unused, batch_get_as_of, reads_single_keys
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.model.queries.bridges import MAX_ENTRIES, Bridge, Density
 from pytikv.model.queries.merging import OpenGroup, OpenRange

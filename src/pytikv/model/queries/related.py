@@ -10,7 +10,7 @@ import functools
 from collections.abc import Mapping, Sequence
 from typing import Any, Final, NamedTuple
 
-from pytikv.client.txn.access import backend_of, has_written, now_ts, snapshot_at
+from pytikv.client.txn.for_tables.access import backend_of, has_written, now_ts, snapshot_at
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.model.queries.leaves import one_of
 from pytikv.model.queries.lockstep import in_lockstep

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import TypeVar
 
-from pytikv.client.txn.access import Reader
+from pytikv.client.txn.for_tables.access import Reader
 from pytikv.model.errors import SchemaError
 from pytikv.model.queries.plans import Plan
 from pytikv.model.queries.query import Query

@@ -7,7 +7,7 @@ import itertools
 from collections.abc import Mapping, Sequence
 from typing import TypeVar
 
-from pytikv.client.txn.access import Reader, reads_newest
+from pytikv.client.txn.for_tables.access import Reader, reads_newest
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.model.errors import SchemaError
 from pytikv.model.queries.columns import FieldTypes, converted

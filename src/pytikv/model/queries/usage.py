@@ -11,7 +11,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import TypeVar
 
-from pytikv.client.txn.access import CountedPage, Progress, Unused
+from pytikv.client.txn.for_tables.access import CountedPage, Progress, Unused
 from pytikv.model.queries.plans import Plan
 from pytikv.model.queries.ranges import Reads
 from pytikv.model.queries.ties import following_with_ties

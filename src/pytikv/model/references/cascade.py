@@ -13,7 +13,7 @@ import collections
 from collections.abc import Mapping, Sequence
 from typing import Any, Final, NamedTuple
 
-from pytikv.client.txn.escalation import ask_for_locks
+from pytikv.client.txn.retries.escalation import ask_for_locks
 from pytikv.errors import TransactionTooLarge
 from pytikv.model.catalog.links import CASCADE, RESTRICT
 from pytikv.model.catalog.referrers import Referrer, referrers

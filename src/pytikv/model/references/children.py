@@ -15,7 +15,7 @@ from collections.abc import Container, Sequence
 from typing import Any, Final, NamedTuple
 
 from pytikv.client.pages import Pages, Paging
-from pytikv.client.txn.access import ParallelReads, backend_of, now_ts, snapshot_at
+from pytikv.client.txn.for_tables.access import ParallelReads, backend_of, now_ts, snapshot_at
 from pytikv.model.catalog import link_refusals
 from pytikv.model.catalog.referrers import Referrer
 from pytikv.model.rows.by_key import Rows

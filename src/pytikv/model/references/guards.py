@@ -20,8 +20,8 @@ import weakref
 from collections.abc import Callable, Container, Iterable
 from typing import Final
 
-from pytikv.client.txn.access import backend_of, conditions_of, has_given_start, shared_service
-from pytikv.client.txn.backend import TxnBackend
+from pytikv.client.txn.backend.interface import TxnBackend
+from pytikv.client.txn.for_tables.access import backend_of, conditions_of, has_given_start, shared_service
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import InvalidArgument, WriteConflict
 from pytikv.model.storage.place import GUARDS, Place

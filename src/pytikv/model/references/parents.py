@@ -11,7 +11,7 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from typing import Any, NamedTuple
 
-from pytikv.client.txn.access import backend_of, has_written, is_serializable, snapshot_at
+from pytikv.client.txn.for_tables.access import backend_of, has_written, is_serializable, snapshot_at
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import KeyLocked
 from pytikv.model.catalog.links import Link

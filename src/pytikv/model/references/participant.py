@@ -10,7 +10,7 @@ import contextlib
 from collections.abc import Iterable, Sequence
 from typing import Any
 
-from pytikv.client.txn.access import give_way
+from pytikv.client.txn.for_tables.access import give_way
 from pytikv.model.catalog.duties import Duty
 from pytikv.model.catalog.links import Link
 from pytikv.model.references.cascade import Cascade, ParentTable

@@ -1,6 +1,6 @@
 """The rows of a table, and their reads by key. The asynchronous core of `Table`; `rows.writer` makes the changes.
 
-Threads and tasks can share a table. `dispatch` lets the calls in one transaction take turns.
+Threads and tasks can share a table. `dispatch` runs the calls in one transaction in order.
 """
 
 from __future__ import annotations
@@ -11,7 +11,7 @@ from collections.abc import Callable, Sequence
 from typing import Any, Generic, TypeVar, cast
 
 from pytikv._dates import datetime
-from pytikv.client.txn.access import Reader, is_serializable
+from pytikv.client.txn.for_tables.access import Reader, is_serializable
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.model.catalog.duties import Declaration
 from pytikv.model.catalog.table_catalog import Catalog

@@ -18,7 +18,7 @@ from collections.abc import Awaitable, Callable, Iterable, Sequence
 from typing import Any, Final
 
 from pytikv._dates import datetime
-from pytikv.client.txn.access import Reader, has_written, is_serializable, note_expiry, read_ts
+from pytikv.client.txn.for_tables.access import Reader, has_written, is_serializable, note_expiry, read_ts
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.model.errors import RowError
 from pytikv.model.rows.changes import Write

@@ -7,8 +7,8 @@ from typing import Any
 
 from pytikv.calls.current import end_of_call
 from pytikv.client.connections.shared_loads import SharedLoads
-from pytikv.client.txn.access import now_ts, run_alone, shared_service
-from pytikv.client.txn.backend import TxnBackend
+from pytikv.client.txn.backend.interface import TxnBackend
+from pytikv.client.txn.for_tables.access import now_ts, run_alone, shared_service
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import StorageError
 from pytikv.model.storage.tuples import decode, encode

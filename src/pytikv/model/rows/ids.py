@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from typing import Generic, Protocol, TypeVar
 
-from pytikv.client.txn.access import backend_of
-from pytikv.client.txn.backend import TxnBackend
+from pytikv.client.txn.backend.interface import TxnBackend
+from pytikv.client.txn.for_tables.access import backend_of
 from pytikv.errors import WrongType
 from pytikv.model.errors import RowExists, SchemaError, shown
 from pytikv.model.records.classes import Records

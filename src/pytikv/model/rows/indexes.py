@@ -18,7 +18,7 @@ import contextlib
 from collections.abc import Iterator
 from typing import Any
 
-from pytikv.client.txn.access import guard_read
+from pytikv.client.txn.for_tables.access import guard_read
 from pytikv.model.catalog.duties import Duty
 from pytikv.model.errors import SchemaError, UniqueViolation, shown
 from pytikv.model.rows.changes import DELETE, UPDATE, UPKEEP, Write

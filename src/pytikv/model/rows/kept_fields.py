@@ -11,8 +11,8 @@ from __future__ import annotations
 import contextlib
 from typing import Any
 
-from pytikv.client.txn.access import backend_of
-from pytikv.client.txn.backend import TxnBackend
+from pytikv.client.txn.backend.interface import TxnBackend
+from pytikv.client.txn.for_tables.access import backend_of
 from pytikv.model.catalog.duties import Duty
 from pytikv.model.catalog.leases import Leases
 from pytikv.model.catalog.table_catalog import Catalog

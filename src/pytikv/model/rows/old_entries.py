@@ -6,7 +6,7 @@ import dataclasses
 from collections.abc import AsyncIterator, Sequence
 from typing import Any
 
-from pytikv.client.txn.access import backend_of, snapshot_at
+from pytikv.client.txn.for_tables.access import backend_of, snapshot_at
 from pytikv.client.txn.snapshot import AsyncSnapshot
 from pytikv.model.rows.changes import Write
 from pytikv.model.rows.drift import Drift, drift_of, with_record

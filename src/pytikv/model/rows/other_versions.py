@@ -11,7 +11,7 @@ import logging
 import weakref
 from typing import Any, Final
 
-from pytikv.client.txn.access import is_strict
+from pytikv.client.txn.for_tables.access import is_strict
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.model.catalog.duties import Duty
 from pytikv.model.errors import RowError

@@ -6,7 +6,7 @@ import itertools
 from collections.abc import Awaitable, Iterable, Sequence
 from typing import Any
 
-from pytikv.client.txn.access import show_unchanged, write_all, write_at_once
+from pytikv.client.txn.for_tables.access import show_unchanged, write_all, write_at_once
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.model.rows.changes import Write
 

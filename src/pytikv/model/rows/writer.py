@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from typing import Any, Generic, TypeVar, cast
 
-from pytikv.client.txn.backend import TxnBackend
-from pytikv.client.txn.record_batches import Item, Operation
+from pytikv.client.txn.backend.interface import TxnBackend
+from pytikv.client.txn.for_tables.record_batches import Item, Operation
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import TikvError
 from pytikv.model.catalog.table_catalog import Catalog

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from typing import Any, TypeVar
 
-from pytikv.client.txn.access import backend_of, has_written, is_serializable, snapshot_at
+from pytikv.client.txn.for_tables.access import backend_of, has_written, is_serializable, snapshot_at
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import KeyExists
 from pytikv.model.catalog.duties import Duty

@@ -5,11 +5,11 @@ asynchronous one, the coroutine itself is returned. So the results here are `Any
 methods give them their types.
 
 Tasks may share an asynchronous transaction. Its calls then run one after another, each as a whole. A call tells the
-transaction what it writes, so that no task loses the update of another (`client.txn.sharing`).
+transaction what it writes, so that no task loses the update of another (`client.txn.state.sharing`).
 
 A client can stand in for a transaction. A read then gets a new snapshot, and a write its own transaction with retries.
 A write saves a timestamp; the decision 0019 has the argument. Inside the block of a transaction, a strict client
-cannot stand in for it (`client.txn.open_blocks`).
+cannot stand in for it (`client.txn.state.open_blocks`).
 
 The functions that take a table and the name of an operation also record it for metrics, traces and logs (see
 `observe.tables`). While nothing observes the client, they only check a flag.
@@ -21,22 +21,22 @@ from collections.abc import AsyncIterator, Callable, Coroutine, Iterable, Iterat
 from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 from pytikv.calls.outcome import counted
-from pytikv.client.txn.access import (
+from pytikv.client.txn.blocking.client import Snapshot, Transaction, TransactionClient
+from pytikv.client.txn.client import AsyncTransactionClient
+from pytikv.client.txn.for_tables.access import (
     backend_of,
     core_of,
-    in_turn,
+    in_order,
     is_observed,
     record_call,
     runtime_of,
     telemetry_of,
     unwrap,
 )
-from pytikv.client.txn.blocking import Snapshot, Transaction, TransactionClient
-from pytikv.client.txn.client import AsyncTransactionClient
-from pytikv.client.txn.escalation import run_escalating
-from pytikv.client.txn.open_blocks import check_read, check_write
-from pytikv.client.txn.sharing.tracker import READS, Intent
+from pytikv.client.txn.retries.escalation import run_escalating
 from pytikv.client.txn.snapshot import AsyncSnapshot
+from pytikv.client.txn.state.open_blocks import check_read, check_write
+from pytikv.client.txn.state.sharing.tracker import READS, Intent
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import WrongType
 from pytikv.model.errors import shown
@@ -113,7 +113,7 @@ def in_transaction(txn: object, work: Work[T], *args: object, intent: Intent = R
     """Run `work`, which only reads if `txn` is not a transaction."""
     reader = _reader_of(txn)
     if isinstance(reader, AsyncTransaction):
-        return in_turn(reader, work, reader, *args, intent=intent)
+        return in_order(reader, work, reader, *args, intent=intent)
     if isinstance(reader, AsyncSnapshot):
         return work(reader, *args)
     core, rt, _ = unwrap(reader)
@@ -137,8 +137,8 @@ def iterate_blocking(owner: Readable, next_page: Work[Sequence[T]]) -> Iterator[
 
 
 async def iterate_async(owner: AsyncReadable, next_page: Work[Sequence[T]]) -> AsyncIterator[T]:
-    """Like `iterate_blocking`. In a transaction, each page takes its turn among the calls of other tasks."""
-    while page := await (in_turn(owner, next_page) if isinstance(owner, AsyncTransaction) else next_page()):
+    """Like `iterate_blocking`. In a transaction, each page waits for the earlier calls of other tasks."""
+    while page := await (in_order(owner, next_page) if isinstance(owner, AsyncTransaction) else next_page()):
         for row in page:
             yield row
 
@@ -152,7 +152,7 @@ def reading(table: TableSchema, operation: str, txn: object, work: Work[T], *arg
         core, rt, is_recorded = unwrap(txn)
         return rt.run(recorded(table, operation, core, work, *args) if is_recorded else work(core, *args))
     if isinstance(txn, AsyncTransaction):
-        return in_turn(txn, recorded, table, operation, txn, work, *args)
+        return in_order(txn, recorded, table, operation, txn, work, *args)
     if isinstance(txn, AsyncSnapshot):
         return recorded(table, operation, txn, work, *args) if is_observed(txn) else work(txn, *args)
     return reading(table, operation, reader_of(txn), work, *args)
@@ -175,7 +175,7 @@ def writing(
     if isinstance(txn, AsyncTransaction):
         given = None if fields is None else frozenset(fields)
         intent = Intent(writes=True, fields=given, is_derived=table.is_entry, computed=frozenset(computed))
-        return in_turn(txn, recorded, table, operation, txn, work, *args, intent=intent)
+        return in_order(txn, recorded, table, operation, txn, work, *args, intent=intent)
     if isinstance(txn, Transaction):
         return reading(table, operation, txn, work, *args)
     if isinstance(txn, _SNAPSHOTS):

@@ -18,8 +18,8 @@ from typing import Final, NamedTuple
 
 from pytikv.client.arguments import check_count
 from pytikv.client.resilience.admission import gather_parts
-from pytikv.client.txn.access import backend_of
 from pytikv.client.txn.client import AsyncTransactionClient
+from pytikv.client.txn.for_tables.access import backend_of
 from pytikv.errors import InvalidArgument, WrongType
 from pytikv.rt.interface import Runtime
 from pytikv.rt.shared import SharedFuture

@@ -7,7 +7,7 @@ import gc
 import weakref
 from typing import Final
 
-from pytikv.client.txn.access import OWNER_FINDERS
+from pytikv.client.txn.for_tables.access import OWNER_FINDERS
 from pytikv.model.errors import SchemaError
 from pytikv.model.storage.place import Place
 from pytikv.model.storage.table_schema import TableSchema

@@ -25,8 +25,8 @@ from typing import Any, Final
 
 from pytikv._moved import pickled_in
 from pytikv._pickles import loads_older_pickles
-from pytikv.client.txn.access import write_all
 from pytikv.client.txn.client import AsyncTransactionClient
+from pytikv.client.txn.for_tables.access import write_all
 from pytikv.client.txn.snapshot import AsyncSnapshot
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import InvalidArgument, WrongType

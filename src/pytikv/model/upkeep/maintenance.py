@@ -18,7 +18,7 @@ import functools
 from collections.abc import Callable, Collection, Sequence
 from typing import Any, Final
 
-from pytikv.client.txn.access import write_all
+from pytikv.client.txn.for_tables.access import write_all
 from pytikv.client.txn.snapshot import AsyncSnapshot
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import InvalidArgument

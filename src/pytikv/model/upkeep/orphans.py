@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Any, NamedTuple
 
-from pytikv.client.txn.access import now_ts
+from pytikv.client.txn.for_tables.access import now_ts
 from pytikv.client.txn.snapshot import AsyncSnapshot
 from pytikv.model.catalog.linking import Linking
 from pytikv.model.catalog.links import Link

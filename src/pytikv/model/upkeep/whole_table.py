@@ -10,9 +10,9 @@ from __future__ import annotations
 from collections.abc import Callable, Coroutine
 from typing import TYPE_CHECKING, Any, Generic, TypeVar, Unpack, overload
 
-from pytikv.client.txn.access import backend_of
-from pytikv.client.txn.blocking import TransactionClient
+from pytikv.client.txn.blocking.client import TransactionClient
 from pytikv.client.txn.client import AsyncTransactionClient
+from pytikv.client.txn.for_tables.access import backend_of
 from pytikv.model.catalog.duties import IndexStatus
 from pytikv.model.rows.by_key import Rows
 from pytikv.model.storage.dispatch import Work, on_whole_table

@@ -13,9 +13,9 @@ from collections.abc import Iterable, Sequence
 from itertools import pairwise, takewhile
 from typing import Any, TypeVar
 
-from pytikv.client.txn.access import backend_of, core_of, read_ts, runtime_of, snapshot_at, watch_parts
-from pytikv.client.txn.blocking import TransactionClient
+from pytikv.client.txn.blocking.client import TransactionClient
 from pytikv.client.txn.client import AsyncTransactionClient
+from pytikv.client.txn.for_tables.access import backend_of, core_of, read_ts, runtime_of, snapshot_at, watch_parts
 from pytikv.client.watch.blocking import Watch
 from pytikv.client.watch.changes import Change
 from pytikv.client.watch.watch import AsyncWatch

@@ -140,7 +140,7 @@ def _range(words: list[str], url: str, *, yes: bool) -> tuple[bytes, bytes]:
 
 def _delete_range(url: str, start: bytes, end: bytes, options: dict[str, Any]) -> int:
     """Delete the keys of a range, and return their number. `options` are those of `run`."""
-    from pytikv.client.txn.range_deletes import delete_first
+    from pytikv.client.txn.for_tables.range_deletes import delete_first
 
     deleted = 0
     with transaction_client(url, reads=True) as client:

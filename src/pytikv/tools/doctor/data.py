@@ -15,8 +15,8 @@ from pytikv.client.raw.backend import RawBackend, Span
 from pytikv.client.requests.by_region import Piece
 from pytikv.client.requests.sender import RegionStale
 from pytikv.client.txn.admin.locks import LockInfo, lock_infos, scan_page
-from pytikv.client.txn.backend import TxnBackend
-from pytikv.client.txn.key_errors import user_key
+from pytikv.client.txn.backend.interface import TxnBackend
+from pytikv.client.txn.backend.key_errors import user_key
 from pytikv.errors import TikvError
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
 from pytikv.tools.doctor import evidence as ev

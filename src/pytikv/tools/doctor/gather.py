@@ -27,7 +27,7 @@ from pytikv.client.regions.replica_selector import is_tiflash
 from pytikv.client.requests.by_region import Piece
 from pytikv.client.requests.cluster import Cluster
 from pytikv.client.requests.sender import RegionStale
-from pytikv.client.txn.backend import TxnBackend
+from pytikv.client.txn.backend.interface import TxnBackend
 from pytikv.errors import TikvError
 from pytikv.observe import state
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb

@@ -14,8 +14,8 @@ from pytikv.client.connections.redirected import Locate
 from pytikv.client.raw.backend import RawBackend, open_backend
 from pytikv.client.raw.remote import RemoteRaw
 from pytikv.client.requests.cluster import Cluster
-from pytikv.client.txn.backend import TxnBackend, open_txn_backend
-from pytikv.client.txn.remote import RemoteTxn
+from pytikv.client.txn.backend.interface import TxnBackend, open_txn_backend
+from pytikv.client.txn.backend.remote import RemoteTxn
 from pytikv.errors import TikvError
 from pytikv.rt.interface import Runtime
 from pytikv.settings.client_config import ClientConfig

@@ -22,7 +22,7 @@ from collections.abc import Iterator
 from typing import Any, Final
 
 from pytikv.client.txn.client import AsyncTransactionClient
-from pytikv.client.txn.reads.visibility import Visibility
+from pytikv.client.txn.gc.visibility import Visibility
 from pytikv.codec import api, memcomparable
 from pytikv.server.engine.interface import CF_LOCK
 from pytikv.server.feed.hub import FeedHub

@@ -26,7 +26,7 @@ from typing import Any, Final
 
 from pytikv.calls.current import deadline
 from pytikv.client.pages import Paging, drain
-from pytikv.client.txn.access import use_start_ts_as_id
+from pytikv.client.txn.for_tables.access import use_start_ts_as_id
 from pytikv.errors import Outcome, TikvError
 from pytikv.rt.interface import Runtime
 from pytikv.testing.isolation import Op, OpKind, Txn, TxnHistory

@@ -15,7 +15,7 @@ import random
 from collections.abc import Iterator
 from typing import Any, Final
 
-from pytikv.client.txn.reads.visibility import Visibility
+from pytikv.client.txn.gc.visibility import Visibility
 from pytikv.server.engine.interface import CF_LOCK
 from pytikv.server.feed.hub import FeedHub, FeedSettings
 from pytikv.server.mvcc.records import LockType

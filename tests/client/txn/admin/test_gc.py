@@ -11,10 +11,10 @@ import pytest
 import pytikv
 from pytikv.client.connections.rpcs import KV_COMMIT
 from pytikv.client.txn.admin.gc import GcReport
-from pytikv.client.txn.backend import GcState
+from pytikv.client.txn.backend.interface import GcState
+from pytikv.client.txn.backend.key_batches import send_to_key
 from pytikv.client.txn.client import AsyncTransactionClient
-from pytikv.client.txn.key_batches import send_to_key
-from pytikv.client.txn.reads.visibility import Visibility
+from pytikv.client.txn.gc.visibility import Visibility
 from pytikv.client.txn.writes.committer import Committer
 from pytikv.errors import ClientClosed, ConnectionFailed, SnapshotTooOld, TikvError
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb

@@ -15,8 +15,8 @@ from pytikv.client.connections.rpcs import KV_COMMIT
 from pytikv.client.raw.client import AsyncRawClient
 from pytikv.client.regions.features import Feature
 from pytikv.client.txn.admin import locks
-from pytikv.client.txn.key_batches import send_to_key
-from pytikv.client.txn.reads.visibility import Visibility
+from pytikv.client.txn.backend.key_batches import send_to_key
+from pytikv.client.txn.gc.visibility import Visibility
 from pytikv.errors import InvalidArgument, SnapshotTooOld
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
 from pytikv.server.storage.txn_reads import TxnReads

@@ -10,7 +10,7 @@ import pytest
 import pytikv
 from pytikv.client.connections.rpcs import KV_PESSIMISTIC_LOCK
 from pytikv.client.regions.features import Feature
-from pytikv.client.txn.key_batches import send_to_key
+from pytikv.client.txn.backend.key_batches import send_to_key
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
 
 pytestmark = pytest.mark.needs(Feature.LISTED_PESSIMISTIC_LOCKS)

@@ -11,7 +11,7 @@ import pytikv
 from pytikv.client.txn.admin import mvcc, ranges, split
 from pytikv.client.txn.admin.locks import list_locks
 from pytikv.client.txn.admin.range_task import Progress
-from pytikv.client.txn.scattering import scatter_one
+from pytikv.client.txn.backend.scattering import scatter_one
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
 from tests.support.cases import only
 from tests.support.txn_world import Fault, error_of, simulated

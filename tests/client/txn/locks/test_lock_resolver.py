@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from pytikv.client.connections.shared_loads import SharedLoads
-from pytikv.client.txn.background import Background
+from pytikv.client.txn.backend.background import Background
 from pytikv.client.txn.locks.decisions import LITE_BELOW_KEYS
 from pytikv.client.txn.locks.joint_resolve import JointResolve
 from pytikv.client.txn.locks.removal import TOGETHER

@@ -8,8 +8,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from pytikv.client.pages import Paging, Pair, ScanSpec
-from pytikv.client.txn.buffer import LOCKED, WriteBuffer
 from pytikv.client.txn.reads.merged_scan import MergedScan
+from pytikv.client.txn.state.buffer import LOCKED, WriteBuffer
 
 KEYS = st.binary(max_size=2)
 

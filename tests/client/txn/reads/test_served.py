@@ -19,7 +19,7 @@ from pytikv.client.connections import rpcs
 from pytikv.client.connections.backoff import TXN_LOCK_FAST, Backoffer
 from pytikv.client.regions.features import Feature
 from pytikv.client.requests.sender import RegionStale
-from pytikv.client.txn.background import Background
+from pytikv.client.txn.backend.background import Background
 from pytikv.client.txn.locks import resolver
 from pytikv.client.txn.locks.removal import LockRemoval
 from pytikv.client.txn.locks.resolver import LockResolver

@@ -9,7 +9,7 @@ import pytest
 import pytikv
 from pytikv.client.connections.rpc_errors import AnswerTooLarge
 from pytikv.client.pages import drain
-from pytikv.client.txn.background import Background
+from pytikv.client.txn.backend.background import Background
 from pytikv.client.txn.reads import snapshot_reader
 from pytikv.errors import (
     ConnectionFailed,
@@ -562,7 +562,7 @@ def test_wrong_types(world: Any, store: Any, misuse: Any) -> None:
 
 
 def old_state(safe_point: int) -> Any:
-    from pytikv.client.txn.backend import GcState
+    from pytikv.client.txn.backend.interface import GcState
 
     return GcState(safe_point, 0)
 

@@ -7,7 +7,7 @@ import contextlib
 import pytest
 
 from pytikv import ConnectionFailed, DeadlineExceeded, Outcome, ReadConflict
-from pytikv.client.txn.attempts import Attempts
+from pytikv.client.txn.retries.attempts import Attempts
 from tests.support.txn_world import Fault
 
 

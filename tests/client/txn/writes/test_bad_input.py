@@ -325,7 +325,7 @@ def test_stores_of_another_version(serving: Any, monkeypatch: pytest.MonkeyPatch
 
 
 def test_regions_that_were_cut_for_raw_data(serving: Any, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("pytikv.client.txn.reads.visibility.Visibility.notice_s", 0.0)
+    monkeypatch.setattr("pytikv.client.txn.gc.visibility.Visibility.notice_s", 0.0)
     with serving("1") as server:
         server.split(b"item_5")
         with pytikv.TransactionClient.connect(server.url) as db:

@@ -8,8 +8,8 @@ from typing import Any
 import pytest
 
 import pytikv
-from pytikv.client.txn.plan import mutation_key
 from pytikv.client.txn.writes import presplit
+from pytikv.client.txn.writes.plan import mutation_key
 from pytikv.errors import (
     AssertionFailed,
     InvalidArgument,

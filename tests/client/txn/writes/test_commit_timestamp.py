@@ -5,9 +5,9 @@ import itertools
 import pytest
 
 import pytikv
-from pytikv.client.txn.access import conditions_of
-from pytikv.client.txn.conditions import ensure
+from pytikv.client.txn.for_tables.access import conditions_of
 from pytikv.client.txn.options import TxnOptions
+from pytikv.client.txn.state.conditions import ensure
 from pytikv.client.txn.writes.commit_ts import new_commit_ts
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
 from pytikv.types import Timestamp

@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from pytikv.client.txn.background import Background
+from pytikv.client.txn.backend.background import Background
 from pytikv.errors import KeyExists, Outcome, TransactionAborted
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
 from tests.support.txn_world import Node, Store, error_of

@@ -9,8 +9,8 @@ from typing import Any
 import pytest
 
 import pytikv
-from pytikv.client.txn.backend import DEFAULT_CONTEXT
-from pytikv.client.txn.background import Background
+from pytikv.client.txn.backend.background import Background
+from pytikv.client.txn.backend.interface import DEFAULT_CONTEXT
 from pytikv.client.txn.writes import cleanup
 from pytikv.errors import CommitUndetermined, ConnectionFailed, KeyExists, Outcome, TikvError, WriteConflict
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb

@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 import pytikv
-from pytikv.client.txn.background import Background
+from pytikv.client.txn.backend.background import Background
 from pytikv.errors import (
     Deadlock,
     InvalidArgument,

@@ -6,7 +6,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from pytikv.client.txn.buffer import (
+from pytikv.client.txn.options import TxnOptions
+from pytikv.client.txn.state.buffer import (
     ASSERT_EXIST,
     ASSERT_NOT_EXIST,
     DELETED,
@@ -18,8 +19,7 @@ from pytikv.client.txn.buffer import (
     UNWRITTEN,
     Entry,
 )
-from pytikv.client.txn.options import TxnOptions
-from pytikv.client.txn.plan import (
+from pytikv.client.txn.writes.plan import (
     Intent,
     Mutation,
     Plan,

@@ -18,8 +18,8 @@ import pytest
 
 import pytikv
 from pytikv.client.connections.rpcs import KV_PESSIMISTIC_ROLLBACK
-from pytikv.client.txn.background import Background
-from pytikv.client.txn.key_batches import for_each_batch
+from pytikv.client.txn.backend.background import Background
+from pytikv.client.txn.backend.key_batches import for_each_batch
 from pytikv.errors import (
     ClientClosed,
     CommitUndetermined,

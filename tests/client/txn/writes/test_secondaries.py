@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 
 import pytikv
-from pytikv.client.txn.background import Background
+from pytikv.client.txn.backend.background import Background
 from pytikv.client.txn.writes.secondaries import Post
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
 from pytikv.server.engine.interface import CF_LOCK

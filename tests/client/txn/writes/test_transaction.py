@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 import pytikv
-from pytikv.client.txn.lifecycle import OPEN, Lifecycle
+from pytikv.client.txn.state.lifecycle import OPEN, Lifecycle
 from pytikv.errors import (
     InvalidArgument,
     KeyExists,

@@ -2,7 +2,7 @@
 
 import dataclasses
 
-from pytikv.client.txn.access import core_of, runtime_of
+from pytikv.client.txn.for_tables.access import core_of, runtime_of
 from pytikv.model import Ref, Table
 from pytikv.model.catalog.referrers import referrers
 from pytikv.model.catalog.row import CatalogRow

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, TypeVar
 
 from pytikv.client.blocking_base import BlockingBase, listed
 from pytikv.client.txn.admin.facade import AsyncAdministration
-from pytikv.client.txn.backend import GcState
+from pytikv.client.txn.backend.interface import GcState
 from pytikv.types import Consistency
 
 if TYPE_CHECKING:

@@ -20,7 +20,7 @@ from pytikv.client.arguments import (
 )
 from pytikv.client.base import AsyncBase
 from pytikv.client.observed import recorded
-from pytikv.client.txn.backend import GcState, TxnBackend
+from pytikv.client.txn.backend.interface import GcState, TxnBackend
 from pytikv.types import MAX_TIMESTAMP, Consistency
 
 if TYPE_CHECKING:

@@ -33,8 +33,8 @@ from pytikv.calls.current import deadline as within
 from pytikv.client.arguments import check_seconds
 from pytikv.client.txn.admin.locks import resolve_locks
 from pytikv.client.txn.admin.range_task import OnProgress
-from pytikv.client.txn.backend import GcState, TxnBackend, recorded_work
-from pytikv.client.txn.reads.visibility import Visibility
+from pytikv.client.txn.backend.interface import GcState, TxnBackend, recorded_work
+from pytikv.client.txn.gc.visibility import Visibility
 from pytikv.errors import ConnectionFailed, DeadlineExceeded, TikvError
 from pytikv.observe.telemetry import forget_record
 from pytikv.rt.interface import Task

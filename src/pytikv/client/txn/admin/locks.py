@@ -26,8 +26,8 @@ from pytikv.client.regions.features import Feature
 from pytikv.client.requests.by_region import Piece
 from pytikv.client.requests.call import Call
 from pytikv.client.txn.admin.range_task import OnProgress, Progress, RangeTask
-from pytikv.client.txn.backend import TxnBackend
-from pytikv.client.txn.key_errors import key_error, user_key
+from pytikv.client.txn.backend.interface import TxnBackend
+from pytikv.client.txn.backend.key_errors import key_error, user_key
 from pytikv.client.txn.locks.resolver import LockResolver
 from pytikv.codec.api import KeyCodec
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb

@@ -17,9 +17,9 @@ from pytikv.client.requests.by_region import Piece
 from pytikv.client.requests.call import Call
 from pytikv.client.txn.admin.locks import LockInfo, list_locks
 from pytikv.client.txn.admin.range_task import RangeTask
-from pytikv.client.txn.backend import TxnBackend
-from pytikv.client.txn.key_batches import send_to_key
-from pytikv.client.txn.key_errors import user_key
+from pytikv.client.txn.backend.interface import TxnBackend
+from pytikv.client.txn.backend.key_batches import send_to_key
+from pytikv.client.txn.backend.key_errors import user_key
 from pytikv.codec.api import KeyCodec
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
 from pytikv.types import Timestamp

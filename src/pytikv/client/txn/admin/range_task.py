@@ -19,8 +19,8 @@ from typing import Final
 
 from pytikv.client.requests.by_region import Piece, run_bounded
 from pytikv.client.requests.call import Call, RegionStale
-from pytikv.client.txn.backend import TxnBackend
-from pytikv.client.txn.key_errors import user_key
+from pytikv.client.txn.backend.interface import TxnBackend
+from pytikv.client.txn.backend.key_errors import user_key
 from pytikv.errors import TikvError, format_key
 
 CONCURRENCY: Final = 8

@@ -18,10 +18,10 @@ from pytikv.client.connections.rpcs import SPLIT_REGION
 from pytikv.client.requests.by_region import run_bounded
 from pytikv.client.requests.call import Call
 from pytikv.client.txn.admin.range_task import CONCURRENCY
-from pytikv.client.txn.backend import TxnBackend
-from pytikv.client.txn.key_batches import for_each_batch
-from pytikv.client.txn.key_errors import key_error
-from pytikv.client.txn.scattering import CHECK_EVERY_S, UNREPORTED_S, scatter_one
+from pytikv.client.txn.backend.interface import TxnBackend
+from pytikv.client.txn.backend.key_batches import for_each_batch
+from pytikv.client.txn.backend.key_errors import key_error
+from pytikv.client.txn.backend.scattering import CHECK_EVERY_S, UNREPORTED_S, scatter_one
 from pytikv.errors import DeadlineExceeded, ServerError
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
 

@@ -22,12 +22,12 @@ from pytikv.client.connections.shared_loads import SharedLoads
 from pytikv.client.regions.features import Feature
 from pytikv.client.requests.by_region import run_bounded
 from pytikv.client.requests.call import Call
-from pytikv.client.txn.backend import TxnBackend
-from pytikv.client.txn.background import Background
-from pytikv.client.txn.key_batches import for_each_batch, send_checked
+from pytikv.client.txn.backend.background import Background
+from pytikv.client.txn.backend.interface import TxnBackend
+from pytikv.client.txn.backend.key_batches import for_each_batch, send_checked
 from pytikv.client.txn.locks.decisions import LockGroup, TxnStatus
 from pytikv.client.txn.locks.joint_resolve import JointResolve
-from pytikv.client.txn.plan import BATCH_BYTES
+from pytikv.client.txn.writes.plan import BATCH_BYTES
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
 
 TOGETHER: Final = 16

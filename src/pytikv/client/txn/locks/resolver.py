@@ -33,9 +33,9 @@ from pytikv.client.connections import backoff, rpcs
 from pytikv.client.connections.shared_loads import SharedLoads
 from pytikv.client.requests.by_region import run_bounded
 from pytikv.client.requests.call import Call
-from pytikv.client.txn.backend import TxnBackend, shared_service
-from pytikv.client.txn.key_batches import for_each_batch, send_checked, send_to_key
-from pytikv.client.txn.key_errors import key_error
+from pytikv.client.txn.backend.interface import TxnBackend, shared_service
+from pytikv.client.txn.backend.key_batches import for_each_batch, send_checked, send_to_key
+from pytikv.client.txn.backend.key_errors import key_error
 from pytikv.client.txn.locks.decisions import (
     Fate,
     FellBack,

@@ -17,7 +17,7 @@ from collections import deque
 from typing import Final
 
 from pytikv.client.pages import Pages, Pair, ScanSpec
-from pytikv.client.txn.buffer import BufferView, Entry
+from pytikv.client.txn.state.buffer import BufferView, Entry
 
 _OWN_CHUNK: Final = 256
 

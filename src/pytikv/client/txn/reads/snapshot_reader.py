@@ -27,12 +27,12 @@ from pytikv.client.connections import backoff
 from pytikv.client.pages import PageSize
 from pytikv.client.requests.by_region import halves, run_by_region
 from pytikv.client.requests.call import Call
-from pytikv.client.txn.backend import RequestContext, TxnBackend, shared_service
-from pytikv.client.txn.key_errors import key_error
+from pytikv.client.txn.backend.interface import RequestContext, TxnBackend, shared_service
+from pytikv.client.txn.backend.key_errors import key_error
+from pytikv.client.txn.gc.visibility import Visibility
 from pytikv.client.txn.locks.resolver import LockResolver
 from pytikv.client.txn.locks.status_cache import TxnStatusCache
 from pytikv.client.txn.options import ReadOptions
-from pytikv.client.txn.reads.visibility import Visibility
 from pytikv.errors import InvalidArgument, Outcome, TikvError
 from pytikv.observe.telemetry import as_step
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb

@@ -25,10 +25,8 @@ from pytikv.client.arguments import MAX_SCAN_PAGE
 from pytikv.client.pages import Paging, Pair, ScanSpec, drain
 from pytikv.client.requests.by_region import run_bounded
 from pytikv.client.requests.call import Call
-from pytikv.client.txn.backend import TxnBackend
-from pytikv.client.txn.buffer import WriteBuffer
+from pytikv.client.txn.backend.interface import TxnBackend
 from pytikv.client.txn.options import TxnOptions, at_leaders
-from pytikv.client.txn.plan import is_locked_by_prewrite, is_only_checked
 from pytikv.client.txn.reads.scan import SnapshotScan
 from pytikv.client.txn.reads.snapshot_reader import SnapshotReader
 from pytikv.client.txn.serializable import conflicts
@@ -43,6 +41,8 @@ from pytikv.client.txn.serializable.decisions import (
 )
 from pytikv.client.txn.serializable.read_log import ReadLog
 from pytikv.client.txn.serializable.stretches import Range, Seen, Stretch, is_as_seen
+from pytikv.client.txn.state.buffer import WriteBuffer
+from pytikv.client.txn.writes.plan import is_locked_by_prewrite, is_only_checked
 from pytikv.observe.telemetry import as_step
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
 from pytikv.types import MAX_TIMESTAMP

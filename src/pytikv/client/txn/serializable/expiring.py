@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import dataclasses
 
-from pytikv.client.txn.backend import TxnBackend
+from pytikv.client.txn.backend.interface import TxnBackend
 from pytikv.client.txn.serializable.read_log import ReadLog
 
 

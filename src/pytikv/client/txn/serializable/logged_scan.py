@@ -12,10 +12,10 @@ from collections.abc import Sequence
 from typing import Final
 
 from pytikv.client.pages import Pages, Pair, ScanSpec, after_key
-from pytikv.client.txn.buffer import FrozenWrites
-from pytikv.client.txn.restores import hides_records
+from pytikv.client.txn.for_tables.restores import hides_records
 from pytikv.client.txn.serializable.read_log import CountedPage, Reads, SeenPage
 from pytikv.client.txn.serializable.stretches import Kind, Range
+from pytikv.client.txn.state.buffer import FrozenWrites
 
 _OWN_CHUNK: Final = 1024
 

@@ -74,7 +74,7 @@ def _hash_of(pairs: list[Pair]) -> bytes:
 
 
 class Kind(NamedTuple):
-    """How a range was scanned. `hides_records`: see `client.txn.restores`."""
+    """How a range was scanned. `hides_records`: see `client.txn.for_tables.restores`."""
 
     keys_only: bool
     hides_records: bool

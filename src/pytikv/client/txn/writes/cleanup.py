@@ -28,8 +28,8 @@ from pytikv.client.connections.rpcs import (
 )
 from pytikv.client.requests.by_region import Piece, run_bounded, run_by_region
 from pytikv.client.requests.call import Call, RegionStale
-from pytikv.client.txn.backend import RequestContext, TxnBackend
-from pytikv.client.txn.key_batches import for_each_batch, send_checked, send_to_key
+from pytikv.client.txn.backend.interface import RequestContext, TxnBackend
+from pytikv.client.txn.backend.key_batches import for_each_batch, send_checked, send_to_key
 from pytikv.client.txn.locks.resolver import LockResolver
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
 from pytikv.rt.tracebacks import to_raise

@@ -13,7 +13,7 @@ from typing import Any, Final
 from pytikv.client.connections import backoff
 from pytikv.client.connections.backoff import Backoffer
 from pytikv.client.requests.call import Call
-from pytikv.client.txn.backend import TxnBackend
+from pytikv.client.txn.backend.interface import TxnBackend
 from pytikv.client.txn.options import TxnOptions
 from pytikv.errors import InvalidArgument, TransactionAborted
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb

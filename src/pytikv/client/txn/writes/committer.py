@@ -34,24 +34,15 @@ from typing import Any, Final, Protocol
 
 from pytikv.client.connections.rpcs import KV_CHECK_TXN_STATUS, KV_COMMIT
 from pytikv.client.requests.call import Call, RegionStale
-from pytikv.client.txn.backend import RequestContext, TxnBackend
-from pytikv.client.txn.background import Background
-from pytikv.client.txn.buffer import WriteBuffer
-from pytikv.client.txn.conditions import Condition, ensure
-from pytikv.client.txn.key_batches import send_to_key
-from pytikv.client.txn.key_errors import key_error
+from pytikv.client.txn.backend.background import Background
+from pytikv.client.txn.backend.interface import RequestContext, TxnBackend
+from pytikv.client.txn.backend.key_batches import send_to_key
+from pytikv.client.txn.backend.key_errors import key_error
+from pytikv.client.txn.gc.visibility import Visibility
 from pytikv.client.txn.options import TxnOptions
-from pytikv.client.txn.plan import (
-    HEARTBEAT_BYTES,
-    Plan,
-    Terms,
-    batches,
-    choose_protocol,
-    max_commit_ts,
-    mutation_key,
-)
-from pytikv.client.txn.reads.visibility import Visibility
 from pytikv.client.txn.serializable.check import ReadCheck
+from pytikv.client.txn.state.buffer import WriteBuffer
+from pytikv.client.txn.state.conditions import Condition, ensure
 from pytikv.client.txn.writes.cleanup import (
     end_transaction,
     release_locks,
@@ -61,6 +52,15 @@ from pytikv.client.txn.writes.cleanup import (
 )
 from pytikv.client.txn.writes.commit_ts import later_timestamp, new_commit_ts
 from pytikv.client.txn.writes.heartbeat import Beat, Heartbeats
+from pytikv.client.txn.writes.plan import (
+    HEARTBEAT_BYTES,
+    Plan,
+    Terms,
+    batches,
+    choose_protocol,
+    max_commit_ts,
+    mutation_key,
+)
 from pytikv.client.txn.writes.presplit import presplit
 from pytikv.client.txn.writes.prewrite import Prewrite
 from pytikv.client.txn.writes.secondaries import Committed, Part, commit_secondaries

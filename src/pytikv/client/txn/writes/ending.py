@@ -6,11 +6,19 @@ import dataclasses
 from collections.abc import Collection
 from typing import Final, Protocol
 
-from pytikv.client.txn.backend import TxnBackend
-from pytikv.client.txn.buffer import ASSERT_EXIST, UNCHANGED, UNWRITTEN, WriteBuffer
-from pytikv.client.txn.conditions import Condition
+from pytikv.client.txn.backend.interface import TxnBackend
 from pytikv.client.txn.options import ASSERTION_LEVELS, TxnOptions, at_leaders
-from pytikv.client.txn.plan import (
+from pytikv.client.txn.reads.snapshot_reader import SnapshotReader
+from pytikv.client.txn.serializable.check import ReadCheck, check_now, check_of
+from pytikv.client.txn.serializable.expiring import NotExpired
+from pytikv.client.txn.serializable.read_log import ReadLog
+from pytikv.client.txn.state.buffer import ASSERT_EXIST, UNCHANGED, UNWRITTEN, WriteBuffer
+from pytikv.client.txn.state.conditions import Condition
+from pytikv.client.txn.state.savepoint import Savepoints
+from pytikv.client.txn.writes.committer import Committer, DirectCommit
+from pytikv.client.txn.writes.pessimistic import PessimisticLocks
+from pytikv.client.txn.writes.pipelined import Pipeline
+from pytikv.client.txn.writes.plan import (
     MANAGED_TTL_MS,
     Plan,
     Terms,
@@ -19,14 +27,6 @@ from pytikv.client.txn.plan import (
     lock_ttl_ms,
     plan_mutations,
 )
-from pytikv.client.txn.reads.snapshot_reader import SnapshotReader
-from pytikv.client.txn.serializable.check import ReadCheck, check_now, check_of
-from pytikv.client.txn.serializable.expiring import NotExpired
-from pytikv.client.txn.serializable.read_log import ReadLog
-from pytikv.client.txn.writes.committer import Committer, DirectCommit
-from pytikv.client.txn.writes.pessimistic import PessimisticLocks
-from pytikv.client.txn.writes.pipelined import Pipeline
-from pytikv.client.txn.writes.savepoint import Savepoints
 from pytikv.errors import AssertionFailed, Outcome, TikvError, format_key
 from pytikv.types import Timestamp
 

@@ -9,8 +9,8 @@ from __future__ import annotations
 import logging
 from typing import Final
 
-from pytikv.client.txn.attempts import may_retry
 from pytikv.client.txn.options import TxnOptions
+from pytikv.client.txn.retries.attempts import may_retry
 from pytikv.client.txn.serializable.check import check_now, check_of
 from pytikv.client.txn.writes.ending import Writes
 from pytikv.errors import ClientClosed, ConnectionFailed, DeadlineExceeded, ReadConflict, TikvError

@@ -25,10 +25,10 @@ from typing import Any, Final
 
 from pytikv.calls.current import forget_ambient, on_behalf
 from pytikv.client.connections.rpcs import KV_TXN_HEART_BEAT
-from pytikv.client.txn.backend import TxnBackend, recorded_work, shared_service
-from pytikv.client.txn.key_batches import send_to_key
-from pytikv.client.txn.key_errors import key_error
-from pytikv.client.txn.plan import MANAGED_TTL_MS
+from pytikv.client.txn.backend.interface import TxnBackend, recorded_work, shared_service
+from pytikv.client.txn.backend.key_batches import send_to_key
+from pytikv.client.txn.backend.key_errors import key_error
+from pytikv.client.txn.writes.plan import MANAGED_TTL_MS
 from pytikv.errors import TikvError, TransactionAborted
 from pytikv.observe.telemetry import forget_record
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb

@@ -16,7 +16,7 @@ from collections.abc import Iterable, KeysView
 from typing import Final
 
 from pytikv.client.resilience.bulkhead import Bulkhead
-from pytikv.client.txn.backend import TxnBackend, shared_service
+from pytikv.client.txn.backend.interface import TxnBackend, shared_service
 from pytikv.rt.locks import mutex
 from pytikv.settings.client_config import ClientConfig
 

@@ -45,14 +45,14 @@ from pytikv.client.connections import backoff
 from pytikv.client.connections.rpcs import KV_PESSIMISTIC_LOCK
 from pytikv.client.requests.call import Call
 from pytikv.client.requests.contexts import rpc_timeout_s
-from pytikv.client.txn.backend import TxnBackend
-from pytikv.client.txn.key_batches import for_each_batch
-from pytikv.client.txn.key_errors import key_error, locks_met, refused_entry
+from pytikv.client.txn.backend.interface import TxnBackend
+from pytikv.client.txn.backend.key_batches import for_each_batch
+from pytikv.client.txn.backend.key_errors import key_error, locks_met, refused_entry
 from pytikv.client.txn.locks.resolver import LockResolver
 from pytikv.client.txn.options import TxnOptions
-from pytikv.client.txn.plan import MANAGED_TTL_MS
 from pytikv.client.txn.writes.heartbeat import Beat, Heartbeats
 from pytikv.client.txn.writes.lock_places import LockPlaces, Place
+from pytikv.client.txn.writes.plan import MANAGED_TTL_MS
 from pytikv.errors import (
     CircuitOpen,
     InvalidArgument,

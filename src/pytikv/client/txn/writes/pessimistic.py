@@ -26,11 +26,11 @@ from collections.abc import Sequence
 from typing import Any, Final
 
 from pytikv.client.requests.call import Call, RegionStale
-from pytikv.client.txn.backend import TxnBackend
-from pytikv.client.txn.background import Background
-from pytikv.client.txn.buffer import LOCKED, LOCKED_ABSENT, LOCKED_EXISTS, LOCKED_SHARED, WriteBuffer
+from pytikv.client.txn.backend.background import Background
+from pytikv.client.txn.backend.interface import TxnBackend
 from pytikv.client.txn.options import TxnOptions
 from pytikv.client.txn.reads.snapshot_reader import CACHE_BYTES, SnapshotReader
+from pytikv.client.txn.state.buffer import LOCKED, LOCKED_ABSENT, LOCKED_EXISTS, LOCKED_SHARED, WriteBuffer
 from pytikv.client.txn.writes.cleanup import release_locks
 from pytikv.client.txn.writes.heartbeat import Heartbeats
 from pytikv.client.txn.writes.lock_requests import Found, LockRequests, LockWish, Taking

@@ -30,13 +30,16 @@ from typing import Any, Final
 
 from pytikv.client.connections.rpcs import KV_BUFFER_BATCH_GET, KV_FLUSH, KV_TXN_HEART_BEAT
 from pytikv.client.requests.call import Call
-from pytikv.client.txn.backend import TxnBackend
-from pytikv.client.txn.background import Background
-from pytikv.client.txn.buffer import WriteBuffer
-from pytikv.client.txn.key_batches import for_each_batch, send_to_key
-from pytikv.client.txn.key_errors import key_error, refused_entry
+from pytikv.client.txn.backend.background import Background
+from pytikv.client.txn.backend.interface import TxnBackend
+from pytikv.client.txn.backend.key_batches import for_each_batch, send_to_key
+from pytikv.client.txn.backend.key_errors import key_error, refused_entry
 from pytikv.client.txn.options import ASSERTION_LEVELS, TxnOptions
-from pytikv.client.txn.plan import (
+from pytikv.client.txn.state.buffer import WriteBuffer
+from pytikv.client.txn.writes.cleanup import resolve_range
+from pytikv.client.txn.writes.committer import Committer
+from pytikv.client.txn.writes.heartbeat import Beat, Heartbeats
+from pytikv.client.txn.writes.plan import (
     MANAGED_TTL_MS,
     Mutation,
     Plan,
@@ -49,9 +52,6 @@ from pytikv.client.txn.plan import (
     sizes,
     write_size,
 )
-from pytikv.client.txn.writes.cleanup import resolve_range
-from pytikv.client.txn.writes.committer import Committer
-from pytikv.client.txn.writes.heartbeat import Beat, Heartbeats
 from pytikv.client.txn.writes.prewrite import settle_locks
 from pytikv.errors import InvalidArgument, Outcome, TikvError, TransactionAborted
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb

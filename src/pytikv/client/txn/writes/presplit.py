@@ -7,10 +7,10 @@ from typing import Final
 
 from pytikv.client.connections.rpcs import SPLIT_REGION
 from pytikv.client.requests.call import Call, RegionStale
-from pytikv.client.txn.backend import TxnBackend
+from pytikv.client.txn.backend.interface import TxnBackend
+from pytikv.client.txn.backend.scattering import scatter_one
 from pytikv.client.txn.options import TxnOptions
-from pytikv.client.txn.plan import Plan, mutation_key, split_keys
-from pytikv.client.txn.scattering import scatter_one
+from pytikv.client.txn.writes.plan import Plan, mutation_key, split_keys
 from pytikv.errors import TikvError
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
 

@@ -29,11 +29,11 @@ from pytikv.client.connections import backoff
 from pytikv.client.connections.rpcs import KV_PREWRITE
 from pytikv.client.requests.by_region import run_by_region
 from pytikv.client.requests.call import Call, RegionStale
-from pytikv.client.txn.backend import RequestContext, TxnBackend
-from pytikv.client.txn.key_batches import COMMITTER_CONCURRENCY
-from pytikv.client.txn.key_errors import key_error, locks_met, refused_entry
+from pytikv.client.txn.backend.interface import RequestContext, TxnBackend
+from pytikv.client.txn.backend.key_batches import COMMITTER_CONCURRENCY
+from pytikv.client.txn.backend.key_errors import key_error, locks_met, refused_entry
 from pytikv.client.txn.locks.resolver import LockResolver
-from pytikv.client.txn.plan import (
+from pytikv.client.txn.writes.plan import (
     UNKNOWN_TXN_SIZE,
     Mutation,
     Plan,

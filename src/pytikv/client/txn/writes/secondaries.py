@@ -19,10 +19,10 @@ from google.protobuf.message import Message
 
 from pytikv.client.connections.rpcs import KV_COMMIT, LAST_REFUSAL, Rpc
 from pytikv.client.requests.call import Call
-from pytikv.client.txn.backend import RequestContext, TxnBackend
-from pytikv.client.txn.background import Background, Job
-from pytikv.client.txn.key_batches import for_each_batch
-from pytikv.client.txn.key_errors import key_error
+from pytikv.client.txn.backend.background import Background, Job
+from pytikv.client.txn.backend.interface import RequestContext, TxnBackend
+from pytikv.client.txn.backend.key_batches import for_each_batch
+from pytikv.client.txn.backend.key_errors import key_error
 from pytikv.client.txn.locks.decisions import TxnStatus
 from pytikv.client.txn.locks.resolver import LockResolver
 from pytikv.errors import ClientClosed

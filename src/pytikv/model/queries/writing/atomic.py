@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable, Sequence
 from typing import Generic, TypeVar
 
-from pytikv.client.txn.access import max_txn_bytes, reads_newest
+from pytikv.client.txn.for_tables.access import max_txn_bytes, reads_newest
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import TransactionTooLarge
 from pytikv.model.queries.formulas import Assignments

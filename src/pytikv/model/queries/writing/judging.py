@@ -13,7 +13,7 @@ import functools
 from collections.abc import Sequence
 from typing import Generic, TypeVar
 
-from pytikv.client.txn.access import reads_newest
+from pytikv.client.txn.for_tables.access import reads_newest
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import WriteConflict
 from pytikv.model.queries.plans import Plan

@@ -1,0 +1,257 @@
+"""The interface below transactions. It speaks kvproto messages and has two implementations.
+
+`client.txn.backend.remote` sends the messages to stores, `pytikv.embedded.txn` passes them to a store in the process
+without serializing them. Snapshots, two-phase commit and lock resolution are written once on top of this interface, so
+both stores run the same recovery protocol.
+
+Keys are in wire form here (`codec.api`: with mode byte and keyspace in API v2), in requests, responses and errors.
+`codec` converts from and to users' keys. A `region` is an opaque value that `find`, `group` and `pieces` return and
+`send` takes. `RegionStale` (`client.requests.sender`) says that keys must be located and grouped again; the wait for
+this is already over.
+
+Responses contain no region errors. Callers handle what a store says about keys (`error`, `errors`, `pairs[].error`).
+`send` raises the TikvError that ends the call. If the response to a request was lost, its outcome is UNDETERMINED.
+"""
+
+from __future__ import annotations
+
+import dataclasses
+import importlib
+from collections.abc import Callable, Coroutine, Sequence
+from typing import TYPE_CHECKING, Any, Final, Protocol, TypeVar
+
+from pytikv._pickles import loads_older_pickles
+from pytikv.client.lifetime import Backend
+from pytikv.client.txn.backend.shared_state import Shared, Slot
+from pytikv.observe.telemetry import Telemetry
+from pytikv.rt.interface import Runtime
+from pytikv.settings.client_config import ClientConfig, Priority, ReplicaRead
+from pytikv.types import Consistency, Timestamp
+
+if TYPE_CHECKING:
+    from google.protobuf.message import Message
+
+    from pytikv.client.connections.rpcs import Rpc
+    from pytikv.client.regions.features import Feature
+    from pytikv.client.requests.by_region import Piece
+    from pytikv.client.requests.call import Call
+    from pytikv.client.watch.feed import Feed
+    from pytikv.client.watch.stores import Stores
+    from pytikv.codec.api import KeyCodec
+    from pytikv.settings.url import Target
+
+ItemT = TypeVar("ItemT")
+T = TypeVar("T")
+
+WATCHES: Final[Slot[dict[Feed, None]]] = Slot()
+"""Key in `TxnBackend.shared`: the feeds of the open watches, as the keys of a dictionary."""
+STOP_SAFE_TIMESTAMP: Final[Slot[Callable[[], None]]] = Slot()
+"""Key in `TxnBackend.shared`: ends the refresh of a cluster's safe timestamp. It is set at the first use."""
+
+
+@dataclasses.dataclass(frozen=True, slots=True)
+class RequestContext:
+    """Fields of kvrpcpb.Context that a request sets beyond the client's options. Immutable and hashable, for reuse.
+
+    `replica_read`: None for the client's option; writes always go to the leader. `stale_read`: read from any replica
+    without a read index; after DataIsNotReady the leader is asked.
+    """
+
+    isolation: int = 0
+    """kvrpcpb.IsolationLevel: SI 0, RC 1, RCCheckTS 2."""
+    priority: Priority | None = None
+    not_fill_cache: bool = False
+    replica_read: ReplicaRead | None = None
+    stale_read: bool = False
+    request_source: str | None = None
+    resource_group_tag: bytes | None = None
+    task_id: int = 0
+    txn_source: int = 0
+    disk_full_opt: int = 0
+    resolved_locks: tuple[int, ...] = ()
+    committed_locks: tuple[int, ...] = ()
+
+
+DEFAULT_CONTEXT: Final = RequestContext()
+
+
+@loads_older_pickles
+@dataclasses.dataclass(frozen=True, slots=True)
+class GcState:
+    """State of garbage collection: no transaction reads below `txn_safe_point`; data below `gc_safe_point` may be
+    gone."""
+
+    txn_safe_point: int
+    gc_safe_point: int
+    blocker: str = ""
+    """What kept the last advance from reaching its target, or empty."""
+    is_keyspace_level: bool = False
+    """Whether PD keeps separate safe points for this keyspace. Stores ignore them, so `gc_safe_point` is the cluster's,
+    and `txn_safe_point` is the later one of the keyspace's and the cluster's."""
+
+
+class TxnBackend(Backend, Protocol):
+    """What transactions need from a cluster or an embedded store.
+
+    All tasks and threads of a client may share a backend.
+    """
+
+    rt: Runtime
+    """The runtime."""
+
+    codec: KeyCodec
+    """Converts users' keys to wire keys and back."""
+
+    shared: Shared
+    """Objects that all views of one connection share; see `shared_service`."""
+
+    prewrite_bytes: int
+    """Bytes of keys and values in one prewrite request. Writes that fit into one request can use 1PC."""
+
+    def with_config(self, config: ClientConfig) -> TxnBackend:
+        """Return a view with other options that shares the connections."""
+        ...
+
+    async def timestamp(self, deadline: float) -> Timestamp:
+        """Return a new timestamp from PD. Raises ConnectionFailed, ServerError."""
+        ...
+
+    async def low_resolution_timestamp(self, max_age_s: float, deadline: float) -> Timestamp:
+        """Return a timestamp that is at most `max_age_s` old."""
+        ...
+
+    async def safe_timestamp(self, deadline: float) -> Timestamp:
+        """Return the newest timestamp that every replica can serve in a stale read."""
+        ...
+
+    async def validate_read_ts(self, read_ts: int, deadline: float) -> None:
+        """Raise InvalidArgument for a read timestamp in the future."""
+
+    def call(self, deadline: float | None = None) -> Call:
+        """Return the state of a new call that ends at `deadline`. None: after `timeout`, or at the ambient deadline."""
+        ...
+
+    async def find(self, key: bytes, call: Call) -> Any:
+        """Return the region that holds a key."""
+        ...
+
+    async def group(
+        self, items: Sequence[ItemT], key_of: Callable[[ItemT], bytes] | None, call: Call
+    ) -> list[tuple[Any, Sequence[ItemT]]]:
+        """Group items by region.
+
+        There is at least one item, and keys are distinct. If `key_of` is None, the items are keys.
+        """
+        ...
+
+    async def pieces(self, start_key: bytes, end_key: bytes, call: Call) -> list[Piece]:
+        """Divide a non-empty range by region, in key order."""
+        ...
+
+    async def first_piece(self, start_key: bytes, end_key: bytes, call: Call, *, reverse: bool = False) -> Piece:
+        """Return the part of a range that lies in its first region; with `reverse`, in its last."""
+        ...
+
+    async def get(
+        self,
+        key: bytes,
+        version: int,
+        call: Call | None,
+        context: RequestContext = DEFAULT_CONTEXT,
+        *,
+        need_commit_ts: bool = False,
+    ) -> Any:
+        """Send KvGet to the key's region until a response arrives. This is the hottest request.
+
+        Returns the value, or None if there is none. If there is more to say (an error, or with `need_commit_ts`), the
+        result is the kvrpcpb.GetResponse. With `call` None, a call is only made if the fast path fails.
+        """
+        ...
+
+    async def batch_get(
+        self, region: Any, keys: Sequence[bytes], version: int, call: Call, context: RequestContext = DEFAULT_CONTEXT
+    ) -> Any:
+        """Like `send`, for KvBatchGet of at least one key in one region.
+
+        Returns two lists `(keys, values)` if the response contains only pairs, otherwise (or if finding out is not
+        cheap) the kvrpcpb.BatchGetResponse.
+        """
+        ...
+
+    async def scan(self, region: Any, request: Any, call: Call, context: RequestContext) -> Any:
+        """Like `send`, for KvScan. Returns `Columns` if the response contains only pairs, or the ScanResponse."""
+        ...
+
+    async def send(
+        self, rpc: Rpc, region: Any, request: Message, call: Call, context: RequestContext = DEFAULT_CONTEXT
+    ) -> Any:
+        """Send a request without a `context` to a region and return the response message."""
+        ...
+
+    def supports(self, feature: Feature) -> bool:
+        """Return whether all stores are known to have a feature. `send` refuses requests that need a missing one."""
+        ...
+
+    async def send_to_all_stores(self, rpc: Rpc, request: Message, call: Call) -> list[tuple[str, Any]]:
+        """Send a request to every store that is up; return (address, response message or TikvError) for each."""
+        ...
+
+    async def gc_state(self, deadline: float) -> GcState:
+        """Return PD's safe points."""
+        ...
+
+    async def advance_txn_safe_point(self, target: int, deadline: float) -> GcState:
+        """Raise the cluster's transaction safe point as far as barriers allow; return the new state."""
+        ...
+
+    async def advance_gc_safe_point(self, target: int, deadline: float) -> GcState:
+        """Raise the cluster's GC safe point (at most to the transaction safe point); return the new state."""
+        ...
+
+    async def set_gc_barrier(self, barrier_id: str, barrier_ts: int, ttl_s: int, deadline: float) -> None:
+        """Hold GC at `barrier_ts` for `ttl_s` seconds. Raises InvalidArgument below the transaction safe point."""
+
+    async def delete_gc_barrier(self, barrier_id: str, deadline: float) -> None:
+        """Remove a barrier. The barrier need not exist."""
+
+    async def scatter_region(self, region_id: int, deadline: float) -> bool:
+        """Ask PD to spread a region's peers over the stores, which it does later. Return False if it declines.
+
+        Raises ServerError if PD does not know the region.
+        """
+        ...
+
+    async def is_scattered(self, region_id: int, deadline: float) -> bool:
+        """Return whether PD has finished scattering a region."""
+        ...
+
+    def watched_stores(self, *, any_version: bool) -> Stores:
+        """Return the regions and change streams for a new watch. `any_version`: see the option of `watch`."""
+        ...
+
+    async def check_consistency(self) -> Consistency:
+        """Check an embedded store's records against each other. Raises UnsupportedByServer for a cluster."""
+        ...
+
+
+def recorded_work(backend: TxnBackend, method: str, coroutine: Coroutine[Any, Any, T]) -> Coroutine[Any, Any, T]:
+    """Return background work that is recorded as a call of its own while calls are observed."""
+    telemetry = backend.shared.get(Telemetry)
+    return coroutine if telemetry is None else telemetry.run(method, coroutine)
+
+
+def shared_service(backend: TxnBackend, kind: type[T], make: Callable[[TxnBackend], T]) -> T:
+    """Return the `kind` that all views of one connection share. The service is made on first use."""
+    found = backend.shared.get(kind)
+    # Two threads get the same object, because `setdefault` is atomic.
+    if found is None:
+        found = backend.shared.setdefault(kind, make(backend))
+    return found
+
+
+async def open_txn_backend(rt: Runtime, target: Target, config: ClientConfig) -> TxnBackend:
+    """Connect to the transactional data at `target`. Raises like `connect`."""
+    # The client half must not import the server half, and a program must not load the backend that it does not use.
+    module = "pytikv.embedded.txn" if target.scheme == "embedded" else "pytikv.client.txn.backend.remote"
+    backend: TxnBackend = await importlib.import_module(module).open_txn(rt, target, config)
+    return backend

@@ -1,0 +1,78 @@
+"""Requests of a transaction about one key, or about many: divided by region and size, and sent at once.
+
+A request without keys is never sent, because a real store crashes on such a request.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable, Sequence
+from typing import Any, Final, TypeVar
+
+from google.protobuf.message import Message
+
+from pytikv.client.connections.rpcs import KV_PESSIMISTIC_ROLLBACK, Rpc
+from pytikv.client.requests.by_region import run_by_region
+from pytikv.client.requests.call import Call, RegionStale
+from pytikv.client.txn.backend.interface import DEFAULT_CONTEXT, RequestContext, TxnBackend
+from pytikv.client.txn.backend.key_errors import key_error
+from pytikv.client.txn.writes.plan import BATCH_BYTES, batches
+from pytikv.rt.tracebacks import to_raise
+
+COMMITTER_CONCURRENCY: Final = 128
+
+ItemT = TypeVar("ItemT")
+
+
+async def send_to_key(
+    backend: TxnBackend, rpc: Rpc, key: bytes, request: Message, call: Call, context: RequestContext = DEFAULT_CONTEXT
+) -> Any:
+    """Send a request to the region that holds `key`, located again if regions change; return the response message."""
+    while True:
+        region = await backend.find(key, call)
+        try:
+            return await backend.send(rpc, region, request, call, context)
+        except RegionStale:
+            continue
+
+
+async def send_checked(
+    backend: TxnBackend, rpc: Rpc, region: Any, request: Any, call: Call, context: RequestContext = DEFAULT_CONTEXT
+) -> Any:
+    """Send a request about the transaction `request.start_version`. Return the response, or raise its first error."""
+    response = await backend.send(rpc, region, request, call, context)
+    if rpc is KV_PESSIMISTIC_ROLLBACK:
+        if response.errors:
+            raise key_error(response.errors[0], backend.codec, request.start_version)
+    elif response.HasField("error"):
+        raise key_error(response.error, backend.codec, request.start_version)
+    return response
+
+
+async def for_each_batch(
+    backend: TxnBackend,
+    items: Sequence[ItemT],
+    call: Call,
+    send: Callable[[Any, Sequence[ItemT], Call], Awaitable[None]],
+    *,
+    stops: bool = False,
+    key_of: Callable[[ItemT], bytes] | None = None,
+    size_of: Callable[[Any], int] = len,
+    most: int | None = BATCH_BYTES,
+) -> None:
+    """Run `send(region, items, call)` for batches of items with distinct wire keys, until each has a response.
+
+    `stops`: the first failure cancels the other batches. Otherwise they continue, and the error is raised at the end. A
+    batch is closed when its items have `most` bytes by `size_of`; with None, each region gets one batch. `key_of` None:
+    items are keys.
+    """
+
+    async def divide(some: Sequence[ItemT], own: Call) -> Sequence[tuple[Any, Sequence[ItemT]]]:
+        groups = await backend.group(some, key_of, own)
+        if most is None:
+            return groups
+        return [(region, part) for region, group in groups for part in batches(group, size_of, most)]
+
+    if items:
+        failed = await run_by_region(backend.rt, items, call, divide, send, limit=COMMITTER_CONCURRENCY, stops=stops)
+        if failed:
+            raise to_raise(failed[0][1])

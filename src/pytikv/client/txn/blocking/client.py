@@ -1,0 +1,301 @@
+# `make generate` writes the public methods of these classes, except what is marked "By hand":
+#   TransactionClient from client/txn/client.py:AsyncTransactionClient
+"""The blocking transactional client. Each method runs the coroutine of its asyncio twin in the calling thread
+(`rt.caller`).
+
+Any number of threads may share a client or a snapshot. A transaction serves one thread at a time, and a scan belongs to
+the thread that iterates. `run` and `attempts` call the program's own code, so they have their own loops, with the same
+retry rules (`retries`).
+"""
+
+from __future__ import annotations
+
+import sys
+import weakref
+from collections.abc import Callable, Coroutine
+from types import TracebackType
+from typing import TYPE_CHECKING, Any, TypeVar, TypeVarTuple
+
+from pytikv.client.batch_result import MAX_BYTES
+from pytikv.client.txn.admin.blocking import Administration
+from pytikv.client.txn.blocking.snapshot import Snapshot
+from pytikv.client.txn.blocking.transaction import Transaction
+from pytikv.client.txn.client import AsyncTransactionClient
+from pytikv.client.txn.for_tables.record_batches import BatchWriter
+from pytikv.client.txn.options import TxnOptions
+from pytikv.client.txn.retries.attempts import NOT_GIVEN, Attempts, refuse_fields_as_options, shows_none
+from pytikv.client.txn.transaction import AsyncTransaction
+from pytikv.errors import WrongType
+from pytikv.rt.caller import CallerRuntime
+from pytikv.types import Timestamp
+
+if TYPE_CHECKING:
+    from typing import Unpack
+
+    from pytikv.client.option_types import ViewOptions
+    from pytikv.client.txn.option_types import SnapshotOptions, TransactionOptions
+    from pytikv.client.watch.blocking import Watch
+    from pytikv.client.watch.changes import Change
+
+__all__ = ["Snapshot", "Transaction", "TransactionAttempts", "TransactionClient"]
+
+T = TypeVar("T")
+Ts = TypeVarTuple("Ts")
+_Self = TypeVar("_Self", bound="TransactionClient")
+
+
+class TransactionClient(Administration[AsyncTransactionClient]):
+    """Begins transactions and snapshots. Open it with `connect`, close it with `close` or a `with` statement.
+
+    Keys and values are bytes. A range `[start, end)` excludes its end; None or `b""` means no limit. With API v2, keys
+    of transactions and of `RawClient` are separate. Any number of threads may share a client.
+    """
+
+    __slots__ = ()
+    _CORE = AsyncTransactionClient
+
+    def _run(
+        self, fn: Callable[..., T], args: tuple[Any, ...], tries: Attempts, options: Callable[[], TxnOptions]
+    ) -> T:
+        """Like `run`, with options that are made for each attempt."""
+        rt, factories, backend = self._rt, self._core._factories, self._core._backend
+        while True:
+            tries.begin()
+            core = factories.next_of(tries, backend, options())
+            try:
+                rt.run(core._begin())
+                with Transaction(core, rt) as txn:
+                    result = fn(txn, *args)
+                    if isinstance(result, Coroutine):
+                        result.close()
+                        raise WrongType("run needs a plain function here; an async one is for AsyncTransactionClient")
+                    return result
+            except Exception as error:
+                if not tries.failed(error, core.outcome):
+                    raise
+            rt.run(rt.sleep(tries.wait_s))
+
+    def with_options(
+        self: _Self,
+        *,
+        timeout: float | None = None,
+        replica_read: str | None = None,
+        priority: str | None = None,
+        **options: Unpack[ViewOptions],
+    ) -> _Self:
+        """Return a client with other options that shares the connections. None keeps an option.
+
+        Further options: service_class, rpc_timeout, match_labels, request_source, resource_group, resource_group_tag,
+        batch_concurrency, sync, isolation, strict.
+
+        `service_class` is an alternative to `timeout`. Raises ConfigError.
+        """
+        return type(self)(
+            self._core.with_options(timeout=timeout, replica_read=replica_read, priority=priority, **options), self._rt
+        )
+
+    # By hand: a blocking transaction has its timestamp when this method returns.
+    def begin(self, pessimistic: bool = False, **options: Unpack[TransactionOptions]) -> Transaction:
+        """Return a transaction. In a `with` statement it commits at the end and rolls back on an exception.
+
+        Otherwise call its `commit` or `rollback`. `options` are the fields of `TxnOptions`. Raises WrongType,
+        InvalidArgument, and ConnectionFailed, DeadlineExceeded or ServerError if PD gives no timestamp.
+        """
+        rt, core = self._rt, self._core._transaction(pessimistic, options)
+        rt.run(core._begin())
+        return Transaction(core, rt)
+
+    # By hand: `fn` is a plain function.
+    @shows_none
+    def run(
+        self,
+        fn: Callable[[Transaction, Unpack[Ts]], T],
+        *args: *Ts,
+        attempts: int | None = NOT_GIVEN,
+        pessimistic: bool = False,
+        **options: Unpack[TransactionOptions],
+    ) -> T:
+        """Call `fn(txn, *args)` in a transaction, commit, and return its result.
+
+        If an error says that a retry is safe and useful, the function is called again with a new transaction, after a
+        growing wait. `fn` must therefore do nothing else that cannot be repeated. New attempts start until `timeout`
+        has passed, or up to `attempts` times; a running one is never cut short. Then the last error is raised. A commit
+        whose response was lost is not retried: it raises CommitUndetermined. `options` are the fields of `TxnOptions`.
+        """
+        if not callable(fn):
+            raise WrongType(f"run needs a function, fn(txn, *args), not {type(fn).__name__}")
+        if options or pessimistic or attempts is not NOT_GIVEN:
+            refuse_fields_as_options(fn, options, attempts=attempts, pessimistic=pessimistic or NOT_GIVEN)
+        attempts = None if attempts is NOT_GIVEN else attempts
+        wanted = self._core._txn_options(pessimistic, options)
+        return self._run(fn, args, self._core._attempts(attempts, wanted), lambda: wanted)
+
+    # By hand: the loop is a plain iterator.
+    def attempts(
+        self, attempts: int | None = None, *, pessimistic: bool = False, **options: Unpack[TransactionOptions]
+    ) -> TransactionAttempts:
+        """Return a loop of transactions that ends with the first success. This is `run` for a block.
+
+            for txn in db.attempts():
+                with txn:
+                    ...
+
+        Put everything inside the `with` block. If you leave the block with `return` or `break` and the commit fails,
+        the error is raised, not retried. Otherwise like `run`.
+        """
+        wanted = self._core._txn_options(pessimistic, options)
+        return TransactionAttempts(self._core, self._rt, self._core._attempts(attempts, wanted), wanted)
+
+    # By hand: a blocking snapshot has its timestamp when this method returns.
+    def snapshot(self, ts: int | None = None, **options: Unpack[SnapshotOptions]) -> Snapshot:
+        """Return the data as of the timestamp `ts`, to read only. `options` are the fields of `ReadOptions`.
+
+        None is the present. `2**64 - 1` reads the newest value of single keys without a timestamp. Raises WrongType,
+        InvalidArgument (also for a timestamp in the future). Reads raise SnapshotTooOld if garbage collection removed
+        the data.
+        """
+        core = self._core.snapshot(ts, **options)
+        self._rt.run(core._begin_alone())
+        return Snapshot(core, self._rt)
+
+    def batch(self, *, max_items: int | None = None, max_bytes: int = MAX_BYTES, concurrency: int = 8) -> BatchWriter:
+        """Return a batch writer for records of tables (`pytikv.model.batch`), for a `with` statement.
+
+        Errors of single records are not raised, but listed in the writer's `result`; a strict client then raises
+        IncompleteWrite at the end of the block. `max_items` and `max_bytes` limit a transaction. `concurrency` is the
+        number of transactions at once.
+        """
+        return BatchWriter(
+            self._core.batch(max_items=max_items, max_bytes=max_bytes, concurrency=concurrency), self._rt
+        )
+
+    def watch(
+        self,
+        prefix: bytes | None = None,
+        *,
+        start: bytes | None = None,
+        end: bytes | None = None,
+        start_ts: int | None = None,
+        ordered: bool = True,
+        keep: str | None = None,
+        keep_ttl: int = 86400,
+        progress: float | None = None,
+        buffer_bytes: int = 64 << 20,
+        skip_source: int | None = None,
+        api_v1: bool = False,
+        any_version: bool = False,
+    ) -> Watch[Change]:
+        """Return the committed changes of the keys with `prefix`, or of `[start, end)`, for a `with` statement.
+
+        Each change comes once, and whole transactions come in commit order. The stores do not report range deletes,
+        garbage collection, and transactions with a `txn_source` above 255.
+
+        Args:
+            prefix: the beginning of the keys. Without a prefix or a range, all keys are watched.
+            start: the first key.
+            end: the end of the range, which is excluded.
+            start_ts: deliver the changes after this timestamp, such as a snapshot's `ts` or a stored `resume_ts`. None:
+                after the beginning of the watch. A Unix time is refused.
+            ordered: with False, each change comes as soon as it is committed, and only each key is in order.
+            keep: the name of a GC barrier that keeps the changes until they are confirmed with `done`. Each reader in
+                the cluster needs its own name. The barrier is no stored position: pass `start_ts` to continue.
+            keep_ttl: how many seconds the barrier stays after the watch has ended.
+            progress: `transactions` returns a progress mark after so many seconds without a change.
+            buffer_bytes: the memory for changes that were not read yet. A larger backlog stays in the stores, and is
+                sorted in a temporary file when it is fetched. If `ordered`, a transaction may take 8 times as much.
+            skip_source: leave out the transactions that have this `txn_source`, from 1 to 255.
+            api_v1: allow a store with API v1. There, a raw put into a watched region can crash TiKV.
+            any_version: allow the versions of TiKV that a watch can crash, for builds that have the fix.
+
+        Raises InvalidArgument, UnsupportedByServer, and SnapshotTooOld if `start_ts` is below the GC safe point.
+        """
+        # By hand: a blocking watch has begun when this method returns.
+        from pytikv.client.watch.blocking import Watch
+
+        core = self._core.watch(
+            prefix,
+            start=start,
+            end=end,
+            start_ts=start_ts,
+            ordered=ordered,
+            keep=keep,
+            keep_ttl=keep_ttl,
+            progress=progress,
+            buffer_bytes=buffer_bytes,
+            skip_source=skip_source,
+            api_v1=api_v1,
+            any_version=any_version,
+        )
+        return Watch(self._rt.run(core.__aenter__()), self._rt)
+
+    def current_timestamp(self) -> Timestamp:
+        """Return a new timestamp from PD, larger than all earlier timestamps."""
+        return self._rt.run(self._core.current_timestamp())
+
+    def safe_timestamp(self) -> Timestamp:
+        """Return the newest timestamp that every replica can serve, for `snapshot(ts, stale_read=True)`.
+
+        It is behind the present, so such a snapshot may lack this client's own latest commits. It never goes back.
+        Stores that do not respond are left out. The first call asks the stores. Later calls return at once, because
+        the client keeps the timestamp fresh in the background while it is used. Raises ConnectionFailed if no store
+        responds, and DeadlineExceeded if none has a safe timestamp yet.
+        """
+        return self._rt.run(self._core.safe_timestamp())
+
+
+class _Attempt(Transaction):
+    """A transaction whose `with` block suppresses errors that will be retried."""
+
+    __slots__ = ("_attempts",)
+
+    def __init__(self, core: AsyncTransaction, rt: CallerRuntime, attempts: Attempts) -> None:
+        super().__init__(core, rt)
+        self._attempts = attempts
+
+    def __exit__(  # type: ignore[override]  # a plain transaction suppresses nothing
+        self, kind: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
+    ) -> bool:
+        try:
+            super().__exit__(kind, error, traceback)
+        except BaseException as failure:
+            if error is None and self._attempts.commit_failed(failure, self.outcome, sys._getframe(1)):
+                return True
+            # A serializable transaction may replace the error of its body.
+            if error is not None and self._attempts.body_failed(failure, self.outcome, sys._getframe(1)):
+                return True
+            raise
+        if error is not None:
+            return self._attempts.body_failed(error, self.outcome, sys._getframe(1))
+        self._attempts.end()
+        return False
+
+
+class TransactionAttempts:
+    """The iterator of `TransactionClient.attempts`, for one `for` loop."""
+
+    __slots__ = ("__weakref__", "_attempts", "_core", "_options", "_rt")
+
+    def __init__(
+        self, core: AsyncTransactionClient, rt: CallerRuntime, attempts: Attempts, options: TxnOptions
+    ) -> None:
+        self._attempts = attempts
+        self._core = core
+        self._options = options
+        self._rt = rt
+        attempts.loop = weakref.ref(self)
+
+    def __iter__(self) -> TransactionAttempts:
+        return self
+
+    def __next__(self) -> Transaction:
+        while self._attempts.begin():
+            if self._attempts.wait_s:
+                self._rt.run(self._rt.sleep(self._attempts.wait_s))
+            core = self._core._factories.next_of(self._attempts, self._core._backend, self._options)
+            try:
+                self._rt.run(core._begin())
+                return _Attempt(core, self._rt, self._attempts)
+            except Exception as error:
+                if not self._attempts.failed(error, core.outcome):
+                    raise
+        raise StopIteration

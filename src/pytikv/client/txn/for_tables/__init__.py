@@ -1,0 +1,1 @@
+"""What tables, watches, backups and followers need of transactions beyond the public methods."""

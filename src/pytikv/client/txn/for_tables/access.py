@@ -1,0 +1,335 @@
+"""What tables may use of clients, transactions and snapshots beyond their public methods. For the library itself.
+
+Code in `model/` touches no private attribute of the client, which the linter checks. It calls these functions instead,
+so the type checkers see every use. A blocking object wraps an asyncio object, its *core*, which does the work.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable, Coroutine, Mapping, Sequence
+from typing import TYPE_CHECKING, Any, Final, TypeVar, overload
+
+from pytikv._context_vars import reset_variable
+from pytikv.calls.current import end_of_call
+from pytikv.client.txn.backend.interface import TxnBackend
+from pytikv.client.txn.backend.interface import shared_service as shared_service
+from pytikv.client.txn.blocking.client import Snapshot, Transaction, TransactionClient
+from pytikv.client.txn.client import AsyncTransactionClient
+from pytikv.client.txn.factories import PLAIN, run_retried
+from pytikv.client.txn.for_tables.parallel_reads import ParallelReads as ParallelReads
+from pytikv.client.txn.options import ReadOptions, TxnOptions, txn_options
+from pytikv.client.txn.reads.transaction_reads import QueryView
+from pytikv.client.txn.retries.attempts import NOT_GIVEN as NOT_GIVEN
+from pytikv.client.txn.retries.attempts import Attempts
+from pytikv.client.txn.retries.attempts import TakesFields as TakesFields
+from pytikv.client.txn.retries.attempts import refuse_fields_as_options as refuse_fields_as_options
+from pytikv.client.txn.serializable.conflicts import OWNER_FINDERS as OWNER_FINDERS
+from pytikv.client.txn.serializable.read_log import CountedPage as CountedPage
+from pytikv.client.txn.serializable.read_log import Progress as Progress
+from pytikv.client.txn.serializable.read_log import Unused as Unused
+from pytikv.client.txn.snapshot import AsyncSnapshot
+from pytikv.client.txn.state.conditions import OWN_STORE, Condition
+from pytikv.client.txn.state.lifecycle import OPEN, Lifecycle
+from pytikv.client.txn.state.sharing.callers import count_call
+from pytikv.client.txn.state.sharing.tracker import READS, Intent, TableCall, table_call
+from pytikv.client.txn.transaction import AsyncTransaction
+from pytikv.observe.telemetry import Telemetry
+from pytikv.rt.caller import CallerRuntime
+from pytikv.types import MAX_TIMESTAMP
+
+if TYPE_CHECKING:
+    from pytikv.client.lifetime import Connection
+    from pytikv.client.watch.feed import Feed
+    from pytikv.client.watch.options import Plan
+    from pytikv.client.watch.watch import AsyncWatch
+
+T = TypeVar("T")
+
+Reader = AsyncTransaction | AsyncSnapshot
+"""What keys can be read from."""
+
+_READ_OPTIONS: Final = ReadOptions()
+_PESSIMISTIC: Final = TxnOptions(pessimistic=True)
+
+# --- blocking objects -------------------------------------------------------------------------------------------------
+
+
+@overload
+def core_of(one: TransactionClient | AsyncTransactionClient) -> AsyncTransactionClient: ...
+@overload
+def core_of(one: Transaction | AsyncTransaction) -> AsyncTransaction: ...
+@overload
+def core_of(one: Snapshot | AsyncSnapshot) -> AsyncSnapshot: ...
+def core_of(
+    one: TransactionClient | AsyncTransactionClient | Transaction | Snapshot | Reader,
+) -> AsyncTransactionClient | Reader:
+    """Return the asyncio object of a blocking one. An asyncio object is returned itself."""
+    return one._core if isinstance(one, (TransactionClient, Transaction, Snapshot)) else one
+
+
+def runtime_of(blocking: TransactionClient | Transaction | Snapshot) -> CallerRuntime:
+    """Return the runtime whose `run` runs a coroutine of the core in the calling thread."""
+    return blocking._rt
+
+
+def unwrap(blocking: Transaction | Snapshot) -> tuple[Reader, CallerRuntime, bool]:
+    """Return `core_of`, `runtime_of` and `is_observed` in one call, since every read of a row needs all three."""
+    core = blocking._core
+    return core, blocking._rt, core._is_observed
+
+
+# --- the connection ---------------------------------------------------------------------------------------------------
+
+
+def backend_of(one: AsyncTransactionClient | Reader) -> TxnBackend:
+    """Return the backend, which has the runtime, the options and the timestamps."""
+    return one._backend
+
+
+def is_strict(one: object) -> bool:
+    """Return whether this is a strict client, or a transaction or snapshot of one. See `settings.strictness`."""
+    if isinstance(one, (TransactionClient, Transaction, Snapshot)):
+        one = one._core
+    return isinstance(one, (AsyncTransactionClient, AsyncTransaction, AsyncSnapshot)) and one._backend.config.strict
+
+
+def own_store(backend: TxnBackend) -> object | None:
+    """Return an object that identifies the embedded store, or None if other processes can use the store."""
+    return backend.shared.get(OWN_STORE)
+
+
+async def now_ts(backend: TxnBackend) -> int:
+    """Return a new timestamp."""
+    return int(await backend.timestamp(end_of_call(backend.rt.now(), backend.config)))
+
+
+def snapshot_at(backend: TxnBackend, ts: int | None) -> AsyncSnapshot:
+    """Return a snapshot for the library's own reads, which are not recorded. None is the present."""
+    return AsyncSnapshot(backend, ts, _READ_OPTIONS)
+
+
+async def run_alone(
+    backend: TxnBackend, work: Callable[[AsyncTransaction], Awaitable[T]], *, causal: bool = False
+) -> T:
+    """Like `db.run`, for code that has no client. The transaction is independent of the caller's."""
+    factories = PLAIN
+    if Telemetry in backend.shared:
+        # The import is here because most programs never record their calls.
+        from pytikv.client.txn.observed import OBSERVED
+
+        factories = OBSERVED
+    tries = Attempts(backend.rt, None, backend.config, is_pessimistic=False)
+    return await run_retried(factories, backend, work, (), tries, lambda: txn_options({"causal": causal}))
+
+
+def run_with_options(
+    db: TransactionClient | AsyncTransactionClient,
+    fn: Callable[..., Any],
+    args: tuple[object, ...],
+    attempts: int | None,
+    options: Callable[[], TxnOptions],
+) -> Any:
+    """Like `db.run`, but `options` says before each attempt whether it is pessimistic."""
+    core = core_of(db)
+    tries = core._attempts(attempts, _PESSIMISTIC)
+    return db._run(fn, args, tries, lambda: core._txn_options(options().pessimistic, {}))
+
+
+def watch_parts(watch: AsyncWatch[Any]) -> tuple[Connection, Plan, Callable[[], Coroutine[Any, Any, Feed]]]:
+    """Return the arguments with which a subclass of `AsyncWatch` takes the place of a watch that has not begun."""
+    return watch._connection, watch._plan, watch._start
+
+
+# --- reading ----------------------------------------------------------------------------------------------------------
+
+
+def reads_newest(txn: Reader) -> bool:
+    """Tell whether each read of a transaction or snapshot has a timestamp of its own."""
+    if isinstance(txn, AsyncTransaction):
+        return txn._options.isolation == "RC"
+    return txn._ts == MAX_TIMESTAMP
+
+
+def is_serializable(txn: Reader) -> bool:
+    """Tell whether the commit of a transaction checks its reads. A read through `snapshot_at` is never checked."""
+    return isinstance(txn, AsyncTransaction) and txn._writes.log is not None
+
+
+def reads_single_keys(txn: Reader) -> bool:
+    """Tell whether this is a snapshot of the latest values, which refuses scans and batches."""
+    return isinstance(txn, AsyncSnapshot) and txn._ts == MAX_TIMESTAMP
+
+
+def reads_before(txn: Reader, backend: object, ts: int) -> bool:
+    """Tell whether a transaction or snapshot has this backend, and began or last read before a timestamp."""
+    own = txn._last_ts if isinstance(txn, AsyncSnapshot) else txn._start_ts
+    return own is not None and own < ts and txn._backend is backend
+
+
+def has_given_start(txn: AsyncTransaction) -> bool:
+    """Tell whether a transaction began at a timestamp that the program gave."""
+    return txn._options.start_ts is not None
+
+
+def use_start_ts_as_id(txn: AsyncTransaction) -> None:
+    """Let a new optimistic transaction use its given start_ts as its id, as other clients do. For simulations."""
+    txn._id = txn._start_ts
+
+
+def has_one_timestamp(snapshot: AsyncSnapshot) -> bool:
+    """Tell whether all reads of a snapshot see the same data."""
+    if snapshot._ts is None:
+        return snapshot._options.isolation != "RC"
+    return snapshot._ts != MAX_TIMESTAMP
+
+
+async def read_ts(txn: Reader) -> int:
+    """Return the timestamp at which a transaction or snapshot reads."""
+    if reads_newest(txn):
+        return await now_ts(txn._backend)
+    if isinstance(txn, AsyncTransaction):
+        return txn.start_ts
+    reader = txn._reader or await txn._begin()
+    return int(reader.start_ts)
+
+
+async def batch_get_as_of(txn: AsyncTransaction, own: QueryView, keys: Sequence[bytes]) -> dict[bytes, bytes]:
+    """Like `txn.batch_get`, but without the writes that came after `own`, which is that of a `ParallelReads`."""
+    if own.reads is not None:
+        # The query may take back some of these reads, so they must not count as the transaction's own.
+        if not txn._life.token:
+            await txn._wait()
+        with txn._life:
+            return await txn._reads().batch_get_in(own, keys)
+
+    written = txn._buffer.written
+    later = [key for key in keys if written(key) is not None]
+    found = await txn.batch_get(keys)
+    # A pipelined transaction cannot read past the writes that it has sent.
+    if not later or txn.is_pipelined:
+        return found
+
+    stored = [key for key in later if key not in own]
+    before: dict[bytes, bytes | None] = {key: own.value(key) for key in later if key in own}
+    if stored:
+        before |= await (await txn._reads().reader()).batch_get(stored)
+    if txn._writes.tracker is not None:
+        # The caller gets older values of these keys than `batch_get` has noted.
+        txn._writes.tracker.read([key for key in later if before.get(key) != found.get(key)], moment=0)
+    for key in later:
+        found.pop(key, None)
+    return found | {key: value for key, value in before.items() if value is not None}
+
+
+# --- writing ----------------------------------------------------------------------------------------------------------
+
+
+def has_writes(txn: Reader) -> bool:
+    """Tell whether this is a transaction that has written or locked a key."""
+    return isinstance(txn, AsyncTransaction) and len(txn._buffer) > 0
+
+
+def has_written(txn: AsyncTransaction, key: bytes) -> bool:
+    """Tell whether a transaction has written or deleted a key."""
+    return txn._buffer.written(key) is not None
+
+
+def max_txn_bytes(txn: AsyncTransaction) -> int:
+    """Return the transaction's option of this name."""
+    return txn._options.max_txn_bytes
+
+
+def in_order(
+    txn: AsyncTransaction, call: Callable[..., Awaitable[T]], *args: object, intent: Intent = READS
+) -> Coroutine[Any, Any, T]:
+    """Await `call(*args)` after the calls that other tasks have started in this way. It must not use this itself.
+
+    A call of a table reads and then writes. If two of them overlapped, both could find a unique value free.
+    """
+    # The caller is the task that makes the coroutine, even if another task awaits it.
+    return _in_order(txn, (txn._writes.tracker, count_call(), intent), call, args)
+
+
+async def _in_order(
+    txn: AsyncTransaction, declared: TableCall, call: Callable[..., Awaitable[T]], args: tuple[object, ...]
+) -> T:
+    calls = txn._calls
+    if calls is None:
+        calls = txn._calls = Lifecycle(OPEN)
+    elif not calls.token:
+        await txn._wait(calls)
+    calls.token.pop()
+    outer = table_call.set(declared)
+    try:
+        return await call(*args)
+    finally:
+        calls.leave()
+        reset_variable(outer)
+
+
+def write_at_once(txn: AsyncTransaction, writes: Mapping[bytes, bytes | None]) -> bool:
+    """Put or delete (None) all pairs or none.
+
+    If that needs a request, as in a pessimistic or pipelined transaction, write nothing and return False.
+    """
+    return txn._write_at_once(writes)
+
+
+def write_all(txn: AsyncTransaction, writes: Mapping[bytes, bytes | None]) -> Coroutine[Any, Any, None]:
+    """Like `txn.batch_put`, for pairs that are known to be bytes. None deletes a key."""
+    return txn._write_all(writes)
+
+
+def give_way(txn: AsyncTransaction) -> None:
+    """Let an optimistic commit raise WriteConflict at a pessimistic lock, instead of waiting with its own locks.
+
+    The owner of that lock may be waiting for those, and no store finds such a deadlock: it lasts until they expire.
+    """
+    txn._writes.gives_way = True
+
+
+def show_unchanged(txn: AsyncTransaction, key: bytes, value: bytes) -> None:
+    """Let a transaction read a pair that the store got after its start. A lock must keep others from changing it."""
+    txn._buffer.show(key, value)
+
+
+def guard_read(txn: AsyncTransaction, key: bytes, owner: bytes) -> None:
+    """Tell a serializable transaction that a key changes only together with `owner`, so a write of that guards it.
+
+    The caller has just read the key. If that gave the transaction's own write, it says nothing about the stored key.
+    """
+    if txn._writes.log is not None and not has_written(txn, key):
+        txn._writes.log.owners[key] = owner
+
+
+def note_expiry(txn: AsyncTransaction, key: bytes, ts: int) -> None:
+    """Let a serializable transaction commit only below `ts`, at which what it has read under a key expires."""
+    if txn._writes.log is not None:
+        txn._writes.log.note_expiry(key, ts)
+
+
+def conditions_of(txn: AsyncTransaction) -> dict[object, Condition]:
+    """Return the conditions of the commit by their owners. An owner may add, replace and remove its own."""
+    return txn._conditions
+
+
+# --- metrics, traces and logs -----------------------------------------------------------------------------------------
+
+
+def is_observed(txn: Reader) -> bool:
+    """Tell whether the calls of a transaction or snapshot are recorded."""
+    return txn._is_observed
+
+
+def record_call(
+    txn: Reader, method: str, facts: Mapping[str, object], work: Callable[..., Coroutine[Any, Any, T]], *args: object
+) -> Coroutine[Any, Any, T]:
+    """Return `work(*args)` as a recorded call of an observed transaction or snapshot."""
+    telemetry = txn._backend.shared[Telemetry]
+    start_ts = txn._start_ts if isinstance(txn, AsyncTransaction) else txn._known_ts()
+    return telemetry.call(method, {**facts, "start_ts": start_ts}, work, *args)
+
+
+def telemetry_of(db: AsyncTransactionClient) -> Telemetry | None:
+    """Return what records the calls of a client, or None if nothing observes it."""
+    return db._connection.telemetry

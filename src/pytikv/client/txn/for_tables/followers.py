@@ -1,0 +1,70 @@
+"""The notes that followers keep in their source. `docs/reference/backup.md` describes their format.
+
+A follower (`backup --follow`, `copy --follow`) gets no change for a range delete. So a range delete first removes the
+notes of the followers of its range, and a follower passes changes on only while its note exists.
+"""
+
+from __future__ import annotations
+
+import base64
+import json
+from typing import Final, NamedTuple
+
+from pytikv.client.txn.backend.interface import TxnBackend
+from pytikv.client.txn.factories import PLAIN, run_retried
+from pytikv.client.txn.for_tables.restores import RECORD_PREFIX
+from pytikv.client.txn.options import ReadOptions, TxnOptions
+from pytikv.client.txn.retries.attempts import Attempts
+from pytikv.client.txn.snapshot import AsyncSnapshot
+from pytikv.client.txn.transaction import AsyncTransaction
+from pytikv.errors import StorageError, format_key
+
+NOTE_PREFIX: Final = RECORD_PREFIX + b"follower/"
+
+
+class Note(NamedTuple):
+    """Says that `[start, end)` is followed from the timestamp `since`.
+
+    `run` names the process that may do so. `series` is the same for the logs that can replace each other, and `name`
+    tells their folders apart. The follower has passed on no commit after `reached`.
+    """
+
+    start: bytes
+    end: bytes
+    since: int
+    run: str = ""
+    series: str = ""
+    name: str = ""
+    reached: int = 0
+
+    def encode(self) -> bytes:
+        """Return the value of the note's key."""
+        start, end = (base64.b64encode(key).decode() for key in (self.start, self.end))
+        # For other readers of reserved keys, this is a record without ranges and a marker without spans.
+        record = {"operation": "follow", "source": "", "spans": [], "identity": "", "ts": 0, "written": []}
+        return json.dumps({**record, "follower": self._asdict() | {"start": start, "end": end}}).encode()
+
+
+def decode_note(key: bytes, value: bytes) -> Note:
+    """Return the note in a pair. Raises StorageError."""
+    try:
+        fields = json.loads(value)["follower"]
+        start, end = base64.b64decode(fields["start"]), base64.b64decode(fields["end"])
+        # The notes of earlier releases do not say what they have reached.
+        reached = int(fields.get("reached", 0))
+        return Note(start, end, int(fields["since"]), fields["run"], fields["series"], fields["name"], reached)
+    except (ValueError, TypeError, KeyError):
+        raise StorageError(f"the reserved key {format_key(key)} is no note of a follower: delete it") from None
+
+
+async def stop_followers(backend: TxnBackend, start: bytes, end: bytes) -> None:
+    """Remove the notes of the followers that have keys in `[start, end)`. Without any, nothing is written."""
+    keys = []
+    async for key, value in AsyncSnapshot(backend, None, ReadOptions()).scan_prefix(NOTE_PREFIX):
+        note = decode_note(key, value)
+        if (not end or note.start < end) and (not note.end or start < note.end):
+            keys.append(key)
+    if keys:
+        # A follower that starts writes its note, so there may be a conflict.
+        tries = Attempts(backend.rt, None, backend.config, is_pessimistic=False)
+        await run_retried(PLAIN, backend, AsyncTransaction.batch_delete, (keys,), tries, TxnOptions)

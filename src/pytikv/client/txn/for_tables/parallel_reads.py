@@ -1,0 +1,64 @@
+"""Scans and reads of keys that run at the same time, in a snapshot or a transaction. For the queries of tables.
+
+A transaction runs one operation at a time. So these reads do not take its token themselves: `run` takes it for all that
+it runs together. They see the writes that the transaction had made when the `ParallelReads` was created.
+"""
+
+from __future__ import annotations
+
+import copy
+from collections.abc import Callable, Coroutine, Mapping, Sequence
+from typing import Any
+
+from pytikv.client.pages import Pages, Paging, ScanSpec
+from pytikv.client.txn import engine
+from pytikv.client.txn.serializable.read_log import Unused
+from pytikv.client.txn.snapshot import AsyncSnapshot
+from pytikv.client.txn.transaction import AsyncTransaction
+
+
+class ParallelReads:
+    """The reads of one query. Call `get`, and `next_page` of a scan, only in a job of `run`."""
+
+    __slots__ = ("_txn", "own")
+
+    def __init__(self, txn: AsyncTransaction | AsyncSnapshot) -> None:
+        self._txn = txn
+        self.own = txn._reads().view() if isinstance(txn, AsyncTransaction) else None
+        """The transaction's writes before the query. None for a snapshot."""
+
+    def apart(self, unused: Callable[[], Unused]) -> ParallelReads:
+        """Return reads of a serializable transaction that see the same, and of which `unused` may take some back."""
+        assert isinstance(self._txn, AsyncTransaction)
+        assert self.own is not None
+        other = copy.copy(self)
+        other.own = self._txn._reads().apart(self.own, unused)
+        return other
+
+    async def run(self, jobs: Sequence[Callable[[], Coroutine[Any, Any, object]]]) -> None:
+        """Run jobs, up to `batch_concurrency` at once. The first failure cancels the others and is raised."""
+        txn = self._txn
+        rt, limit = txn._backend.rt, txn._backend.config.batch_concurrency
+        if isinstance(txn, AsyncSnapshot):
+            await engine.run_bounded(rt, jobs, limit)
+            return
+        if not txn._life.token:
+            await txn._wait()
+        with txn._life:
+            await engine.run_bounded(rt, jobs, limit)
+
+    def scan(self, start: bytes, end: bytes, *, reverse: bool, keys_only: bool, paging: Paging) -> Pages:
+        """Return a scan of `[start, end)`. Nothing is sent before its first page."""
+        txn, spec = self._txn, ScanSpec(start, end, None, reverse, keys_only, paging)
+        if isinstance(txn, AsyncSnapshot):
+            return txn._pages(spec)
+        assert self.own is not None
+        return txn._reads().scan_in(self.own, spec)
+
+    async def get(self, keys: Sequence[bytes]) -> Mapping[bytes, bytes]:
+        """Return the pairs of those keys that exist. The keys are distinct."""
+        txn = self._txn
+        if isinstance(txn, AsyncSnapshot):
+            return await txn.batch_get(keys)
+        assert self.own is not None
+        return await txn._reads().batch_get_in(self.own, keys)

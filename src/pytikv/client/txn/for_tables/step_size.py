@@ -1,0 +1,42 @@
+"""How large a transaction may be if pytikv decides its size: a step of a table job, or a part of a batch.
+
+An ordered watch holds all changes of a transaction at once, each with its key, its new value and its old value. So the
+deletion of a large value counts as much as writing it.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from pytikv.client.txn.state.buffer import MUST_NOT_EXIST, UNCHANGED, UNWRITTEN
+from pytikv.client.txn.transaction import AsyncTransaction
+from pytikv.errors import TransactionTooLarge
+
+STEP_BYTES: Final = 16 << 20
+"""A quarter of the default buffer of a watch, which must also hold other transactions with that commit timestamp."""
+CHANGE_BYTES: Final = 300
+"""What a watch needs for a change beside its key and its two values."""
+
+
+class StepTooLarge(TransactionTooLarge):
+    """The changes of a step take `size_bytes`, which is more than `STEP_BYTES`. Repeat the step with fewer rows."""
+
+    size_bytes = 0
+
+
+async def check_step(txn: AsyncTransaction) -> int:
+    """Return the bytes that a watch needs for the writes of an open transaction. Raises StepTooLarge.
+
+    This reads the old values that the transaction has not read yet, except those of inserted keys.
+    """
+    buffer = txn._buffer
+    size_bytes = buffer.byte_count + CHANGE_BYTES * buffer.write_count
+    replaced = [key for key, _, flags in buffer.items() if not flags & (UNWRITTEN | UNCHANGED | MUST_NOT_EXIST)]
+    if replaced and size_bytes <= STEP_BYTES:
+        reader = await txn._reads().reader()
+        size_bytes += sum(map(len, (await reader.batch_get(replaced)).values()))
+    if size_bytes > STEP_BYTES:
+        error = StepTooLarge(f"the changes of a step take {size_bytes} bytes, and the limit is {STEP_BYTES}")
+        error.size_bytes = size_bytes
+        raise error
+    return size_bytes

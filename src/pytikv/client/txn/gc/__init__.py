@@ -1,0 +1,1 @@
+"""Garbage collection as a client sees it: safe points, barriers, and where PD keeps them."""

@@ -1,0 +1,121 @@
+"""A GC barrier that is renewed while a long read runs, and that expires if the program dies.
+
+    with HeldBarrier(db, "report") as ts:
+        snapshot = db.snapshot(ts)
+
+Older Go clients collect garbage without regard to barriers, and a renewal can fail. So the block ends with a look at
+the safe point, which raises SnapshotTooOld if the reads may have missed data.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import logging
+from types import TracebackType
+from typing import Final
+
+from pytikv.calls.current import forget_ambient
+from pytikv.client.txn.blocking.client import TransactionClient
+from pytikv.client.txn.client import AsyncTransactionClient
+from pytikv.errors import ClientClosed, InvalidArgument, SnapshotTooOld, TikvError
+from pytikv.observe.telemetry import forget_record
+from pytikv.rt.interface import Task
+from pytikv.types import Timestamp
+
+BARRIER_TTL_S: Final = 600
+_RENEWALS_PER_TTL: Final = 5
+_ATTEMPTS: Final = 10
+
+logger: Final = logging.getLogger("pytikv")
+
+
+class AsyncHeldBarrier:
+    """Keeps the data of `ts` (None: now) readable during an `async with` block, which gets the timestamp.
+
+    The barrier's name is `purpose` and the timestamp. With `resumable`, the barrier stays for `BARRIER_TTL_S` after an
+    error, so that another run can continue. Raises SnapshotTooOld, at the start or the end of the block.
+    """
+
+    def __init__(
+        self, db: AsyncTransactionClient, purpose: str, ts: int | None = None, *, resumable: bool = False
+    ) -> None:
+        self._db = db
+        self._purpose = purpose
+        self._ts = ts
+        self._resumable = resumable
+        self._renewals: Task[None] | None = None
+
+    @property
+    def _name(self) -> str:
+        return f"pytikv-{self._purpose}-{self._ts}"
+
+    async def __aenter__(self) -> Timestamp:
+        ts = await self._set_now() if self._ts is None else await self._set(self._ts)
+        self._renewals = self._db._connection.rt.spawn(self._renew(ts), name="renew a GC barrier")
+        return ts
+
+    async def __aexit__(
+        self, kind: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
+    ) -> None:
+        assert self._renewals is not None
+        assert self._ts is not None
+        self._renewals.cancel()
+        if error is None:
+            await self._check(self._ts)
+        if error is None or (isinstance(error, Exception) and not self._resumable):
+            # A barrier that cannot be deleted expires.
+            with contextlib.suppress(TikvError):
+                await self._db.delete_gc_barrier(self._name)
+
+    async def _set_now(self) -> Timestamp:
+        # A collection with a very short life time can pass a new timestamp before the barrier is set.
+        for _ in range(_ATTEMPTS - 1):
+            with contextlib.suppress(SnapshotTooOld):
+                return await self._set(await self._db.current_timestamp())
+        return await self._set(await self._db.current_timestamp())
+
+    async def _set(self, ts: int) -> Timestamp:
+        self._ts = int(ts)
+        try:
+            await self._db.set_gc_barrier(self._name, ts, BARRIER_TTL_S)
+        except InvalidArgument:
+            await self._check(ts)
+            raise
+        return Timestamp(ts)
+
+    async def _check(self, ts: int) -> None:
+        state = await self._db.gc_state()
+        safe_point = max(state.txn_safe_point, state.gc_safe_point)
+        if safe_point > ts:
+            raise SnapshotTooOld(
+                f"garbage collection has passed the timestamp {int(ts)}: the safe point is {int(safe_point)}"
+            )
+
+    async def _renew(self, ts: int) -> None:
+        forget_ambient()
+        forget_record()
+        rt = self._db._connection.rt
+        while True:
+            await rt.sleep(BARRIER_TTL_S / _RENEWALS_PER_TTL)
+            try:
+                await self._db.set_gc_barrier(self._name, ts, BARRIER_TTL_S)
+            except ClientClosed:
+                return
+            except TikvError as error:
+                logger.warning("the GC barrier %s could not be renewed: %s", self._name, error)
+
+
+class HeldBarrier:
+    """Like `AsyncHeldBarrier`, for a blocking client and a `with` block."""
+
+    def __init__(self, db: TransactionClient, purpose: str, ts: int | None = None, *, resumable: bool = False) -> None:
+        self._rt = db._rt
+        self._core = AsyncHeldBarrier(db._core, purpose, ts, resumable=resumable)
+
+    def __enter__(self) -> Timestamp:
+        return self._rt.run(self._core.__aenter__())
+
+    def __exit__(
+        self, kind: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
+    ) -> None:
+        self._rt.leave(self._core.__aexit__(kind, error, traceback), error)

@@ -1,0 +1,256 @@
+"""PD's part in garbage collection, and the scattering of regions.
+
+No transaction begins, reads or writes below `txn_safe_point`; data below `gc_safe_point` may be gone. A collection
+first raises `txn_safe_point` as far as barriers allow, then resolves the locks below that point, then raises
+`gc_safe_point`.
+
+PD 9 has calls for both. An older PD refuses them as unimplemented and gets the older calls instead: its
+transaction safe point is what UpdateServiceGCSafePoint grants the service `gc_worker`, and a barrier is another
+service's safe point. Such a PD does not publish the transaction safe point, so the client writes it to etcd for the
+readers (`pd_etcd`).
+
+PD 9 keeps separate safe points and barriers for a keyspace with `gc_management_type=keyspace_level`, but stores obey
+only the cluster's GC safe point. So the cluster's safe points never pass what such a keyspace needs (`_prepare`). Other
+collectors, such as TiDB, do not take this care. Therefore the keyspace's readers also check the cluster's safe point,
+and its barriers are also set for the cluster.
+
+If TiDB uses the cluster, TiDB collects the garbage by its own settings, and the transaction safe point is left to TiDB.
+
+Sources: pd server/gc_service.go, pkg/gc/gc_state_manager.go, pkg/gc/safepoint.go (8.5); client-go tikv/gc.go,
+tikv/split_region.go.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import dataclasses
+from collections.abc import Iterable, Iterator, Sequence
+from typing import Any, Final, NamedTuple
+
+from pytikv.calls.outcome import count_writes
+from pytikv.client.pd.client import PdClient
+from pytikv.client.pd.status import check_header
+from pytikv.client.txn.backend.interface import GcState
+from pytikv.client.txn.gc import pd_etcd
+from pytikv.codec.api import NULL_KEYSPACE_ID
+from pytikv.errors import InvalidArgument, ServerError, UnsupportedByServer
+from pytikv.proto import pdpb_pb2 as pdpb
+
+_PD: Final = "/pdpb.PD/"
+_GC_WORKER: Final = "gc_worker"
+_FOREVER_S: Final = (1 << 63) - 1
+_SCATTER: Final = b"scatter-region"
+_TIDB: Final = "TiDB, which collects the garbage of this data itself (tidb_gc_life_time)"
+_CLUSTER: Final = NULL_KEYSPACE_ID
+
+
+class _Limit(NamedTuple):
+    """How far a safe point may go, and what holds the safe point back. The blocker is empty if this is the target."""
+
+    ts: int
+    blocker: str = ""
+
+
+class PdGc:
+    """The safe points as a client of one keyspace sees them. Safe for threads and tasks. Raises like `PdClient`."""
+
+    def __init__(self, pd: PdClient, keyspace_id: int) -> None:
+        self._pd = pd
+        self._keyspace_id = keyspace_id
+        self._is_old = False
+
+    async def _call(self, method: str, request: Any, deadline: float, scope: int = _CLUSTER) -> Any:
+        if scope != _CLUSTER:
+            request.keyspace_scope.keyspace_id = scope
+        response = getattr(pdpb, f"{method}Response")
+        return await self._pd.call(_PD + method, request, response.FromString, deadline)
+
+    async def state(self, deadline: float) -> GcState:
+        """Return the safe points that apply to the keyspace's data."""
+        own = await self._state_of(self._keyspace_id, deadline)
+        if not own.is_keyspace_level:
+            return own
+        cluster = await self._state_of(_CLUSTER, deadline)
+        return GcState(max(own.txn_safe_point, cluster.txn_safe_point), cluster.gc_safe_point, is_keyspace_level=True)
+
+    async def _state_of(self, scope: int, deadline: float, *, may_be_upgraded: bool = False) -> GcState:
+        """Return what PD has for a keyspace or the cluster, and find out whether PD is old."""
+        if may_be_upgraded or not self._is_old:
+            request = pdpb.GetGCStateRequest(exclude_gc_barriers=True)
+            try:
+                state = (await self._call("GetGCState", request, deadline, scope)).gc_state
+            except UnsupportedByServer:
+                self._is_old = True
+            else:
+                self._is_old = False
+                return GcState(state.txn_safe_point, state.gc_safe_point, is_keyspace_level=state.is_keyspace_level_gc)
+        gc_safe_point = (await self._call("GetGCSafePoint", pdpb.GetGCSafePointRequest(), deadline)).safe_point
+        return GcState(max(gc_safe_point, await pd_etcd.txn_safe_point(self._pd, deadline)), gc_safe_point)
+
+    # --- collecting ---------------------------------------------------------------------------------------------------
+
+    async def advance_txn_safe_point(self, target: int, deadline: float) -> GcState:
+        """Raise the cluster's transaction safe point as far as barriers allow. The safe point never goes back."""
+        state = await self._state_of(_CLUSTER, deadline, may_be_upgraded=True)
+        if target <= state.txn_safe_point:
+            return state
+        if await pd_etcd.has_tidb(self._pd, None, deadline):
+            return dataclasses.replace(state, blocker=_TIDB)
+        limit = await self._prepare(target, deadline)
+        if limit.ts <= state.txn_safe_point:
+            return dataclasses.replace(state, blocker=limit.blocker)
+        granted = await self._advance_txn(_CLUSTER, limit.ts, deadline)
+        return dataclasses.replace(state, txn_safe_point=granted.ts, blocker=granted.blocker or limit.blocker)
+
+    async def advance_gc_safe_point(self, target: int, deadline: float) -> GcState:
+        """Raise the cluster's GC safe point, at most to the transaction safe point."""
+        state = await self._state_of(_CLUSTER, deadline)
+        # Another collector may have set the transaction safe point.
+        limit = await self._prepare(target, deadline)
+        if limit.ts > state.gc_safe_point:
+            try:
+                if self._is_old:
+                    await self._call("UpdateGCSafePoint", pdpb.UpdateGCSafePointRequest(safe_point=limit.ts), deadline)
+                else:
+                    await self._call("AdvanceGCSafePoint", pdpb.AdvanceGCSafePointRequest(target=limit.ts), deadline)
+            except ServerError:
+                if (await self._state_of(_CLUSTER, deadline)).gc_safe_point < limit.ts:
+                    raise
+        return dataclasses.replace(await self._state_of(_CLUSTER, deadline), blocker=limit.blocker)
+
+    async def _prepare(self, target: int, deadline: float) -> _Limit:
+        """Return how far the keyspaces with separate safe points let the cluster's go, and raise theirs to there.
+
+        From then on, PD refuses earlier barriers in them, and the readers of other clients learn that data is gone.
+        """
+        states = await self._all_states(deadline)
+        separate = {state.keyspace_scope.keyspace_id: state for state in states if state.is_keyspace_level_gc}
+        if not separate:
+            return _Limit(target)
+        limit = min([_Limit(target), *_barriers(states)])
+        for scope, state in separate.items():
+            if state.gc_safe_point < limit.ts and await pd_etcd.has_tidb(self._pd, scope, deadline):
+                limit = _Limit(state.gc_safe_point, _in_keyspace(_TIDB, scope))
+        for scope, state in separate.items():
+            if state.txn_safe_point < limit.ts:
+                granted = await self._advance_txn(scope, limit.ts, deadline)
+                if granted.ts < limit.ts:
+                    limit = _Limit(granted.ts, _in_keyspace(granted.blocker, scope))
+        return limit
+
+    async def _all_states(self, deadline: float) -> Sequence[pdpb.GCState]:
+        """Return the states of the cluster and of all enabled keyspaces. An old PD has none."""
+        if not self._is_old:
+            request = pdpb.GetAllKeyspacesGCStatesRequest(exclude_global_gc_barriers=True)
+            with contextlib.suppress(UnsupportedByServer):
+                return list((await self._call("GetAllKeyspacesGCStates", request, deadline)).gc_states)
+        return []
+
+    async def _advance_txn(self, scope: int, target: int, deadline: float) -> _Limit:
+        """Raise a transaction safe point and return it."""
+        if self._is_old:
+            return await self._advance_gc_worker(target, deadline)
+        request = pdpb.AdvanceTxnSafePointRequest(target=target)
+        try:
+            response = await self._call("AdvanceTxnSafePoint", request, deadline, scope)
+        except ServerError:
+            safe_point = (await self._state_of(scope, deadline)).txn_safe_point
+            if safe_point < target:
+                raise
+            # Another collector was faster.
+            return _Limit(safe_point)
+        return _Limit(response.new_txn_safe_point, response.blocker_description)
+
+    async def _advance_gc_worker(self, target: int, deadline: float) -> _Limit:
+        """Like `_advance_txn`, with an old PD."""
+        lowest, holder = await self._update_service(_GC_WORKER, target, _FOREVER_S, deadline)
+        if lowest < target:
+            # PD has stored the target. Once the barrier has ended, it would refuse barriers for data that still exists.
+            await self._update_service(_GC_WORKER, lowest, _FOREVER_S, deadline)
+        safe_point = await pd_etcd.raise_txn_safe_point(self._pd, min(target, lowest), deadline)
+        return _Limit(safe_point, _barrier_text(holder, lowest) if lowest < target else "")
+
+    # --- barriers -----------------------------------------------------------------------------------------------------
+
+    async def set_barrier(self, barrier_id: str, barrier_ts: int, ttl_s: int, deadline: float) -> None:
+        """Hold the transaction safe point at `barrier_ts`.
+
+        Raises InvalidArgument if the safe point is already later.
+        """
+        state = await self.state(deadline)
+        _check_in_time(barrier_ts, state.txn_safe_point)
+        if self._is_old:
+            lowest, _ = await self._update_service(barrier_id, barrier_ts, ttl_s, deadline)
+            if lowest > barrier_ts:
+                # PD has stored nothing.
+                count_writes(-1)
+            _check_in_time(barrier_ts, lowest)
+            return
+        for scope, name in self._places(barrier_id, state):
+            request = pdpb.SetGCBarrierRequest(barrier_id=name, barrier_ts=barrier_ts, ttl_seconds=ttl_s)
+            try:
+                await self._call("SetGCBarrier", request, deadline, scope)
+            except ServerError:
+                _check_in_time(barrier_ts, (await self.state(deadline)).txn_safe_point)
+                raise
+
+    async def delete_barrier(self, barrier_id: str, deadline: float) -> None:
+        """Remove a barrier. The barrier need not exist."""
+        state = await self.state(deadline)
+        if self._is_old:
+            # A TTL of 0 removes the barrier.
+            await self._update_service(barrier_id, 0, 0, deadline)
+            return
+        for scope, name in self._places(barrier_id, state):
+            await self._call("DeleteGCBarrier", pdpb.DeleteGCBarrierRequest(barrier_id=name), deadline, scope)
+
+    def _places(self, barrier_id: str, state: GcState) -> list[tuple[int, str]]:
+        """Return the scopes in which a barrier of this keyspace is set, each with its name there."""
+        if not state.is_keyspace_level:
+            return [(_CLUSTER, barrier_id)]
+        return [(self._keyspace_id, barrier_id), (_CLUSTER, f"keyspace-{self._keyspace_id}-{barrier_id}")]
+
+    async def _update_service(self, service_id: str, safe_point: int, ttl_s: int, deadline: float) -> tuple[int, str]:
+        """Set a service's safe point. Return the lowest of all services, and the name of that service."""
+        request = pdpb.UpdateServiceGCSafePointRequest(service_id=service_id.encode(), TTL=ttl_s, safe_point=safe_point)
+        response = await self._call("UpdateServiceGCSafePoint", request, deadline)
+        return response.min_safe_point, response.service_id.decode(errors="replace")
+
+    # --- scattering ---------------------------------------------------------------------------------------------------
+
+    async def scatter_region(self, region_id: int, deadline: float) -> bool:
+        """See `TxnBackend`."""
+        # The request has both the new and the old field for the region.
+        request = pdpb.ScatterRegionRequest(regions_id=[region_id], region_id=region_id)
+        answer = await self._call("ScatterRegion", request, deadline)
+        check_header(answer.header, "ScatterRegion")
+        return bool(answer.finished_percentage == 100)
+
+    async def is_scattered(self, region_id: int, deadline: float) -> bool:
+        """Return whether PD is done with scattering a region."""
+        answer = await self._call("GetOperator", pdpb.GetOperatorRequest(region_id=region_id), deadline)
+        return bool(answer.desc != _SCATTER or answer.status != pdpb.RUNNING)
+
+
+def _barriers(states: Iterable[pdpb.GCState]) -> Iterator[_Limit]:
+    """Yield the barriers of `states`. PD also lists expired barriers, with a TTL of 0."""
+    for state in states:
+        for barrier in state.gc_barriers:
+            if barrier.ttl_seconds > 0 and barrier.barrier_id != _GC_WORKER:
+                text = _barrier_text(barrier.barrier_id, barrier.barrier_ts)
+                yield _Limit(barrier.barrier_ts, _in_keyspace(text, state.keyspace_scope.keyspace_id))
+
+
+def _barrier_text(name: str, ts: int) -> str:
+    return f"the barrier {name!r} at {ts}"
+
+
+def _in_keyspace(blocker: str, scope: int) -> str:
+    return blocker if scope == _CLUSTER else f"{blocker} in keyspace {scope}"
+
+
+def _check_in_time(barrier_ts: int, safe_point: int) -> None:
+    if barrier_ts < safe_point:
+        raise InvalidArgument(
+            f"the GC barrier at {barrier_ts} is too late: the transaction safe point is already {safe_point}"
+        )

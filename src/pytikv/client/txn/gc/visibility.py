@@ -1,0 +1,120 @@
+"""Checks that garbage collection has not removed what a snapshot read, with a cached transaction safe point.
+
+The collection removes versions that nobody can see from the safe point on, and does not notify readers. So a reader
+compares its timestamp with PD's safe point *after* the read. If the timestamp is at or above the safe point, the result
+was complete.
+
+The safe point is refreshed in the background, at most every `REFRESH_S`, and only while there are reads. The cached
+value may be up to `STALE_S` old. Then a reader asks PD itself, unless its timestamp is at most `YOUNG_S` old by PD's
+time. Therefore a collector publishes the transaction safe point and waits for `NOTICE_S` before versions are removed.
+
+Source of the periods: client-go tikv/kv.go, tikv/safepoint.go.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from pytikv.client.connections.shared_loads import SharedLoads
+from pytikv.client.txn.backend.interface import TxnBackend, shared_service
+from pytikv.errors import SnapshotTooOld, TikvError
+from pytikv.rt.locks import mutex
+from pytikv.types import MAX_TIMESTAMP, Timestamp
+
+REFRESH_S: Final = 10.0
+STALE_S: Final = 90.0
+YOUNG_S: Final = 2.0
+NOTICE_S: Final = 100.0
+"""How long readers (pytikv's, client-go's and TiDB's) may need to learn of a new safe point."""
+
+
+class Visibility:
+    """The cached safe point. All views of a connection share one instance, which is safe for threads and tasks."""
+
+    notice_s = NOTICE_S
+    """How long this client's garbage collection waits; 0 if no reader caches a safe point."""
+
+    def __init__(self, backend: TxnBackend) -> None:
+        self._backend = backend
+        self._rt = backend.rt
+        self._loads = SharedLoads(backend.rt, "reading the GC safe point")
+        self._lock = mutex()
+        self._refreshing = False
+        self._refresh_at = float("-inf")
+        self._stale_at = float("-inf")
+        self.safe_point = 0
+        """The transaction safe point at the last refresh."""
+        self._known_since = float("-inf")
+
+    @classmethod
+    def of(cls, backend: TxnBackend) -> Visibility:
+        """Return the instance that all views of this connection share. A backend may set its own in `shared`."""
+        return backend.shared.get(cls) or shared_service(backend, cls, cls)
+
+    def allows(self, read_ts: int) -> bool:
+        """Return True if a read at `read_ts` is surely complete. If not, call `ensure`."""
+        now = self._rt.now()
+        if now >= self._refresh_at:
+            self._refresh_soon(now)
+        return read_ts >= self.safe_point and now < self._stale_at
+
+    async def ensure(self, read_ts: int, deadline: float) -> None:
+        """Raise SnapshotTooOld if `read_ts` is below the safe point. May ask PD, and raise its errors."""
+        if read_ts == MAX_TIMESTAMP:
+            # The latest versions are never collected.
+            return
+        if read_ts >= self.safe_point and self._rt.now() >= self._stale_at:
+            newest = await self._backend.low_resolution_timestamp(YOUNG_S, deadline)
+            if Timestamp(newest).physical_ms - Timestamp(read_ts).physical_ms < YOUNG_S * 1000:
+                return
+            await self.refresh(deadline)
+        if read_ts < self.safe_point:
+            raise SnapshotTooOld(
+                f"the timestamp {read_ts} is below the transaction safe point {self.safe_point}, so garbage collection "
+                "may have removed its data: read at a newer timestamp, or set a longer life time"
+            )
+
+    def tell(self, safe_point: int) -> None:
+        """Note a transaction safe point that PD has published."""
+        with self._lock:
+            if safe_point > self.safe_point:
+                self.safe_point = safe_point
+                self._known_since = self._rt.now()
+
+    @property
+    def notice_ends_at(self) -> float:
+        """When (`rt.now()`) every reader knows `safe_point`, so that data below that point may be removed."""
+        return self._known_since + self.notice_s
+
+    async def refresh(self, deadline: float) -> None:
+        """Ask PD for the safe point. Raises PD's errors."""
+        await self._loads.run("safe point", lambda: self._load(deadline), deadline)
+
+    async def _load(self, deadline: float) -> None:
+        # The response may be as old as the request.
+        asked_at = self._rt.now()
+        self.tell((await self._backend.gc_state(deadline)).txn_safe_point)
+        with self._lock:
+            self._refresh_at = asked_at + REFRESH_S
+            self._stale_at = asked_at + STALE_S
+
+    def _refresh_soon(self, now: float) -> None:
+        with self._lock:
+            if self._refreshing:
+                return
+            self._refreshing = True
+            self._refresh_at = now + REFRESH_S
+        try:
+            self._rt.spawn(self._refresh(), name="refresh the GC safe point")
+        except BaseException:
+            self._refreshing = False
+            raise
+
+    async def _refresh(self) -> None:
+        try:
+            await self.refresh(self._rt.now() + REFRESH_S)
+        except TikvError:
+            # The next refresh tries again. A reader that needs the safe point sooner asks PD itself.
+            pass
+        finally:
+            self._refreshing = False

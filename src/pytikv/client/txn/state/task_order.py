@@ -1,0 +1,76 @@
+"""Lets a task wait for the operations that other tasks have started in the same transaction. See `lifecycle`.
+
+A task keeps the token until it ends or awaits something else than the transaction. So no other task gets between its
+read and its write, just as with an embedded store in memory, whose calls never suspend a task.
+"""
+
+from __future__ import annotations
+
+from functools import partial
+from typing import Final
+
+from pytikv.calls.current import current_deadline
+from pytikv.client.txn.state.lifecycle import BUSY, OPEN, Lifecycle
+from pytikv.errors import DeadlineExceeded, InvalidArgument
+from pytikv.rt.interface import Future, Runtime
+from pytikv.rt.running_task import running_task
+
+_MAX_IN_A_ROW: Final = 1000  # a task may be polling for the write of one that waits
+
+
+class _TaskKeeper:
+    """The `Keeper` for asyncio. Once the loop runs a callback, the task has stopped making calls."""
+
+    __slots__ = ("_in_a_row", "_rt", "_task")
+
+    def __init__(self, rt: Runtime) -> None:
+        self._rt = rt
+        self._task: object = None
+        self._in_a_row = 0
+
+    def keep(self, life: Lifecycle) -> bool:
+        self._task = running_task()
+        if self._task is None:
+            return False
+        self._rt.call_soon(partial(self._pass_on, life))
+        return True
+
+    def give_back(self) -> bool:
+        if self._task is None or self._task is not running_task() or self._in_a_row >= _MAX_IN_A_ROW:
+            return False
+        self._task = None
+        self._in_a_row += 1
+        return True
+
+    def _pass_on(self, life: Lifecycle) -> None:
+        if self._task is not None:
+            self._task = None
+            self._in_a_row = 0
+            life.pass_on()
+
+
+async def wait_for_token(life: Lifecycle, rt: Runtime) -> None:
+    """Wait for the earlier operations. The caller must then start its own before it waits for anything else.
+
+    Each of them has a deadline of its own, so only an ambient deadline ends this wait.
+    """
+    if rt.exclusive_connections:
+        # This is a blocking transaction, so the other operation belongs to another thread.
+        raise InvalidArgument(BUSY)
+    rt.check_loop()
+    waiter: Future[None] = rt.create_future()
+    if life.keeper is None:
+        life.keeper = _TaskKeeper(rt)
+    life.join(waiter)
+    try:
+        await rt.wait(waiter, current_deadline())
+    except BaseException as error:
+        life.give_up(waiter)
+        if isinstance(error, TimeoutError):
+            raise DeadlineExceeded("timed out while waiting for earlier calls in the same transaction") from None
+        raise
+    if life.state is OPEN:
+        life.token.append(None)
+    else:
+        # The caller will be refused without taking the token, so it goes on to the next one now.
+        life.pass_on()

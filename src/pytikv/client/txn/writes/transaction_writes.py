@@ -1,0 +1,216 @@
+"""The writes and locks of a transaction before its commit.
+
+A write goes into the buffer. Before that, a pessimistic transaction locks the key, and with asyncio the tracker and the
+savepoints may refuse the write. After that, a pipelined transaction may send the buffer to the stores.
+
+The caller has checked the arguments, and holds the transaction's token (`state.lifecycle`).
+"""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Container, Mapping, Sequence
+
+from pytikv.calls.current import end_of_call
+from pytikv.client.txn import engine
+from pytikv.client.txn.backend.interface import TxnBackend
+from pytikv.client.txn.serializable.read_log import ReadLog
+from pytikv.client.txn.state.buffer import LOCKED, MUST_NOT_EXIST, WriteBuffer
+from pytikv.client.txn.state.savepoint import AllOrNone, Savepoint, Savepoints
+from pytikv.client.txn.state.sharing.tracker import Tracker
+from pytikv.errors import InvalidArgument, KeyExists, format_key
+
+
+class TransactionWrites:
+    """Every write and lock of one transaction goes through this object."""
+
+    __slots__ = ("backend", "buffer", "first_lock", "gives_way", "locks", "log", "pipeline", "savepoints", "tracker")
+
+    def __init__(self, backend: TxnBackend, buffer: WriteBuffer, tracker: Tracker | None) -> None:
+        self.backend = backend
+        self.buffer = buffer
+        self.tracker = tracker
+        self.locks: engine.PessimisticLocks | None = None
+        self.pipeline: engine.Pipeline | None = None
+        self.savepoints: Savepoints | None = None
+        self.log: ReadLog | None = None
+        """What a serializable transaction has read."""
+        self.gives_way = False
+        """Whether an optimistic commit conflicts with pessimistic locks, instead of waiting for them."""
+        self.first_lock: list[bytes] | None = None
+        """Shared with the other attempts of a `run` or a loop; see `Attempts.first_lock`."""
+
+    # --- without a request: only if there are neither `locks` nor a `pipeline` ----------------------------------------
+
+    def put_at_once(self, key: bytes, value: bytes) -> None:
+        """Write a pair."""
+        if self.savepoints is None and (self.tracker is None or self.tracker.is_alone()):
+            self.buffer.put(key, value)
+        else:
+            self._buffer_one(key, value, 0)
+
+    def write_at_once(self, writes: Mapping[bytes, bytes | None], new: Container[bytes]) -> None:
+        """Put, delete (None) or insert (keys in `new`) all pairs or none."""
+        self._check(writes)
+        if not self.buffer.fill(writes, new):
+            self._buffer_each(writes, new)
+        self._note(writes)
+
+    def _buffer_each(self, writes: Mapping[bytes, bytes | None], new: Container[bytes]) -> None:
+        buffer = self.buffer
+        with AllOrNone(buffer):
+            for key, value in writes.items():
+                if value is None:
+                    buffer.delete(key)
+                elif key in new:
+                    entry = buffer.written(key)
+                    if entry is not None and entry.found is not None:
+                        raise _exists(key)
+                    buffer.put(key, value, add_flags=MUST_NOT_EXIST if entry is None else 0)
+                else:
+                    buffer.put(key, value)
+
+    def _buffer_one(self, key: bytes, value: bytes | None, flags: int) -> None:
+        writes = {key: value}
+        self._check(writes)
+        if value is None:
+            self.buffer.delete(key)
+        else:
+            self.buffer.put(key, value, flags)
+        self._note(writes)
+
+    def _check(self, writes: Mapping[bytes, bytes | None]) -> None:
+        """Raise InvalidArgument if the running task may not make these writes."""
+        if self.tracker is not None:
+            self.tracker.check(writes)
+            if self.savepoints is not None:
+                self.savepoints.check_write()
+
+    def _note(self, writes: Mapping[bytes, bytes | None]) -> None:
+        if self.tracker is not None:
+            changes = self.tracker.wrote(writes, may_be_undone=self.savepoints is not None)
+            if self.savepoints is not None:
+                self.savepoints.wrote(changes)
+
+    # --- in any transaction -------------------------------------------------------------------------------------------
+
+    async def write(self, key: bytes, value: bytes | None, *, must_not_exist: bool = False) -> None:
+        """Put a pair, or with None delete a key."""
+        if self.pipeline is not None and value == b"":
+            raise InvalidArgument("a pipelined transaction cannot write an empty value: delete the key")
+        if self.locks is not None:
+            # The limits are checked before the key is locked.
+            self.buffer.check(key, value or b"")
+            await self.lock([key], engine.LockWish(must_not_exist=must_not_exist))
+        self._buffer_one(key, value, MUST_NOT_EXIST if must_not_exist else 0)
+        if self.pipeline is not None:
+            self.pipeline.check()
+            if self.pipeline.is_due():
+                await self.flush()
+
+    async def insert(self, key: bytes, value: bytes) -> None:
+        """Write a pair whose key must not exist."""
+        entry = self.buffer.written(key)
+        if entry is not None and entry.found is not None:
+            raise _exists(key)
+        is_deleted = entry is not None
+        if self.pipeline is not None and not is_deleted:
+            flushed = await self.pipeline.read([key])
+            if flushed.get(key) is not None:
+                raise _exists(key)
+            is_deleted = key in flushed
+        await self.write(key, value, must_not_exist=not is_deleted)
+
+    async def write_all(self, writes: Mapping[bytes, bytes | None]) -> None:
+        """Write all pairs, or none if one is refused (too large, or locked by another transaction). None deletes."""
+        if self.locks is not None and len(writes) > 1:
+            await self.lock(list(writes), engine.LockWish())  # one request for all that are not locked yet
+        self._check(writes)
+        can_undo = self.pipeline is None and len(writes) > 1
+        with AllOrNone(self.buffer) if can_undo else contextlib.nullcontext():
+            for key, value in writes.items():
+                await self.write(key, value)
+
+    async def flush(self) -> None:
+        """Send the buffer of a pipelined transaction to the stores."""
+        assert self.pipeline is not None
+        await self.pipeline.flush(self.backend.call())
+
+    def savepoint(self) -> Savepoint:
+        """Return a block whose writes can be undone."""
+        if self.savepoints is None:
+            on_undo = None if self.tracker is None else self.tracker.undid
+            self.savepoints = Savepoints(self.buffer, on_undo, self.backend.config.strict)
+        return Savepoint(self.savepoints)
+
+    async def lock(self, keys: Sequence[bytes], wish: engine.LockWish) -> dict[bytes, engine.Found]:
+        """Lock distinct keys now and return what `wish` asks for. An optimistic transaction only marks them."""
+        if self.pipeline is not None:
+            raise InvalidArgument("a pipelined transaction cannot lock keys")
+        for key in keys:
+            self.buffer.check(key, b"")
+        if self.locks is None:
+            if wish.is_shared or wish.only_if_exists:
+                raise InvalidArgument("shared locks and only_if_exists need a pessimistic transaction")
+            for key in keys:
+                self.buffer.mark(key, add=LOCKED)
+            return {}
+        if not keys:
+            return {}
+        # The wait for locks is added to the time of a call.
+        end = end_of_call(self.backend.rt.now(), self.backend.config, wish.wait_s or 0.0)
+        if self.log is None:
+            found = await self.locks.lock(keys, wish, self.backend.call(end))
+        else:
+            found = await self._lock_and_log(self.locks, self.log, keys, wish, end)
+        if self.tracker is not None and (wish.returns_values or wish.checks_existence):
+            self.tracker.read(keys)
+        return found
+
+    async def _lock_and_log(
+        self, locks: engine.PessimisticLocks, log: ReadLog, keys: Sequence[bytes], wish: engine.LockWish, end: float
+    ) -> dict[bytes, engine.Found]:
+        """Lock keys, and note what the caller learns about those that get no lock."""
+        unlocked = [key for key in keys if not self.buffer.flags(key) & LOCKED]
+        # The value shows whether an earlier read still holds, so that the commit need not read the key again.
+        if len(unlocked) == len(keys) and any(map(log.has_key, keys)):
+            wish = wish._replace(returns_values=True)
+        is_first = locks.primary is None and log.is_empty and _always_waits(wish)
+        try:
+            found = await locks.lock(keys, wish, self.backend.call(end))
+        except KeyExists as error:
+            if error.key is not None:
+                log.presences.add((error.key, True))
+            raise
+        log.presences.update((key, False) for key in unlocked if not self.buffer.flags(key) & LOCKED)
+        if is_first and self.first_lock is not None:
+            self.first_lock[:] = keys
+        return found
+
+    def locked_pairs(self, keys: Sequence[bytes], found: Mapping[bytes, engine.Found]) -> dict[bytes, bytes]:
+        """Return the pairs that exist, from the result of `lock` and the transaction's own writes."""
+        pairs = {}
+        for key in keys:
+            entry = self.buffer.written(key)
+            if entry is None:
+                if key in found and found[key].exists:
+                    pairs[key] = found[key].value
+            elif entry.found is not None:
+                pairs[key] = entry.found
+        return pairs
+
+    async def roll_back(self, *, waits: bool) -> None:
+        """Remove what the stores hold of the transaction. Without `waits`, locks are released in the background."""
+        if self.pipeline is not None:
+            await self.pipeline.roll_back()
+        if self.locks is not None:
+            await self.locks.roll_back(waits=waits)
+
+
+def _always_waits(wish: engine.LockWish) -> bool:
+    """Tell whether a lock request asks for nothing but an exclusive lock, and waits for it as long as it can."""
+    return wish.wait_s is None and not (wish.only_if_exists or wish.is_shared or wish.must_not_exist)
+
+
+def _exists(key: bytes) -> KeyExists:
+    return KeyExists(f"key {format_key(key)} exists: this transaction wrote it", key=key)

@@ -1,0 +1,77 @@
+"""When readers trust their cached safe point, and when they ask PD."""
+
+import math
+
+import pytest
+
+import pytikv
+from pytikv.client.txn.backend.interface import GcState
+from pytikv.client.txn.gc.visibility import Visibility
+from tests.support.scripted_store import store, world
+
+__all__ = ["store", "world"]
+
+
+def test_the_safe_point_is_refreshed_every_ten_seconds_while_there_are_reads(world, store):
+    async def body():
+        asked = []
+        store.fault = lambda *_: asked.append(int(store.rt.now() - began))
+        began = store.rt.now()
+        for _ in range(25):
+            Visibility.of(store).allows(5)
+            await store.rt.sleep(1.001)
+        await store.rt.sleep(100)
+        assert asked == [0, 10, 20]
+
+    world.run(body())
+
+
+def test_without_pd_only_young_timestamps_are_read_once_the_safe_point_is_stale(world, store):
+    async def body():
+        visibility, deadline = Visibility.of(store), store.rt.now() + 200
+        store.safe_points = GcState(5, 0)
+        await visibility.refresh(deadline)
+        store.fault = lambda *_: pytikv.ConnectionFailed("PD is down")
+        await store.rt.sleep(89.5)
+        assert [visibility.allows(ts) for ts in (4, 5)] == [False, True]
+        await visibility.ensure(5, deadline)
+        await store.rt.sleep(1)
+        assert not visibility.allows(5)
+        await visibility.ensure(store.now_ts(ago_ms=1999), deadline)
+        for ts in (store.now_ts(ago_ms=2000), 5):
+            with pytest.raises(pytikv.ConnectionFailed):
+                await visibility.ensure(ts, deadline)
+        with pytest.raises(pytikv.SnapshotTooOld):
+            await visibility.ensure(4, deadline)
+
+    world.run(body())
+
+
+def test_only_a_later_safe_point_restarts_the_wait_for_readers(world, store):
+    async def body():
+        visibility, began, ends = Visibility.of(store), store.rt.now(), []
+        for safe_point in (0, 1, 1, 0, 2):
+            visibility.tell(safe_point)
+            ends.append(visibility.notice_ends_at - began)
+            await store.rt.sleep(1)
+        assert ends == pytest.approx([-math.inf, 101, 101, 101, 104])
+
+    world.run(body())
+
+
+def test_an_interrupted_refresh_does_not_prevent_the_next(world, store):
+    def interrupt(coroutine, name):
+        del store.rt.spawn
+        coroutine.close()
+        raise KeyboardInterrupt
+
+    async def body():
+        store.rt.spawn = interrupt
+        with pytest.raises(KeyboardInterrupt):
+            Visibility.of(store).allows(5)
+        await store.rt.sleep(11)
+        Visibility.of(store).allows(5)
+        await store.rt.sleep(1)
+        assert Visibility.of(store).allows(5)
+
+    world.run(body())
