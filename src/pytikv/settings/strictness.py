@@ -1,8 +1,11 @@
 """What `strict=True` means: the options that it implies, and the hazards for which it raises. No I/O.
 
-A hazard is a situation in which a call could go on, but would give or store wrong data. The place that notices one
+A hazard is a situation in which a call could go on, but may give or store wrong data. The place that notices one
 makes the error and calls `report`, which alone decides what follows. A strict client raises the error. Any other client
 goes on, after the `Signal` of the hazard.
+
+Programs of earlier releases must keep working. So a new check of a released call is a hazard if it cannot tell a right
+program from a wrong one. Conflicts, lost leases and gaps in logs are facts, and raise for every client.
 
 A table is declared without a client, and several clients may use it. So a hazard of a declaration is reported at the
 first use, and code that has no client is told by an argument `strict`.
@@ -13,7 +16,7 @@ from __future__ import annotations
 import enum
 import logging
 import warnings
-from collections.abc import Collection, Mapping
+from collections.abc import Callable, Collection, Mapping
 from types import MappingProxyType
 from typing import Any, Final
 
@@ -45,13 +48,16 @@ class Hazard(enum.Enum):
     """The situations in which only a strict client raises."""
 
     # --- queries ---
-    UNCLEAR_KEYWORD = "a keyword of a query can mean two things, or cannot match", Signal.WARNING
+    UNCLEAR_KEYWORD = "a keyword of a query can mean two things", Signal.WARNING
+    DOUBTFUL_VALUE = "a condition has a value that its field cannot have, or the name of a column", Signal.WARNING
     PAIR_AS_RANGE = "a call that changes rows takes a pair of integers as a range", Signal.NONE
     UNTYPED_RANGE = "the bounds of a range cannot be checked, because a property has no type", Signal.WARNING
     READ_BESIDE_TRANSACTION = "a table is given the client for a read inside a transaction's block", Signal.NONE
 
     # --- writes ---
     IGNORED_CHANGE = "an update names a field that the class computes", Signal.WARNING
+    SURPLUS_KEY = "a change has a nested key that the class ignores", Signal.WARNING
+    IMPOSSIBLE_CHANGE = "an update that finds no row has a value that its field cannot have", Signal.WARNING
     COLUMN_AS_TEXT = "an update stores the name of a column in place of its value", Signal.NONE
     SUBCLASS = "a record of a subclass would be read back as the table's class", Signal.NONE
     UNCHECKED_UNIQUE = "a unique index is not built, so it cannot check a write", Signal.NONE
@@ -98,16 +104,20 @@ def report(
     category: type[Warning] = UserWarning,
     stacklevel: int = 1,
     log: logging.Logger = logger,
+    show: Callable[[str], None] | None = None,
 ) -> None:
     """Raise `error` for a strict client. For others, give the signal of the hazard and return.
 
     The error must say what happened to the write, and what to write instead. `text` is the warning or the line of the
     log, if it differs from the error's. `category` and `stacklevel` are those of `warnings.warn`, seen from the caller.
+    A command passes `show`, which prints the text instead.
     """
     if strict:
         raise error
     said = str(error) if text is None else text
-    if hazard.signal is Signal.WARNING:
+    if show is not None:
+        show(said)
+    elif hazard.signal is Signal.WARNING:
         warnings.warn(said, category, stacklevel=stacklevel + 1)
     elif hazard.signal is Signal.LOG:
         log.warning("%s", said, stacklevel=2)

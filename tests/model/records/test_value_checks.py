@@ -80,7 +80,7 @@ def test_no_call_takes_an_impossible_value_in_silence(db, kind):
         with pytest.raises(RowError, match="field 'value'"):
             table.delete_where(db, value=Not([bad]), scan=True)
         with pytest.raises(RowError, match="field 'value'"):
-            table.update(db, 1, value=bad)
+            table.update(db.with_options(strict=True), 1, value=bad)
         with pytest.warns(QueryWarning, match="field 'value'"):
             assert table.count(db, value=[good, bad], scan=True) == 1
         assert table.update_where(db, {"value": good}, table.c.value == good, scan=True).changed == 1
@@ -99,7 +99,7 @@ def test_reads_warn_of_a_keyword_and_changes_refuse_it(remote_driver):
         with pytest.raises(RowError, match="nothing was changed"):
             table.update_where(db, {"state": "Shut"}, where={field: Not("open")}, scan=True)
     with pytest.raises(RowError, match="the values are 'Open', 'Shut'"):
-        do(table.update_where(db, {"state": "shut"}, id="Shut"))
+        do(table.update_where(db.with_options(strict=True), {"state": "shut"}, id="Shut"))
     assert do(table.count(db, state=("A", None))) == 1
 
 
@@ -129,14 +129,14 @@ def test_the_value_of_a_nested_enum_is_possible_only_where_records_hold_it():
     class Values(Members, use_enum_values=True):
         pass
 
-    Table("values", Values, key="id").c.colors.in_([["red"]])
+    Table("values", Values, key="id").select(colors=["red"])
     with pytest.raises(RowError, match="Color"):
-        Table("members", Members, key="id").c.colors.in_([["red"]])
+        Table("members", Members, key="id").select(colors=["red"])
 
 
 def test_a_default_of_another_type_is_possible():
     part = record_class("dataclass", state=(State, ""))
-    Table("odd", record_class("dataclass", id=(int, 1), part=(part | None, None)), key="id").c.part.in_([part()])
+    Table("odd", record_class("dataclass", id=(int, 1), part=(part | None, None)), key="id").select(part=part())
 
 
 def test_the_class_may_correct_the_value_of_an_update(db):
@@ -171,7 +171,9 @@ def test_unrelated_code_does_not_let_an_update_drop_a_key(db, kind):
             break  # msgspec reads its fields, and knows fewer types
         table = filled(db, kind, hint, None, f"row{at}", tidy=lambda row: None)
         with pytest.raises(RowError, match="has no field 'stat'"):
-            table.update(db, 1, value=given)
+            table.update(db.with_options(strict=True), 1, value=given)
+        with pytest.warns(UserWarning, match="has no field 'stat'"):
+            assert table.update(db, 1, value=given).value is not None
 
 
 def test_an_update_may_have_keys_that_a_validator_or_another_class_reads(db):
@@ -250,4 +252,4 @@ def test_a_generic_typed_dict_is_stored_and_compared(db, kind):
     assert table.count(db, table.c.value == {"item": "Shut"}, scan=True) == 1
     assert table.count(db, value=[{"item": "Open"}], scan=True) == 0
     with pytest.raises(RowError, match="the values are 'Open', 'Shut'"):
-        table.count(db, table.c.value == {"item": "shut"}, scan=True)
+        table.count(db.with_options(strict=True), table.c.value == {"item": "shut"}, scan=True)

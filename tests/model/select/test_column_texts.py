@@ -88,12 +88,6 @@ def test_a_formatted_column_is_refused(db, posts, write, changes):
     assert posts.get(db, 1) == Post(1)
 
 
-@pytest.mark.parametrize("text", [lambda name: f"by {name}", lambda name: "by " + name, lambda name: name + "!"])
-def test_a_hidden_name_is_refused_within_a_text(db, posts, text):
-    with pytest.raises(RowError, match=r"c.author\['name'\]"):
-        posts.select(id=1).update(db, text=text(posts.c.author.name))
-
-
 def test_names_and_texts_of_columns_serve_as_before(db, posts):
     c = posts.c
     assert {type(column.name) for column in c} == {str}

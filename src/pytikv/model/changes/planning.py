@@ -29,7 +29,7 @@ from pytikv.model.description.evidence import Evidence
 from pytikv.model.description.matching import Matching
 from pytikv.model.description.memory import Memory
 from pytikv.model.description.misreads import misreads
-from pytikv.model.description.releases import Releases, first_digest
+from pytikv.model.description.releases import Releases, first_digest, is_same_declaration
 from pytikv.model.description.stored_form import Stored, digest_of
 from pytikv.model.description.value import Description
 from pytikv.model.errors import SchemaError
@@ -356,7 +356,7 @@ class _Findings:
         elif not self.stored.description.has_meanings:
             reason = "the stored description has no names of members, constraints and fingerprints"
             yield self._step("describe", "", reason + advice, BEFORE)
-        elif not self.stored.is_of(self.table.description):
+        elif not is_same_declaration(self.stored, self.table.description):
             yield self._step("describe", "", "the stored description is that of another release", AFTER)
 
     def _upkeep(self, recoded: frozenset[str], *, migrates: bool, may_write_early: bool) -> Iterator[Step]:

@@ -55,6 +55,16 @@ def first_digest(description: Description) -> str:
     return digest_of(_with_part(description, lambda parts: parts.first))
 
 
+def is_same_declaration(stored: Stored, declared: Description) -> bool:
+    """Tell whether this version of pytikv or 0.2.0 has stored the description of a declaration."""
+    if stored.is_of(declared) or stored.digest == first_digest(declared):
+        return True
+    # If `--tables` named a file, that version saw fewer helpers. Only the digests of their source can be repeated.
+    of_file = digest_of(_with_part(declared, lambda parts: parts.first_of_file))
+    of_module = digest_of(_with_part(declared, lambda parts: parts.first_source))
+    return of_file != of_module and of_file == digest_of(by_source(stored.description))
+
+
 def _with_part(description: Description, part: Callable[[Parts], str]) -> Description:
     def edit(code: Fingerprints) -> Fingerprints:
         chosen = {label: part(Parts.decode(one)) for label, one in code.items()}

@@ -88,7 +88,10 @@ class BulkChange(Generic[R]):
             if on_progress is not None:
                 on_progress(progress)
             if step.position is None:
-                return _Result(changed, changed, None)
+                break
+        if not changed and self._changes is not None:
+            self._rows.records.report_impossible(self._changes, db.config.strict)
+        return _Result(changed, changed, None)
 
     async def _step(self, txn: AsyncTransaction, size: int) -> _Step:
         rows = self._rows

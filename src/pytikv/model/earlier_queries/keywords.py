@@ -211,7 +211,7 @@ def _range(subject: Subject, low: object, high: object) -> Leaf:
 
 
 def doubt_about(types: FieldTypes[R], field: str, given: object) -> tuple[str, bool]:
-    """Explain how a keyword's value is impossible or unclear, and tell whether calls that change rows refuse it.
+    """Explain how a keyword's value is unclear, and tell whether calls that change rows refuse it.
 
     The text is empty if the value is clear.
     """
@@ -227,10 +227,6 @@ def doubt_about(types: FieldTypes[R], field: str, given: object) -> tuple[str, b
     if field in types.by_element and type(None) in (kind.classes or ()) and _has_none(value):
         advice = f"write c.{field} == None for that, or c.{field}.contains(None) for an element"
         return f"is given None, which stands for the field itself: {advice}", True
-    for one in _compared_values(value):
-        if text := kind.objection(one):
-            # Old rows may have a value that the type has lost. Only `Not` lets a misspelt one match other rows.
-            return text, isinstance(given, Not)
     return "", False
 
 
@@ -245,15 +241,6 @@ def is_pair_of_integers(given: object) -> bool:
     while isinstance(given, Not):
         given = given.value
     return isinstance(given, tuple) and all(isinstance(bound, int) for bound in given)
-
-
-def _compared_values(given: object) -> Iterable[object]:
-    """Return the values that a field is to equal. A prefix and the bounds of a range need not be possible ones."""
-    if isinstance(given, (Prefix, tuple)):
-        return ()
-    if isinstance(given, _LISTS):
-        return given
-    return (given,)
 
 
 def _is_unclear_pair(kind: ValueType, given: object) -> bool:

@@ -11,11 +11,19 @@ from types import MappingProxyType
 from typing import Final, Generic, NamedTuple, TypeVar, cast
 
 from pytikv.errors import InvalidArgument, WrongType
-from pytikv.model.earlier_queries.keywords import doubt_about, is_pair_of_integers, keyword_condition, pair_advice
+from pytikv.model.earlier_queries.keywords import (
+    Keyword,
+    doubt_about,
+    is_pair_of_integers,
+    keyword_condition,
+    pair_advice,
+)
 from pytikv.model.errors import RowError, shown
 from pytikv.model.queries.arguments import checked_conditions, checked_fields, checked_function, checked_order
 from pytikv.model.queries.columns import Column, FieldTypes
 from pytikv.model.queries.conditions import Condition
+from pytikv.model.queries.doubts import Doubt, about_name, doubt_in
+from pytikv.model.queries.hidden_names import hidden_name
 from pytikv.model.queries.query import Query, QueryWarning
 from pytikv.model.storage.table_schema import Part, TableSchema
 from pytikv.model.storage.tuples import Desc
@@ -29,6 +37,16 @@ class _Method(NamedTuple):
     """The keywords that are not conditions."""
     is_ordered: bool = True
     changes_rows: bool = False
+
+
+class _Finding(NamedTuple):
+    """A hazard in the condition on a field."""
+
+    hazard: Hazard
+    field: str
+    text: str
+    is_refused: bool = False
+    """Whether a call that changes rows raises RowError for every client."""
 
 
 _COMMON: Final = frozenset({"order_by", "index", "reverse", "scan", "where"})
@@ -49,7 +67,7 @@ ONLY_OPTIONS: Final[Mapping[str, object]] = MappingProxyType({})
 _CLEAR: Final = (int, str)
 """The most common values of keywords, which need no further look unless their field lists its values."""
 _USER_FRAME: Final = 4
-"""The frames from a warning to the program: `_unclear`, `parse`, the method of the table."""
+"""The frames from a warning to the program: `_report`, `parse`, the method of the table."""
 
 
 class Parser(Generic[R]):
@@ -78,17 +96,16 @@ class Parser(Generic[R]):
         conditions: list[Condition] = []
         for given in expressions:
             conditions += self._expression(given)
+            if doubt := doubt_in(self._types, cast("Condition", given).resolved()):
+                self._report(name, _of_doubt(doubt), strict)
         for field, given in by_field.items():
-            conditions.append(keyword_condition(self._types, field, given, strict))
-            if type(given) not in _CLEAR or self._types.searched(field).is_enumerated:
-                text, refuses = doubt_about(self._types, field, given)
-                if text:
-                    self._unclear(name, field, text, strict, refuses=refuses)
-                elif method.changes_rows and is_pair_of_integers(given):
-                    report(Hazard.PAIR_AS_RANGE, self._refusal(name, field, pair_advice(field, given)), strict=strict)
+            keyword = keyword_condition(self._types, field, given, strict)
+            conditions.append(keyword)
+            if finding := self._about_keyword(method, field, keyword):
+                self._report(name, finding, strict)
         if self._like_options and keywords.get("where") is not ONLY_OPTIONS:
             for field, text in self._doubts(method, keywords, by_field, expressions):
-                self._unclear(name, field, text, strict)
+                self._report(name, _Finding(Hazard.UNCLEAR_KEYWORD, field, text, is_refused=True), strict)
 
         query = self._with_options(method, tuple(conditions), options) if options else Query(tuple(conditions))
         if method.changes_rows:
@@ -96,10 +113,12 @@ class Parser(Generic[R]):
         return query._replace(is_strict=True) if strict else query
 
     def check_unique_values(self, fields: Mapping[str, object], strict: bool) -> None:
-        """Report an impossible value in a call of `by` or `by_for_update`."""
+        """Report a doubtful value in a call of `by` or `by_for_update`."""
         for field, given in fields.items():
-            if self._records.part(field) is not None and (text := self._types.searched(field).objection(given)):
-                self._unclear("by", field, text, strict, refuses=False)
+            if self._records.part(field) is None:
+                continue
+            if text := self._types.searched(field).objection(given) or about_name(self._records.table, given):
+                self._report("by", _Finding(Hazard.DOUBTFUL_VALUE, field, text), strict)
 
     def _split(self, method: _Method, keywords: Mapping[str, object]) -> tuple[dict[str, object], dict[str, object]]:
         """Return the keywords that are options, and those that are conditions."""
@@ -139,6 +158,20 @@ class Parser(Generic[R]):
             )
 
     # --- unclear keywords ---------------------------------------------------------------------------------------------
+
+    def _about_keyword(self, method: _Method, field: str, keyword: Keyword) -> _Finding | None:
+        """Return what is unclear or doubtful about the value of a keyword."""
+        given = keyword.given
+        if type(given) in _CLEAR and not self._types.searched(field).is_enumerated and not hidden_name(given):
+            return None
+        text, is_refused = doubt_about(self._types, field, given)
+        if text:
+            return _Finding(Hazard.UNCLEAR_KEYWORD, field, text, is_refused)
+        if method.changes_rows and is_pair_of_integers(given):
+            return _Finding(Hazard.PAIR_AS_RANGE, field, pair_advice(field, given))
+        if doubt := doubt_in(self._types, keyword.meaning):
+            return _of_doubt(doubt)
+        return None
 
     def _doubts(
         self,
@@ -180,24 +213,15 @@ class Parser(Generic[R]):
     def _could_be_order(self, given: object) -> bool:
         return all(isinstance(one, str) and self._records.part(one) is not None for one in _listed(given))
 
-    def _unclear(self, name: str, field: str, text: str, strict: bool, *, refuses: bool = True) -> None:
-        """Report a keyword. A call that changes rows raises RowError for any client, if it `refuses`."""
+    def _report(self, name: str, finding: _Finding, strict: bool) -> None:
+        """Report what was found in a call of the method `name`."""
+        hazard, field, text, is_refused = finding
         warning = error = self._records.error(text, field)
         if name in METHODS and METHODS[name].changes_rows:
-            error = self._refusal(name, field, text)
-            if refuses:
+            error = self._records.error(f"{text}. {name} does not guess, so nothing was changed", field)
+            if is_refused:
                 raise error
-        report(
-            Hazard.UNCLEAR_KEYWORD,
-            error,
-            strict=strict,
-            text=str(warning),
-            category=QueryWarning,
-            stacklevel=_USER_FRAME,
-        )
-
-    def _refusal(self, name: str, field: str, text: str) -> RowError:
-        return self._records.error(f"{text}. {name} does not guess, so nothing was changed", field)
+        report(hazard, error, strict=strict, text=str(warning), category=QueryWarning, stacklevel=_USER_FRAME)
 
     # --- options ------------------------------------------------------------------------------------------------------
 
@@ -219,6 +243,10 @@ class Parser(Generic[R]):
         if order_by is None or order_by is ...:
             return ()
         return checked_order(self._types, _listed(order_by))
+
+
+def _of_doubt(doubt: Doubt) -> _Finding:
+    return _Finding(Hazard.DOUBTFUL_VALUE, doubt.field, doubt.text, is_refused=doubt.excludes_nothing)
 
 
 def _may_be_mistyped(option: str, given: object) -> bool:

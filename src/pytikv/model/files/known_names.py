@@ -5,7 +5,7 @@ from __future__ import annotations
 import functools
 import typing
 from collections import deque
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import Any, Final, Protocol
 
 from pytikv.model.records.fields import has_records
@@ -35,11 +35,15 @@ class KnownNames(Protocol):
 
 
 class TypeNames:
-    """The names that any of some types has. Those of its parts are found on demand, since a type may contain itself."""
+    """The names that any of some types has. Those of its parts are found on demand, since a type may contain itself.
 
-    def __init__(self, hints: Sequence[Any]) -> None:
+    `skips` gets the alternatives of each type, and tells whether to leave its values alone.
+    """
+
+    def __init__(self, hints: Sequence[Any], skips: Callable[[Sequence[Any]], bool] = lambda options: False) -> None:
+        self._skips = skips
         self._options = [arm for hint in hints for arm in arms(hint) if arm not in (type(None), ...)]
-        self._takes_any = not self._options or any(map(_may_take_any, self._options))
+        self._takes_any = not self._options or any(map(_may_take_any, self._options)) or skips(self._options)
         self._objects = [arm for arm in self._options if member_hints(arm) or is_a(arm, Mapping)]
         self._is_map = not any(map(member_hints, self._objects))
         self._members: dict[str, TypeNames | None] = {}
@@ -64,7 +68,7 @@ class TypeNames:
 
     @functools.cached_property
     def _items(self) -> TypeNames:
-        return TypeNames(item_hints(self._options))
+        return TypeNames(item_hints(self._options), self._skips)
 
     def _member(self, name: str) -> TypeNames | None:
         # All values of a map have one type.
@@ -74,7 +78,7 @@ class TypeNames:
             if len(self._members) >= _MAX_CACHED:
                 self._members.clear()
             hints = [hint for arm in self._objects for hint in _hints_of(arm, name)]
-            self._members[name] = TypeNames(hints) if hints else None
+            self._members[name] = TypeNames(hints, self._skips) if hints else None
             if any(name in member_hints(arm) for arm in self._objects) and hints and not any(map(has_records, hints)):
                 self._flat.add(name)
         return self._members[name]

@@ -15,6 +15,8 @@ from pytikv.model.files.known_names import TypeNames, item_hints
 from pytikv.model.records.hints import (
     arms,
     class_of,
+    is_model,
+    is_pydantic_dataclass,
     member_hints,
     reachable,
     wire_names_of,
@@ -24,6 +26,25 @@ from pytikv.model.records.hints import (
 def unknown_members(hints: Sequence[Any], value: Any) -> Iterator[str]:
     """Yield the names, at any depth, that none of the types has."""
     return TypeNames(hints).unknown(value)
+
+
+def unknown_plain_members(hints: Sequence[Any], value: Any) -> Iterator[str]:
+    """Like `unknown_members`, only for records without code or other alternatives. All releases refuse these names."""
+    return TypeNames(hints, _is_not_plain).unknown(value)
+
+
+def _is_not_plain(options: Sequence[Any]) -> bool:
+    is_record = [bool(member_hints(arm)) for arm in options]
+    is_mixed = any(is_record) and not all(is_record)
+    return is_mixed or any(_has_own_rules(class_of(arm)) for arm in options)
+
+
+def _has_own_rules(cls: Any) -> bool:
+    if not is_model(cls):
+        return is_pydantic_dataclass(cls)
+    own = cls.__pydantic_decorators__
+    has_paths = any(not isinstance(info.validation_alias, str | None) for info in cls.model_fields.values())
+    return bool(has_paths or own.model_validators or own.field_serializers)
 
 
 def renamer(hint: Any) -> Callable[[str], str] | None:

@@ -10,6 +10,7 @@ from pytikv.errors import WrongType
 from pytikv.model.errors import RowError, shown
 from pytikv.model.queries.columns import Column, FieldTypes, has_elements, name_of
 from pytikv.model.queries.conditions import AllOf, Condition
+from pytikv.model.queries.doubts import doubt_in
 from pytikv.model.queries.formulas import check_subjects, refuse_hidden
 from pytikv.model.queries.query import Query
 from pytikv.model.queries.subqueries import Subquery
@@ -48,6 +49,7 @@ def with_conditions(
     for given in conditions:
         if isinstance(given, Condition):
             found += checked_conditions(types.records, given)
+            _refuse_doubt(types, given.resolved())
         elif callable(given):
             refuse_hidden(given)
             where = Functions((*functions_of(where), given))
@@ -60,6 +62,12 @@ def with_conditions(
             )
     found += [equality(types, field, value) for field, value in fields.items()]
     return query._replace(conditions=tuple(found), where=where)
+
+
+def _refuse_doubt(types: FieldTypes[R], condition: Condition) -> None:
+    """Raise RowError for a doubtful value. A `Select` is built without a client, and has the strict rules for all."""
+    if doubt := doubt_in(types, condition):
+        raise types.records.error(doubt.text, doubt.field)
 
 
 class Functions:
@@ -91,11 +99,13 @@ def equality(types: FieldTypes[R], field: str, value: object) -> Condition:
     if isinstance(value, Subquery):
         raise kind.subject.error(f"cannot be a query. A keyword means ==: write c.{field}.in_(query)")
     try:
-        return types.column(field) == value
+        condition = types.column(field) == value
+        _refuse_doubt(types, condition)
     except RowError as error:
         if advice := _instead_of_keyword(kind, value):
             raise RowError(f"{error}. A keyword means ==: {advice}", table=error.table, field=field) from None
         raise
+    return condition
 
 
 def _instead_of_keyword(kind: ValueType, value: object) -> str:

@@ -1,7 +1,7 @@
 """Keep the name or the text of a column from being used in place of the value in a row. No I/O.
 
 `c.author.name` is the column's own name and `f"{c.email}"` is "c.email", which programs rely on for labels and logs.
-So neither can raise. The name is a `HiddenName` instead, and a column leaves a note when it becomes a text. The next
+So neither can raise. For the name, see `hidden_names`. A column leaves a note when it becomes a text. The next
 update of the same thread or task takes the notes, and refuses a value that contains such a text.
 """
 
@@ -47,28 +47,3 @@ def texts_in(value: object) -> Iterator[str]:
         yield from (one for one in value.values() if isinstance(one, str))
     elif isinstance(value, (list, tuple, set, frozenset)):
         yield from (one for one in value if isinstance(one, str))
-
-
-class HiddenName(str):
-    """The name of a column whose values have a `name` of their own."""
-
-    __slots__ = ("note",)
-    note: Note
-
-    def __new__(cls, name: str, advice: str) -> HiddenName:
-        """`advice` says how to write either meaning."""
-        made = super().__new__(cls, name)
-        made.note = Note(name, advice)
-        return made
-
-    def __str__(self) -> str:
-        return noted(self.note)
-
-    def __add__(self, other: str) -> str:
-        return str(self) + other
-
-    def __radd__(self, other: str) -> str:
-        return other + str(self)
-
-    def __reduce__(self) -> tuple[object, ...]:
-        return str, (self.note.text,)

@@ -8,9 +8,9 @@ from typing import Any, Final, Generic, NoReturn, TypeVar
 
 from pytikv.errors import WrongType
 from pytikv.model.errors import RowError, shown
-from pytikv.model.queries.column_texts import HiddenName
 from pytikv.model.queries.conditions import Condition, Read
-from pytikv.model.queries.formulas import Operand, refuse_hidden
+from pytikv.model.queries.formulas import Operand, refuse_hidden, refuse_method
+from pytikv.model.queries.hidden_names import marked
 from pytikv.model.queries.leaves import (
     Contains,
     EndsWith,
@@ -59,7 +59,8 @@ class _NoSuchField(RowError, AttributeError):
 class Column(Operand):
     """A field or property of a table. Its operators and methods return a `Condition`.
 
-    They raise RowError at once if a value does not have the field's type. Arithmetic returns a `Formula` for `update`.
+    They raise RowError at once if a value does not have the field's type. What a value contains is judged by the query
+    that gets the condition. Arithmetic returns a `Formula` for `update`.
 
     `c.address.city` is a field of a nested record, and `c.settings["theme"]` an item of a dict. Such a value is None in
     a row that lacks it. Brackets also reach a nested field whose name a column uses itself: `c.author["name"]`.
@@ -81,13 +82,13 @@ class Column(Operand):
 
     @property
     def name(self) -> str:
-        """The name of the field. If its values have a `name` too, `select` and `update` refuse this as ambiguous."""
+        """The name of the field. If its values have a `name` too, `select` and strict clients refuse it as a value."""
         field = self._type.subject.field
         hides_name = self._path.attribute("name") is not None or any(map(_has_name, self._type.classes or ()))
         if self._is_listed or not hides_name:
             return field
         advice = f"{self._advice_for_hidden('name')}. For the name of the field, write {field!r}"
-        return HiddenName(field, f"{self!r}.name is the name of the column itself: {advice}")
+        return marked(field, self._type.subject.table, f"{self!r}.name is the name of the column itself: {advice}")
 
     def _advice_for_hidden(self, name: str) -> str:
         if self._path.attribute(name) is not None:
@@ -106,7 +107,7 @@ class Column(Operand):
         return (self._path.root,)
 
     def __eq__(self, value: object) -> Condition:  # type: ignore[override]  # `==` builds a condition
-        return self._on_row(one_of(self._type.subject, (_member(self._type, value),)))
+        return self._on_row(one_of(self._type.subject, (self._member(self._type, value),)))
 
     def __ne__(self, value: object) -> Condition:  # type: ignore[override]  # `!=` builds a condition
         return ~(self == value)
@@ -130,6 +131,15 @@ class Column(Operand):
         """Return the condition `low <= field <= high`. As in SQL, it includes both ends."""
         return (self >= low) & (self <= high)
 
+    def _member(self, kind: ValueType, value: object) -> object:
+        """Like `converted`, for a value that the field or an element is to equal."""
+        found = converted(kind, value)
+        # Right programs of version 0.2 have the other impossible values, so `doubts` leaves those to the query.
+        is_judged_at_once = kind.choices is not None or bool(self._path.members)
+        if is_judged_at_once and (text := kind.objection(value)):
+            raise kind.subject.error(text)
+        return found
+
     def _bound(self, value: object) -> object:
         if value is None:
             raise self._type.subject.error("is neither less nor greater than None: use == None or != None")
@@ -144,7 +154,7 @@ class Column(Operand):
             return self._on_row(InQuery(self._type.subject, self._type, values))
         if isinstance(values, (str, bytes)) or not isinstance(values, Iterable):
             raise WrongType(f"{self!r}.in_ takes a list of values, not {shown(values)}")
-        return self._on_row(one_of(self._type.subject, [_member(self._type, value) for value in values]))
+        return self._on_row(one_of(self._type.subject, [self._member(self._type, value) for value in values]))
 
     def startswith(self, text: str | bytes) -> Condition:
         """Return the condition that a str or bytes field begins with `text`."""
@@ -163,6 +173,7 @@ class Column(Operand):
         return self._on_row(FoldedContains(self._type.subject, self._folded(text)))
 
     def _folded(self, text: object) -> str:
+        refuse_hidden(text)
         checked = checked_text(self._type, text)
         if isinstance(checked, bytes):
             raise self._type.subject.error(f"can ignore case only in a str, not in {shown(text)}")
@@ -172,7 +183,7 @@ class Column(Operand):
         """Return the condition `part in field`: an element of a list or set, a key of a dict, or a part of a text."""
         of_field, subject = self._type, self._type.subject
         if self._element is not None:
-            return self._on_row(HasElement(subject, one_of(subject, (_member(self._element, part),))))
+            return self._on_row(HasElement(subject, one_of(subject, (self._member(self._element, part),))))
         # Without a type, each row's value decides whether this is an element or a part of a text.
         if of_field.classes is None:
             return self._on_row(Contains(subject, converted(of_field, part)))
@@ -232,11 +243,9 @@ def _has_name(cls: type) -> bool:
 
 
 def name_of(field: R | Column) -> R | str:
-    """Return the name of a column as a plain text, and anything else as it is."""
+    """Return the name of a column, and anything else as it is."""
     if isinstance(field, Column):
         return field._type.subject.field  # noqa: SLF001 (it is hidden only from users)
-    if isinstance(field, HiddenName):
-        return field.note.text
     return field
 
 
@@ -260,21 +269,13 @@ def converted(kind: ValueType, value: object) -> object:
             f"must be compared with a value, not with {shown(value)}: pass a function of the record, as in "
             "select(lambda row: ...)"
         )
-    refuse_hidden(value)
+    refuse_method(value)
     return kind.convert(value)
-
-
-def _member(kind: ValueType, value: object) -> object:
-    """Like `converted`, for a value that the field is to equal."""
-    found = converted(kind, value)
-    if text := kind.objection(value):
-        raise kind.subject.error(text)
-    return found
 
 
 def checked_text(kind: ValueType, text: object) -> str | bytes:
     """Return a text that is to be a part of a field. Raises RowError."""
-    refuse_hidden(text)
+    refuse_method(text)
     if isinstance(text, str) and kind.may_be(str):
         return text
     if isinstance(text, bytes) and kind.may_be(bytes):

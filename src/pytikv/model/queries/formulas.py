@@ -15,8 +15,9 @@ from typing import Any, Final, Generic, NoReturn, TypeVar
 
 from pytikv.errors import InvalidArgument, WrongType
 from pytikv.model.errors import RowError, shown
-from pytikv.model.queries.column_texts import HiddenName, Note, noted, take_notes, texts_in
+from pytikv.model.queries.column_texts import Note, noted, take_notes, texts_in
 from pytikv.model.queries.conditions import MAX_DEPTH, Condition, Read
+from pytikv.model.queries.hidden_names import hidden_name
 from pytikv.model.records.classes import Records
 from pytikv.model.records.values import Subject
 from pytikv.settings.strictness import Hazard, report
@@ -138,8 +139,13 @@ class Formula(Operand):
 
 def refuse_hidden(value: object) -> None:
     """Raise RowError for an attribute of a column itself, where the nested value of that name may be meant."""
-    if type(value) is HiddenName:
-        raise RowError(value.note.advice)
+    if name := hidden_name(value):
+        raise RowError(name.advice)
+    refuse_method(value)
+
+
+def refuse_method(value: object) -> None:
+    """Like `refuse_hidden`, but accept the `name` of a column."""
     if type(value) is MethodType and isinstance(value.__self__, Operand):
         column, name = value.__self__, value.__name__
         advice = column._advice_for_hidden(name)  # noqa: SLF001 (it is hidden only from users)

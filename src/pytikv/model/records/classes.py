@@ -337,16 +337,22 @@ class Records(ABC, Generic[R]):
         if not self.has_extras:
             self.check_fields(changes)
 
-    def refuse_impossible(self, changes: Mapping[str, Any]) -> None:
-        """Raise RowError for a value that its field cannot have, unless the code of the class may correct it."""
+    def refuse_sql(self, changes: Mapping[str, Any]) -> None:
+        """Raise RowError for a value that is an expression of SQLAlchemy."""
         for name, value in changes.items():
             if advice := sql_advice(value):
                 raise self.error(f"cannot be {advice}", name)
+
+    def report_impossible(self, changes: Mapping[str, Any], strict: bool) -> None:
+        """Report a value that its field cannot have, unless the code of the class may correct it.
+
+        A changed record is checked anyway, so this serves an update that has found no row, or has not begun.
+        """
         if self.runs_code:
             return
         for name, value in changes.items():
             if name in self.fields and (text := self.type_of(name).objection_to_change(value)):
-                raise self.error(text, name)
+                report(Hazard.IMPOSSIBLE_CHANGE, self.error(text, name), strict=strict)
 
     def validation_advice(self) -> str:
         """Return a sentence for the error about a record that its class would reject or change, or an empty text."""

@@ -33,6 +33,22 @@ def dropped_key(record: Any, field: str, given: object) -> str:
     return _Search(record, field).within({field: given}, cls.__pydantic_core_schema__, cls) or ""
 
 
+def is_dropped_by_model(given: Any, made: Any) -> bool:
+    """Tell whether a model has dropped a key, with nothing but models, dicts, lists and tuples around it."""
+    parts: Iterable[tuple[Any, Any]] = ()
+    if isinstance(given, Mapping) and is_model(type(made)) and not made.__pydantic_root_model__:
+        model = type(made)
+        fields = input_names(model)
+        if "extra" not in model.model_config and given.keys() - fields.keys() - model.model_computed_fields.keys():
+            return True
+        parts = [(value, getattr(made, fields[key])) for key, value in given.items() if fields.get(key)]
+    elif isinstance(given, Mapping) and isinstance(made, Mapping):
+        parts = [(value, made.get(key)) for key, value in given.items()]
+    elif isinstance(given, (list, tuple)) and isinstance(made, (list, tuple)):
+        parts = zip(given, made, strict=False)
+    return any(itertools.starmap(is_dropped_by_model, parts))
+
+
 class _Search:
     """One search. Its methods return None if a value was not read by that schema, as happens within a union."""
 

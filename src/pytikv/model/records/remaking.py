@@ -17,7 +17,7 @@ from typing import Any, Final, TypeVar
 from pytikv._interrupts import pass_interrupt
 from pytikv.model.errors import explained
 from pytikv.model.records.classes import Records
-from pytikv.model.records.dropped_keys import dropped_key
+from pytikv.model.records.dropped_keys import dropped_key, is_dropped_by_model
 from pytikv.model.records.equality import is_kept
 from pytikv.model.records.fields import has_records
 from pytikv.settings.strictness import Hazard, report
@@ -43,11 +43,23 @@ class RemadeRecords(Records[R]):
         except REJECTIONS as error:
             raise self.error(f"rejects the change: {explained(error)}", self.field_of(error)) from error
         for name in self._converted_fields:
-            if name in changes and (text := dropped_key(new, name, changes[name])):
-                raise self.error(f"rejects the change: {text}", name)
+            if name in changes:
+                self._report_dropped(new, name, changes[name], strict)
         if self.runs_code:
             self._report_ignored(record, new, changes, strict)
         return new
+
+    def _report_dropped(self, new: R, name: str, given: object, strict: bool) -> None:
+        """Report a key in the value of a field that the class has ignored. It may be misspelt, or just not wanted."""
+        text = dropped_key(new, name, given)
+        if not text:
+            return
+        error = self.error(f"rejects the change: {text}", name)
+        # No release has let a plain model drop a key of a nested model, and programs may rely on that error.
+        if self.model is not None and not self.runs_code and is_dropped_by_model(given, getattr(new, name)):
+            raise error
+        warning = self.error(f"ignores a key of the change: {text}", name)
+        report(Hazard.SURPLUS_KEY, error, strict=strict, text=str(warning))
 
     @functools.cached_property
     def _converted_fields(self) -> list[str]:

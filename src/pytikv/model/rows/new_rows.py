@@ -198,7 +198,7 @@ class Encoder(Generic[R]):
             second = self.codec.decode([value for value in values if value is not None])
             record = stamped(self.records.replace(second, _copied(changes), strict))
         else:
-            record = stamped(self.records.replace(old, changes))
+            record = stamped(self.records.replace(old, changes, strict))
         new = self.new_row(record)
         if new.row_key != row.row_key:
             stored_key = self.layout.key_of_row(row.row_key)

@@ -6,6 +6,7 @@ from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from typing import Any, Generic, TypeVar, cast
 
 from pytikv.client.txn.backend.interface import TxnBackend
+from pytikv.client.txn.for_tables.access import is_strict
 from pytikv.client.txn.for_tables.record_batches import Item, Operation
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import TikvError
@@ -77,10 +78,10 @@ class Writer(Generic[R]):
         await self.way.run(txn, self.request(PUT, CONVERT if are_changed else UPKEEP, records))
 
     def check_changes(self, changes: Mapping[str, Any]) -> None:
-        """Raise RowError if an update names an unknown field or one that the table sets, or has an impossible value."""
+        """Raise RowError if an update names an unknown field or one that the table sets, or has a value of SQL."""
         records = self.encoder.records
         records.refuse_unknown(changes)
-        records.refuse_impossible(changes)
+        records.refuse_sql(changes)
         for one in self.way.participants:
             if one.owns is not None and one.owns[0] in changes:
                 raise records.error(one.owns[1], one.owns[0])
@@ -91,7 +92,10 @@ class Writer(Generic[R]):
         """Change fields of a row. Return the new row, or None if there is none. Raises the errors of `put`."""
         self.check_changes(changes)
         updated = await self.way.run(txn, self._changing(self._of_keys(UPDATE, (key,)), changes, compute))
-        return updated[0].record if updated else None
+        if not updated:
+            self.encoder.records.report_impossible(changes, is_strict(txn))
+            return None
+        return updated[0].record
 
     async def update_rows(
         self,

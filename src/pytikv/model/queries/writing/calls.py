@@ -36,6 +36,7 @@ class Writes:
             raise rows.records.error("needs at least one change for update, as in update(txn, field=value)")
         assignments = Assignments(rows.records, changes, is_select=True)
         rows.writer.check_changes(assignments.given)
+        rows.records.report_impossible(assignments.given, strict=True)
         self._require_condition("update")
         run = AtomicChange(rows, self._planner.plan(query), query, assignments).run
         return writing(

@@ -1,0 +1,42 @@
+"""Tell the `name` of a column from an equal text, if the column's values have a `name` too. No I/O.
+
+`c.author.name` is the text "author", although a program may mean the author's name. Programs also use it as a label,
+and libraries such as msgspec take no subclass of str. So it is a plain str, and is known by its identity. The answer
+depends on nothing but that object.
+"""
+
+from __future__ import annotations
+
+import functools
+import sys
+from typing import Final, NamedTuple
+
+
+class HiddenName(NamedTuple):
+    """The name of a column of `table`, and how to write either meaning."""
+
+    text: str
+    table: str
+    advice: str
+
+
+_BY_ID: Final[dict[int, HiddenName]] = {}
+"""One entry for each such column. It keeps its text alive, so no other object gets the id."""
+
+
+@functools.cache
+def marked(name: str, table: str, advice: str) -> str:
+    """Return a copy of a column's name that `hidden_name` knows."""
+    # Python has one object for each single character.
+    if len(name) < 2:
+        return name
+    # The cache keeps the interned name alive, so Python never shares the copy as a literal or a keyword.
+    interned = sys.intern(name)
+    text = interned[:1] + interned[1:]
+    _BY_ID[id(text)] = HiddenName(text, table, advice)
+    return text
+
+
+def hidden_name(value: object) -> HiddenName | None:
+    """Return what is known about a result of `marked`, and None for any other value."""
+    return _BY_ID.get(id(value))
