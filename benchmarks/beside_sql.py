@@ -62,8 +62,8 @@ def _free_port() -> int:
 
 
 @contextlib.contextmanager
-def postgres() -> Iterator[int]:
-    """Run a new PostgreSQL on 127.0.0.1, and yield its port. Raises Unavailable."""
+def postgres(*settings: str) -> Iterator[int]:
+    """Run a new PostgreSQL on 127.0.0.1, and yield its port. A setting is `name=value`. Raises Unavailable."""
     # PostgreSQL refuses to run as root.
     programs, port, user = _postgres_programs(), _free_port(), "postgres" if os.geteuid() == 0 else None
     with tempfile.TemporaryDirectory() as folder:
@@ -77,7 +77,8 @@ def postgres() -> Iterator[int]:
         if user is not None:
             shutil.chown(folder, user)
         run("initdb", "--auth=trust", "--username=bench", "--encoding=UTF8", "--no-sync")
-        run("pg_ctl", "start", "-l", f"{folder}/log", "-o", f"-h 127.0.0.1 -p {port} -k {folder}")
+        options = [f"-h 127.0.0.1 -p {port} -k {folder}", *(f"-c {setting}" for setting in settings)]
+        run("pg_ctl", "start", "-l", f"{folder}/log", "-o", " ".join(options))
         try:
             yield port
         finally:

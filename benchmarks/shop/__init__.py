@@ -1,0 +1,1 @@
+"""The parts of `tpcc.py`: the rows, the input, the transactions on each store, the race, and the conditions."""

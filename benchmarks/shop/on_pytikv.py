@@ -1,0 +1,192 @@
+"""The shop on pytikv, written as the guides teach: a strict client, references, `select` and `run`.
+
+Rows that will be written are read with `get_for_update`, so the same code is right under each isolation.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Any
+
+import pytikv
+from pytikv import AsyncTransaction, AsyncTransactionClient
+from pytikv.model import Desc, Ref, Sequence, Table
+from shop import calls
+from shop.calls import Call, Delivery, NewOrder, OrderStatus, Payment, StockLevel, UnknownItem, Who
+from shop.conditions import CHECKED_KINDS
+from shop.race import GaveUp
+from shop.rows import DISTRICTS, Customer, District, History, Item, Line, OpenOrder, Order, Rows, Stock, Warehouse
+
+_LOAD_ROWS = 500
+
+
+class Tables:
+    """The tables and the five transactions."""
+
+    def __init__(self, prefix: bytes) -> None:
+        self.by_kind: dict[type, Table[Any]] = {}
+
+        def table(name: str, kind: type, **options: Any) -> Table[Any]:
+            self.by_kind[kind] = Table(name, kind, prefix=prefix, **options)
+            return self.by_kind[kind]
+
+        district = ("warehouse", "district")
+        order = (*district, "order_id")
+        payer = ("customer_warehouse", "customer_district", "customer")
+        self.items = table("item", Item, key="id")
+        self.warehouses = table("warehouse", Warehouse, key="id")
+        self.districts = table("district", District, key=("warehouse", "id"), refs={"warehouse": Ref(self.warehouses)})
+        self.stocks = table(
+            "stock",
+            Stock,
+            key=("warehouse", "item"),
+            index=["item"],
+            refs={"warehouse": Ref(self.warehouses), "item": Ref(self.items)},
+        )
+        self.customers = table(
+            "customer",
+            Customer,
+            key=(*district, "id"),
+            index=[(*district, "last_name", "first_name")],
+            refs={district: Ref(self.districts)},
+        )
+        self.history = table(
+            "history",
+            History,
+            key="id",
+            ids=Sequence("history", prefix=prefix),
+            index=[payer, district],
+            refs={payer: Ref(self.customers), district: Ref(self.districts)},
+        )
+        self.orders = table(
+            "order",
+            Order,
+            key=(*district, "id"),
+            index=[(*district, "customer", Desc("id"))],
+            refs={(*district, "customer"): Ref(self.customers)},
+        )
+        self.open_orders = table("open_order", OpenOrder, key=order, refs={order: Ref(self.orders)})
+        self.lines = table(
+            "line",
+            Line,
+            key=(*order, "number"),
+            index=[("supplier", "item")],
+            refs={order: Ref(self.orders), ("supplier", "item"): Ref(self.stocks)},
+        )
+
+    async def new_order(self, txn: AsyncTransaction, call: NewOrder) -> int:
+        """Return what the order costs. Raises UnknownItem."""
+        place = (call.warehouse, call.district)
+        district = await self.districts.get_for_update(txn, place)
+        warehouse = await self.warehouses.get(txn, call.warehouse, fields=["tax"])
+        shown = ["discount", "last_name", "has_bad_credit"]
+        customer = await self.customers.get(txn, (*place, call.customer), fields=shown)
+        items = await self.items.get_many(txn, [wish.item for wish in call.wishes])
+        if None in items:
+            raise UnknownItem
+        stocks = await self.stocks.get_many_for_update(txn, [(wish.supplier, wish.item) for wish in call.wishes])
+
+        order_id = district.next_order
+        lines = call.fill(order_id, [item.price for item in items], stocks)
+        await self.districts.update(txn, place, next_order=order_id + 1)
+        await self.stocks.put_many(txn, stocks)
+        await self.orders.insert(txn, Order(*place, order_id, call.customer, len(lines)))
+        await self.open_orders.insert(txn, OpenOrder(*place, order_id))
+        await self.lines.insert_many(txn, lines)
+        return calls.total_of(lines, customer["discount"], warehouse["tax"] + district.tax)
+
+    async def payment(self, txn: AsyncTransaction, call: Payment) -> int:
+        """Return the customer's new balance."""
+        place = (call.warehouse, call.district)
+        warehouse = await self.warehouses.update(txn, call.warehouse, ytd=self.warehouses.c.ytd + call.amount)
+        district = await self.districts.update(txn, place, ytd=self.districts.c.ytd + call.amount)
+        key = await self._key_of(txn, call.who)
+        customer = await self.customers.get_for_update(txn, key)
+        customer.pay(*place, call.amount)
+        await self.customers.put(txn, customer)
+        await self.history.insert(txn, History(*key, *place, call.amount, f"{warehouse.name}    {district.name}"))
+        return customer.balance
+
+    async def order_status(self, txn: AsyncTransaction, call: OrderStatus) -> int:
+        """Read the customer's last order, and return their balance."""
+        customer = await self.customers.get(txn, await self._key_of(txn, call.who))
+        place = {"warehouse": customer.warehouse, "district": customer.district}
+        order = await self.orders.select(**place, customer=customer.id).order_by(Desc("id")).first(txn)
+        lines = await self.lines.select(**place, order_id=order.id).all(txn)
+        assert len(lines) == order.line_count, "a read saw a part of an order"
+        return customer.balance
+
+    async def delivery(self, txn: AsyncTransaction, call: Delivery) -> int:
+        """Deliver the oldest order of each district, and return how many there were."""
+        delivered, c = 0, self.customers.c
+        for district in DISTRICTS:
+            place = {"warehouse": call.warehouse, "district": district}
+            oldest = await self.open_orders.select(**place).order_by("order_id").first(txn)
+            if oldest is None:
+                continue
+            key = (call.warehouse, district, oldest.order_id)
+            await self.open_orders.delete(txn, key)
+            order = await self.orders.update(txn, key, carrier=call.carrier)
+            lines = self.lines.select(**place, order_id=order.id)
+            total = sum(await lines.values("amount").all(txn))
+            await lines.update(txn, is_delivered=True)
+            buyer = (call.warehouse, district, order.customer)
+            await self.customers.update(txn, buyer, balance=c.balance + total, deliveries=c.deliveries + 1)
+            delivered += 1
+        return delivered
+
+    async def stock_level(self, txn: AsyncTransaction, call: StockLevel) -> int:
+        """Count the items of recent orders that run low."""
+        district = await self.districts.get(txn, (call.warehouse, call.district))
+        is_recent = self.lines.c.order_id.between(district.next_order - calls.RECENT_ORDERS, district.next_order - 1)
+        sold = self.lines.select(is_recent, warehouse=call.warehouse, district=call.district).values("item")
+        c = self.stocks.c
+        low = self.stocks.select(c.item.in_(sold), c.quantity < call.threshold, warehouse=call.warehouse)
+        return await low.count(txn)
+
+    async def _key_of(self, txn: AsyncTransaction, who: Who) -> tuple[int, int, int]:
+        if who.last_name is None:
+            return who.warehouse, who.district, who.id
+        namesakes = self.customers.select(warehouse=who.warehouse, district=who.district, last_name=who.last_name)
+        found = await namesakes.order_by("first_name").values("id").all(txn)
+        return who.warehouse, who.district, calls.middle(found)
+
+
+_TRANSACTIONS = {
+    NewOrder: Tables.new_order,
+    Payment: Tables.payment,
+    OrderStatus: Tables.order_status,
+    Delivery: Tables.delivery,
+    StockLevel: Tables.stock_level,
+}
+
+
+class PytikvShop:
+    """A `Shop` whose workers share one client. `options` are those of `run`."""
+
+    def __init__(self, db: AsyncTransactionClient, tables: Tables, **options: Any) -> None:
+        self._db = db
+        self._tables = tables
+        self._options = options
+
+    async def load(self, rows: Rows) -> None:
+        for kind, records in rows.items():
+            for first in range(0, len(records), _LOAD_ROWS):
+                await self._tables.by_kind[kind].insert_many(self._db, records[first : first + _LOAD_ROWS])
+
+    async def run(self, worker: int, call: Call, note_attempt: Callable[[], None]) -> int:
+        async def attempt(txn: AsyncTransaction) -> int:
+            note_attempt()
+            return await _TRANSACTIONS[type(call)](self._tables, txn, call)
+
+        try:
+            return await self._db.run(attempt, **self._options)
+        except pytikv.TikvError as error:
+            # After an unknown outcome, the totals could not be checked.
+            if error.outcome is not pytikv.Outcome.NOT_APPLIED:
+                raise
+            raise GaveUp from error
+
+    async def rows(self) -> Rows:
+        snapshot = self._db.snapshot()
+        return {kind: await self._tables.by_kind[kind].select().allow_scan().all(snapshot) for kind in CHECKED_KINDS}

@@ -1,0 +1,119 @@
+"""The benchmarks of contention run on each kind of store, and their checks notice wrong rows."""
+
+from __future__ import annotations
+
+import dataclasses
+import importlib
+import random
+
+import pytest
+
+import pytikv
+from tests.support.paths import ROOT
+
+SMALL_SHOP = ["--warehouses=1", "--workers=4", "--items=50"]
+SMALL_CROWD = ["--guests=6", "--places=4", "--clients", "1", "2"]
+
+
+@pytest.fixture
+def benchmark_module(monkeypatch):
+    monkeypatch.syspath_prepend(str(ROOT / "benchmarks"))
+    return importlib.import_module
+
+
+def printed_rows(capsys) -> dict[str, dict[str, str]]:
+    """Return the cells of the printed table, by the first cell of their row and the title of their column."""
+    lines = [line for line in capsys.readouterr().out.splitlines() if line.startswith("| ")]
+    head, *rows = [[cell.strip() for cell in line.strip("|").split("|")] for line in lines]
+    return {row[0]: dict(zip(head, row, strict=True)) for row in rows}
+
+
+def keys_left(url: str) -> list[object]:
+    with pytikv.TransactionClient.connect(url) as db:
+        return list(db.snapshot().scan_prefix(b"bench_", limit=1))
+
+
+def test_a_simulated_crowd_is_served(benchmark_module, capsys) -> None:
+    benchmark_module("crowd").main(["--simulate", *SMALL_CROWD])
+    rows = printed_rows(capsys)
+    assert [row["failed"] for row in rows.values()] == ["0"] * 6
+    for rule in ("seats", "quota"):
+        alone = rows[f"{rule}, 6 guests for 4 places, one worker"]
+        assert (alone["attempts"], alone["of one worker's rate"]) == ("1.00", "100 %")
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("kind", [[], ["--threads"]], ids=["tasks", "threads"])
+def test_a_crowd_runs_on_a_url_and_deletes_its_keys(benchmark_module, capsys, new_place, kind) -> None:
+    url = new_place("served v1").url
+    benchmark_module("crowd").main([url, *SMALL_CROWD, *kind])
+    assert len(printed_rows(capsys)) == 6
+    assert keys_left(url) == []
+
+
+@pytest.mark.parametrize(
+    ("told", "stored", "fault"),
+    [
+        ([True, True, False], [1, 0], None),
+        ([True, True, True], [0, 1, 2], "3 guests have one of 2 places"),
+        ([True, True, False], [0, 2], "the stored guests are not those who were given a place"),
+        ([True, False, False], [0], "a guest was turned away although places are free"),
+    ],
+)
+def test_the_check_of_a_crowd_notices_wrong_rows(benchmark_module, told, stored, fault) -> None:
+    crowd = benchmark_module("crowd")
+    guests = [crowd.Guest(None, "UA15", number, has_place=has_place) for number, has_place in enumerate(told)]
+    assert crowd.fault_of(guests, stored, places=2) == fault
+
+
+@pytest.mark.long
+def test_simulated_tpcc_commits_under_each_isolation(benchmark_module, capsys) -> None:
+    isolations = ["serializable", "pessimistic", "SI"]
+    benchmark_module("tpcc").main(["--simulate", *SMALL_SHOP, "--seconds=0.2", "--isolation", *isolations])
+    rows = printed_rows(capsys)
+    assert list(rows) == [f"pytikv, {isolation}" for isolation in isolations]
+    assert all(int(row["commits a second"]) > 0 for row in rows.values())
+
+
+@pytest.mark.long
+@pytest.mark.process
+@pytest.mark.parametrize("is_simulated", [True, False], ids=["simulated", "served"])
+def test_tpcc_runs_beside_postgresql(benchmark_module, capsys, new_place, is_simulated) -> None:
+    pytest.importorskip("psycopg")
+    store = "--simulate" if is_simulated else new_place("served v1").url
+    try:
+        benchmark_module("tpcc").main([store, *SMALL_SHOP, "--seconds=0.2", "--postgres"])
+    except benchmark_module("harness").Unavailable as error:
+        pytest.skip(str(error))
+    assert list(printed_rows(capsys)) == ["pytikv, serializable", "PostgreSQL, SERIALIZABLE"]
+    assert is_simulated or keys_left(store) == []
+
+
+@pytest.mark.parametrize(
+    ("kind", "at", "change", "broken"),
+    [
+        ("Warehouse", 0, {"ytd": 1}, [1, 8]),
+        ("District", 0, {"ytd": 1}, [1, 9]),
+        ("District", 0, {"next_order": 99}, [2]),
+        ("OpenOrder", 1, {"order_id": 1}, [3, 5]),
+        ("Order", 0, {"line_count": 99}, [4, 6]),
+        ("Line", 0, {"is_delivered": False}, [7]),
+        ("History", 0, {"amount": 1}, [8, 9, 10]),
+        ("Customer", 0, {"deliveries": 1}, [11]),
+        ("Customer", 0, {"paid": 1}, [12]),
+    ],
+)
+def test_each_condition_of_tpcc_notices_a_wrong_row(benchmark_module, kind, at, change, broken) -> None:
+    shop, conditions = benchmark_module("shop.rows"), benchmark_module("shop.conditions")
+    rows = shop.population(shop.Size(warehouses=1, items=10), random.Random(1))
+    records = rows[getattr(shop, kind)]
+    records[at] = dataclasses.replace(records[at], **change)
+    faults = conditions.faults_of(conditions.Totals.of(rows), conditions.Totals(), rows)
+    assert faults == [f"condition {number} is broken" for number in broken]
+
+
+def test_the_totals_of_tpcc_notice_a_lost_commit(benchmark_module) -> None:
+    shop, conditions = benchmark_module("shop.rows"), benchmark_module("shop.conditions")
+    rows = shop.population(shop.Size(warehouses=1, items=10), random.Random(1))
+    faults = conditions.faults_of(conditions.Totals.of(rows), conditions.Totals(orders=1), rows)
+    assert faults == ["the total `orders` is 300, but the commits make it 301"]
