@@ -10,7 +10,7 @@ import functools
 from collections.abc import Mapping, Sequence
 from typing import Any, Final, NamedTuple
 
-from pytikv.client.txn.for_tables.access import backend_of, has_written, now_ts, snapshot_at
+from pytikv.client.txn.for_tables.access import backend_of, has_written, is_serializable, now_ts, snapshot_at
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.model.queries.leaves import one_of
 from pytikv.model.queries.lockstep import in_lockstep
@@ -48,8 +48,11 @@ class Parent(NamedTuple):
         encoded = {key: rows.layout.encoded(given_key(key)) for key in keys if None not in key}
         records = await rows.load(reads.txn, list(encoded.values()), reads.read)
         found = {key: record for key, record in zip(encoded, records, strict=True) if record is not None}
-        if len(found) < len(encoded) and isinstance(reads.txn, AsyncTransaction) and reads.txn.is_pessimistic:
-            found |= await self._newer(reads.txn, {key: one for key, one in encoded.items() if key not in found})
+        txn = reads.txn
+        # A serializable transaction has just read that these parents are missing, and cannot commit if they are not.
+        may_look_again = len(found) < len(encoded) and not is_serializable(txn)
+        if may_look_again and isinstance(txn, AsyncTransaction) and txn.is_pessimistic:
+            found |= await self._newer(txn, {key: one for key, one in encoded.items() if key not in found})
         if shown is not None:
             found = {key: {name: rows.records.get(record, name) for name in shown} for key, record in found.items()}
         results = dict(zip(found, await self.source.finish(reads, list(found.values())), strict=True))

@@ -13,6 +13,7 @@ import collections
 from collections.abc import Mapping, Sequence
 from typing import Any, Final, NamedTuple
 
+from pytikv.client.txn.for_tables.access import has_written, note_presence
 from pytikv.client.txn.retries.escalation import ask_for_locks
 from pytikv.errors import TransactionTooLarge
 from pytikv.model.catalog.links import CASCADE, RESTRICT
@@ -137,10 +138,17 @@ class Cascade:
         pages = ChildSearch(self._pending, search.referrer, search.parents, size)
         while hits := await pages.next_page():
             if search.rows is None:
+                self._rely_on(hits[0])
                 raise _undeclared(search.referrer, hits[0])
             while hits:
                 await self._change(search, search.rows, hits[:size])
                 hits, size = hits[size:], min(2 * size, _PAGE)
+
+    def _rely_on(self, hit: Hit) -> None:
+        """Let a serializable commit check a stored child that was found at a new timestamp, and gets no lock."""
+        is_own = hit.key in self._pending.writes or has_written(self._txn, hit.key)
+        if self._txn.is_pessimistic and not is_own:
+            note_presence(self._txn, hit.key, exists=True)
 
     async def _change(self, search: _Search, rows: Rows[Any], hits: Sequence[Hit]) -> None:
         """Do to some children what their reference says."""

@@ -15,7 +15,7 @@ from collections.abc import Container, Sequence
 from typing import Any, Final, NamedTuple
 
 from pytikv.client.pages import Pages, Paging
-from pytikv.client.txn.for_tables.access import ParallelReads, backend_of, now_ts, snapshot_at
+from pytikv.client.txn.for_tables.access import ParallelReads, backend_of, note_later_read, now_ts, snapshot_at
 from pytikv.model.catalog import link_refusals
 from pytikv.model.catalog.referrers import Referrer
 from pytikv.model.rows.by_key import Rows
@@ -93,9 +93,12 @@ class ChildSearch:
         return hits
 
     async def _begin(self) -> ParallelReads:
-        backend = backend_of(self._txn)
-        reader = snapshot_at(backend, await now_ts(backend)) if self._txn.is_pessimistic else self._txn
-        self._reads = ParallelReads(reader)
+        if self._txn.is_pessimistic:
+            backend = backend_of(self._txn)
+            note_later_read(self._txn)
+            self._reads = ParallelReads(snapshot_at(backend, await now_ts(backend)))
+        else:
+            self._reads = ParallelReads(self._txn)
         return self._reads
 
     def _own_hits(self, parent: tuple[Any, ...], start: bytes, end: bytes) -> list[Hit]:

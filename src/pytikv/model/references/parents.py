@@ -4,6 +4,8 @@ An optimistic transaction reads a parent in its snapshot. A later delete makes i
 pessimistic transaction waits for the guard instead, so it must read the parent afterwards, at a new timestamp.
 
 A parent that the transaction has written needs no guard, because a delete would meet it at the row itself.
+
+A serializable transaction does not check the parents that its guards hold, but it checks what a refusal has shown.
 """
 
 from __future__ import annotations
@@ -11,7 +13,14 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from typing import Any, NamedTuple
 
-from pytikv.client.txn.for_tables.access import backend_of, has_written, is_serializable, snapshot_at
+from pytikv.client.txn.for_tables.access import (
+    backend_of,
+    has_written,
+    is_serializable,
+    note_later_read,
+    note_presence,
+    snapshot_at,
+)
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import KeyLocked
 from pytikv.model.catalog.links import Link
@@ -66,7 +75,7 @@ async def hold_parents(txn: AsyncTransaction, parents: Sequence[Parent]) -> dict
     guards = Guards.of(txn)
     own = [one for one in parents if has_written(txn, one.row_key)]
     if own:
-        await _require(txn, own, await txn.batch_get([one.row_key for one in own]))
+        _require(own, await txn.batch_get([one.row_key for one in own]))
 
     others = [one for one in parents if not has_written(txn, one.row_key)]
     # Around the moment when a reference is added, a delete may not have known of guards.
@@ -82,13 +91,26 @@ async def hold_parents(txn: AsyncTransaction, parents: Sequence[Parent]) -> dict
     return {mark: SPREAD for mark, guard in chosen.items() if guard == mark}
 
 
-async def _require(txn: AsyncTransaction, parents: Iterable[Parent], found: Collection[bytes]) -> None:
+def _require(parents: Iterable[Parent], found: Collection[bytes]) -> None:
     for parent in parents:
         if parent.row_key not in found:
-            if is_serializable(txn):
-                # The program may act on the error, so the commit must check that the row is still missing.
-                await txn.get(parent.row_key)
             raise missing(parent)
+
+
+async def _note_refusal(
+    txn: AsyncTransaction, parents: Sequence[Parent], found: Collection[bytes], at_start: Collection[bytes]
+) -> None:
+    """If a parent is missing, let the commit check what the error says: that it is the first missing one."""
+    keys = [parent.row_key for parent in parents]
+    count = next((at for at, key in enumerate(keys, 1) if key not in found), 0)
+    unchanged = []
+    for key in keys[:count]:
+        if (key in found) == (key in at_start):
+            unchanged.append(key)
+        else:
+            note_presence(txn, key, exists=key in found)
+    if unchanged:
+        await txn.batch_get(unchanged)
 
 
 def _choose(guards: Guards, parents: Iterable[Parent], found: Collection[bytes]) -> dict[bytes, bytes]:
@@ -102,7 +124,9 @@ async def _read_and_lock(txn: AsyncTransaction, guards: Guards, parents: Sequenc
     # The guard protects this read, so a serializable transaction need not check it, and conflict with updates.
     reader = snapshot_at(backend_of(txn), txn.start_ts) if is_serializable(txn) else txn
     found = await reader.batch_get(keys_to_read(parents))
-    await _require(txn, parents, found)
+    if is_serializable(txn):
+        await _note_refusal(txn, parents, found, found)
+    _require(parents, found)
     chosen = _choose(guards, parents, found)
     await txn.lock_keys(chosen.values())
     return chosen
@@ -111,11 +135,17 @@ async def _read_and_lock(txn: AsyncTransaction, guards: Guards, parents: Sequenc
 async def _lock_and_read(txn: AsyncTransaction, guards: Guards, parents: Sequence[Parent]) -> dict[bytes, bytes]:
     if not parents:
         return {}
-    found = await snapshot_at(backend_of(txn), txn.start_ts).batch_get([one.mark for one in parents])
+    # A serializable transaction must know whether the newest parents are other ones than its plain reads see.
+    first_keys = keys_to_read(parents) if is_serializable(txn) else [one.mark for one in parents]
+    found = at_start = await snapshot_at(backend_of(txn), txn.start_ts).batch_get(first_keys)
     while True:
         chosen = await _lock(txn, guards, parents, found)
         found = await snapshot_at(backend_of(txn), None).batch_get(keys_to_read(parents))
-        await _require(txn, parents, found)
+        if is_serializable(txn):
+            await _note_refusal(txn, parents, found, at_start)
+            if any(one.row_key in found and one.row_key not in at_start for one in parents):
+                note_later_read(txn)
+        _require(parents, found)
         # A parent that was deleted and inserted again meanwhile has lost its mark, and has few guards.
         if all(mark in found or not guards.needs_spread(mark, guard) for mark, guard in chosen.items()):
             return chosen

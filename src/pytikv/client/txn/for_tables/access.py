@@ -302,6 +302,21 @@ def guard_read(txn: AsyncTransaction, key: bytes, owner: bytes) -> None:
         txn._writes.log.owners[key] = owner
 
 
+def note_presence(txn: AsyncTransaction, key: bytes, *, exists: bool) -> None:
+    """Let a serializable transaction check whether a key exists, after a read through `snapshot_at` has shown it."""
+    if txn._writes.log is not None:
+        txn._writes.log.presences.add((key, exists))
+
+
+def note_later_read(txn: AsyncTransaction) -> None:
+    """Tell a serializable transaction of a read at a new timestamp, whose result its locks keep true.
+
+    Its commit checks the other reads anyway. After this call its rollback does too, since they may not fit that result.
+    """
+    if txn._writes.log is not None:
+        txn._writes.log.has_later_reads = True
+
+
 def note_expiry(txn: AsyncTransaction, key: bytes, ts: int) -> None:
     """Let a serializable transaction commit only below `ts`, at which what it has read under a key expires."""
     if txn._writes.log is not None:

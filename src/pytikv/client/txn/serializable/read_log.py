@@ -253,7 +253,17 @@ class _Room:
 class ReadLog:
     """The reads of a transaction that reads at `read_ts`."""
 
-    __slots__ = ("_queries", "_room", "direct", "first_expiry", "is_contended", "owners", "presences", "read_ts")
+    __slots__ = (
+        "_queries",
+        "_room",
+        "direct",
+        "first_expiry",
+        "has_later_reads",
+        "is_contended",
+        "owners",
+        "presences",
+        "read_ts",
+    )
 
     def __init__(self, read_ts: int) -> None:
         self.read_ts = read_ts
@@ -266,7 +276,9 @@ class ReadLog:
         self.first_expiry: tuple[int, bytes] | None = None
         """The first timestamp at which something that was read has expired, and its key."""
         self.presences: set[tuple[bytes, bool]] = set()
-        """Keys with whether they exist, from lock requests that left no lock. These saw a later timestamp."""
+        """Keys with whether they exist, as a later timestamp has shown. No lock of theirs keeps them so."""
+        self.has_later_reads = False
+        """Whether the program has learned something at a later timestamp that the transaction's locks keep true."""
         self.is_contended = False
         """Whether a read has met the lock of another serializable commit."""
 

@@ -26,7 +26,7 @@ async def refuse_mixed_state(writes: Writes, options: TxnOptions, own_id: int, r
     if log is None or locks is None or not _may_come_from_data(reason):
         return
     # A lock request moves on to a later timestamp only after it has met a newer version or failed.
-    if locks.for_update_ts <= log.read_ts and not log.presences:
+    if locks.for_update_ts <= log.read_ts and not log.presences and not log.has_later_reads:
         return
     try:
         check = check_of(backend, options, log, writes.buffer, locks, own_id)
