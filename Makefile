@@ -16,7 +16,7 @@ NEWEST       := 3.14
 MUTATE_TOOLS := 'cosmic-ray~=8.4'
 
 # A new Python changes event loops, threads, signals, forks, TLS, the collector, pickles, annotations and bytecode.
-PYTHON_TESTS := $(addprefix tests/,test_*.py rt wire embedded calls settings/test_url.py client/test_*.py \
+PYTHON_TESTS := $(addprefix tests/,test_*.py introspection rt wire embedded calls settings/test_url.py client/test_*.py \
                   client/connections client/raw/test_raw_served.py client/txn/test_*.py client/txn/backend client/txn/for_tables \
                   client/txn/retries client/txn/state client/watch/test_lifetime.py \
                   model/queries model/records/test_hints.py model/description/test_class_types.py \

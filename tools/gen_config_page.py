@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Any, Literal, get_args, get_origin, get_type_hints
 
 import pytikv
-from pytikv.settings.explain import meanings
+from pytikv.introspection.docstrings import field_docstrings
 
 HEAD = """\
 <!-- `make generate` writes this page from the fields of the classes that it names. Do not edit it. -->
@@ -55,7 +55,7 @@ def section(title: str, name: str, use: str) -> str:
 def rows_of(name: str) -> dict[str, str]:
     """Return the table row of each option of a class."""
     cls = getattr(pytikv, name)
-    texts, hints = meanings(cls), get_type_hints(cls)
+    texts, hints = field_docstrings(cls), get_type_hints(cls)
     return {one.name: row(one, texts[one.name], hints[one.name]) for one in dataclasses.fields(cls) if one.init}
 
 

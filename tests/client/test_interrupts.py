@@ -17,7 +17,7 @@ from pathlib import Path
 import pytest
 
 import pytikv
-from pytikv._interrupts import is_interrupt
+from pytikv.introspection.frames import is_interrupt
 from pytikv.observe import telemetry
 from pytikv.rt import caller
 from pytikv.server.storage.latches import Latches

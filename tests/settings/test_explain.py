@@ -10,8 +10,9 @@ from typing import Any
 import pytest
 from typer.testing import CliRunner
 
+from pytikv.introspection.docstrings import field_docstrings
 from pytikv.settings.client_config import ClientConfig
-from pytikv.settings.explain import explained, meanings
+from pytikv.settings.explain import explained
 from pytikv.settings.kinds import Kind
 from pytikv.tools.cli.app import app
 
@@ -94,4 +95,4 @@ def test_secrets_are_not_shown() -> None:
 
 
 def test_a_class_without_source_code_has_no_meanings() -> None:
-    assert meanings(type("Made", (), {})) == {}
+    assert field_docstrings(type("Made", (), {})) == {}

@@ -26,7 +26,6 @@ never freed there, because its destructor would wait for threads of the parent.
 
 from __future__ import annotations
 
-import ctypes
 import math
 import os
 from collections.abc import Callable
@@ -37,6 +36,7 @@ from pytikv.calls.current import end_of_call
 from pytikv.codec import api
 from pytikv.codec.api import KeyCodec
 from pytikv.errors import ClientClosed, ConfigError, DeadlineExceeded, Outcome, StorageError
+from pytikv.introspection.memory import keep_for_ever
 from pytikv.observe.state import ClusterStats
 from pytikv.rt.forks import FORKED, is_same_process, notice_fork
 from pytikv.rt.interface import Runtime
@@ -282,7 +282,7 @@ class EmbeddedView:
         """Release the store at once. In a forked child, keep it in memory for ever."""
         if forked:
             # RocksDB's destructor must never run here, not even at exit: it would wait for the parent's threads.
-            ctypes.pythonapi.Py_IncRef(ctypes.py_object(self._store))
+            keep_for_ever(self._store)
             _stores.clear()
         else:
             self._store.close_feeds(self._flushes, waits=False)

@@ -33,8 +33,8 @@ from collections.abc import Callable, Coroutine
 from contextvars import Context, copy_context
 from typing import Any, Final, NoReturn, TypeVar, cast
 
-from pytikv._interrupts import is_interrupt, may_be_sent
 from pytikv.errors import ClientClosed, InvalidArgument, TikvError
+from pytikv.introspection.frames import clear_own_frames, is_interrupt, may_be_sent
 from pytikv.rt import resting
 from pytikv.rt.clock import monotonic, wall_time
 from pytikv.rt.connecting import open_connection
@@ -45,7 +45,6 @@ from pytikv.rt.polling import CallScope, SocketLoop
 from pytikv.rt.sockets import SocketTransport
 from pytikv.rt.tasks import Cancelled, LoopFuture, LoopTask, LoopTimer
 from pytikv.rt.tls import TlsContext
-from pytikv.rt.tracebacks import clear_own_frames
 from pytikv.rt.waits import gather, with_deadline
 from pytikv.rt.workers import WorkerExit
 

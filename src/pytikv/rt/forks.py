@@ -18,12 +18,14 @@ import mmap
 import os
 import sys
 import threading
+import time
 import weakref
 from collections.abc import Callable
 from typing import Any, Final, TypeVar
 
 from pytikv._interrupts import pass_interrupt
-from pytikv.rt import unfinished_imports
+from pytikv.introspection import unfinished_imports
+from pytikv.rt.clock import monotonic
 
 T = TypeVar("T")
 
@@ -34,6 +36,8 @@ FORKED: Final = (
 
 _MADV_WIPEONFORK: Final = 18  # Linux 4.14, include/uapi/asm-generic/mman-common.h
 _UNKNOWN_ADVICE: Final = -1
+_LONGEST_WAIT_S: Final = 5.0
+_POLL_S: Final = 0.002
 
 
 class _ProcessId:
@@ -130,6 +134,13 @@ def _run_actions() -> None:
                 stack.callback(action, owner)
 
 
+def _before_fork() -> None:
+    """Wait a few seconds at most until no other thread imports."""
+    deadline = monotonic() + _LONGEST_WAIT_S
+    while unfinished_imports.of_other_threads() and monotonic() < deadline:
+        time.sleep(_POLL_S)
+
+
 def _after_fork() -> None:
     # This is only possible now. Later, an unfinished import may be that of a thread of the child.
     unfinished_imports.remove()
@@ -137,6 +148,6 @@ def _after_fork() -> None:
 
 
 if hasattr(os, "register_at_fork"):
-    os.register_at_fork(before=unfinished_imports.wait, after_in_child=_after_fork)
+    os.register_at_fork(before=_before_fork, after_in_child=_after_fork)
 # The destructors of a child that has made no call must not end what the parent still uses.
 atexit.register(notice_fork)

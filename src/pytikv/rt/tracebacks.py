@@ -6,7 +6,6 @@ leads back to the exception, all of them, with pages and values, stay in memory 
 
 from __future__ import annotations
 
-import contextlib
 import copy
 from typing import TypeVar
 
@@ -22,23 +21,6 @@ def to_keep(error: E) -> E:
             one.__traceback__ = None
             left += [other for other in (one.__cause__, one.__context__) if other is not error]
     return error
-
-
-def clear_own_frames(error: BaseException) -> None:
-    """Delete the variables of our own frames that `error` has ended, so that a caller who stores it keeps none alive.
-
-    The traceback still shows every line, and the frames of other code keep their variables.
-    """
-    entry = error.__traceback__
-    while entry is not None:
-        frame = entry.tb_frame
-        if frame.f_globals.get("__name__", "").startswith("pytikv."):
-            # A frame that still runs cannot be cleared.
-            with contextlib.suppress(RuntimeError):
-                frame.clear()
-                # Before Python 3.13, a frame may have a copy of its variables, which this access updates.
-                _ = frame.f_locals
-        entry = entry.tb_next
 
 
 def to_raise(kept: E) -> E:

@@ -16,11 +16,11 @@ from collections.abc import Callable
 from typing import Final
 
 from pytikv.errors import ConfigError, StorageError
+from pytikv.introspection.memory import release_free_memory, use_one_heap
 from pytikv.proto import metapb_pb2 as metapb
 from pytikv.proto import pdpb_pb2 as pdpb
 from pytikv.rt.interface import Runtime
 from pytikv.rt.tls import load_client_tls
-from pytikv.server.allocator import release_free_memory, use_one_heap
 from pytikv.server.cleanup import Cleaner
 from pytikv.server.engine.interface import Buffers, Engine
 from pytikv.server.engine.meta import CLUSTER_ID_KEY, STORE_ID_KEY, EngineMeta, check_format, stored_api_version

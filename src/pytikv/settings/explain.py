@@ -7,15 +7,12 @@ it is read from the source file, if that file is installed.
 
 from __future__ import annotations
 
-import ast
 import dataclasses
-import inspect
-import itertools
 import re
-import textwrap
 from collections.abc import Mapping
 from typing import Any, Final
 
+from pytikv.introspection.docstrings import field_docstrings
 from pytikv.settings.kinds import is_secret
 
 _HIDDEN: Final = "***"
@@ -36,7 +33,7 @@ class Explained:
 
 def explained(config: Any, sources: Mapping[str, str]) -> list[Explained]:
     """Return an explanation of each option in `config`."""
-    texts = meanings(type(config))
+    texts = field_docstrings(type(config))
     found = []
     for field in dataclasses.fields(config):
         value = getattr(config, field.name)
@@ -52,22 +49,6 @@ def explained(config: Any, sources: Mapping[str, str]) -> list[Explained]:
                 fields={name.removeprefix(begin): at for name, at in sources.items() if name.startswith(begin)},
             )
         )
-    return found
-
-
-def meanings(cls: type) -> dict[str, str]:
-    """Return the docstrings of a class's fields, or an empty dict if the source file is missing."""
-    try:
-        tree = ast.parse(textwrap.dedent(inspect.getsource(cls)))
-    except (OSError, TypeError):
-        return {}
-    (definition,) = tree.body
-    body = definition.body if isinstance(definition, ast.ClassDef) else []
-    found = {}
-    for node, after in itertools.pairwise(body):
-        match node, after:
-            case ast.AnnAssign(target=ast.Name(id=name)), ast.Expr(value=ast.Constant(value=str(text))):
-                found[name] = " ".join(text.split())
     return found
 
 

@@ -8,13 +8,13 @@ but it is pending", "Task exception was never retrieved"). Sockets are counted t
 from __future__ import annotations
 
 import contextlib
-import gc
 import logging
 import os
 import threading
 import time
 from collections.abc import Callable, Collection
 
+from pytikv.introspection import collector
 from pytikv.rt.clock import monotonic
 
 _PATIENCE_SECONDS = 2.0
@@ -40,7 +40,7 @@ class LeakGuard:
         left = _left_after(_PATIENCE_SECONDS / 4, lambda: _open_sockets() - self._sockets)
         if left:
             # The collection also triggers the messages about unreferenced tasks.
-            gc.collect()
+            collector.collect()
             still = _open_sockets() - self._sockets
             leaks += [f"{len(left)} open sockets" + ("" if still else " (closed by the garbage collector)")]
         logging.getLogger("asyncio").removeHandler(self.complaints)

@@ -9,7 +9,7 @@ import pydantic
 import pytest
 from sqlmodel import Field, Relationship, Session, SQLModel, create_engine
 
-from pytikv._interrupts import is_interrupt
+from pytikv.introspection.frames import is_interrupt
 from pytikv.model import RowError, Sequence, Table, bulk
 from tests.support.cases import each_value
 

@@ -23,7 +23,6 @@ from collections.abc import Callable, Coroutine
 from functools import partial
 from typing import Any, Final
 
-from pytikv._interrupts import is_interrupt
 from pytikv.calls.current import current_context
 from pytikv.client.connections.backoff import Backoffer, RetryRules
 from pytikv.client.connections.middleware import AnyChannel, AnyPool
@@ -43,6 +42,7 @@ from pytikv.client.requests.read_times import ReadTimes
 from pytikv.client.resilience.admission import StillQueued
 from pytikv.client.resilience.hedging import Hedger, race
 from pytikv.errors import ConnectionFailed, TikvError
+from pytikv.introspection.frames import is_interrupt
 from pytikv.observe.telemetry import CallRecord, current_record
 from pytikv.rt.tracebacks import to_keep
 from pytikv.settings.client_config import ClientConfig, ReplicaRead

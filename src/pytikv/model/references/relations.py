@@ -9,7 +9,6 @@ that is declared twice, or unpickled, finds the children of its namesakes by the
 from __future__ import annotations
 
 import functools
-import gc
 import itertools
 import weakref
 from collections.abc import Mapping
@@ -40,8 +39,11 @@ class Relations:
         """The names of parents that were not declared after this table. An earlier namesake may stand in."""
 
         if self._refusal() is not None:
+            # The import is here because few programs need it.
+            from pytikv.introspection import collector
+
             # A table that is found by its name may be unused, and not collected yet.
-            gc.collect()
+            collector.collect()
             if (error := self._refusal()) is not None:
                 raise error
         for child, reference, parent in self._connections():

@@ -3,7 +3,6 @@ find the other's rows. Their indexes may differ, as those of two releases do."""
 
 from __future__ import annotations
 
-import gc
 import weakref
 from typing import Final
 
@@ -28,7 +27,11 @@ def register(schema: TableSchema) -> Registration:
     """Register a table. Raises SchemaError if it conflicts with another one."""
     place = (schema.prefix, schema.name)
     if _conflicts(place, schema):
-        gc.collect()  # the other table may be unused, but still referenced by an old traceback
+        # The import is here because few programs need it.
+        from pytikv.introspection import collector
+
+        # The other table may be unused, but still referenced by an old traceback.
+        collector.collect()
         if _conflicts(place, schema):
             raise SchemaError(
                 f"this program has another table {schema.name!r} with other keys or groups: use that one, or choose "

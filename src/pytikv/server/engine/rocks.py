@@ -25,8 +25,6 @@ RocksDB never starts them again, so the child cannot open another store either.
 from __future__ import annotations
 
 import contextlib
-import ctypes
-import gc
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import AbstractContextManager
 from operator import itemgetter
@@ -36,6 +34,8 @@ from rocksdict import DbClosedError, Rdict, RdictIter, ReadOptions
 from rocksdict import WriteBatch as RocksBatch
 
 from pytikv.errors import Outcome, StorageError
+from pytikv.introspection import collector
+from pytikv.introspection.memory import keep_for_ever
 from pytikv.rt import forks
 from pytikv.rt.exit_guard import guarded
 from pytikv.rt.locks import mutex
@@ -362,7 +362,7 @@ class RocksEngine:
             guarded(self._close, cfs)
         # RocksDB closes when the last reference is gone. Existing cursors and snapshots hold some.
         del cfs
-        gc.collect(0)
+        collector.collect(0)
         self._seal.renew()
         self._mark.close()
         self._path_lock.release()
@@ -376,7 +376,7 @@ class RocksEngine:
     def _abandon(self) -> None:
         """Disable the engine in a forked child, without freeing anything."""
         for part in (self._db, *self._cfs.values(), *self._handles.values()):
-            ctypes.pythonapi.Py_IncRef(ctypes.py_object(part))
+            keep_for_ever(part)
         self._cfs, self._handles = {}, {}
         self._is_closed = True
         self._closed_text = "this process was forked, and the engine belongs to its parent"

@@ -9,8 +9,8 @@ from typing import Final
 
 from rocksdict import DbClosedError
 
-from pytikv._interrupts import is_interrupt
 from pytikv.errors import StorageError
+from pytikv.introspection.frames import is_interrupt
 
 _MODULES: Final = ("builtins", "rocksdict")
 

@@ -6,8 +6,8 @@ from collections.abc import Callable, Iterable
 from typing import Any, Final, TypeVar
 
 from pytikv import IncompleteWrite, TransactionClient
+from pytikv.introspection.collector import fewer_collections
 from pytikv.model import RowError, Table, bulk
-from pytikv.transfer.collector import fewer_collections
 
 R = TypeVar("R")
 _ROWS_A_TRANSACTION: Final = 2048

@@ -16,7 +16,7 @@ from pytikv.client.txn.backend.interface import TxnBackend
 from pytikv.client.txn.state.sharing.callers import current_caller
 from pytikv.client.txn.state.sharing.ledger import Caller
 from pytikv.errors import InvalidArgument
-from pytikv.rt.awaiting import is_waiting_for
+from pytikv.introspection.tasks import is_waiting_for
 from pytikv.rt.running_task import running_task
 from pytikv.settings.strictness import Hazard, report
 

@@ -95,8 +95,8 @@ def load(
     With ?strict=true in the URL, the load stops before it drops a column, resets a stored value or meets a key twice,
     unless a flag allows that.
     """
+    from pytikv.introspection.collector import fewer_collections
     from pytikv.model.bulk import load as load_rows
-    from pytikv.transfer.collector import fewer_collections
 
     # The command prints the report itself. Without a handler, Python would print the load's warning as well.
     logging.getLogger("pytikv.load").addHandler(_SILENT)

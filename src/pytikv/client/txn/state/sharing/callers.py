@@ -12,6 +12,7 @@ from contextvars import ContextVar
 from typing import Any, Final
 
 from pytikv.client.txn.state.sharing.ledger import Caller
+from pytikv.introspection.tasks import runs_one_call
 from pytikv.rt.running_task import running_task
 
 _MAX_CREATORS: Final = 16  # each task of an endless chain may start the next
@@ -45,7 +46,7 @@ def count_call() -> Caller:
 
 def _register(task: Any) -> Caller:
     creator, calls = _creator.get() or (None, 0)
-    if creator is not None and _runs_one_call(task):
+    if creator is not None and runs_one_call(task):
         caller = creator
     else:
         creators = () if creator is None else ((creator.name, calls), *creator.creators[: _MAX_CREATORS - 1])
@@ -53,8 +54,3 @@ def _register(task: Any) -> Caller:
         _creator.set((caller, 0))
     _callers[task] = caller
     return caller
-
-
-def _runs_one_call(task: Any) -> bool:
-    frame = getattr(task.get_coro(), "cr_frame", None)
-    return frame is not None and frame.f_globals.get("__name__", "").startswith("pytikv.")

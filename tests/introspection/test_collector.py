@@ -6,7 +6,7 @@ import gc
 
 import pytest
 
-from pytikv.transfer.collector import fewer_collections
+from pytikv.introspection.collector import fewer_collections
 
 
 def look_and_fail(before: int) -> None:

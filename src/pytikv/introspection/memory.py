@@ -1,6 +1,7 @@
-"""Keeps a store's process small after a burst of writes. No effect with a C library other than glibc.
+"""Manages a store's memory below Python: the reference counts of CPython, and the heaps of glibc.
 
-glibc keeps freed memory, in a separate heap for each thread. Source: mallopt(3), malloc_trim(3).
+glibc keeps freed memory, in a separate heap for each thread, so a process stays large after a burst of writes. With
+another C library, the functions for heaps have no effect. Source: mallopt(3), malloc_trim(3).
 """
 
 from __future__ import annotations
@@ -11,6 +12,11 @@ from typing import Final
 
 _M_ARENA_MAX: Final = -8
 _LIBC: Final = ctypes.CDLL(None) if sys.platform == "linux" else None
+
+
+def keep_for_ever(value: object) -> None:
+    """Keep an object alive, so that its destructor does not run even when the process exits."""
+    ctypes.pythonapi.Py_IncRef(ctypes.py_object(value))
 
 
 def use_one_heap() -> None:

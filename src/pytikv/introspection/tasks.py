@@ -1,7 +1,7 @@
-"""Tells whether one asyncio task is waiting for another.
+"""Tells whose code an asyncio task runs, and whether one task is waiting for another.
 
-asyncio has no public way to ask this before Python 3.14. But whatever waits for a future has given it a callback, and
-the callbacks of asyncio itself lead to the waiting task. With a callback of any other form, the answer is no.
+asyncio has no public way to ask the latter before Python 3.14. But whatever waits for a future has given it a callback,
+and the callbacks of asyncio itself lead to the waiting task. With a callback of any other form, the answer is no.
 """
 
 from __future__ import annotations
@@ -10,6 +10,12 @@ import contextlib
 import functools
 from collections.abc import Iterator
 from typing import Any
+
+
+def runs_one_call(task: Any) -> bool:
+    """Tell whether a task was made around a coroutine of pytikv, and not of the program."""
+    frame = getattr(task.get_coro(), "cr_frame", None)
+    return frame is not None and frame.f_globals.get("__name__", "").startswith("pytikv.")
 
 
 def is_waiting_for(waiter: Any, task: Any) -> bool:

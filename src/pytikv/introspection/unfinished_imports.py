@@ -2,25 +2,23 @@
 
 Python locks a module while a thread imports it, and the child inherits that lock without the thread. pytikv imports
 many of its parts at their first use, also in its own threads, so a program cannot know when a fork is safe. Therefore a
-fork waits for such imports. If one is still running after all, the child removes the module and can import it again.
+fork waits for such imports, in `rt.forks`. If one is still running after all, the child removes the module and can
+import it again.
 
 This covers only modules that pytikv may need. A module of the program can do anything while it is imported, so it may
 never finish, and must not run twice.
 
 Python has no public way to tell which thread imports a module, or to free its lock. The locks are a private part of
 `importlib`, with the same form in CPython 3.11 to 3.14. If they are missing or have another form, this module does
-nothing, the rest of the handling of forks still works, and `tests/rt/test_forks.py` fails.
+nothing, the rest of the handling of forks still works, and the tests of this module fail.
 """
 
 from __future__ import annotations
 
 import _thread
 import sys
-import time
 from types import BuiltinFunctionType
 from typing import Any, Final
-
-from pytikv.rt.clock import monotonic
 
 _LIBRARIES: Final = frozenset(
     {
@@ -35,18 +33,9 @@ _LIBRARIES: Final = frozenset(
         "prometheus_client",
     }
 )
-_LONGEST_WAIT_S: Final = 5.0
-_POLL_S: Final = 0.002
 
 _locks: Final[Any] = getattr(sys.modules.get("_frozen_importlib"), "_module_locks", None)
 """Maps the name of a module to a weak reference to its lock, whose `owner` is the id of a thread or None."""
-
-
-def wait() -> None:
-    """Wait a few seconds at most until no other thread imports. Call this before a fork."""
-    deadline = monotonic() + _LONGEST_WAIT_S
-    while _of_other_threads() and monotonic() < deadline:
-        time.sleep(_POLL_S)
 
 
 def remove() -> None:
@@ -54,14 +43,14 @@ def remove() -> None:
     # With gevent, threads are greenlets, which go on in the child.
     if not isinstance(_thread.get_ident, BuiltinFunctionType):
         return
-    for name in _of_other_threads():
+    for name in of_other_threads():
         del _locks[name]
         spec = getattr(sys.modules.get(name), "__spec__", None)
         if getattr(spec, "_initializing", False):
             del sys.modules[name]
 
 
-def _of_other_threads() -> list[str]:
+def of_other_threads() -> list[str]:
     """Return the names of the modules whose locks other threads hold."""
     try:
         return [name for name, reference in _locks.copy().items() if _may_be_needed(name) and _is_foreign(reference())]
