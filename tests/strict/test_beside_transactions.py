@@ -1,8 +1,11 @@
 """Inside a transaction's block, a strict client cannot stand in for the transaction."""
 
 import asyncio
+import contextvars
 from dataclasses import dataclass
+from datetime import datetime
 
+import anyio
 import pytest
 
 from pytikv import AsyncTransactionClient, InvalidArgument
@@ -10,6 +13,7 @@ from pytikv.model import Sequence, Table
 from pytikv.model.batch import multi_get
 from pytikv.model.bulk import load
 from pytikv.model.patterns import Counter, Lease
+from pytikv.model.patterns.sweeper import Sweeper
 
 
 @dataclass
@@ -103,26 +107,127 @@ WAITS = [
 ]
 
 
-def test_a_task_belongs_to_the_block_only_while_that_waits_for_it():
+CALLS = [(seats.get, 1), (seats.put, Seat(1))]
+
+
+async def helper(db, call, argument):
+    await call(db, argument)
+
+
+def with_strict_client(test):
     async def main():
         async with await AsyncTransactionClient.connect("embedded://:memory:", strict=True) as db:
-            done = asyncio.Event()
-
-            async def helper(call, argument):
-                try:
-                    await call(db, argument)
-                finally:
-                    done.set()
-
-            for wait in WAITS:
-                for call in [(seats.get, 1), (seats.put, Seat(1))]:
-                    with pytest.raises(InvalidArgument, match="inside a transaction"):
-                        async with db.begin():
-                            await wait(helper(*call))
-            done.clear()
-            async with asyncio.TaskGroup() as background, db.begin():
-                background.create_task(helper(seats.put, Seat(2)))
-                await done.wait()
-            assert await seats.select().all(db) == [Seat(2)]
+            await test(db)
 
     asyncio.run(main())
+
+
+@pytest.mark.parametrize("wait", WAITS, ids=["task", "gather", "group", "wait_for", "nested"])
+def test_a_task_that_the_block_is_seen_to_await_is_refused(wait):
+    async def test(db):
+        for call in CALLS:
+            with pytest.raises(InvalidArgument, match="inside a transaction"):
+                async with db.begin():
+                    await wait(helper(db, *call))
+        assert await seats.select().all(db) == []
+
+    with_strict_client(test)
+
+
+async def as_completed(work):
+    for one in asyncio.as_completed([work]):
+        await one
+
+
+async def in_anyio_group(work):
+    async def wrapper():
+        await work
+
+    async with anyio.create_task_group() as group:
+        group.start_soon(wrapper)
+
+
+async def by_event(work):
+    is_done, task = asyncio.Event(), asyncio.create_task(work)
+    task.add_done_callback(lambda _: is_done.set())
+    await is_done.wait()
+    await task
+
+
+@pytest.mark.parametrize("wait", [as_completed, in_anyio_group, by_event])
+def test_any_other_task_of_an_open_block_is_warned_and_goes_on(wait):
+    async def test(db):
+        for call, remedy in zip(CALLS, ["db.snapshot", "db.run"], strict=True):
+            with pytest.warns(RuntimeWarning, match=f"given the client in .*task.* still open.* use .*{remedy}"):
+                async with db.begin():
+                    await wait(helper(db, *call))
+        assert await seats.select().all(db) == [Seat(1)]
+
+    with_strict_client(test)
+
+
+def test_each_remedy_of_the_warning_avoids_it():
+    async def test(db):
+        async def own_transactions():
+            await db.run(seats.put, Seat(1))
+            assert await seats.get(db.snapshot(), 1) == Seat(1)
+
+        started_outside = asyncio.create_task(helper(db, seats.put, Seat(2)))
+        async with db.begin():
+            await by_event(own_transactions())
+            await started_outside
+            await asyncio.create_task(helper(db, seats.put, Seat(3)), context=contextvars.Context())
+        assert await seats.select().all(db) == [Seat(1), Seat(2), Seat(3)]
+
+    with_strict_client(test)
+
+
+def test_a_task_is_not_warned_after_the_block_or_with_another_client():
+    async def test(db):
+        async with await AsyncTransactionClient.connect("embedded://:memory:", strict=True) as other, db.begin():
+            await by_event(helper(other, seats.put, Seat(1)))
+            await by_event(helper(db.with_options(strict=False), seats.put, Seat(1)))
+            has_ended = asyncio.Event()
+
+            async def later():
+                await has_ended.wait()
+                await seats.put(db, Seat(2))
+
+            task = asyncio.create_task(later())
+        has_ended.set()
+        await task
+        assert await seats.select().all(db) == [Seat(1), Seat(2)]
+
+    with_strict_client(test)
+
+
+def test_a_task_is_refused_in_a_block_of_its_own():
+    async def test(db):
+        async def own_block():
+            with pytest.raises(InvalidArgument, match="inside a transaction"):
+                await db.run(lambda txn: seats.put(db, Seat(1)))
+
+        async with db.begin():
+            await by_event(own_block())
+
+    with_strict_client(test)
+
+
+@dataclass
+class Hold:
+    id: int
+    until: datetime
+
+
+holds = Table("beside_hold", Hold, key="id", expires="until")
+
+
+def test_a_sweeper_does_not_belong_to_the_block_that_starts_it():
+    async def test(db):
+        reads = asyncio.Queue()
+        sweeper = Sweeper(db, [holds], on_sweep=lambda *_: reads.put_nowait(seats.get(db, 1)))
+        await seats.put(db, Seat(1))
+        async with db.begin(), sweeper:
+            assert await (await asyncio.wait_for(reads.get(), 60)) == Seat(1)
+
+    with_strict_client(test)

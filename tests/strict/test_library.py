@@ -90,7 +90,8 @@ def test_a_task_that_a_transaction_starts_may_write_with_the_client(new_place):
         async with pytikv.AsyncTransactionClient.connect(store.url, **store.options, strict=True) as db, db.begin():
             done = asyncio.Event()
             task = asyncio.create_task(background(db, done))
-            await done.wait()
+            with pytest.warns(RuntimeWarning, match="a rollback will not undo it"):
+                await done.wait()
             await task
             with pytest.raises(pytikv.InvalidArgument, match="inside a transaction"):
                 await parts.put(db, Part(2, "b"))

@@ -21,6 +21,7 @@ from pytikv.client.arguments import check_seconds
 from pytikv.client.txn.blocking.client import TransactionClient
 from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.client.txn.for_tables.access import backend_of, core_of, runtime_of
+from pytikv.client.txn.state.open_blocks import leave_blocks
 from pytikv.errors import ClientClosed, InvalidArgument, TikvError, WrongType
 from pytikv.model.changes.deployment import checked_tables
 from pytikv.model.patterns.lease import Lease, LeaseLost
@@ -134,6 +135,7 @@ class Sweeper:
     async def _run(self, table: Table[Any]) -> None:
         forget_ambient()
         forget_record()
+        leave_blocks()
         while True:
             try:
                 await self._round(table)

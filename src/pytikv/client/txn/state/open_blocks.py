@@ -2,12 +2,14 @@
 
 A table's call that is given the client there is no part of the transaction, which is nearly always a slip.
 
-A task that is started inside a block belongs to it only while the block waits for it. Any other may be meant to run
-beside the transaction, or long after it.
+A task that is started inside a block inherits it with the context. If the block is seen to wait for the task, the task
+belongs to it, and the call is refused. Any other task may be awaited in a way that cannot be followed, or may be meant
+to run beside the transaction, so it gets a warning. Once the transaction has ended, the task is free.
 """
 
 from __future__ import annotations
 
+import warnings
 import weakref
 from contextvars import ContextVar
 from typing import Final, NamedTuple, Protocol
@@ -36,9 +38,10 @@ class _Block(NamedTuple):
         txn = self.txn()
         return txn is not None and txn.is_open
 
-    def has_running_code(self, backend: TxnBackend) -> bool:
-        if not self.is_open or self.connection_id != id(backend.shared):
-            return False
+    def is_open_on(self, backend: TxnBackend) -> bool:
+        return self.is_open and self.connection_id == id(backend.shared)
+
+    def has_running_code(self) -> bool:
         if self.caller is current_caller():
             return True
         owner = self.caller.task()
@@ -54,24 +57,65 @@ def enter_block(txn: _Transaction, backend: TxnBackend) -> None:
     _blocks.set((*outer, _Block(weakref.ref(txn), id(backend.shared), current_caller())))
 
 
+def leave_blocks() -> None:
+    """Free a background task of pytikv from the blocks in which it was started."""
+    _blocks.set(())
+
+
 def check_read(backend: TxnBackend) -> None:
     """Report a table's read that was given the client in the block of a transaction with the same connection."""
     for block in _blocks.get():
-        if block.has_running_code(backend):
-            error = InvalidArgument(
-                "a table's read was given the client inside a transaction, so it would miss the transaction's writes, "
-                "and the commit would not check it: pass the transaction, or db.snapshot() to read outside it"
-            )
-            report(Hazard.READ_BESIDE_TRANSACTION, error, strict=backend.config.strict)
+        if block.is_open_on(backend):
+            _report_read(backend)
+            return
+
+
+def _report_read(backend: TxnBackend) -> None:
+    slip = "a table's read was given the client"
+    if _is_inside_block(backend):
+        error = InvalidArgument(
+            f"{slip} inside a transaction, so it would miss the transaction's writes, and the commit would not check "
+            "it: pass the transaction, or db.snapshot() to read outside it"
+        )
+        report(Hazard.READ_BESIDE_TRANSACTION, error, strict=backend.config.strict)
+    elif backend.config.strict:
+        _warn_task(slip, "it misses the transaction's writes, and the commit does not check it", "db.snapshot()")
 
 
 def check_write(backend: TxnBackend, operation: str, table: str) -> None:
     """Like `check_read`, for an operation that writes."""
     for block in _blocks.get():
-        if block.has_running_code(backend):
-            error = InvalidArgument(
-                f"{operation} of table {table!r} was given the client inside a transaction, so a rollback would not "
-                "undo it. Nothing was written: pass the transaction to a call that takes one, or write after the "
-                "block. A db.run of its own inside the block stays too, but is repeated with each attempt"
-            )
-            report(Hazard.WRITE_BESIDE_TRANSACTION, error, strict=backend.config.strict)
+        if block.is_open_on(backend):
+            _report_write(backend, operation, table)
+            return
+
+
+def _report_write(backend: TxnBackend, operation: str, table: str) -> None:
+    slip = f"{operation} of table {table!r} was given the client"
+    if _is_inside_block(backend):
+        error = InvalidArgument(
+            f"{slip} inside a transaction, so a rollback would not undo it. Nothing was written: pass the transaction "
+            "to a call that takes one, or write after the block. A db.run of its own inside the block stays too, but "
+            "is repeated with each attempt"
+        )
+        report(Hazard.WRITE_BESIDE_TRANSACTION, error, strict=backend.config.strict)
+    elif backend.config.strict:
+        _warn_task(slip, "a rollback will not undo it", "a db.run of its own")
+
+
+def _is_inside_block(backend: TxnBackend) -> bool:
+    return any(block.is_open_on(backend) and block.has_running_code() for block in _blocks.get())
+
+
+def _warn_task(slip: str, harm: str, beside: str) -> None:
+    # The depth of the program's call varies, so the text names the task's function instead of a line.
+    task = running_task()
+    function = getattr(task and task.get_coro(), "__qualname__", None)
+    where = "a task" if function is None else f"the task {function}"
+    warnings.warn(
+        f"{slip} in {where}, which was started inside a transaction that is still open, so {harm}. Pass the "
+        f"transaction. If the task is meant to run beside the transaction, use {beside}, or start the task outside "
+        "the block or with create_task(..., context=contextvars.Context())",
+        RuntimeWarning,
+        stacklevel=1,
+    )
