@@ -49,7 +49,7 @@ endef
 # Two installers must not write to one environment at once.
 .NOTPARALLEL:
 .DEFAULT_GOAL := help
-.PHONY: help tools kube demo test test-long test-tikv newest pure-protobuf coverage lint type sim mutate bench interop docs check generate proto lock clean
+.PHONY: help tools kube demo test test-long test-tikv last-release newest pure-protobuf coverage lint type sim mutate bench interop docs check generate proto lock clean
 
 help: ## List the targets
 	@grep -E '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | sed -E 's/:.*## /\t/' | expand -t 16
@@ -91,6 +91,9 @@ test-tikv: $(HAS)-test ## Run the tests on real PD and TiKV (BINARIES=~/.tiup, o
 	@[ -n "$(BINARIES)" ] || { echo "make test-tikv needs real servers. Install them with \`tiup install pd:v8.5.7 tikv:v8.5.7\`" \
 	  "and pass BINARIES=~/.tiup, or pass a folder with pd-server and tikv-server." >&2; exit 2; }
 	$(BIN)/python -m pytest -n $(WORKERS) --dist worksteal --pytikv-binaries="$(BINARIES)" $(ARGS)
+
+last-release: $(HAS)-test ## Run the documented examples of the last release with this source
+	$(BIN)/python -m pytest -n $(WORKERS) --dist worksteal tests/project/docs/released_examples.py $(ARGS)
 
 newest: ## Run the tests that depend on Python's version with the newest one, from PATH or conda-forge; without it, only name it
 	@python=$$(command -v python$(NEWEST)); \

@@ -4,7 +4,6 @@ import base64
 import copy
 import importlib
 import json
-import os
 import pickle
 import pkgutil
 import subprocess
@@ -23,6 +22,7 @@ from pytikv.model.export import ExportReport
 from pytikv.model.regions import TablePart
 from tests.pickle_samples import USERS, User, results
 from tests.support.paths import ROOT
+from tests.support.releases import environment_of
 
 # Each commit pickled the list that the first test unpacks.
 PICKLES = json.loads(Path(__file__).with_name("released_pickles.json").read_text())
@@ -96,13 +96,10 @@ def test_tables_and_conditions_of_the_release_find_rows(store):
 
 
 def test_the_release_loads_our_results(made, tmp_path):
-    archive = tmp_path / "release.zip"
-    if subprocess.run(["git", "archive", "-0", "-o", archive, "ff8a47f2:src"], cwd=ROOT, check=False).returncode:
-        pytest.skip("this copy lacks the repository's history")
     made["check"].problems.append(Problem("missing", "age", b"k", b"v"))
     made["table"] = Table("user", User, key="id", index=["age"])
     program = "import pickle, sys, pytikv; print(pytikv.__version__, pickle.load(sys.stdin.buffer))"
-    env = os.environ | {"PYTHONPATH": str(archive)}
+    env = environment_of("ff8a47f2", tmp_path)
     output = subprocess.check_output([sys.executable, "-c", program], input=pickle.dumps(made), cwd=ROOT, env=env)
     assert output.startswith(b"0.2.0 {'load': LoadReport(rows=3")
 

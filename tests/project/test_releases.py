@@ -8,9 +8,8 @@ from packaging.version import Version
 
 import pytikv
 from tests.support.paths import ROOT
+from tests.support.releases import RELEASES
 
-PAGE = (ROOT / "docs" / "reference" / "compatibility.md").read_text()
-RELEASES = re.findall(r"^\| (\S+) \| \d{4}-\d\d-\d\d \| `(\w+)` \|$", PAGE, re.MULTILINE)
 HEADINGS = re.findall(r"^## (.+)", (ROOT / "CHANGELOG.md").read_text(), re.MULTILINE)
 VERSION = Version(pytikv.__version__)
 

@@ -2,7 +2,6 @@
 
 import dataclasses
 import json
-import os
 import pathlib
 import subprocess
 import sys
@@ -14,6 +13,7 @@ from pytikv.model import RowError, Table, apply, plan
 from tests.model.catalog.test_memory import NAME, release
 from tests.support import earlier_release
 from tests.support.earlier_release import act, listed, tables
+from tests.support.releases import environment_of
 
 SAMPLE = pathlib.Path(__file__).with_name("earlier_descriptions.json")
 NAMES = ["plain", "model", "checked", "tagged", "peer"]
@@ -52,16 +52,9 @@ def test_an_upgrade_in_an_earlier_description_is_remembered(restored):
 @pytest.fixture
 def old_program(tmp_path):
     """Return a function that runs the real code of 87a67ec4."""
-    archive, root = tmp_path / "old.tar", pathlib.Path(__file__).parents[3]
-    made = subprocess.run(
-        ["git", "archive", "-o", archive, "87a67ec4", "src"], cwd=root, capture_output=True, check=False
-    )
-    if made.returncode:
-        pytest.skip("this checkout lacks the history")
-    subprocess.run(["tar", "-xf", archive, "-C", tmp_path], check=True)
+    environment = environment_of("87a67ec4", tmp_path)
 
     def run(*arguments):
-        environment = os.environ | {"PYTHONPATH": str(tmp_path / "src")}
         done = subprocess.run(
             [sys.executable, "-P", *arguments], env=environment, capture_output=True, text=True, check=False
         )

@@ -15,7 +15,7 @@ from pytikv.model import apply, plan
 from pytikv.model.description.stored_form import digest_of
 from pytikv.tools.cli.table.modules import find_table
 from tests.strict.changed_tables import assert_refused, db, running
-from tests.support.paths import ROOT
+from tests.support.releases import environment_of
 
 __all__ = ["db"]
 
@@ -243,18 +243,17 @@ t = Table("t", Row, key="id", index=["name", Index("id", name="named", where=lam
 @pytest.mark.process
 @pytest.mark.parametrize("history", ["module", "file", "changed"])
 def test_what_version_0_2_has_stored_still_matches(release, tmp_path, history):
-    archive, url = tmp_path / "release.zip", f"embedded://{tmp_path}/store"
-    if subprocess.run(["git", "archive", "-0", "-o", archive, "ff8a47f2:src"], cwd=ROOT, check=False).returncode:
-        # The code of an earlier release comes from git, which a source archive does not have.
-        pytest.skip("this copy lacks the repository's history")
+    environment, url = environment_of("ff8a47f2", tmp_path), f"embedded://{tmp_path}/store"
 
     def write_with_0_2(spec="app.models"):
         command = [sys.executable, "-c", EARLIER, url, spec, history]
-        subprocess.run(command, env=os.environ | {"PYTHONPATH": str(archive)}, check=True, timeout=120)
+        subprocess.run(command, env=environment, check=True, timeout=120)
 
     modules = {"app.models": MIXED, "app.utils": UTILS, "utils": UTILS}
     one = release(modules)
     write_with_0_2("app/models.py" if history == "file" else "app.models")
+    with TransactionClient.connect(url) as client:
+        assert plan(client, [one]) == []
     if history == "changed":
         # This release has written without `apply`, so it needs no review when it becomes strict.
         one = release(modules | {"app.models": MIXED.replace('default=""', 'default="?"')})

@@ -1,6 +1,5 @@
 """Released versions keep working on tables with references. They run from the repository's history."""
 
-import os
 import subprocess
 import sys
 
@@ -9,7 +8,7 @@ import pytest
 from pytikv import TransactionClient
 from pytikv.model import Table, apply, plan
 from tests.model.catalog.links.support import Post, User, catalog, filled, referrers_of, release, states, steps
-from tests.support.paths import ROOT
+from tests.support.releases import environment_of
 
 pytestmark = [pytest.mark.long, pytest.mark.process]
 
@@ -44,11 +43,8 @@ def db(place):
 @pytest.fixture
 def run_release(place, tmp_path):
     def run(commit, program):
-        archive = tmp_path / "release.zip"
-        if subprocess.run(["git", "archive", "-0", "-o", archive, f"{commit}:src"], cwd=ROOT, check=False).returncode:
-            pytest.skip("this copy lacks the repository's history")
         command = [sys.executable, "-c", f"{PRELUDE}{program}db.close()", place.url]
-        subprocess.run(command, cwd=tmp_path, env=os.environ | {"PYTHONPATH": str(archive)}, check=True, timeout=120)
+        subprocess.run(command, cwd=tmp_path, env=environment_of(commit, tmp_path), check=True, timeout=120)
 
     return run
 

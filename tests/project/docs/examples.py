@@ -1,0 +1,139 @@
+"""Runs the examples of a page, and compares what they print with what the page shows.
+
+The `python` blocks of a page share one namespace and run in order. Addresses of servers are replaced by those of the
+test, and paths below /tmp by its folder. In `console` blocks, each line after `$ ` runs with `PYTIKV_URL` set to the
+test server, except those that install something, never end, or run the demo. Both kinds find each `python` block that
+has a title as a file of that name. Other blocks do not run.
+
+A `text` block with `title="Output"` must match the standard output of the block right before it. As in doctest, `...`
+matches any text, and all white space is equal. Output that differs in every run has another title and is not compared.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import dataclasses
+import doctest
+import os
+import re
+import socket
+import subprocess
+import sys
+from collections.abc import Iterator
+from pathlib import Path
+
+FENCE = re.compile(r'^```(\w+)(?: title="([^"]+)")?[^\n]*\n(.*?)^```$', re.MULTILINE | re.DOTALL)
+END_OF_BLOCK = "\0"
+DEFAULT_URL = "tikv://127.0.0.1:2379"
+NOT_RUN = ("pip install", "make ", "pytikv demo", "pytikv serve", "pytikv cluster up", "git clone", "cd ")
+
+
+@dataclasses.dataclass
+class Block:
+    line: int
+    language: str
+    title: str | None
+    text: str
+    output: str | None = None
+
+
+def blocks(page: Path, language: str) -> list[Block]:
+    text = page.read_text()
+    found: list[Block] = []
+    end = 0
+    for match in FENCE.finditer(text):
+        block = Block(text[: match.start(3)].count("\n") + 1, *match.groups())
+        if block.title == "Output":
+            follows_example = found and found[-1].language in ("python", "console")
+            assert follows_example, f"{page}:{block.line}: this output follows no block that runs"
+            assert text[end : match.start()].isspace(), f"{page}:{block.line}: text separates output and example"
+            found[-1].output = block.text
+        found.append(block)
+        end = match.end()
+    return [block for block in found if block.language == language]
+
+
+def check_output(page: Path, block: Block, printed: str) -> None:
+    if block.output is not None:
+        flags = doctest.ELLIPSIS | doctest.NORMALIZE_WHITESPACE
+        matches = doctest.OutputChecker().check_output(block.output, printed, flags)
+        assert matches, f"{page}:{block.line}: the page shows\n{block.output}but the example printed\n{printed}"
+
+
+@contextlib.contextmanager
+def closed_address() -> Iterator[str]:
+    """An address that nobody listens on."""
+    with socket.socket() as bound:
+        bound.bind(("127.0.0.1", 0))
+        yield f"127.0.0.1:{bound.getsockname()[1]}"
+
+
+def with_python(pages: list[Path], language: str) -> list[Path]:
+    return [page for page in pages if blocks(page, language)]
+
+
+def program(page: Path, addresses: dict[str, str]) -> str:
+    """Return the Python examples of a page, on their lines."""
+    source = ""
+    for block in blocks(page, "python"):
+        source += "\n" * max(0, block.line - source.count("\n") - 1) + block.text
+        source += f"print(end={END_OF_BLOCK!r})\n"
+    for address, replacement in addresses.items():
+        source = source.replace(address, replacement)
+    return source
+
+
+def write_titled_blocks(page: Path, folder: Path) -> None:
+    for block in blocks(page, "python"):
+        if block.title:
+            (folder / block.title).write_text(block.text)
+
+
+def run_program(page: Path, source: str, folder: Path, *, compares: bool = True) -> None:
+    assert ":2379" not in source, f"{page}: an example would connect to a server that the test did not start"
+    environment = {k: v for k, v in os.environ.items() if not k.startswith("PYTIKV_")}
+    write_titled_blocks(page, folder)
+    script = folder / "page.py"
+    script.write_text(source)
+    command = [sys.executable, "-W", "error", str(script)]
+    done = subprocess.run(command, cwd=folder, env=environment, capture_output=True, text=True, timeout=60)
+    assert done.returncode == 0, f"{page}: {done.stderr}"
+    for block, printed in zip(blocks(page, "python"), done.stdout.split(END_OF_BLOCK)[:-1], strict=True):
+        if compares:
+            check_output(page, block, printed)
+
+
+def commands(block: Block) -> list[str]:
+    """Return the commands of a `console` block that can run in a test."""
+    lines = block.text.replace("\\\n", "").splitlines()
+    return [line[2:] for line in lines if line.startswith("$ ") and not line[2:].startswith(NOT_RUN)]
+
+
+def run_command(command: str, folder: Path, url: str) -> str:
+    assert ":2379" not in command, f"{command} would connect to a server that the test did not start"
+    search_path = f"{Path(sys.executable).parent}:{os.environ['PATH']}"
+    environment = {**os.environ, "PYTIKV_URL": url, "PATH": search_path}
+    done = subprocess.run(
+        command, shell=True, cwd=folder, env=environment, input="", capture_output=True, text=True, timeout=60
+    )
+    assert done.returncode == 0, f"{command}: {done.stdout}{done.stderr}"
+    return done.stdout
+
+
+def check_python_examples(page: Path, url: str, folder: Path, *, compares: bool = True) -> None:
+    # The Python examples need the certificates that the page makes.
+    for block in blocks(page, "console"):
+        for command in commands(block):
+            if command.startswith("openssl "):
+                run_command(command, folder, url)
+    with closed_address() as closed:
+        addresses = {DEFAULT_URL: url, '"tikv://127.0.0.1:1"': f'"tikv://{closed}"', "/tmp/": f"{folder}/"}
+        run_program(page, program(page, addresses), folder, compares=compares)
+
+
+def check_console_examples(page: Path, url: str, folder: Path, *, compares: bool = True) -> None:
+    write_titled_blocks(page, folder)
+    for block in blocks(page, "console"):
+        printed = "".join(run_command(command, folder, url) for command in commands(block))
+        if compares:
+            check_output(page, block, printed)

@@ -1,0 +1,30 @@
+"""The examples in the README and the docs of the last release run with this source, and print what they did then.
+
+`make last-release` runs this file. Its name keeps it out of the other targets.
+"""
+
+import pytest
+
+from tests.project.docs.examples import check_console_examples, check_python_examples, with_python
+from tests.support.releases import RELEASES, files_of
+from tests.support.serving import Serving
+
+pytestmark = pytest.mark.process
+
+VERSION, COMMIT = RELEASES[0]
+PAGES = [page for page in files_of(COMMIT, "README.md", "docs") if page.name.endswith(".md")]
+
+CHANGED_OUTPUT = set()
+"""Pairs of a version and a page that prints something else now, such as a reworded error. It must still run."""
+
+
+@pytest.mark.parametrize("page", with_python(PAGES, "python"), ids=lambda page: page.at)
+def test_python_examples(page, tmp_path):
+    with Serving("2") as server:
+        check_python_examples(page, server.url, tmp_path, compares=(VERSION, page.at) not in CHANGED_OUTPUT)
+
+
+@pytest.mark.parametrize("page", with_python(PAGES, "console"), ids=lambda page: page.at)
+def test_console_examples(page, tmp_path):
+    with Serving("2") as server:
+        check_console_examples(page, server.url, tmp_path, compares=(VERSION, page.at) not in CHANGED_OUTPUT)

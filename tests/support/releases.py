@@ -1,0 +1,38 @@
+"""The releases of pytikv, and their files, which come from the repository's history."""
+
+import io
+import os
+import re
+import subprocess
+import zipfile
+
+import pytest
+
+from tests.support.paths import ROOT
+
+_PAGE = (ROOT / "docs" / "reference" / "compatibility.md").read_text()
+RELEASES = re.findall(r"^\| (\S+) \| \d{4}-\d\d-\d\d \| `(\w+)` \|$", _PAGE, re.MULTILINE)
+"""The version and the commit of each release, the newest first."""
+
+
+def _zipped(tree, *paths):
+    done = subprocess.run(["git", "archive", "--format=zip", "-0", tree, *paths], cwd=ROOT, capture_output=True)
+    if done.returncode:
+        # A source archive or a shallow clone has no earlier commits.
+        pytest.skip("this copy lacks the repository's history", allow_module_level=True)
+    return done.stdout
+
+
+def environment_of(commit, folder):
+    """Return the environment of a process that imports the pytikv of a commit. Its source goes into `folder`."""
+    archive = folder / f"pytikv-{commit}.zip"
+    if not archive.exists():
+        archive.write_bytes(_zipped(f"{commit}:src"))
+    return os.environ | {"PYTHONPATH": str(archive)}
+
+
+def files_of(commit, *paths):
+    """Return the files of a commit that are at or below some paths. They are kept in memory."""
+    archive = zipfile.ZipFile(io.BytesIO(_zipped(commit, *paths)))
+    archive.filename = commit[:8]
+    return [zipfile.Path(archive, name) for name in archive.namelist() if not name.endswith("/")]
