@@ -85,6 +85,9 @@ class Hazard(enum.Enum):
 
     # --- the client ---
     SWALLOWED_FAILURE = "the program would go on after a failed transaction of `attempts`", Signal.NONE
+    STALE_WRITE = "a task writes a key that another task of its transaction has changed since its read", Signal.WARNING
+    LATE_WRITE = "a task writes after the savepoint in which it was started has failed", Signal.WARNING
+    UNDONE_WRITE = "the rollback of a savepoint has undone a write from outside its block", Signal.WARNING
     CLOSED_SAVEPOINT = "the rollback of a savepoint closes another that is still in use", Signal.NONE
     DROPPED_EXPIRY = "a swap without a ttl removes the expiry of its key", Signal.NONE
     SHARED_LEASE = "two holders use one Lease", Signal.WARNING

@@ -252,7 +252,7 @@ def test_a_task_cannot_overwrite_what_another_has_computed(new_place, new_prefix
             await items.select(id=0).update(txn, stock=item.stock + 10)
 
     async def main():
-        async with await pytikv.AsyncTransactionClient.connect(new_place().url) as db:
+        async with await pytikv.AsyncTransactionClient.connect(new_place().url, strict=True) as db:
             await items.put_many(db, six_items())
             async with db.begin() as txn:
                 await asyncio.gather(sell(txn), restock(txn))

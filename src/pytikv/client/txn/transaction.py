@@ -4,7 +4,7 @@ The transaction checks the arguments of a call, takes the token, and hands it to
 
     Lifecycle           whether it is open, and that one operation runs at a time          `state.lifecycle`
     WriteBuffer         its writes until the commit                                        `state.buffer`
-    Tracker             asyncio: refuses a write that would lose another task's update     `state.sharing`
+    Tracker             asyncio: reports a write that may lose another task's update       `state.sharing`
     TransactionReads    reads the buffer and the stores                                    `reads.transaction_reads`
     TransactionWrites   writes and locks; has the savepoints, locks and pipeline           `writes.transaction_writes`
     ReadLog             serializable: what was read, for the check at the commit           `serializable.read_log`
@@ -72,8 +72,8 @@ class AsyncTransaction(AsyncScans):
     """Reads one consistent state and writes all its keys or none. Made by `AsyncTransactionClient.begin`.
 
     Keys and values are bytes. A range `[start, end)` excludes its end; None or `b""` means no limit. Calls of
-    several tasks, as in `asyncio.gather`, run one after another. A write raises InvalidArgument if another task has
-    changed the key since this task read it.
+    several tasks, as in `asyncio.gather`, run one after another. If another task has changed a key since this task read
+    it, a write of that key gives a RuntimeWarning, or with a strict client raises InvalidArgument.
     """
 
     __slots__ = (
@@ -110,7 +110,9 @@ class AsyncTransaction(AsyncScans):
             options.max_entry_bytes, None if options.pipelined else options.max_txn_bytes
         )
         # A blocking transaction has no tasks.
-        self._writes = self._WRITES(backend, buffer, None if backend.rt.exclusive_connections else Tracker())
+        self._writes = self._WRITES(
+            backend, buffer, None if backend.rt.exclusive_connections else Tracker(backend.config.strict)
+        )
         self._made_reads: TransactionReads | None = None
         self._start_ts: Timestamp | None = None
         self._id: Timestamp | None = None  # the start_ts in its locks and records
@@ -361,7 +363,8 @@ class AsyncTransaction(AsyncScans):
         """Return a block, for `with` or `async with`, whose writes are undone if an exception leaves the block.
 
         Its `rollback()` undoes them without an exception. Keys that were locked stay locked. Not for pipelined
-        transactions. If it undoes a write of an asyncio task outside the block, the commit raises InvalidArgument.
+        transactions. If it undoes a write of an asyncio task outside the block, the commit gives a RuntimeWarning, or
+        with a strict client raises InvalidArgument.
         """
         if self._life.state is not OPEN:
             raise InvalidArgument(f"the transaction {self._life.state.value}")

@@ -107,7 +107,7 @@ class Column(Operand):
         return (self._path.root,)
 
     def __eq__(self, value: object) -> Condition:  # type: ignore[override]  # `==` builds a condition
-        return self._on_row(one_of(self._type.subject, (self._member(self._type, value),)))
+        return self._on_row(one_of(self._type.subject, self._members(self._type, (value,))))
 
     def __ne__(self, value: object) -> Condition:  # type: ignore[override]  # `!=` builds a condition
         return ~(self == value)
@@ -131,13 +131,15 @@ class Column(Operand):
         """Return the condition `low <= field <= high`. As in SQL, it includes both ends."""
         return (self >= low) & (self <= high)
 
-    def _member(self, kind: ValueType, value: object) -> object:
-        """Like `converted`, for a value that the field or an element is to equal."""
-        found = converted(kind, value)
+    def _members(self, kind: ValueType, values: Iterable[object]) -> list[object]:
+        """Like `converted`, for values that the field or an element is to equal."""
         # Right programs of version 0.2 have the other impossible values, so `doubts` leaves those to the query.
         is_judged_at_once = kind.choices is not None or bool(self._path.members)
-        if is_judged_at_once and (text := kind.objection(value)):
-            raise kind.subject.error(text)
+        found = []
+        for value in values:
+            found.append(converted(kind, value))
+            if is_judged_at_once and (text := kind.objection(value)):
+                raise kind.subject.error(text)
         return found
 
     def _bound(self, value: object) -> object:
@@ -154,7 +156,7 @@ class Column(Operand):
             return self._on_row(InQuery(self._type.subject, self._type, values))
         if isinstance(values, (str, bytes)) or not isinstance(values, Iterable):
             raise WrongType(f"{self!r}.in_ takes a list of values, not {shown(values)}")
-        return self._on_row(one_of(self._type.subject, [self._member(self._type, value) for value in values]))
+        return self._on_row(one_of(self._type.subject, self._members(self._type, values)))
 
     def startswith(self, text: str | bytes) -> Condition:
         """Return the condition that a str or bytes field begins with `text`."""
@@ -183,7 +185,7 @@ class Column(Operand):
         """Return the condition `part in field`: an element of a list or set, a key of a dict, or a part of a text."""
         of_field, subject = self._type, self._type.subject
         if self._element is not None:
-            return self._on_row(HasElement(subject, one_of(subject, (self._member(self._element, part),))))
+            return self._on_row(HasElement(subject, one_of(subject, self._members(self._element, (part,)))))
         # Without a type, each row's value decides whether this is an element or a part of a text.
         if of_field.classes is None:
             return self._on_row(Contains(subject, converted(of_field, part)))

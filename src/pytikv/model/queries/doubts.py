@@ -11,7 +11,7 @@ from typing import Any, NamedTuple
 
 from pytikv.model.queries.columns import FieldTypes
 from pytikv.model.queries.conditions import AllOf, AnyOf, Condition, Negation
-from pytikv.model.queries.hidden_names import hidden_name
+from pytikv.model.queries.hidden_names import has_hidden_names, hidden_name
 from pytikv.model.queries.leaves import Between, Contains, EndsWith, HasElement, Leaf, OneOf, StartsWith
 from pytikv.model.queries.nested import Nested
 from pytikv.model.records.values import ValueType
@@ -37,6 +37,8 @@ class _Use(NamedTuple):
 
 def doubt_in(types: FieldTypes[Any], condition: Condition) -> Doubt | None:
     """Return the gravest doubt about a resolved condition on the table of `types`, or None."""
+    if not _may_be_doubtful(types, condition):
+        return None
     uses = list(_uses(condition, is_negated=False, is_on_element=False))
     found = None
     for use in uses:
@@ -57,6 +59,13 @@ def about_name(table: str, value: object) -> str:
     if name is None or name.table != table:
         return ""
     return f"is compared with the text {name.text!r}. {name.advice}"
+
+
+def _may_be_doubtful(types: FieldTypes[Any], condition: Condition) -> bool:
+    """Spare most queries the search: their fields have plain types, and their tables no ambiguous names."""
+    if has_hidden_names(types.records.table):
+        return True
+    return any(types.of(subject.field).may_object for subject in condition.subjects())
 
 
 def _uses(condition: Condition, *, is_negated: bool, is_on_element: bool) -> Iterator[_Use]:

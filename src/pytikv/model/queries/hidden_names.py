@@ -22,6 +22,7 @@ class HiddenName(NamedTuple):
 
 _BY_ID: Final[dict[int, HiddenName]] = {}
 """One entry for each such column. It keeps its text alive, so no other object gets the id."""
+_TABLES: Final[set[str]] = set()
 
 
 @functools.cache
@@ -34,7 +35,13 @@ def marked(name: str, table: str, advice: str) -> str:
     interned = sys.intern(name)
     text = interned[:1] + interned[1:]
     _BY_ID[id(text)] = HiddenName(text, table, advice)
+    _TABLES.add(table)
     return text
+
+
+def has_hidden_names(table: str) -> bool:
+    """Tell whether `hidden_name` knows any name of a table."""
+    return table in _TABLES
 
 
 def hidden_name(value: object) -> HiddenName | None:

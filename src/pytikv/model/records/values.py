@@ -132,6 +132,11 @@ class ValueType:
 
     # --- the check ----------------------------------------------------------------------------------------------------
 
+    @property
+    def may_object(self) -> bool:
+        """Whether `objection` can find anything."""
+        return self._condition_check is not None
+
     def objection(self, value: object) -> str:
         """Explain why no value of this type equals that of a condition, or return an empty text."""
         if self._condition_check is None:

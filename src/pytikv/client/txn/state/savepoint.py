@@ -6,8 +6,10 @@ that were locked stay locked until the transaction ends. Nothing is sent, so one
 Each block has a stage of the buffer. Stages form a stack, but the blocks of several tasks end in any order. So:
 
 * The stage of a block that has succeeded stays until the stages above it are gone.
-* A rollback undoes all writes since its block began. If one came from outside the block, the commit is refused.
-* A task that is started inside a block belongs to it, and cannot write after the block has failed.
+* A rollback undoes all writes since its block began. If one came from outside the block, the commit reports it.
+* A task that is started inside a block belongs to it, and its writes after the block has failed are reported.
+
+Both are hazards, because a worker may write for a block that it was not started in, or outlive the one that it was.
 """
 
 from __future__ import annotations
@@ -65,9 +67,12 @@ class Savepoints:
         """Writers whose writes were undone by a block that is not around them."""
 
     def check_write(self) -> None:
-        """Raise InvalidArgument if the running code belongs to a block that has failed."""
+        """Report a write of code that belongs to a block that has failed."""
         if not self._failed.isdisjoint(_scope.get()):
-            raise InvalidArgument("this task was started in a savepoint that has failed, so it cannot write any more")
+            cause = "this task was started in a savepoint that has failed"
+            error = InvalidArgument(f"{cause}, so it cannot write any more")
+            warning = f"{cause}, but its later writes are kept: start it before the block, or cancel it"
+            report(Hazard.LATE_WRITE, error, strict=self._strict, text=warning, category=RuntimeWarning)
 
     def wrote(self, changes: Sequence[Change]) -> None:
         """Note writes of the running code."""
@@ -76,12 +81,13 @@ class Savepoints:
             self._stages[-1].changes += changes
 
     def check_commit(self) -> None:
-        """Raise InvalidArgument if a write is missing although none of its blocks has failed."""
+        """Report a write that is missing although none of its blocks has failed."""
         if any(self._failed.isdisjoint(writer) for writer in self._robbed):
-            raise InvalidArgument(
-                "the rollback of a savepoint also undid writes of another task, so nothing was committed: "
-                "let no other task write while a savepoint is open"
-            )
+            cause = "the rollback of a savepoint also undid writes of another task"
+            advice = "let no other task write while a savepoint is open"
+            error = InvalidArgument(f"{cause}, so nothing was committed: {advice}")
+            warning = f"{cause}, and the commit goes on without them: {advice}"
+            report(Hazard.UNDONE_WRITE, error, strict=self._strict, text=warning, category=RuntimeWarning)
 
     def enter(self) -> _Block:
         """Begin a block around the running code."""

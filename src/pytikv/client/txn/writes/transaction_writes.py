@@ -1,7 +1,7 @@
 """The writes and locks of a transaction before its commit.
 
 A write goes into the buffer. Before that, a pessimistic transaction locks the key, and with asyncio the tracker and the
-savepoints may refuse the write. After that, a pipelined transaction may send the buffer to the stores.
+savepoints check the write. After that, a pipelined transaction may send the buffer to the stores.
 
 The caller has checked the arguments, and holds the transaction's token (`state.lifecycle`).
 """
@@ -80,7 +80,7 @@ class TransactionWrites:
         self._note(writes)
 
     def _check(self, writes: Mapping[bytes, bytes | None]) -> None:
-        """Raise InvalidArgument if the running task may not make these writes."""
+        """Report writes that the running task should not make. A strict client raises InvalidArgument."""
         if self.tracker is not None:
             self.tracker.check(writes)
             if self.savepoints is not None:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import json
 import re
+import warnings
 from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING, Annotated, Any
 
@@ -118,8 +119,11 @@ def update(
     for field, text in given.items():
         with contextlib.suppress(ValueError, RecursionError):  # most texts are not JSON
             surplus += _surplus(table, field, json.loads(text))
-    with flags.connect() as db:
+    with flags.connect() as db, warnings.catch_warnings():
         _report_surplus(surplus, db)
+        if surplus:
+            # The table would warn of the same members again.
+            warnings.filterwarnings("ignore", ".* ignores a key of the change")
         row = table.update(db, wanted, **values)
     if row is None:
         raise no_row(table, key)

@@ -44,6 +44,14 @@ def count_call() -> Caller:
     return caller
 
 
+def described(caller: Caller) -> str:
+    """Describe a caller by the function that its task runs, for a message."""
+    task = caller.task()
+    if task is None:
+        return "this task"
+    return f"the task of {getattr(task.get_coro(), '__qualname__', 'a coroutine')}"
+
+
 def _register(task: Any) -> Caller:
     creator, calls = _creator.get() or (None, 0)
     if creator is not None and runs_one_call(task):

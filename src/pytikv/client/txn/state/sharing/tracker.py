@@ -1,4 +1,7 @@
-"""Keeps the `Ledger` of an asyncio transaction, and refuses stale writes.
+"""Keeps the `Ledger` of an asyncio transaction, and reports stale writes.
+
+A stale write need not be wrong. Two tasks that both store 90 may have meant to take 10 each from 100, or to set the
+same value, and a task may mean to replace what its worker wrote. The calls are the same, so this is a hazard.
 
 A call of a table or pattern takes several operations, and declares them as one `TableCall`. If it writes, what it reads
 for that never reaches the program, so it does not count as a read.
@@ -10,9 +13,10 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextvars import ContextVar
 from typing import Final, NamedTuple
 
-from pytikv.client.txn.state.sharing.callers import count_call, current_caller
+from pytikv.client.txn.state.sharing.callers import count_call, current_caller, described
 from pytikv.client.txn.state.sharing.ledger import Caller, Change, Fields, Ledger
 from pytikv.errors import InvalidArgument, format_key
+from pytikv.settings.strictness import Hazard, report
 
 
 class Intent(NamedTuple):
@@ -33,6 +37,10 @@ ADDS: Final = Intent(writes=True, fields=frozenset())
 TableCall = tuple["Tracker | None", Caller, Intent]
 """The tracker of the call's transaction, its caller and its intent."""
 
+_ADVICE: Final = (
+    "hold one asyncio.Lock from the read to the write in each task, or read the key again and compute the write from "
+    "its new value"
+)
 _NO_CALL: Final = (None, Caller(), READS)
 table_call: Final[ContextVar[TableCall]] = ContextVar("pytikv_table_call", default=_NO_CALL)
 
@@ -40,9 +48,10 @@ table_call: Final[ContextVar[TableCall]] = ContextVar("pytikv_table_call", defau
 class Tracker:
     """Follows the callers of one transaction."""
 
-    __slots__ = ("_first", "_is_shared", "ledger")
+    __slots__ = ("_first", "_is_shared", "_strict", "ledger")
 
-    def __init__(self) -> None:
+    def __init__(self, strict: bool) -> None:
+        self._strict = strict
         self.ledger = Ledger()
         self._first: object = None
         self._is_shared = False
@@ -82,17 +91,26 @@ class Tracker:
             self.ledger.note_range(caller, start, end, moment)
 
     def check(self, writes: Mapping[bytes, bytes | None]) -> None:
-        """Raise InvalidArgument if one of the writes is stale."""
+        """Report the first of the writes that is stale."""
         if not self._is_shared:
             return
         caller, intent = self._call()
         for key, value in writes.items():
             if self.ledger.is_stale(caller, key, value, intent.fields) and not intent.is_derived(key):
-                raise InvalidArgument(
-                    f"another task of this transaction changed key {format_key(key)} after this task had read it, and "
-                    "this write would lose that change: hold one asyncio.Lock from the read to the write in each task, "
-                    "or read the key again and compute the write from its new value"
-                )
+                self._report_stale(caller, key)
+                return
+
+    def _report_stale(self, caller: Caller, key: bytes) -> None:
+        error = InvalidArgument(
+            f"another task of this transaction changed key {format_key(key)} after this task had read it, and this "
+            f"write would lose that change: {_ADVICE}"
+        )
+        # Python shows and remembers each distinct text, so the warning names the code and not the key.
+        warning = (
+            f"another task of this transaction changed a key after {described(caller)} had read it, and this write "
+            f"replaces that change: {_ADVICE}"
+        )
+        report(Hazard.STALE_WRITE, error, strict=self._strict, text=warning, category=RuntimeWarning)
 
     def wrote(self, writes: Mapping[bytes, bytes | None], *, may_be_undone: bool) -> Sequence[Change]:
         """Note writes, and return their changes."""
