@@ -17,6 +17,7 @@ import msgspec
 import pyarrow as pa
 
 from pytikv._dates import datetime
+from pytikv.introspection.libraries import is_root_model
 from pytikv.model.records.fields import is_repeated, message_values, protobuf_class
 from pytikv.model.records.hints import (
     arms,
@@ -233,7 +234,7 @@ def _record_shape(arm: Any, within: tuple[Any, ...], usual: Mapping[type, Any]) 
     notes: dict[str, Any] = {}
     if is_model(cls):
         form = model_form(cls, True)
-        if cls.__pydantic_root_model__ or cls.model_config.get("extra") == "allow" or form.encoded or form.may_reshape:
+        if is_root_model(cls) or cls.model_config.get("extra") == "allow" or form.encoded or form.may_reshape:
             return None
         notes = {name: info.metadata for name, info in cls.model_fields.items()}
     elif issubclass(cls, msgspec.Struct) and cls.__struct_config__.array_like:

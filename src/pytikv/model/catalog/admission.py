@@ -15,6 +15,8 @@ from pytikv.client.txn.backend.interface import TxnBackend
 from pytikv.client.txn.for_tables.access import snapshot_at
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import TikvError
+from pytikv.introspection.functions import reads_clock
+from pytikv.introspection.stamps import stamped_names
 from pytikv.model.catalog.comparisons import Comparisons
 from pytikv.model.catalog.descriptions import read_stored, run_repeatable
 from pytikv.model.catalog.duties import Declaration
@@ -25,13 +27,13 @@ from pytikv.model.catalog.row import CatalogRow
 from pytikv.model.description.changes import Change, Difference
 from pytikv.model.description.differences import differences
 from pytikv.model.description.evidence import Evidence
-from pytikv.model.description.functions import reads_clock
 from pytikv.model.description.releases import READS, WRITES, Release, Releases
 from pytikv.model.description.reviews import to_review
-from pytikv.model.description.stamps import stamped_fields
 from pytikv.model.description.stored_form import Stored, with_releases
 from pytikv.model.description.value import Description
 from pytikv.model.errors import SchemaError
+from pytikv.model.records.fields import view_of
+from pytikv.model.records.hints import reachable
 from pytikv.settings.strictness import Hazard, report
 from pytikv.types import MAX_TIMESTAMP
 
@@ -115,7 +117,7 @@ class Admission:
         for name, index in self._declaration.schema.indexes.items():
             if any(map(reads_clock, self._declaration.index_functions(index))):
                 report(Hazard.INDEXED_CLOCK, _indexed_clock(declared.name, name), strict=strict)
-        if stamped := stamped_fields(self._declaration.cls):
+        if stamped := _stamped_fields(self._declaration.cls):
             report(Hazard.STAMPED_FIELD, _stamped(declared.name, stamped[0]), strict=strict)
         if review.refused:
             report(Hazard.UNREVIEWED_CHANGE, _unreviewed(declared.name, review.refused), strict=strict)
@@ -224,6 +226,15 @@ def _indexed_clock(table: str, index: str) -> SchemaError:
         f"index {index!r} of table {table!r} reads the clock, so its entries go out of date and queries would miss "
         "rows. A strict client does not use the table: index the time itself, and compare it in the query"
     )
+
+
+def _stamped_fields(cls: type) -> list[str]:
+    """Return the stored fields that a class or a record within it sets to the present time, as in `Order.created`."""
+    found = []
+    for view in filter(None, map(view_of, reachable(cls))):
+        stamped = stamped_names(view.cls)
+        found += [f"{view.cls.__name__}.{field.name}" for field in view.fields if field.name in stamped]
+    return found
 
 
 def _stamped(table: str, field: str) -> SchemaError:

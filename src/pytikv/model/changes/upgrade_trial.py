@@ -15,12 +15,12 @@ from typing import Any, Final
 from google.protobuf.unknown_fields import UnknownFieldSet
 
 from pytikv._dates import datetime
+from pytikv.introspection.functions import reads_clock
 from pytikv.model.changes.samples import Tally
 from pytikv.model.changes.trial import Upgraded, row_text
 from pytikv.model.description.changes import Change, Difference
 from pytikv.model.description.evidence import records_within
 from pytikv.model.description.field_types import scalar_in
-from pytikv.model.description.functions import reads_clock
 from pytikv.model.description.matching import Matching, arms_of
 from pytikv.model.description.stored_form import fields_in
 from pytikv.model.description.value import Description, FieldDescription

@@ -10,14 +10,10 @@ import inspect
 from collections.abc import Iterable, Iterator
 from typing import Any, Final
 
+from pytikv.introspection.code_texts import attributes_of, is_library, is_of_records_library
+from pytikv.introspection.libraries import pydantic_config, pydantic_decorators, pydantic_fields
 from pytikv.model.description.field_types import CODE, LIMITS
-from pytikv.model.description.fingerprints import (
-    attributes_of,
-    fingerprint,
-    is_library,
-    is_of_records_library,
-    partial_fingerprint,
-)
+from pytikv.model.description.fingerprints import fingerprint, partial_fingerprint
 from pytikv.model.records.hints import is_model
 from pytikv.model.records.known import is_read_method, is_read_setting
 
@@ -43,7 +39,7 @@ _OF_RECORDS: Final = ("root_validators", "model_validators", "model_serializers"
 
 def field_notes(cls: Any, name: str) -> list[Any]:
     """Return the annotations that pydantic has taken out of the type of a field."""
-    info = getattr(cls, "__pydantic_fields__", {}).get(name)
+    info = pydantic_fields(cls).get(name)
     return [] if info is None else [info]
 
 
@@ -126,7 +122,7 @@ def extra_setting(cls: Any, inherited: str) -> str:
 
 
 def _config(cls: Any) -> Any:
-    return cls.model_config if is_model(cls) else getattr(cls, "__pydantic_config__", None)
+    return cls.model_config if is_model(cls) else pydantic_config(cls)
 
 
 def field_code(cls: Any, name: str) -> dict[str, str]:
@@ -161,7 +157,7 @@ def _class_fingerprint(label: str, parts: list[Any], cls: type) -> str:
 
 def _decorated(cls: Any, kinds: Iterable[str], field: str | None) -> dict[str, list[Any]]:
     """Return pydantic's validators and serializers of a field, or of the whole class, each with its options."""
-    held = getattr(cls, "__pydantic_decorators__", None)
+    held = pydantic_decorators(cls)
     parts: dict[str, list[Any]] = {}
     for kind in kinds:
         label = "serializers" if kind.endswith("serializers") else "validators"

@@ -18,6 +18,8 @@ import msgspec
 
 from pytikv._dates import unfrozen
 from pytikv._interrupts import pass_interrupt
+from pytikv.introspection.code_texts import is_library
+from pytikv.introspection.libraries import is_read_only, is_root_model
 from pytikv.model.description import class_traits
 from pytikv.model.description.default_trial import default_fault
 from pytikv.model.description.defaults import factory_of, is_constant
@@ -33,7 +35,7 @@ from pytikv.model.description.field_types import (
     union,
     with_words,
 )
-from pytikv.model.description.fingerprints import fingerprint, is_library
+from pytikv.model.description.fingerprints import fingerprint
 from pytikv.model.description.matching import TOP
 from pytikv.model.description.stored_form import object_schema, without_empty
 from pytikv.model.description.value import FieldDescription
@@ -129,7 +131,7 @@ class _ClassTypes:
 
     def _record(self, arm: Any, view: ClassView, within: _Within) -> Schema:
         cls: Any = view.cls
-        if is_model(cls) and cls.__pydantic_root_model__:
+        if is_model(cls) and is_root_model(cls):
             (root,) = self.fields(view, within)
             # The serializer of a root model is not needed to read it.
             schema = root.schema.get(DECLARED, root.schema)
@@ -248,7 +250,7 @@ def _annotated_arms(hint: Any, notes: tuple[Any, ...]) -> Iterator[tuple[Any, tu
     origin, arguments = typing.get_origin(hint), typing.get_args(hint)
     if origin is typing.Annotated:
         yield from _annotated_arms(arguments[0], (*arguments[1:], *notes))
-    elif origin in (*_WRAPPERS, typing.Union, types.UnionType) or getattr(origin, "_name", "") == "ReadOnly":
+    elif origin in (*_WRAPPERS, typing.Union, types.UnionType) or is_read_only(origin):
         for part in arguments:
             yield from _annotated_arms(part, notes)
     elif (meant := _aliased(hint)) is None:

@@ -16,6 +16,7 @@ from typing import Any, Final
 import msgspec
 
 from pytikv._interrupts import pass_interrupt
+from pytikv.introspection.libraries import has_pydantic_schema, pydantic_fields
 from pytikv.model.description.changes import Change
 from pytikv.model.description.defaults import factory_of, is_constant
 from pytikv.model.description.value import DefaultFault
@@ -36,7 +37,7 @@ def default_fault(views: Mapping[str, ClassView], record: str, name: str) -> Def
     try:
         if field is None or not (constant := _constant(view.cls, field)):
             return None
-        schema = field_schemas(view.cls).get(name) if hasattr(view.cls, "__pydantic_complete__") else None
+        schema = field_schemas(view.cls).get(name) if has_pydantic_schema(view.cls) else None
         if schema is not None:
             return _of_validated(view.cls, field, constant[0], schema)
         return _unfit(field, constant[0], list(_decoded(view.cls, field, constant[0])))
@@ -67,7 +68,7 @@ def _of_validated(cls: Any, field: Field, default: Any, schema: Any) -> DefaultF
     if traits.is_encoded:
         return None  # only its serializer knows the stored form
     settings = settings_of(cls) or {}
-    is_validated = cls.__pydantic_fields__[field.name].validate_default
+    is_validated = pydantic_fields(cls)[field.name].validate_default
     if is_validated is None:
         is_validated = bool(settings.get("validate_default"))
 

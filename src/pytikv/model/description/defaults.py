@@ -9,14 +9,14 @@ from __future__ import annotations
 import collections
 import copy
 import datetime
-import dis
 import enum
 import functools
 import types
 from typing import Any, Final
 
-from pytikv.model.description.fingerprints import is_data
-from pytikv.model.description.functions import UNKNOWN, codes_of, references
+from pytikv.introspection.functions import UNKNOWN, has_effects, is_enclosed, needs_arguments, references
+from pytikv.introspection.libraries import has_pydantic_post_init, pydantic_decorators, pydantic_fields
+from pytikv.model.description.fingerprints import TYPES
 from pytikv.model.records.fields import CONSTANT_FACTORIES, Field, view_of
 from pytikv.model.records.scalars import BY_CLASS
 
@@ -27,7 +27,6 @@ _PURE: Final = (
     *(collections.Counter, collections.OrderedDict, collections.defaultdict),
 )
 _PURE_ATTRIBUTES: Final = (".copy", ".split", ".value")
-_EFFECTS: Final = ("STORE_GLOBAL", "STORE_DEREF", "STORE_ATTR", "STORE_SUBSCR", "IMPORT_NAME")
 _MAX_DEPTH: Final = 8
 
 
@@ -35,7 +34,7 @@ def factory_of(cls: Any, field: Field) -> Any:
     """Return the program's function that computes the default of a field, or None."""
     if field.constant:
         return None
-    info = getattr(cls, "__pydantic_fields__", {}).get(field.name)
+    info = pydantic_fields(cls).get(field.name)
     return field.default if info is None else info.default_factory
 
 
@@ -52,20 +51,22 @@ def is_constant(factory: Any, depth: int = 0) -> bool:
         return issubclass(factory, enum.Enum) or _is_constant_record(factory, depth)
     if isinstance(factory, types.FunctionType):
         return _is_constant_function(factory, depth)
-    return isinstance(factory, types.BuiltinMethodType) and factory.__name__ == "copy" and is_data(factory.__self__)
+    if isinstance(factory, types.BuiltinMethodType):
+        return factory.__name__ == "copy" and TYPES.is_data(factory.__self__)
+    return False
 
 
 def _is_fixed(value: Any, depth: int) -> bool:
-    return is_data(value) or isinstance(value, datetime.timezone) or is_constant(value, depth + 1)
+    return TYPES.is_data(value) or isinstance(value, datetime.timezone) or is_constant(value, depth + 1)
 
 
 def _is_constant_record(cls: type, depth: int) -> bool:
     view = view_of(cls)
     if view is None:
         return False
-    if getattr(cls, "__post_init__", None) or getattr(cls, "__pydantic_post_init__", None):
+    if getattr(cls, "__post_init__", None) or has_pydantic_post_init(cls):
         return False
-    decorators = getattr(cls, "__pydantic_decorators__", None)
+    decorators = pydantic_decorators(cls)
     if decorators is not None and (decorators.model_validators or decorators.field_validators):
         return False
     factories = [factory_of(cls, field) for field in view.fields]
@@ -73,10 +74,8 @@ def _is_constant_record(cls: type, depth: int) -> bool:
 
 
 def _is_constant_function(function: types.FunctionType, depth: int) -> bool:
-    code = function.__code__
-    steps = [step.opname for one in codes_of(code) for step in dis.get_instructions(one)]
     # pydantic passes the other fields to a factory that has an argument.
-    if code.co_argcount > len(function.__defaults__ or ()) or any(step in _EFFECTS for step in steps):
+    if needs_arguments(function) or has_effects(function):
         return False
     for name, value in references(function):
         if value is UNKNOWN:
@@ -84,7 +83,7 @@ def _is_constant_function(function: types.FunctionType, depth: int) -> bool:
                 return False
         elif not _is_fixed(value, depth):
             return False
-        elif is_data(value) and name not in code.co_freevars and "." not in name and not name.isupper():
+        elif TYPES.is_data(value) and not is_enclosed(function, name) and "." not in name and not name.isupper():
             # The program may assign to a global variable.
             return False
     return all(_is_fixed(one, depth) for one in function.__defaults__ or ())

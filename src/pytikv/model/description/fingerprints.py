@@ -1,60 +1,36 @@
 """Fingerprints of what a description cannot express: functions, classes and other objects of the program.
 
-A function counts by its syntax tree, without comments, docstrings, annotations and the names of its variables, and by
-the program's helpers and constants that it uses; see `homes`. A function without source counts by its bytecode. What
-belongs to Python or to a library of records counts by its name alone, and not at all if a function only uses it.
-
-The source of a constant does not always show its value. So the code of a table's class, which may compute the entries
-of indexes, also gets a digest with the values that it reads. `fingerprint_parts` has the stored form.
+They are digests of the texts that `introspection.code_texts` makes. The source of a constant does not always show its
+value. So the code of a table's class, which may compute the entries of indexes, also gets a digest with the values that
+it reads. `fingerprint_parts` has the stored form.
 """
 
 from __future__ import annotations
 
-import dataclasses
-import enum
-import functools
-import inspect
-import re
 import sys
-import types
-from collections.abc import Iterator
 from typing import Any, Final
 
 from pytikv._interrupts import pass_interrupt
+from pytikv.introspection.code_texts import Reader, Rules, Types, ValueReader
 from pytikv.model.description.fingerprint_parts import NOTHING, Parts
-from pytikv.model.description.functions import (
-    UNKNOWN,
-    assignment_text,
-    changed_names,
-    codes_of,
-    references,
-    source_text,
-)
-from pytikv.model.description.homes import ModuleFile
-from pytikv.model.description.imports import imported_constant, inner_imports
 from pytikv.model.description.stored_form import checksum
 from pytikv.model.records.fields import kind_of
-from pytikv.model.records.hints import class_of, is_model, reachable
+from pytikv.model.records.hints import class_of, reachable
 from pytikv.model.records.scalars import BY_CLASS
 
 REVISION: Final = 2
 """Raise it when an unchanged class gets another `Parts.source`, or strict clients would refuse that class."""
 
-_LIBRARIES: Final = frozenset(
-    "annotated_types google msgspec pydantic pydantic_core pytikv sqlalchemy sqlmodel typing_extensions".split()  # noqa: SIM905 (shorter)
-)
-_MADE_IN_PYTHON: Final = 1 << 9
-"""`Py_TPFLAGS_HEAPTYPE` in the flags of a class."""
-_CONTAINERS: Final = (list, tuple, set, frozenset)
-_PROPERTIES: Final = (property, functools.cached_property)
+
+def _is_record(cls: type) -> bool:
+    return kind_of(cls) is not None
 
 
-class _Rules(enum.Enum):
-    """Which helpers of a function count."""
+def _classes_within(owner: type) -> list[type]:
+    return [cls for cls in map(class_of, reachable(owner)) if cls is not None]
 
-    PRESENT = "those of the program"
-    FIRST = "those of its package that its module imports, as in pytikv 0.2.0"
-    FIRST_OF_FILE = "like FIRST, but the module of the first function is in no package"
+
+TYPES: Final = Types(BY_CLASS, _is_record, _classes_within)
 
 
 def fingerprint(value: Any, owner: type | None = None) -> str:
@@ -63,32 +39,32 @@ def fingerprint(value: Any, owner: type | None = None) -> str:
     Functions may use methods of `owner` and of the classes within it. Without an owner, as for a computed default, a
     constant counts only by its source, since its value may differ in each run.
     """
-    source, values = _digests(value, owner, _Rules.PRESENT)
+    source, values = _digests(value, owner, Rules.PRESENT)
     return Parts(*_first_digests(value, owner), source, values, source).encode()
 
 
 def partial_fingerprint(found: list[Any], owner: type, *, counted: list[Any], portable: list[Any]) -> str:
     """Like `fingerprint` of `found`, of which only some count, and only some are the same with any libraries."""
-    source, values = _digests(counted, owner, _Rules.PRESENT) if counted else (NOTHING, NOTHING)
-    of_portable = _digest(_Reader(owner, _Rules.PRESENT), portable) if portable else NOTHING
+    source, values = _digests(counted, owner, Rules.PRESENT) if counted else (NOTHING, NOTHING)
+    of_portable = _digest(Reader(owner, Rules.PRESENT, TYPES), portable) if portable else NOTHING
     return Parts(*_first_digests(found, owner), source, values, of_portable).encode()
 
 
 def _first_digests(value: Any, owner: type | None) -> tuple[str, str, str]:
-    return *_digests(value, owner, _Rules.FIRST), _digest(_Reader(owner, _Rules.FIRST_OF_FILE), value)
+    return *_digests(value, owner, Rules.FIRST), _digest(Reader(owner, Rules.FIRST_OF_FILE, TYPES), value)
 
 
-def _digests(value: Any, owner: type | None, rules: _Rules) -> tuple[str, str]:
+def _digests(value: Any, owner: type | None, rules: Rules) -> tuple[str, str]:
     """Return the digests without and with the values that code reads."""
-    of_source = _digest(_Reader(owner, rules), value)
+    of_source = _digest(Reader(owner, rules, TYPES), value)
     if owner is None:
         return of_source, of_source
-    reader = _ValueReader(owner, rules)
+    reader = ValueReader(owner, rules, TYPES)
     _digest(reader, value)  # finds the classes, which a function may get from a helper that is read after it
     return of_source, _digest(reader, value)
 
 
-def _digest(reader: _Reader, value: Any) -> str:
+def _digest(reader: Reader, value: Any) -> str:
     reader.seen.clear()
     try:
         text = reader.text(value)
@@ -99,256 +75,3 @@ def _digest(reader: _Reader, value: Any) -> str:
     if reader.has_bytecode:
         return f"{sys.implementation.cache_tag}:{digest}"
     return digest
-
-
-def is_library(value: Any) -> bool:
-    """Tell whether a function or class belongs to Python or to a library of records."""
-    package = _package(value)
-    if package not in sys.stdlib_module_names:
-        return package in _LIBRARIES
-    if isinstance(value, type) and value.__flags__ & _MADE_IN_PYTHON:
-        # `make_dataclass` and `exec` leave the name of one of Python's modules in a class of the program.
-        return getattr(sys.modules.get(value.__module__), value.__name__, None) is value
-    return True
-
-
-def _package(value: Any) -> str:
-    module = getattr(value, "__module__", None)
-    if isinstance(value, types.FunctionType):
-        # A wrapper claims the module of the function that it wraps.
-        module = value.__globals__.get("__name__")
-    return str(module or "").partition(".")[0]
-
-
-def is_of_records_library(value: Any) -> bool:
-    """Tell whether a function or class belongs to a library of records."""
-    return _package(value) in _LIBRARIES
-
-
-def _namespace(value: Any) -> dict[str, Any]:
-    """Return the global names of the module that defines a function or class."""
-    if isinstance(value, types.FunctionType):
-        return value.__globals__
-    return getattr(sys.modules.get(str(getattr(value, "__module__", ""))), "__dict__", {})
-
-
-def _innermost(value: Any) -> Any:
-    """Return the function within decorators, partial calls and the kinds of methods."""
-    if isinstance(value, functools.partial):
-        return _innermost(value.func)
-    if isinstance(value, (types.MethodType, classmethod, staticmethod)):
-        return _innermost(value.__func__)
-    if isinstance(value, types.FunctionType):
-        return inspect.unwrap(value)
-    return value
-
-
-def _is_own(value: Any, function: types.FunctionType) -> bool:
-    """Tell whether a function or class belongs to the same program as a function."""
-    if _package(value) == _package(function):
-        return True
-    if is_library(value):
-        return False
-    module, other = ModuleFile.of(function.__globals__), ModuleFile.of(_namespace(value))
-    return module is not None and other is not None and module.home.has(other.home)
-
-
-def is_data(value: Any) -> bool:
-    """Tell whether a value consists only of scalars, members of enumerations and the usual containers."""
-    if type(value) in _CONTAINERS:
-        return all(map(is_data, value))
-    if type(value) is dict:
-        return all(map(is_data, value.items()))
-    return value is None or type(value) in BY_CLASS or isinstance(value, (enum.Enum, re.Pattern))
-
-
-def attributes_of(value: Any) -> dict[str, Any]:
-    """Return the attributes that an object was given. A library may add further ones with defaults."""
-    if dataclasses.is_dataclass(value):
-        defaults = {field.name: field.default for field in dataclasses.fields(value)}
-    else:
-        defaults = dict.fromkeys([*getattr(value, "__dict__", ()), *getattr(type(value), "__slots__", ())])
-    held = {name: getattr(value, name, None) for name in defaults if not name.startswith("_")}
-    return {name: one for name, one in held.items() if one is not None and one is not defaults[name]}
-
-
-class _Reader:
-    """Builds the text for the fingerprint of one value and everything that it uses."""
-
-    def __init__(self, owner: type | None, rules: _Rules) -> None:
-        self._owner = owner
-        self._rules = rules
-        self._first_module: dict[str, Any] | None = None
-        self.seen: dict[int, Any] = {}
-        self.has_bytecode = False
-
-    def text(self, value: Any) -> str:
-        if isinstance(value, enum.Enum):
-            return f"member {value.name}"
-        if isinstance(value, re.Pattern):
-            return f"pattern {value.pattern!r} {int(value.flags)}"
-        if value is None or type(value) in BY_CLASS:
-            return f"{type(value).__name__} {str(value)!r}"
-        if type(value) in (list, tuple):
-            return f"[{', '.join(map(self.text, value))}]"
-        if type(value) in (set, frozenset):
-            return f"{{{', '.join(sorted(map(self.text, value)))}}}"
-        if type(value) is dict:
-            return self.text(sorted(value.items(), key=lambda item: str(item[0])))
-        if id(value) in self.seen:
-            return "as above"
-        self.seen[id(value)] = value
-        return self._of_object(value)
-
-    def _of_object(self, value: Any) -> str:
-        if isinstance(value, functools.partial):
-            return self.text([value.func, value.args, value.keywords])
-        if isinstance(value, property):
-            return self.text([value.fget, value.fset])
-        if isinstance(value, functools.cached_property):
-            return self.text(value.func)
-        if isinstance(value, (classmethod, staticmethod, types.MethodType)):
-            return self.text(value.__func__)
-        if isinstance(value, type):
-            return self._of_class(value)
-        if isinstance(value, types.FunctionType) and not is_library(value):
-            return self._of_function(value)
-        if (wrapped := getattr(value, "__wrapped__", None)) is not None:
-            return self.text(wrapped)
-        if inspect.isroutine(value):
-            return str(getattr(value, "__name__", ""))
-        if _package(type(value)) in ("operator", "pathlib", "ipaddress", "zoneinfo", "typing", "types"):
-            return str(value)
-        if is_library(type(value)) and not dataclasses.is_dataclass(value):
-            return type(value).__name__
-        return self.text([type(value), attributes_of(value)])
-
-    def _of_class(self, cls: type) -> str:
-        if is_library(cls):
-            return cls.__name__
-        # A dataclass with one of these methods is a validator or an annotation.
-        is_hook = not {"__call__", "__get_pydantic_core_schema__"}.isdisjoint(dir(cls))
-        if is_model(cls) or (kind_of(cls) is not None and not is_hook):
-            return "record"  # its fields are described
-        parts: list[Any] = []
-        for base in cls.__mro__:
-            if is_library(base):
-                parts.append(base.__name__)
-                break
-            parts.append(dict(_own_members(base)))
-        return self.text(parts)
-
-    def _of_function(self, function: types.FunctionType) -> str:
-        self._first_module = self._first_module or function.__globals__
-        source = source_text(function)
-        if source is None:
-            self.has_bytecode = True
-            source = self.text([_bytecode(code, function.__doc__) for code in codes_of(function.__code__)])
-        defaults = [*(function.__defaults__ or ()), *(function.__kwdefaults__ or {}).values()]
-        used = sorted(dict(references(function)).items())
-        texts = [self._of_reference(function, name, value) for name, value in used]
-        if self._rules is _Rules.PRESENT:
-            texts += inner_imports(function)
-        return self.text([source, [one for one in defaults if is_data(one)], [text for text in texts if text]])
-
-    def _of_reference(self, function: types.FunctionType, name: str, value: Any) -> str:
-        """Return the text of something that a function uses. It is empty for state, which may differ in each run."""
-        if value is UNKNOWN:
-            return self._of_attribute(name)
-        if isinstance(value, type):
-            return ""
-        if callable(value):
-            is_near = name in function.__code__.co_freevars or self._is_near(value, function)
-            return self.text(value) if is_near else ""
-        if (assigned := assignment_text(function, name)) is not None:
-            return assigned
-        is_state = type(value) in (list, dict, set) or name not in function.__code__.co_freevars
-        if is_data(value) and (name.rpartition(".")[2].isupper() or not is_state):
-            return self._of_constant(function, name, value)
-        return ""
-
-    def _is_near(self, value: Any, function: types.FunctionType) -> bool:
-        """Tell whether a helper or a class that a function uses counts."""
-        if self._rules is _Rules.PRESENT:
-            return _is_own(value, function) or _is_own(_innermost(value), function)
-        if self._rules is _Rules.FIRST_OF_FILE and function.__globals__ is self._first_module:
-            return _namespace(value) is function.__globals__
-        return _package(value) == _package(function)
-
-    def _of_constant(self, function: types.FunctionType, name: str, value: Any) -> str:
-        if self._rules is not _Rules.PRESENT or isinstance(value, enum.Enum):
-            return self.text(value)
-        package, texts = imported_constant(function, name)
-        if package in _LIBRARIES:
-            return ""
-        return "".join(texts) or self.text(value)
-
-    def _of_attribute(self, name: str) -> str:
-        """Return the text of each method or constant that a name may mean, as in `self.status.is_open`."""
-        return "".join(self._of_member(cls, name) for cls in self._classes)
-
-    @functools.cached_property
-    def _classes(self) -> list[type]:
-        """The owner, and the program's classes within it."""
-        if self._owner is None:
-            return []
-        found = [cls for cls in map(class_of, reachable(self._owner)) if cls is not None and not is_library(cls)]
-        return list(dict.fromkeys([self._owner, *sorted(found, key=lambda cls: cls.__name__)]))
-
-    def _of_member(self, cls: type, name: str) -> str:
-        member = inspect.getattr_static(cls, name.removeprefix("."), None)
-        if self._rules is _Rules.PRESENT and _is_inherited_from_library(cls, name.removeprefix(".")):
-            return ""
-        is_code = isinstance(member, (types.FunctionType, *_PROPERTIES)) or hasattr(member, "__wrapped__")
-        if is_code or (name.isupper() and member is not None and is_data(member)):
-            return self.text(member)
-        return ""
-
-
-class _ValueReader(_Reader):
-    """Takes all data by its present value, except for what the program changes, and follows the classes in use."""
-
-    def _of_reference(self, function: types.FunctionType, name: str, value: Any) -> str:
-        last = name.rpartition(".")[2]
-        if value is UNKNOWN:
-            return super()._of_reference(function, name, value) + self._of_held(function, last)
-        if last.startswith("__") or last in changed_names(function):
-            return ""
-        holder = value.__self__ if isinstance(value, types.MethodType) else value
-        cls = holder if isinstance(holder, type) else type(holder)
-        if cls not in self._classes and self._is_near(cls, function):
-            self._classes.append(cls)
-        if isinstance(value, enum.EnumType) and not is_library(value):
-            return self.text(list(value.__members__))
-        return self.text(value) if is_data(value) else super()._of_reference(function, name, value)
-
-    def _of_held(self, function: types.FunctionType, name: str) -> str:
-        """Return the text of the data that an attribute may mean, as in `settings.limit` or `cls.limit`."""
-        if name.startswith("__") or name in changed_names(function):
-            return ""
-        objects = [one for _, one in references(function) if not is_library(type(one)) and not is_data(one)]
-        # In a record, the attribute of the class is only the default of a field.
-        classes = [cls for cls in self._classes if kind_of(cls) is None]
-        held = [inspect.getattr_static(one, name, UNKNOWN) for one in (*objects, *classes)]
-        return "".join(self.text(one) for one in held if is_data(one))
-
-
-def _is_inherited_from_library(cls: type, name: str) -> bool:
-    return is_library(next((base for base in cls.__mro__ if name in vars(base)), cls))
-
-
-def _own_members(cls: type) -> Iterator[tuple[str, Any]]:
-    for name, member in vars(cls).items():
-        function = getattr(member, "__func__", member)
-        if isinstance(function, types.FunctionType):
-            # The methods that `dataclass` generates depend on the version of Python.
-            is_generated = dataclasses.is_dataclass(cls) and source_text(inspect.unwrap(function)) is None
-            if not is_library(function) and not is_generated and not name.startswith("__annotate"):
-                yield name, member
-        elif isinstance(member, _PROPERTIES) or (member is not None and is_data(member) and not name.startswith("__")):
-            yield name, member
-
-
-def _bytecode(code: types.CodeType, docstring: str | None) -> list[Any]:
-    constants = [one for one in code.co_consts if is_data(one) and (one is None or one != docstring)]
-    return [code.co_code.hex(), code.co_names, constants]

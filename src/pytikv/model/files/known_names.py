@@ -8,6 +8,7 @@ from collections import deque
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import Any, Final, Protocol
 
+from pytikv.introspection.libraries import is_root_model, pydantic_decorators
 from pytikv.model.records.fields import has_records
 from pytikv.model.records.hints import (
     aliases_of,
@@ -126,7 +127,7 @@ def _may_take_any(arm: Any) -> bool:
     cls: Any = class_of(arm)
     if cls is None or (settings_of(typing.get_origin(arm) or arm) or {}).get("extra") == "allow":
         return True
-    return code_gets_record(cls) or (is_model(cls) and cls.__pydantic_root_model__)
+    return code_gets_record(cls) or (is_model(cls) and is_root_model(cls))
 
 
 def _hints_of(arm: Any, name: str) -> Sequence[Any]:
@@ -149,7 +150,7 @@ def _pydantic_hints(cls: Any, members: Mapping[str, Any], name: str) -> Sequence
     field = input_names(cls).get(name)
     if field is None:
         # A dump has the computed fields too.
-        return [Any] if name in cls.__pydantic_decorators__.computed_fields else []
+        return [Any] if name in pydantic_decorators(cls).computed_fields else []
     if field not in members or code_gets_field(cls, field):
         return [Any]
     return [members[field]]

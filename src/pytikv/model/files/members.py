@@ -11,6 +11,7 @@ import typing
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import Any
 
+from pytikv.introspection.libraries import pydantic_decorators
 from pytikv.model.files.known_names import TypeNames, item_hints
 from pytikv.model.records.hints import (
     arms,
@@ -42,7 +43,7 @@ def _is_not_plain(options: Sequence[Any]) -> bool:
 def _has_own_rules(cls: Any) -> bool:
     if not is_model(cls):
         return is_pydantic_dataclass(cls)
-    own = cls.__pydantic_decorators__
+    own = pydantic_decorators(cls)
     has_paths = any(not isinstance(info.validation_alias, str | None) for info in cls.model_fields.values())
     return bool(has_paths or own.model_validators or own.field_serializers)
 

@@ -24,6 +24,7 @@ from collections.abc import Callable, Collection, Sequence
 from typing import Any, Final
 
 from pytikv._dates import datetime
+from pytikv.introspection.libraries import is_model, is_root_model
 from pytikv.model.files.notations import (
     STRICT_CONTEXT,
     TRUTH,
@@ -94,7 +95,7 @@ def is_nested(field: Field) -> bool:
 
 
 def _is_nested(cls: Any) -> bool:
-    if getattr(cls, "__pydantic_root_model__", False) or issubclass(cls, (str, bytes, bytearray, enum.Enum)):
+    if is_root_model(cls) or issubclass(cls, (str, bytes, bytearray, enum.Enum)):
         return False
     if (cls.__module__, cls.__name__) == ("msgspec", "Raw"):
         return True
@@ -119,7 +120,7 @@ def is_ambiguous(field: Field) -> bool:
         return not is_nested(field) and bool(declared)
     if issubclass(cls, enum.Enum):
         return len({str(member.value) for member in cls}) < len(cls) or None in [member.value for member in cls]
-    return (hasattr(cls, "__pydantic_root_model__") and not is_nested(field)) or cls.__name__ == "Secret"
+    return (is_model(cls) and not is_nested(field)) or cls.__name__ == "Secret"
 
 
 def plain_reader(field: Field, form: Form) -> Reader | None:

@@ -16,6 +16,7 @@ import json
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence, Set
 from typing import Any
 
+from pytikv.introspection.libraries import is_root_model
 from pytikv.model.files.columns import EXTRAS
 from pytikv.model.files.releases import Release
 from pytikv.model.records.classes import Records
@@ -63,7 +64,7 @@ class Resets:
     def _in_value(self, old: Any, new: Any, given: Any, hint: Any, path: str, settle: _Settle) -> Iterator[str]:
         if type(old) is not type(new) or not isinstance(given, (dict, list)) or is_kept(old, new, hint):
             return
-        if getattr(new, "__pydantic_root_model__", False):
+        if is_root_model(new):
             given = {"root": given}
         if isinstance(given, list):
             if names := getattr(new, "_fields", ()):

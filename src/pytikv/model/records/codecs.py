@@ -24,6 +24,7 @@ from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from typing import Any, TypeVar
 
 from pytikv._interrupts import pass_interrupt
+from pytikv.introspection.libraries import pydantic_decorators
 from pytikv.model.errors import RowError, SchemaError, explained, shown
 from pytikv.model.records.bodies import REFUSALS, Body, body_of
 from pytikv.model.records.classes import Records
@@ -167,7 +168,7 @@ class RowCodec(Framing[R]):
         if name:
             return type(value) not in (str, int, float, bool, type(None))
         model: Any = self._records.cls
-        return any(one.info.mode != "after" for one in model.__pydantic_decorators__.model_validators.values())
+        return any(one.info.mode != "after" for one in pydantic_decorators(model).model_validators.values())
 
     def _loses_nan(self, value: Any) -> bool:
         """Tell whether a value contains NaN or an infinite number, and the codec would write null for it."""

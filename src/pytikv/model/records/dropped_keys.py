@@ -12,6 +12,7 @@ from collections import deque
 from collections.abc import Iterable, Iterator, Mapping
 from typing import Any, Final
 
+from pytikv.introspection.libraries import is_root_model, pydantic_schema
 from pytikv.model.errors import shown
 from pytikv.model.records.fields import view_of
 from pytikv.model.records.hints import aliases_of, input_names, is_model, is_record, member_hints, per_class
@@ -30,13 +31,13 @@ def dropped_key(record: Any, field: str, given: object) -> str:
     if not isinstance(given, _CONTAINERS):
         return ""
     cls = type(record)
-    return _Search(record, field).within({field: given}, cls.__pydantic_core_schema__, cls) or ""
+    return _Search(record, field).within({field: given}, pydantic_schema(cls), cls) or ""
 
 
 def is_dropped_by_model(given: Any, made: Any) -> bool:
     """Tell whether a model has dropped a key, with nothing but models, dicts, lists and tuples around it."""
     parts: Iterable[tuple[Any, Any]] = ()
-    if isinstance(given, Mapping) and is_model(type(made)) and not made.__pydantic_root_model__:
+    if isinstance(given, Mapping) and is_model(type(made)) and not is_root_model(made):
         model = type(made)
         fields = input_names(model)
         if "extra" not in model.model_config and given.keys() - fields.keys() - model.model_computed_fields.keys():

@@ -22,6 +22,13 @@ from collections.abc import Callable, Iterable, Mapping, Set
 from typing import Any, Final, NamedTuple
 
 from pytikv._dates import datetime
+from pytikv.introspection.libraries import (
+    PYDANTIC_EXTRAS,
+    PYDANTIC_PRIVATE,
+    is_root_model,
+    pydantic_extras,
+    pydantic_private,
+)
 from pytikv.model.records.hints import (
     arms,
     class_of,
@@ -65,7 +72,7 @@ class Comparer:
         self._nested = {name: hint for name, hint in self.hints.items() if _may_fool_eq(hint)}
         simple = [name for name in self.hints if name not in self._nested]
         self._simple = _getter(simple)
-        hidden = ["__pydantic_extra__", "__pydantic_private__"] if self._is_model else self._private
+        hidden = [PYDANTIC_EXTRAS, PYDANTIC_PRIVATE] if self._is_model else self._private
         self._all_but_nested = _getter([*simple, *hidden])
         self._comparers: dict[type, Comparer] = {}
 
@@ -110,7 +117,7 @@ class Comparer:
                 continue
             if name not in self._recomputed or not _is_replaced_by_hook(back, name, old):
                 return Change(name, old, new)
-        if self._is_model and (given.__pydantic_extra__ or given.__pydantic_private__):
+        if self._is_model and (pydantic_extras(given) or pydantic_private(given)):
             return _undeclared_change(given, back)
         if self._private:
             old, new = ({name: getattr(one, name, None) for name in self._private} for one in (given, back))
@@ -148,11 +155,11 @@ def _may_fool_eq(hint: Any) -> bool:
 
 def _undeclared_change(given: Any, back: Any) -> Change | None:
     """Compare the extra fields and the private attributes of pydantic models."""
-    extra = back.__pydantic_extra__ or {}
-    for name, value in (given.__pydantic_extra__ or {}).items():
+    extra = pydantic_extras(back) or {}
+    for name, value in (pydantic_extras(given) or {}).items():
         if not is_kept(value, extra.get(name, _MISSING)):
             return Change(name, value, extra.get(name))
-    return _private_change(given.__pydantic_private__ or {}, back.__pydantic_private__ or {})
+    return _private_change(pydantic_private(given) or {}, pydantic_private(back) or {})
 
 
 def _private_change(given: Mapping[str, Any], back: Mapping[str, Any]) -> Change | None:
@@ -269,11 +276,7 @@ def _converted_to_record(given: Any, back: Any) -> bool:
 
 def _has_fields(value: Any) -> bool:
     """Tell whether a value is a record that is stored by its fields, unlike a root model."""
-    return is_record(type(value)) and not _is_root_model(value)
-
-
-def _is_root_model(value: Any) -> bool:
-    return bool(getattr(type(value), "__pydantic_root_model__", False))
+    return is_record(type(value)) and not is_root_model(type(value))
 
 
 def _field_values(record: Any) -> dict[str, Any]:
@@ -282,7 +285,7 @@ def _field_values(record: Any) -> dict[str, Any]:
 
 def _unwrapped(value: Any) -> Any:
     """Return the value that a root model or a secret holds, and the text of a path."""
-    if _is_root_model(value):
+    if is_root_model(type(value)):
         value = value.root
     if hasattr(value, "get_secret_value"):
         return value.get_secret_value()

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Collection, Iterator, Mapping
 from typing import Any
 
+from pytikv.introspection.libraries import pydantic_extras
 from pytikv.model.records.dropped_keys import records_and_maps
 from pytikv.model.records.hints import is_model, per_class, reachable
 
@@ -17,13 +18,13 @@ def may_have_extras(cls: type) -> bool:
 
 def extra_names(record: object) -> set[tuple[int, str]]:
     """Return the name of each extra field, with the position of its model among those of the record."""
-    return {(at, name) for at, model in enumerate(_models(record)) for name in model.__pydantic_extra__ or ()}
+    return {(at, name) for at, model in enumerate(_models(record)) for name in pydantic_extras(model) or ()}
 
 
 def remove_extras(record: object, own: Collection[str], nested: Mapping[str, Collection[str]]) -> None:
     """Remove from a record its extra fields `own`, and those that `nested` has for the name of a class."""
     for model in _models(record):
-        extras = model.__pydantic_extra__ or {}
+        extras = pydantic_extras(model) or {}
         for name in own if model is record else nested.get(type(model).__name__, ()):
             extras.pop(name, None)
 

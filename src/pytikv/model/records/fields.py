@@ -18,6 +18,7 @@ import typing
 from collections.abc import Callable, Mapping
 from typing import Any, Final, NamedTuple
 
+from pytikv.introspection.libraries import is_protocol, is_pydantic_complete, pydantic_fields
 from pytikv.model.records.hints import arms, is_model, is_pydantic_dataclass, member_hints, reachable, unstored_fields
 from pytikv.model.records.scalars import BY_CLASS, PYDANTIC_TYPES
 
@@ -92,7 +93,7 @@ def view_of(hint: Any) -> ClassView | None:
         return None
     if kind == "protobuf":
         return ClassView(kind, cls, tuple(map(_message_field, cls.DESCRIPTOR.fields)))
-    if kind == "pydantic" and not cls.__pydantic_complete__:
+    if kind == "pydantic" and not is_pydantic_complete(cls):
         # The model names a class that was defined after it.
         cls.model_rebuild(raise_errors=False)
 
@@ -144,9 +145,9 @@ def _dataclass_fields(cls: Any, fields: Mapping[str, Field]) -> list[Field]:
         if declared.name in unstored:
             continue
         field = fields[declared.name]._replace(is_argument=declared.init)
-        if is_pydantic_dataclass(cls) and field.name in cls.__pydantic_fields__:
+        if is_pydantic_dataclass(cls) and field.name in pydantic_fields(cls):
             # The standard library takes `pydantic.Field(...)` itself for the default.
-            found.append(_with_pydantic_default(field, cls.__pydantic_fields__[field.name]))
+            found.append(_with_pydantic_default(field, pydantic_fields(cls)[field.name]))
         else:
             # A class that cloudpickle has copied has its own copy of MISSING, which one of these two is.
             both = (declared.default, declared.default_factory)
@@ -235,7 +236,7 @@ def _instances_of(cls: type) -> tuple[type, ...] | None:
         return (float, int)
     if cls.__module__ in ("pydantic.types", "pydantic.networks"):
         return _PYDANTIC_CLASSES.get(cls.__name__, (cls,))
-    if cls in (Any, object) or hasattr(cls, "__required_keys__") or getattr(cls, "_is_protocol", False):
+    if cls in (Any, object) or hasattr(cls, "__required_keys__") or is_protocol(cls):
         return None
     return (cls,)
 

@@ -11,6 +11,10 @@ from collections.abc import Callable, Iterator, Sequence
 from typing import Any, Final, TypeVar
 
 from pytikv._dates import unfrozen
+from pytikv.introspection.libraries import is_model as is_model
+from pytikv.introspection.libraries import is_pydantic_dataclass as is_pydantic_dataclass
+from pytikv.introspection.libraries import pydantic_fields
+from pytikv.introspection.libraries import resolved_hints as resolved_hints
 
 T = TypeVar("T")
 
@@ -110,19 +114,6 @@ def is_a(arm: Any, base: type | tuple[type, ...]) -> bool:
     return issubclass(class_of(arm) or object, base)
 
 
-def is_model(cls: Any) -> bool:
-    """Tell whether a class is a pydantic model."""
-    return hasattr(cls, "__pydantic_root_model__")
-
-
-def is_pydantic_dataclass(cls: Any) -> bool:
-    """Tell whether pydantic validates the fields of a dataclass. The standard decorator on a subclass ends that."""
-    for base in getattr(cls, "__mro__", ()):
-        if "__dataclass_fields__" in vars(base):
-            return "__pydantic_fields__" in vars(base)
-    return False
-
-
 def is_record(cls: Any) -> bool:
     """Tell whether a class is a dataclass, a msgspec struct or a pydantic model."""
     return hasattr(cls, "__dataclass_fields__") or hasattr(cls, "__struct_fields__") or is_model(cls)
@@ -130,19 +121,6 @@ def is_record(cls: Any) -> bool:
 
 def _is_typed_dict(cls: Any) -> bool:
     return hasattr(cls, "__required_keys__")  # `typing.is_typeddict` does not know those of typing_extensions
-
-
-def resolved_hints(arm: Any) -> dict[str, Any]:
-    """Return the annotations of a class as msgspec decodes them. Raises NameError and TypeError.
-
-    Unlike `typing.get_type_hints`, this fills in the arguments of the class and of its generic bases.
-    """
-    # The decoder and `msgspec.inspect` both call this function. The latter returns no hints, only its own summary.
-    from msgspec import _utils
-
-    library: Any = _utils
-    hints: dict[str, Any] = library.get_class_annotations(arm)
-    return hints
 
 
 _hints_of_class = per_class(resolved_hints)
@@ -197,7 +175,7 @@ def aliases_of(cls: Any) -> dict[str, str]:
 
 def _validation_aliases(model: Any) -> Iterator[tuple[str, Any]]:
     """Yield each field of a pydantic model with each of its aliases, which is a text, a path or None."""
-    for name, info in model.__pydantic_fields__.items():
+    for name, info in pydantic_fields(model).items():
         for alias in getattr(info.validation_alias, "choices", [info.validation_alias]):
             yield name, alias
 
@@ -206,7 +184,7 @@ def input_names(model: Any) -> dict[str, str]:
     """Return the keys that a pydantic class reads in a dict, each with its field. The start of a path has none."""
     starts = {alias.path[0]: "" for _, alias in _validation_aliases(model) if hasattr(alias, "path")}
     aliases = {alias: name for name, alias in _validation_aliases(model) if isinstance(alias, str) and alias != name}
-    return starts | {name: name for name in model.__pydantic_fields__} | aliases
+    return starts | {name: name for name in pydantic_fields(model)} | aliases
 
 
 @per_class

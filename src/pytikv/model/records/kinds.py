@@ -9,6 +9,7 @@ import warnings
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from typing import Any, Final, TypeVar
 
+from pytikv.introspection.libraries import PYDANTIC_EXTRAS, pydantic_decorators, pydantic_extras
 from pytikv.model.errors import SchemaError, explained, shown
 from pytikv.model.records.classes import Records, require_msgspec
 from pytikv.model.records.fields import ClassView, has_records, kind_of, view_of
@@ -98,7 +99,7 @@ class _Pydantic(RemadeRecords[R]):
         return self._form.values(record, names)
 
     def extras(self, record: Any) -> Mapping[str, Any]:
-        return getattr(record, "__pydantic_extra__", None) or {}
+        return getattr(record, PYDANTIC_EXTRAS, None) or {}
 
     def create(self, values: dict[str, Any]) -> R:
         return typing.cast(
@@ -129,7 +130,7 @@ class _Pydantic(RemadeRecords[R]):
         extras = {name: values.pop(name) for name in aside}
         new: R = self._form.validate(values, strict=False, by_name=True, by_alias=by_alias)
         if extras:
-            typing.cast("Any", new).__pydantic_extra__.update(extras)
+            pydantic_extras(new).update(extras)
         self._form.check_strictly(values, changes.keys(), by_alias=by_alias)
         return new
 
@@ -140,7 +141,7 @@ class _Pydantic(RemadeRecords[R]):
         """Set fields without their validation, and run the code that follows it."""
         model: Any = self._assigned(record, values)
         model.model_post_init(None)
-        for validator in model.__pydantic_decorators__.model_validators.values():
+        for validator in pydantic_decorators(model).model_validators.values():
             if validator.info.mode == "after":
                 validator.func(model)
         return typing.cast("R", model)

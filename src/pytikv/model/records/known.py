@@ -16,6 +16,7 @@ import typing
 from collections.abc import Iterable, Iterator
 from typing import Any, Final
 
+from pytikv.introspection.libraries import is_pydantic_complete, pydantic_schema
 from pytikv.model.records.fields import ClassView, kind_of, view_of
 from pytikv.model.records.hints import class_of, is_pydantic_dataclass, is_record, member_hints, notes_of, reachable
 from pytikv.model.records.pydantic_schemas import nodes_of
@@ -196,11 +197,11 @@ def _is_descriptor(cls: type, name: str) -> bool:
 
 
 def _is_known_model(cls: Any, own_classes: Iterable[type]) -> bool:
-    if not cls.__pydantic_complete__ or not _CONFIG.issuperset(cls.model_config):
+    if not is_pydantic_complete(cls) or not _CONFIG.issuperset(cls.model_config):
         return False
     if any("model_validate" in vars(one) for one in own_classes):
         return False
-    return all(map(_is_known_node, nodes_of(cls.__pydantic_core_schema__)))
+    return all(map(_is_known_node, nodes_of(pydantic_schema(cls))))
 
 
 def _is_known_node(node: dict[str, Any]) -> bool:

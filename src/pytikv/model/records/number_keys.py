@@ -16,6 +16,7 @@ from typing import Any
 
 import msgspec
 
+from pytikv.introspection.libraries import is_root_model
 from pytikv.model.records.hints import arms, is_a, member_hints, reachable, stored_hints
 
 Decode = Callable[[Any], Any]
@@ -80,7 +81,7 @@ class _Sorter:
 def _stored_arms(hint: Any) -> list[Any]:
     """Return the alternatives of a type, and those of its root models, which are stored as their values."""
     found = arms(hint)
-    roots = [member_hints(arm)["root"] for arm in found if getattr(arm, "__pydantic_root_model__", False)]
+    roots = [member_hints(arm)["root"] for arm in found if is_root_model(arm)]
     return found + [arm for root in roots for arm in arms(root)]
 
 

@@ -16,6 +16,13 @@ import typing
 from collections.abc import Iterator, Mapping
 from typing import Any, Final, NamedTuple
 
+from pytikv.introspection.libraries import (
+    has_pydantic_init,
+    is_pydantic_complete,
+    is_root_model,
+    pydantic_decorators,
+    pydantic_schema,
+)
 from pytikv.model.records.hints import arms_but_none, is_a, is_model, member_hints, reachable
 from pytikv.model.records.pydantic_revivers import Convert, best_arm, with_elements, with_items, with_members
 from pytikv.model.records.pydantic_schemas import Schema, field_schemas, nodes_of, traits_of
@@ -76,7 +83,7 @@ def _placer(hint: Any, lookups: _Lookups, is_stored: bool) -> Convert | None:
 
 
 def _has_own_init(arm: Any) -> bool:
-    return is_model(arm) and bool(arm.__pydantic_custom_init__)
+    return is_model(arm) and has_pydantic_init(arm)
 
 
 def _has_aliases(arm: Any, lookups: _Lookups) -> bool:
@@ -109,7 +116,7 @@ def _record_placer(arm: Any, lookups: _Lookups, is_stored: bool) -> Convert:
     for name, hint in member_hints(arm).items():
         if part := _placer(hint, lookups, is_stored and name not in serialized):
             parts[name] = part
-    if getattr(cls, "__pydantic_root_model__", False):
+    if is_root_model(cls):
         return parts.get("root", _unchanged)
     if cls not in lookups or not lookups[cls].aliased:
         return functools.partial(with_members, parts)
@@ -119,9 +126,9 @@ def _record_placer(arm: Any, lookups: _Lookups, is_stored: bool) -> Convert:
 
 def may_reshape(cls: Any) -> bool:
     """Tell whether a stored model may have other members in place of its fields, which a model validator converts."""
-    if not is_model(cls) or cls.__pydantic_root_model__:
+    if not is_model(cls) or is_root_model(cls):
         return False
-    own = cls.__pydantic_decorators__
+    own = pydantic_decorators(cls)
     return bool(own.model_serializers and own.model_validators)
 
 
@@ -173,10 +180,10 @@ def _first_value(record: dict[str, Any], paths: list[_Path]) -> Any:
 
 def _lookups_in(model: Any, *, is_constructed: bool) -> _Lookups:
     """Return the lookups of a model and all records within it. `is_constructed`: its own `__init__` gets the fields."""
-    if not model.__pydantic_complete__:
+    if not is_pydantic_complete(model):
         model.model_rebuild(raise_errors=False)
     found = {}
-    for node in nodes_of(model.__pydantic_core_schema__) if model.__pydantic_complete__ else ():
+    for node in nodes_of(pydantic_schema(model)) if is_pydantic_complete(model) else ():
         if node["type"] in ("model", "dataclass", "typed-dict") and "cls" in node:
             found[node["cls"]] = _lookup_of(node, is_entry=node["cls"] is model and not is_constructed)
     return found

@@ -17,6 +17,7 @@ from typing import Any
 
 import msgspec
 
+from pytikv.introspection.libraries import pydantic_fields, pydantic_serializer, pydantic_validator
 from pytikv.model.records.equality import is_kept
 from pytikv.model.records.hints import is_model, is_pydantic_dataclass, is_record, member_hints, per_class
 from pytikv.model.records.pydantic_schemas import field_schemas, traits_of
@@ -32,7 +33,7 @@ class _Maker:
         # The class may name a class that was defined after it.
         pydantic.dataclasses.rebuild_dataclass(cls, raise_errors=False)
         self._cls = cls
-        self._fields: dict[str, Any] = cls.__pydantic_fields__
+        self._fields: dict[str, Any] = pydantic_fields(cls)
         self._late = {field.name for field in dataclasses.fields(cls) if not field.init}
         self._encoded = {name for name, schema in field_schemas(cls).items() if traits_of(schema).is_encoded}
 
@@ -103,7 +104,7 @@ class _Maker:
         # The constructor does the same, but takes only aliases and may be strict.
         record = object.__new__(self._cls)
         given = pydantic_core.ArgsKwargs((), arguments)
-        self._cls.__pydantic_validator__.validate_python(given, self_instance=record, **BY_NAME)
+        pydantic_validator(self._cls).validate_python(given, self_instance=record, **BY_NAME)
         return record
 
     def _serialized(self, arguments: dict[str, Any], names: set[str]) -> Any:
@@ -111,7 +112,7 @@ class _Maker:
         draft = object.__new__(self._cls)
         for name in self._fields:
             object.__setattr__(draft, name, arguments.get(name))
-        serializer = self._cls.__pydantic_serializer__
+        serializer = pydantic_serializer(self._cls)
         return serializer.to_python(draft, include=names, round_trip=True, by_alias=False, warnings=False)
 
 

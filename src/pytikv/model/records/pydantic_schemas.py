@@ -9,6 +9,15 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Any, Final, NamedTuple
 
+from pytikv.introspection.libraries import (
+    has_pydantic_init,
+    has_pydantic_schema,
+    is_pydantic_complete,
+    pydantic_config,
+    pydantic_decorators,
+    pydantic_schema,
+)
+
 Schema = Any
 """A core schema of pydantic: a dict whose members depend on its `type`."""
 
@@ -34,9 +43,9 @@ class Traits(NamedTuple):
 
 def field_schemas(cls: Any) -> dict[str, Schema]:
     """Return a complete schema for each field of a model or a pydantic dataclass."""
-    if not cls.__pydantic_complete__:
+    if not is_pydantic_complete(cls):
         return {}
-    schema: Schema = cls.__pydantic_core_schema__
+    schema: Schema = pydantic_schema(cls)
     definitions = schema.get("definitions", [])
     while schema["type"] not in ("model-fields", "dataclass-args") and not schema.get("root_model"):
         if schema["type"] == "definition-ref":
@@ -84,24 +93,24 @@ def gets_result(node: Schema) -> bool:
 
 def code_gets_record(cls: Any) -> bool:
     """Tell whether a class has a validator or a constructor that gets its whole input before pydantic does."""
-    own = getattr(cls, "__pydantic_decorators__", None)
+    own = pydantic_decorators(cls)
     if own is None:
         return False
-    if getattr(cls, "__pydantic_custom_init__", False) and gets_input({"custom_init": True, "cls": cls}):
+    if has_pydantic_init(cls) and gets_input({"custom_init": True, "cls": cls}):
         return True
     return any(one.info.mode != "after" for one in (*own.model_validators.values(), *own.root_validators.values()))
 
 
 def code_gets_field(cls: Any, field: str) -> bool:
     """Tell whether a validator gets the input of a field, or a part of it, before pydantic does."""
-    if not hasattr(cls, "__pydantic_complete__") or (schema := field_schemas(cls).get(field)) is None:
+    if not has_pydantic_schema(cls) or (schema := field_schemas(cls).get(field)) is None:
         return False
     return any(map(gets_input, _nodes(schema["schema"], {one["ref"]: one for one in schema["definitions"]})))
 
 
 def may_leave_type(cls: Any, field: str) -> bool:
     """Tell whether a validator or a setting of pydantic may give a field values that its type does not describe."""
-    if not hasattr(cls, "__pydantic_complete__"):
+    if not has_pydantic_schema(cls):
         return False
     settings = settings_of(cls) or {}
     if settings.get("use_enum_values") or settings.get("extra") == "allow":
@@ -114,7 +123,7 @@ def may_leave_type(cls: Any, field: str) -> bool:
 
 def settings_of(cls: Any) -> dict[str, object] | None:
     """Return the settings of a model, a dataclass or a typed dict. None: it inherits those of the class around it."""
-    return getattr(cls, "model_config", getattr(cls, "__pydantic_config__", None))
+    return getattr(cls, "model_config", pydantic_config(cls))
 
 
 def _is_own_validator(node: Schema) -> bool:
@@ -130,9 +139,9 @@ def _is_own_validator(node: Schema) -> bool:
 
 def has_strict_part(cls: Any) -> bool:
     """Tell whether a model, or any type within it, may be strict."""
-    if not cls.__pydantic_complete__:
+    if not is_pydantic_complete(cls):
         return True
-    nodes = nodes_of(cls.__pydantic_core_schema__)
+    nodes = nodes_of(pydantic_schema(cls))
     return any(node.get("strict") or node.get("config", {}).get("strict") for node in nodes)
 
 

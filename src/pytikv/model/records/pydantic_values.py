@@ -25,6 +25,7 @@ from typing import Any, Final, cast
 import msgspec
 
 from pytikv._interrupts import pass_interrupt
+from pytikv.introspection.libraries import is_pydantic_complete, is_root_model, pydantic_decorators, pydantic_extras
 from pytikv.model.records.equality import is_exact, is_kept
 from pytikv.model.records.hints import aliases_of, member_hints, per_class
 from pytikv.model.records.pydantic_aliases import may_reshape, model_placer, placer
@@ -45,9 +46,10 @@ class ModelForm:
     """
 
     def __init__(self, cls: Any, is_nested: bool, to_plain: Convert) -> None:
-        if not cls.__pydantic_complete__:
+        if not is_pydantic_complete(cls):
             cls.model_rebuild(raise_errors=False)  # it names a class that was defined after it
         self._cls = cls
+        self._is_root = is_root_model(cls)
         self.validate = _validator_of(cls)
         """`model_validate`, with the options `strict`, `by_name` and `by_alias`."""
         self._is_nested = is_nested
@@ -59,7 +61,7 @@ class ModelForm:
             name: traits_of(self._schemas[name]) if name in self._schemas else Traits() for name in self._hints
         }
         self.encoded = frozenset(name for name, traits in self._traits.items() if traits.is_encoded)
-        self._is_usual = not self.encoded and not cls.__pydantic_root_model__
+        self._is_usual = not self.encoded and not self._is_root
         self.may_reshape = may_reshape(cls)
         """Whether a stored body may have other members in place of the fields."""
         self._is_strict = has_strict_part(cls)
@@ -80,13 +82,13 @@ class ModelForm:
 
     def dump(self, record: Any) -> Any:
         """Return the stored form of a whole model."""
-        if self._is_usual and not record.__pydantic_extra__ and record.__dict__.keys() == self._hints.keys():
+        if self._is_usual and not pydantic_extras(record) and record.__dict__.keys() == self._hints.keys():
             return record.__dict__
         values = self.values(record, self._hints)
-        if self._cls.__pydantic_root_model__:
+        if self._is_root:
             return values["root"]
-        if record.__pydantic_extra__:
-            return {**record.__pydantic_extra__, **values}
+        if extras := pydantic_extras(record):
+            return {**extras, **values}
         return values
 
     def reshaped(self, record: Any) -> dict[str, Any] | None:
@@ -141,7 +143,7 @@ class ModelForm:
         value = model.__dict__[name]
         if not self._reads_alone(value, name, value, is_exact):
             return form
-        if not self._traits[name].has_validator and not self._cls.__pydantic_decorators__.model_validators:
+        if not self._traits[name].has_validator and not pydantic_decorators(self._cls).model_validators:
             return value
         # A validator may restore what the serializer drops, or accept only the serializer's result.
         for one in (form, value):
@@ -177,7 +179,7 @@ class ModelForm:
 
         options: dict[str, Any] = {"mode": mode, "round_trip": True, "by_alias": False, "warnings": False}
         with contextlib.suppress(ValueError, TypeError, LookupError):
-            if self._cls.__pydantic_root_model__:
+            if self._is_root:
                 return [model.model_dump(**options)]
             return [model.model_dump(include={name}, **options)[name]]
         with contextlib.suppress(ValueError, TypeError, RuntimeError):  # `model_dump` leaves out excluded fields
@@ -198,7 +200,7 @@ class ModelForm:
     def revived(self, found: Any, is_json: bool) -> Any:
         """Prepare a decoded model for validation."""
         revivers = self.revivers(is_json)
-        if self._cls.__pydantic_root_model__ and revivers:
+        if self._is_root and revivers:
             return revivers["root"](found)
         return with_members(revivers, found)
 

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from typing import Any
 
+from pytikv.introspection.libraries import sql_attribute_name
+
 
 def sql_advice(value: object) -> str:
     """Describe a value such as `User.age + 1`, and what to write. Empty for a value that is not of SQLAlchemy."""
@@ -17,6 +19,6 @@ def _field_in(expression: Any) -> str:
     """Return the first field that an expression names, or an empty text."""
     if hasattr(expression, "class_"):
         return str(expression.key)
-    if name := getattr(expression, "_annotations", {}).get("proxy_key"):
+    if name := sql_attribute_name(expression):
         return str(name)
     return next(filter(None, map(_field_in, expression.get_children())), "")

@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 from typing import Any, Final, Literal, NamedTuple
 
+from pytikv.introspection.libraries import is_check_of_sql_type, pydantic_fields
 from pytikv.model.records.sql_types import Declared, class_names, type_remedies
 
 Kind = Literal[
@@ -61,7 +62,7 @@ def sql_rules(cls: Any) -> list[Rule]:
     if hasattr(getattr(cls, "__table__", None), "constraints") and hasattr(cls, "__mapper__"):
         rules += _of_table(cls)
     else:
-        for name, info in getattr(cls, "__pydantic_fields__", {}).items():
+        for name, info in pydantic_fields(cls).items():
             rules += _of_field(cls, name, info)
         # The primary keys of several fields are one rule.
         key = tuple(dict.fromkeys(rule.fields[0] for rule in rules if rule.kind == "primary_key"))
@@ -114,7 +115,7 @@ def _of_column(cls: Any, name: str, column: Any) -> Iterator[Rule]:
 
 
 def _of_type(cls: Any, name: str, column_type: Any) -> Iterator[Rule]:
-    if (info := getattr(cls, "__pydantic_fields__", {}).get(name)) is not None:
+    if (info := pydantic_fields(cls).get(name)) is not None:
         for remedy in type_remedies(column_type, Declared(name, info.annotation, tuple(info.metadata))):
             yield Rule("other", (name,), remedy)
 
@@ -133,7 +134,7 @@ def _of_constraint(constraint: Any, fields: tuple[str, ...]) -> Iterator[Rule]:
         yield _foreign_key(fields, [constraint.target_fullname], constraint.ondelete)
     elif "CheckConstraint" in kinds:
         # The check that belongs to a type, such as an enumeration, is judged with that type.
-        if not getattr(constraint, "_type_bound", False):
+        if not is_check_of_sql_type(constraint):
             yield Rule("check", fields, str(constraint.sqltext))
     elif "Computed" in kinds:
         yield Rule("other", fields, f"the computed column {fields[0]!r}: replace it with a property")

@@ -12,6 +12,7 @@ from collections.abc import Iterator
 from typing import Any, Final, NamedTuple
 
 from pytikv._dates import datetime
+from pytikv.introspection.libraries import sql_variants
 from pytikv.model.records.hints import arms_but_none, choices_of, class_of, is_a, notes_of, stored_value
 
 _KNOWN: Final = frozenset(
@@ -66,7 +67,7 @@ def type_remedies(column_type: Any, field: Declared) -> Iterator[str]:
 
     if remedy := _of_limits(column_type, kinds, field) or _of_conversions(column_type, kinds, field):
         yield remedy
-    for variant in getattr(column_type, "_variant_mapping", {}).values():
+    for variant in sql_variants(column_type):
         yield from type_remedies(variant, field)
     if "ARRAY" in kinds:
         for arm in arms_but_none(field.hint):

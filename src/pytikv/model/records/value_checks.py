@@ -16,6 +16,7 @@ from collections import deque
 from collections.abc import Iterable, Mapping
 from typing import Any, Final
 
+from pytikv.introspection.libraries import has_pydantic_config, has_pydantic_fields
 from pytikv.model.errors import shown
 from pytikv.model.records.fields import classes_of, kind_of, view_of
 from pytikv.model.records.hints import (
@@ -115,7 +116,7 @@ class _Arm:
     @functools.cached_property
     def _has_fixed_keys(self) -> bool:
         # pydantic can be set to keep further keys.
-        return self._kind == "typed dict" and not self._is_lenient and not hasattr(self._cls, "__pydantic_config__")
+        return self._kind == "typed dict" and not self._is_lenient and not has_pydantic_config(self._cls)
 
     @functools.cached_property
     def _arguments(self) -> list[ValueCheck]:
@@ -127,7 +128,7 @@ class _Arm:
     @functools.cached_property
     def _members(self) -> dict[str, ValueCheck]:
         # pydantic has checked such a record when it was made.
-        if hasattr(self._cls, "__pydantic_fields__"):
+        if has_pydantic_fields(self._cls):
             return {}
         is_lenient = self._is_lenient or hasattr(self._cls, "__post_init__")
         checks = {name: ValueCheck(hint, is_lenient=is_lenient) for name, hint in member_hints(self._hint).items()}

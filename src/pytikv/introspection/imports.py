@@ -10,8 +10,8 @@ import ast
 import types
 from collections.abc import Iterator
 
-from pytikv.model.description.functions import definition_text, parsed, syntax_of
-from pytikv.model.description.homes import ModuleFile
+from pytikv.introspection.functions import definition_text, parsed, syntax_of
+from pytikv.introspection.homes import ModuleFile
 
 _Import = ast.Import | ast.ImportFrom
 

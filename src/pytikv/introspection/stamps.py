@@ -1,4 +1,4 @@
-"""Find the stored fields that a class sets to the present time whenever a record is built, and so at each read.
+"""Find the fields that a class sets to the present time whenever a record is built, and so at each read.
 
 Only what the source proves is found: the value is the time and nothing of the record, and no condition leads around it.
 """
@@ -11,9 +11,8 @@ import types
 from collections.abc import Iterator
 from typing import Any, Final
 
-from pytikv.model.description.functions import references, syntax_of
-from pytikv.model.records.fields import view_of
-from pytikv.model.records.hints import is_model, reachable
+from pytikv.introspection.functions import references, syntax_of
+from pytikv.introspection.libraries import is_model, pydantic_decorators
 
 _CLOCKS: Final = ("time", "time_ns", "date.today", "datetime.today", "datetime.now", "datetime.utcnow")
 """The qualified names of Python's built-in functions that return the present time."""
@@ -22,13 +21,9 @@ _FORMS: Final = ("replace", "date", "astimezone", "isoformat", "timestamp", "yea
 _CONVERSIONS: Final = ("int", "round", "str")
 
 
-def stamped_fields(cls: type) -> list[str]:
-    """Return such fields of a class and of the records within it, as in `Order.created`."""
-    found = []
-    for view in filter(None, map(view_of, reachable(cls))):
-        stamped = {*_of_hooks(view.cls), *_of_field_validators(view.cls)}
-        found += [f"{view.cls.__name__}.{field.name}" for field in view.fields if field.name in stamped]
-    return found
+def stamped_names(cls: type) -> set[str]:
+    """Return the names of such attributes of a class."""
+    return {*_of_hooks(cls), *_of_field_validators(cls)}
 
 
 def _of_hooks(cls: Any) -> Iterator[str]:
@@ -52,7 +47,7 @@ def _of_field_validators(cls: Any) -> Iterator[str]:
 
 
 def _validators(cls: Any, kind: str) -> list[Any]:
-    return list(getattr(getattr(cls, "__pydantic_decorators__", None), kind, {}).values())
+    return list(getattr(pydantic_decorators(cls), kind, {}).values())
 
 
 def _source_of(method: Any) -> tuple[types.FunctionType, ast.FunctionDef] | None:

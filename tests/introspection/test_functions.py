@@ -2,7 +2,7 @@
 
 import pytest
 
-from pytikv.model.description.functions import UNKNOWN, assignment_text, changed_names, references, source_text
+from pytikv.introspection.functions import UNKNOWN, assignment_text, changed_names, references, source_text
 from tests.model.description.sources import load
 
 

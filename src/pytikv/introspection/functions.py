@@ -30,6 +30,8 @@ _CLOCKS: Final = {
     ("datetime", "utcnow"),
 }
 
+_EFFECTS: Final = ("STORE_GLOBAL", "STORE_DEREF", "STORE_ATTR", "STORE_SUBSCR", "IMPORT_NAME")
+
 _Function = ast.FunctionDef | ast.Lambda
 
 
@@ -76,6 +78,22 @@ def reads_clock(function: object) -> bool:
         return False
     names = [one.argval for one in dis.get_instructions(code) if one.opcode in (*dis.hasname, *dis.hasfree)]
     return not _CLOCKS.isdisjoint(itertools.pairwise(names))
+
+
+def has_effects(function: types.FunctionType) -> bool:
+    """Tell whether a function imports, or assigns to an outer variable, an attribute or an item."""
+    codes = codes_of(function.__code__)
+    return any(step.opname in _EFFECTS for code in codes for step in dis.get_instructions(code))
+
+
+def needs_arguments(function: types.FunctionType) -> bool:
+    """Tell whether a function has a positional parameter without a default."""
+    return function.__code__.co_argcount > len(function.__defaults__ or ())
+
+
+def is_enclosed(function: types.FunctionType, name: str) -> bool:
+    """Tell whether a name that a function reads is a variable of an enclosing function."""
+    return name in function.__code__.co_freevars
 
 
 def _cells(function: types.FunctionType) -> dict[str, Any]:

@@ -1,0 +1,139 @@
+"""The private parts of the libraries that declare records: pydantic, msgspec, SQLAlchemy and `typing`.
+
+Nothing here imports a library that the program has not loaded itself, except for msgspec. The functions for pydantic
+take a model or a pydantic dataclass. Those that are `attrgetter`s run for each record, where a call in Python would
+cost too much, and they raise AttributeError for other classes.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from operator import attrgetter
+from typing import Any, Final
+
+# --- pydantic ---------------------------------------------------------------------------------------------------------
+
+PYDANTIC_EXTRAS: Final = "__pydantic_extra__"
+"""The attribute of a model's instance with the members that its class does not declare: a dict or None."""
+PYDANTIC_PRIVATE: Final = "__pydantic_private__"
+"""The attribute of a model's instance with the values of its private attributes: a dict or None."""
+
+pydantic_extras: Final[Callable[[Any], Any]] = attrgetter(PYDANTIC_EXTRAS)
+pydantic_private: Final[Callable[[Any], Any]] = attrgetter(PYDANTIC_PRIVATE)
+pydantic_validator: Final[Callable[[Any], Any]] = attrgetter("__pydantic_validator__")
+pydantic_serializer: Final[Callable[[Any], Any]] = attrgetter("__pydantic_serializer__")
+
+
+def is_model(cls: Any) -> bool:
+    """Tell whether a class is a pydantic model."""
+    return hasattr(cls, "__pydantic_root_model__")
+
+
+def is_root_model(cls: Any) -> bool:
+    """Tell whether a class is a `RootModel`."""
+    return bool(getattr(cls, "__pydantic_root_model__", False))
+
+
+def is_pydantic_dataclass(cls: Any) -> bool:
+    """Tell whether pydantic validates the fields of a dataclass. The standard decorator on a subclass ends that."""
+    for base in getattr(cls, "__mro__", ()):
+        if "__dataclass_fields__" in vars(base):
+            return "__pydantic_fields__" in vars(base)
+    return False
+
+
+def has_pydantic_fields(cls: Any) -> bool:
+    """Tell whether pydantic has collected the fields of a class or of one of its bases."""
+    return hasattr(cls, "__pydantic_fields__")
+
+
+def pydantic_fields(cls: Any) -> dict[str, Any]:
+    """Return the `FieldInfo` of each field. Other classes have none."""
+    return getattr(cls, "__pydantic_fields__", {})
+
+
+def pydantic_decorators(cls: Any) -> Any:
+    """Return the validators, serializers and computed fields of a class, or None for other classes."""
+    return getattr(cls, "__pydantic_decorators__", None)
+
+
+def has_pydantic_config(cls: Any) -> bool:
+    """Tell whether a class that is no model has settings for pydantic."""
+    return hasattr(cls, "__pydantic_config__")
+
+
+def pydantic_config(cls: Any) -> Any:
+    """Return the settings of a class that is no model, or None."""
+    return getattr(cls, "__pydantic_config__", None)
+
+
+def has_pydantic_schema(cls: Any) -> bool:
+    """Tell whether pydantic builds a schema for a class. It may not be complete yet."""
+    return hasattr(cls, "__pydantic_complete__")
+
+
+def is_pydantic_complete(cls: Any) -> bool:
+    """Tell whether the schema of a class is built. It is not while the class names one that is not defined."""
+    return bool(cls.__pydantic_complete__)
+
+
+def pydantic_schema(cls: Any) -> Any:
+    """Return the core schema of a complete class."""
+    return cls.__pydantic_core_schema__
+
+
+def has_pydantic_init(cls: Any) -> bool:
+    """Tell whether a class is a model with an `__init__` of its own."""
+    return bool(getattr(cls, "__pydantic_custom_init__", False))
+
+
+def has_pydantic_post_init(cls: Any) -> bool:
+    """Tell whether a class is a model whose `model_post_init` is called."""
+    return bool(getattr(cls, "__pydantic_post_init__", None))
+
+
+# --- msgspec ----------------------------------------------------------------------------------------------------------
+
+
+def resolved_hints(arm: Any) -> dict[str, Any]:
+    """Return the annotations of a class as msgspec decodes them. Raises NameError and TypeError.
+
+    Unlike `typing.get_type_hints`, this fills in the arguments of the class and of its generic bases.
+    """
+    # The decoder and `msgspec.inspect` both call this function. The latter returns no hints, only its own summary.
+    from msgspec import _utils
+
+    library: Any = _utils
+    hints: dict[str, Any] = library.get_class_annotations(arm)
+    return hints
+
+
+# --- SQLAlchemy -------------------------------------------------------------------------------------------------------
+
+
+def sql_attribute_name(expression: Any) -> Any:
+    """Return the name of the mapped attribute from which a column in an expression was made, or None."""
+    return getattr(expression, "_annotations", {}).get("proxy_key")
+
+
+def sql_variants(column_type: Any) -> list[Any]:
+    """Return the types that `with_variant` has given to a type."""
+    return list(getattr(column_type, "_variant_mapping", {}).values())
+
+
+def is_check_of_sql_type(constraint: Any) -> bool:
+    """Tell whether a type, such as an enumeration, has added a check constraint."""
+    return bool(getattr(constraint, "_type_bound", False))
+
+
+# --- typing -----------------------------------------------------------------------------------------------------------
+
+
+def is_protocol(cls: Any) -> bool:
+    """Tell whether a class is a `Protocol`."""
+    return bool(getattr(cls, "_is_protocol", False))
+
+
+def is_read_only(origin: Any) -> bool:
+    """Tell whether the origin of an annotation is `ReadOnly`, of `typing` or of `typing_extensions`."""
+    return getattr(origin, "_name", "") == "ReadOnly"
