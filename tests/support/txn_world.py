@@ -265,6 +265,10 @@ class Node(RoutedFake):
     async def gc_state(self, deadline: float) -> GcState:
         return GcState(0, 0)
 
+    @property
+    def cluster_id(self) -> int:
+        return id(self.store)
+
     def __getattr__(self, name: str) -> Any:
         raise AssertionError(f"{name} is not needed")
 

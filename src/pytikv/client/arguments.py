@@ -12,6 +12,7 @@ from itertools import repeat
 from operator import countOf
 from typing import Any, Final
 
+from pytikv.calls.iterators import take_all
 from pytikv.codec.api import prefix_end as prefix_end
 from pytikv.errors import InvalidArgument, WrongType
 from pytikv.types import Timestamp
@@ -96,7 +97,7 @@ def check_keys(keys: object) -> list[bytes]:
     """Return the distinct keys of a batch, in the given order. Raises WrongType."""
     if isinstance(keys, (bytes, bytearray, memoryview, str)) or not isinstance(keys, Iterable):
         raise WrongType(f"keys must be an iterable of bytes, not {_kind(keys)}")
-    found = list(keys)
+    found = take_all(keys)
     # In the usual case, all keys are bytes, and this check is a single pass in C.
     if countOf(map(type, found), bytes) != len(found):
         for key in found:
@@ -113,7 +114,7 @@ def check_pairs(pairs: object, ttl: object) -> list[tuple[bytes, bytes, int]]:
     if isinstance(pairs, Mapping):
         entries: list[Any] = list(pairs.items())
     elif isinstance(pairs, Iterable) and not isinstance(pairs, (bytes, bytearray, memoryview, str)):
-        entries = list(pairs)
+        entries = take_all(pairs)
     else:
         raise WrongType(f"pairs must be a mapping or an iterable of (key, value[, ttl]), not {_kind(pairs)}")
     # In the usual case, all entries are pairs of bytes, and these checks run in C.

@@ -16,6 +16,7 @@ from contextvars import Context
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, ClassVar, Final, Generic, NoReturn, TypeVar, cast
 
+from pytikv.calls.iterators import take_all
 from pytikv.calls.service_classes import Sla
 from pytikv.client.base import AsyncBase, ConnectTarget, not_picklable
 from pytikv.client.inherited import close_unused, connect_again, disconnect
@@ -47,7 +48,7 @@ def listed(items: T) -> T:
     """
     if isinstance(items, (list, str, bytes, bytearray, memoryview, Mapping)) or not isinstance(items, Iterable):
         return items
-    return cast("T", list(items))
+    return cast("T", take_all(items))
 
 
 def iterate(rt: CallerRuntime, pages: Pages, owner: object) -> Iterator[Pair]:

@@ -9,7 +9,6 @@ be used any more, and their locks expire.
 
 from __future__ import annotations
 
-import weakref
 from collections.abc import Awaitable, Callable, Coroutine, Mapping
 from typing import TYPE_CHECKING, Any, TypeVar, TypeVarTuple
 
@@ -19,10 +18,13 @@ from pytikv.client.observed import recorded
 from pytikv.client.txn import engine
 from pytikv.client.txn.admin.facade import AsyncAdministration
 from pytikv.client.txn.backend.interface import STOP_SAFE_TIMESTAMP, WATCHES, TxnBackend, open_txn_backend
-from pytikv.client.txn.factories import PLAIN, Factories, run_retried
+from pytikv.client.txn.factories import PLAIN, Factories
 from pytikv.client.txn.for_tables.record_batches import AsyncBatchWriter
 from pytikv.client.txn.options import TxnOptions, read_options, txn_options
-from pytikv.client.txn.retries.attempts import NOT_GIVEN, Attempts, refuse_fields_as_options, shows_none
+from pytikv.client.txn.retries.arguments import NOT_GIVEN, refuse_fields_as_options, shows_none
+from pytikv.client.txn.retries.attempts import Attempts
+from pytikv.client.txn.retries.blocks import BlockLoop
+from pytikv.client.txn.retries.loop import run_retried
 from pytikv.client.txn.snapshot import AsyncSnapshot
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import ClientClosed, WrongType
@@ -142,8 +144,9 @@ class AsyncTransactionClient(AsyncAdministration):
     ) -> T:
         """Await `fn(txn, *args)` in a transaction, commit, and return its result.
 
-        If an error says that a retry is safe and useful, the function is called again with a new transaction, after a
-        growing wait. `fn` must therefore do nothing else that cannot be repeated. New attempts start until `timeout`
+        If an error says that a retry is safe and useful, the function is called again with a new transaction. `fn`
+        must therefore do nothing else that cannot be repeated. Transactions that conflict wait for each other in the
+        order of their arrival. New attempts start until `timeout`
         has passed, or up to `attempts` times; a running attempt is never cut short. Then the last error is raised. A
         commit whose response was lost is not retried: `run` raises CommitUndetermined. `options` are the fields of
         `TxnOptions`.
@@ -154,24 +157,18 @@ class AsyncTransactionClient(AsyncAdministration):
             refuse_fields_as_options(fn, options, attempts=attempts, pessimistic=pessimistic or NOT_GIVEN)
         attempts = None if attempts is NOT_GIVEN else attempts
         wanted = self._txn_options(pessimistic, options)
-        return await self._run(fn, args, self._attempts(attempts, wanted), lambda: wanted)
+        return await self._run(fn, args, self._attempts(attempts), lambda: wanted)
 
-    def _attempts(self, limit: int | None, options: TxnOptions) -> Attempts:
+    def _attempts(self, limit: int | None) -> Attempts:
         if limit is not None:
             check_count("attempts", limit, high=_MAX_ATTEMPTS)
-        backend = self._backend
-        would_locks_help = options.start_ts is None and not options.pipelined and options.isolation != "serializable"
-        config = backend.config
-        tries = Attempts(backend.rt, limit, config, options.pessimistic, would_locks_help, config.strict)
-        if options.pessimistic and options.isolation == "serializable" and options.start_ts is None:
-            tries.first_lock = []
-        return tries
+        return Attempts(self._backend, limit)
 
     def _run(
         self, fn: Callable[..., Awaitable[T]], args: tuple[Any, ...], tries: Attempts, options: Callable[[], TxnOptions]
     ) -> Coroutine[Any, Any, T]:
         """Like `run`, with options that are made for each attempt."""
-        return run_retried(self._factories, self._backend, fn, args, tries, options)
+        return run_retried(self._factories.retried, self._backend, fn, args, tries, options)
 
     def attempts(
         self, attempts: int | None = None, *, pessimistic: bool = False, **options: Unpack[TransactionOptions]
@@ -186,7 +183,7 @@ class AsyncTransactionClient(AsyncAdministration):
         fails, the error is raised, not retried. Otherwise like `run`.
         """
         wanted = self._txn_options(pessimistic, options)
-        return AsyncAttempts(self, wanted, self._attempts(attempts, wanted))
+        return AsyncAttempts(self, wanted, self._attempts(attempts))
 
     def snapshot(self, ts: int | None = None, **options: Unpack[SnapshotOptions]) -> AsyncSnapshot:
         """Return the data as of the timestamp `ts`, to read only. `options` are the fields of `ReadOptions`.
@@ -292,25 +289,19 @@ class AsyncTransactionClient(AsyncAdministration):
 class AsyncAttempts:
     """The iterator of `AsyncTransactionClient.attempts`, for one `async for` loop."""
 
-    __slots__ = ("__weakref__", "_attempts", "_client", "_options")
+    __slots__ = ("__weakref__", "_client", "_loop", "_options")
 
     def __init__(self, client: AsyncTransactionClient, options: TxnOptions, attempts: Attempts) -> None:
         self._client = client
         self._options = options
-        self._attempts = attempts
-        attempts.loop = weakref.ref(self)
+        self._loop = BlockLoop(attempts, self)
 
     def __aiter__(self) -> AsyncAttempts:
         return self
 
     async def __anext__(self) -> AsyncTransaction:
-        while self._attempts.begin():
-            if self._attempts.wait_s:
-                await self._client._connection.rt.sleep(self._attempts.wait_s)
-            txn = self._client._factories.attempt(self._client._backend, self._options, self._attempts)
-            try:
-                return await txn
-            except Exception as error:
-                if not self._attempts.failed(error, txn.outcome):
-                    raise
+        while self._loop.wants_more():
+            txn = self._client._factories.attempt(self._client._backend, self._options, self._loop)
+            if await self._loop.begin(txn):
+                return txn
         raise StopAsyncIteration

@@ -25,7 +25,9 @@ from collections.abc import Container, Coroutine, Generator, Iterable, Mapping
 from types import TracebackType
 from typing import Any, Final, TypeVar
 
+from pytikv.calls.blocks import enter_block, innermost_block, surrounding_transactions
 from pytikv.calls.current import end_of_call
+from pytikv.calls.iterators import UsedIterators
 from pytikv.calls.outcome import count_writes
 from pytikv.client.arguments import (
     check_key,
@@ -47,12 +49,12 @@ from pytikv.client.txn.state.buffer import ASSERT_EXIST, ASSERT_NOT_EXIST, Write
 from pytikv.client.txn.state.conditions import Condition
 from pytikv.client.txn.state.drop_guard import Disarmed, DropGuard
 from pytikv.client.txn.state.lifecycle import COMMITTED, FAILED, NEW, OPEN, ROLLED_BACK, Lifecycle, State
-from pytikv.client.txn.state.open_blocks import enter_block
+from pytikv.client.txn.state.nesting import Clash, Nest, explain_clash, runner_of
 from pytikv.client.txn.state.savepoint import Savepoint
 from pytikv.client.txn.state.sharing.tracker import Tracker
 from pytikv.client.txn.state.task_order import wait_for_token
 from pytikv.client.txn.writes.transaction_writes import TransactionWrites
-from pytikv.errors import ClientClosed, InvalidArgument, Outcome, format_key
+from pytikv.errors import ClientClosed, InvalidArgument, Outcome, WriteConflict, format_key
 from pytikv.types import Timestamp
 
 logger: Final = logging.getLogger("pytikv")
@@ -91,6 +93,7 @@ class AsyncTransaction(AsyncScans):
         "_made_reads",
         "_options",
         "_outcome",
+        "_runner",
         "_start_ts",
         "_writes",
     )
@@ -121,6 +124,7 @@ class AsyncTransaction(AsyncScans):
         self._begun_s = 0.0
         self._conditions: dict[object, Condition] = {}  # by their owners
         self._drop_guard: Disarmed | None = None
+        self._runner: object = None  # the thread or task that uses the transaction, until it ends
 
     def __repr__(self) -> str:
         kind = "pessimistic" if self._options.pessimistic else "optimistic"
@@ -149,8 +153,9 @@ class AsyncTransaction(AsyncScans):
             if options.pipelined:
                 writes.pipeline = engine.Pipeline(backend, options, ts, self._begun_s, self._buffer)
             self._drop_guard = DropGuard(ts, writes)
-            if writes.first_lock and writes.locks is not None:
-                await self._begin_with_lock(writes.locks, writes.first_lock)
+            if innermost_block() is not None and not (writes.retry is not None and writes.retry.is_own):
+                self._runner = runner_of(backend.rt)
+                self._nest().begin_inside(self, surrounding_transactions())
             if options.isolation == "serializable":
                 writes.log = ReadLog(self.start_ts)
             self._life.state = OPEN
@@ -172,26 +177,21 @@ class AsyncTransaction(AsyncScans):
         self._start_ts, self._id = given, own_id
         return own_id
 
-    async def _begin_with_lock(self, locks: engine.PessimisticLocks, keys: list[bytes]) -> None:
-        """Wait for a lock before the read timestamp is fixed. The id stays, and with it the place in the queue."""
-        try:
-            self._start_ts = await locks.lock_before_start(keys, self._backend.call())
-        except BaseException:
-            await self._release(waits=False)
-            raise
-
     async def __aenter__(self: _Self) -> _Self:
         if self._life.state is NEW:
             await self._begin()
-        if self._backend.config.strict:
-            enter_block(self, self._backend)
+        self._enter_block()
         return self
+
+    def _enter_block(self) -> None:
+        enter_block(self)
+        self._runner = runner_of(self._backend.rt)
 
     @property
     def start_ts(self) -> Timestamp:
         """The transaction's read timestamp. Raises InvalidArgument before the transaction begins.
 
-        It is also the id in its locks, unless it was given as an option, or a retry has begun by waiting for a lock.
+        It is also the id in its locks, unless it was given as an option.
         """
         if self._start_ts is None:
             raise InvalidArgument(f"the transaction {NEW.value}")
@@ -239,6 +239,24 @@ class AsyncTransaction(AsyncScans):
                 pass  # this passes the token on
         if not self._life.token:
             await wait_for_token(self._life, self._backend.rt)
+
+    # --- inner transactions and retries -------------------------------------------------------------------------------
+
+    def _nest(self) -> Nest:
+        if self._writes.nest is None:
+            self._writes.nest = Nest()
+        return self._writes.nest
+
+    def _clash(self, error: BaseException) -> Clash | None:
+        """Return the write of an inner transaction that has caused a conflict of this one, or None."""
+        nest = self._writes.nest
+        if nest is None or not isinstance(error, WriteConflict) or error.start_ts not in (self._start_ts, self._id):
+            return None
+        return nest.clash(error, () if self._options.pessimistic else self._buffer.sorted_keys())
+
+    def _used_iterators(self) -> UsedIterators | None:
+        retry = self._writes.retry
+        return None if retry is None else retry.used_iterators()
 
     # --- reading ------------------------------------------------------------------------------------------------------
 
@@ -499,6 +517,8 @@ class AsyncTransaction(AsyncScans):
                 self._end(state)
                 if self._commit_ts is not None or self._outcome is _UNDETERMINED:
                     count_writes()
+                    if writes.nest is not None:
+                        writes.nest.note_commit(self._backend, self._buffer.sorted_keys())
                 if writes.locks is not None:
                     # If the client is closed, the locks expire instead.
                     with contextlib.suppress(ClientClosed):
@@ -511,6 +531,12 @@ class AsyncTransaction(AsyncScans):
         ending = engine.Ending(self._options, self._writes, read_ts, own_id, self._begun_s)
         try:
             await ending.commit(self._conditions.values() if self._conditions else ())
+        except WriteConflict as error:
+            # A call that retries judges its conflicts itself.
+            clash = self._clash(error) if self._writes.retry is None else None
+            if clash is not None and clash.is_certain:
+                explain_clash(error, clash, self._nest().applied)
+            raise
         finally:
             self._outcome, self._commit_ts = ending.outcome, ending.commit_ts
 
@@ -559,6 +585,7 @@ class AsyncTransaction(AsyncScans):
 
     def _end(self, state: State) -> None:
         self._life.state = state
+        self._runner = None
         if self._drop_guard is not None:
             self._drop_guard.__class__ = Disarmed
         if self._writes.locks is not None:

@@ -10,6 +10,7 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 from pytikv._dates import datetime
+from pytikv.calls.iterators import note_use
 from pytikv.errors import InvalidArgument, WrongType
 from pytikv.model.files.arrow_input import is_frame, open_frame
 from pytikv.model.files.column_forms import ColumnForms
@@ -84,6 +85,7 @@ def row_source(release: Release, rows: Any, reading: Reading) -> RowStream:
         return RowStream("a data frame", lambda: _opened_frame(texts, rows))
     if not isinstance(rows, Iterable):
         raise WrongType(f"rows must be an iterable, a data frame or the name of a file, not {type(rows).__name__}")
+    note_use(rows)
     return RowStream("an iterable", lambda: _opened_iterable(rows, release))
 
 

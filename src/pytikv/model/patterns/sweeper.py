@@ -16,12 +16,12 @@ from collections.abc import Callable, Iterable
 from typing import Any, Final, Self
 
 from pytikv._interrupts import ignore_timeout
+from pytikv.calls.blocks import leave_blocks
 from pytikv.calls.current import forget_ambient
 from pytikv.client.arguments import check_seconds
 from pytikv.client.txn.blocking.client import TransactionClient
 from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.client.txn.for_tables.access import backend_of, core_of, runtime_of
-from pytikv.client.txn.state.open_blocks import leave_blocks
 from pytikv.errors import ClientClosed, InvalidArgument, TikvError, WrongType
 from pytikv.model.changes.deployment import checked_tables
 from pytikv.model.patterns.lease import Lease, LeaseLost

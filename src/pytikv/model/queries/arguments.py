@@ -6,6 +6,7 @@ import functools
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Any, ClassVar, Final, TypeVar
 
+from pytikv.calls.iterators import take_all
 from pytikv.errors import WrongType
 from pytikv.model.errors import RowError, shown
 from pytikv.model.queries.columns import Column, FieldTypes, has_elements, name_of
@@ -139,7 +140,7 @@ def checked_fields(records: Records[R], fields: object) -> tuple[str, ...] | Non
     # Tuples and lists come first, because the check for an abstract class is slow.
     if isinstance(fields, (str, bytes)) or not isinstance(fields, (tuple, list, Iterable)):
         raise WrongType(f"fields must be a list of names, not {shown(fields)}")
-    names = tuple(map(name_of, fields))
+    names = tuple(map(name_of, take_all(fields)))
     records.check_fields(names)
     return names
 

@@ -6,6 +6,7 @@ from collections.abc import Callable, Collection, Iterable, Iterator
 from enum import Enum
 from typing import Any, Final, Generic, NoReturn, TypeVar
 
+from pytikv.calls.iterators import take_all
 from pytikv.errors import WrongType
 from pytikv.model.errors import RowError, shown
 from pytikv.model.queries.conditions import Condition, Read
@@ -156,7 +157,7 @@ class Column(Operand):
             return self._on_row(InQuery(self._type.subject, self._type, values))
         if isinstance(values, (str, bytes)) or not isinstance(values, Iterable):
             raise WrongType(f"{self!r}.in_ takes a list of values, not {shown(values)}")
-        return self._on_row(one_of(self._type.subject, self._members(self._type, values)))
+        return self._on_row(one_of(self._type.subject, self._members(self._type, take_all(values))))
 
     def startswith(self, text: str | bytes) -> Condition:
         """Return the condition that a str or bytes field begins with `text`."""

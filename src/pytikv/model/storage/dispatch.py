@@ -20,6 +20,7 @@ from __future__ import annotations
 from collections.abc import AsyncIterator, Callable, Coroutine, Iterable, Iterator, Sequence
 from typing import TYPE_CHECKING, Any, Final, TypeVar
 
+from pytikv.calls.iterators import take_all
 from pytikv.calls.outcome import counted
 from pytikv.client.txn.blocking.client import Snapshot, Transaction, TransactionClient
 from pytikv.client.txn.client import AsyncTransactionClient
@@ -106,7 +107,7 @@ def listed(name: str, values: Iterable[T]) -> tuple[T, ...]:
     # Tuples and lists come first, because the check for an abstract class is slow.
     if isinstance(values, (str, bytes, bytearray)) or not isinstance(values, (tuple, list, Iterable)):
         raise WrongType(f"{name} must be a list, not {shown(values)}: put a single one in brackets")
-    return tuple(values)
+    return tuple(take_all(values))
 
 
 def in_transaction(txn: object, work: Work[T], *args: object, intent: Intent = READS) -> Any:

@@ -10,8 +10,6 @@ retry rules (`retries`).
 
 from __future__ import annotations
 
-import sys
-import weakref
 from collections.abc import Callable, Coroutine
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, TypeVar, TypeVarTuple
@@ -23,9 +21,12 @@ from pytikv.client.txn.blocking.transaction import Transaction
 from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.client.txn.for_tables.record_batches import BatchWriter
 from pytikv.client.txn.options import TxnOptions
-from pytikv.client.txn.retries.attempts import NOT_GIVEN, Attempts, refuse_fields_as_options, shows_none
+from pytikv.client.txn.retries.arguments import NOT_GIVEN, refuse_fields_as_options, shows_none
+from pytikv.client.txn.retries.attempts import Attempts
+from pytikv.client.txn.retries.blocks import BlockLoop
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import WrongType
+from pytikv.introspection.loops import position_of_block
 from pytikv.rt.caller import CallerRuntime
 from pytikv.types import Timestamp
 
@@ -58,22 +59,20 @@ class TransactionClient(Administration[AsyncTransactionClient]):
         self, fn: Callable[..., T], args: tuple[Any, ...], tries: Attempts, options: Callable[[], TxnOptions]
     ) -> T:
         """Like `run`, with options that are made for each attempt."""
-        rt, factories, backend = self._rt, self._core._factories, self._core._backend
-        while True:
-            tries.begin()
-            core = factories.next_of(tries, backend, options())
-            try:
-                rt.run(core._begin())
-                with Transaction(core, rt) as txn:
-                    result = fn(txn, *args)
-                    if isinstance(result, Coroutine):
-                        result.close()
-                        raise WrongType("run needs a plain function here; an async one is for AsyncTransactionClient")
-                    return result
-            except Exception as error:
-                if not tries.failed(error, core.outcome):
-                    raise
-            rt.run(rt.sleep(tries.wait_s))
+        rt, kind, backend = self._rt, self._core._factories.retried, self._core._backend
+        try:
+            while True:
+                core = kind(backend, options())
+                tries.begin(core)
+                try:
+                    rt.run(core._begin())
+                    with Transaction(core, rt) as txn:
+                        return _plain(fn(txn, *args))
+                except Exception as error:
+                    if not tries.failed(error, core, fn, args) or not rt.run(tries.wait(error)):
+                        raise
+        finally:
+            tries.end()
 
     def with_options(
         self: _Self,
@@ -117,8 +116,9 @@ class TransactionClient(Administration[AsyncTransactionClient]):
     ) -> T:
         """Call `fn(txn, *args)` in a transaction, commit, and return its result.
 
-        If an error says that a retry is safe and useful, the function is called again with a new transaction, after a
-        growing wait. `fn` must therefore do nothing else that cannot be repeated. New attempts start until `timeout`
+        If an error says that a retry is safe and useful, the function is called again with a new transaction. `fn`
+        must therefore do nothing else that cannot be repeated. Transactions that conflict wait for each other in the
+        order of their arrival. New attempts start until `timeout`
         has passed, or up to `attempts` times; a running one is never cut short. Then the last error is raised. A commit
         whose response was lost is not retried: it raises CommitUndetermined. `options` are the fields of `TxnOptions`.
         """
@@ -128,7 +128,7 @@ class TransactionClient(Administration[AsyncTransactionClient]):
             refuse_fields_as_options(fn, options, attempts=attempts, pessimistic=pessimistic or NOT_GIVEN)
         attempts = None if attempts is NOT_GIVEN else attempts
         wanted = self._core._txn_options(pessimistic, options)
-        return self._run(fn, args, self._core._attempts(attempts, wanted), lambda: wanted)
+        return self._run(fn, args, self._core._attempts(attempts), lambda: wanted)
 
     # By hand: the loop is a plain iterator.
     def attempts(
@@ -144,7 +144,7 @@ class TransactionClient(Administration[AsyncTransactionClient]):
         the error is raised, not retried. Otherwise like `run`.
         """
         wanted = self._core._txn_options(pessimistic, options)
-        return TransactionAttempts(self._core, self._rt, self._core._attempts(attempts, wanted), wanted)
+        return TransactionAttempts(self._core, self._rt, self._core._attempts(attempts), wanted)
 
     # By hand: a blocking snapshot has its timestamp when this method returns.
     def snapshot(self, ts: int | None = None, **options: Unpack[SnapshotOptions]) -> Snapshot:
@@ -243,59 +243,55 @@ class TransactionClient(Administration[AsyncTransactionClient]):
         return self._rt.run(self._core.safe_timestamp())
 
 
+def _plain(result: T) -> T:
+    if isinstance(result, Coroutine):
+        result.close()
+        raise WrongType("run needs a plain function here; an async one is for AsyncTransactionClient")
+    return result
+
+
 class _Attempt(Transaction):
     """A transaction whose `with` block suppresses errors that will be retried."""
 
-    __slots__ = ("_attempts",)
+    __slots__ = ("_loop",)
 
-    def __init__(self, core: AsyncTransaction, rt: CallerRuntime, attempts: Attempts) -> None:
+    def __init__(self, core: AsyncTransaction, rt: CallerRuntime, loop: BlockLoop) -> None:
         super().__init__(core, rt)
-        self._attempts = attempts
+        self._loop = loop
 
     def __exit__(  # type: ignore[override]  # a plain transaction suppresses nothing
         self, kind: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
     ) -> bool:
+        self._loop.before_exit(position_of_block())
         try:
             super().__exit__(kind, error, traceback)
         except BaseException as failure:
-            if error is None and self._attempts.commit_failed(failure, self.outcome, sys._getframe(1)):
-                return True
-            # A serializable transaction may replace the error of its body.
-            if error is not None and self._attempts.body_failed(failure, self.outcome, sys._getframe(1)):
+            # A serializable transaction may also replace the error of its body.
+            if self._loop.after_exit(self._core, failure, is_of_commit=error is None):
                 return True
             raise
-        if error is not None:
-            return self._attempts.body_failed(error, self.outcome, sys._getframe(1))
-        self._attempts.end()
-        return False
+        return self._loop.after_exit(self._core, error, is_of_commit=False)
 
 
 class TransactionAttempts:
     """The iterator of `TransactionClient.attempts`, for one `for` loop."""
 
-    __slots__ = ("__weakref__", "_attempts", "_core", "_options", "_rt")
+    __slots__ = ("__weakref__", "_core", "_loop", "_options", "_rt")
 
     def __init__(
         self, core: AsyncTransactionClient, rt: CallerRuntime, attempts: Attempts, options: TxnOptions
     ) -> None:
-        self._attempts = attempts
         self._core = core
+        self._loop = BlockLoop(attempts, self)
         self._options = options
         self._rt = rt
-        attempts.loop = weakref.ref(self)
 
     def __iter__(self) -> TransactionAttempts:
         return self
 
     def __next__(self) -> Transaction:
-        while self._attempts.begin():
-            if self._attempts.wait_s:
-                self._rt.run(self._rt.sleep(self._attempts.wait_s))
-            core = self._core._factories.next_of(self._attempts, self._core._backend, self._options)
-            try:
-                self._rt.run(core._begin())
-                return _Attempt(core, self._rt, self._attempts)
-            except Exception as error:
-                if not self._attempts.failed(error, core.outcome):
-                    raise
+        while self._loop.wants_more():
+            core = self._core._factories.retried(self._core._backend, self._options)
+            if self._rt.run(self._loop.begin(core)):
+                return _Attempt(core, self._rt, self._loop)
         raise StopIteration

@@ -11,7 +11,6 @@ from typing import TypeVar
 from pytikv.client.blocking_base import listed
 from pytikv.client.scans import Scans
 from pytikv.client.txn.state.lifecycle import OPEN
-from pytikv.client.txn.state.open_blocks import enter_block
 from pytikv.client.txn.state.savepoint import Savepoint
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import ClientClosed, Outcome
@@ -39,8 +38,7 @@ class Transaction(Scans[AsyncTransaction]):
         return repr(self._core).replace("Async", "", 1)
 
     def __enter__(self: _Txn) -> _Txn:
-        if self._core._backend.config.strict:
-            enter_block(self._core, self._core._backend)
+        self._core._enter_block()
         return self
 
     def __exit__(
@@ -59,7 +57,7 @@ class Transaction(Scans[AsyncTransaction]):
     def start_ts(self) -> Timestamp:
         """The transaction's read timestamp. Raises InvalidArgument before the transaction begins.
 
-        It is also the id in its locks, unless it was given as an option, or a retry has begun by waiting for a lock.
+        It is also the id in its locks, unless it was given as an option.
         """
         return self._core.start_ts
 

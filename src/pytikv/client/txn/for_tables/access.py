@@ -15,14 +15,15 @@ from pytikv.client.txn.backend.interface import TxnBackend
 from pytikv.client.txn.backend.interface import shared_service as shared_service
 from pytikv.client.txn.blocking.client import Snapshot, Transaction, TransactionClient
 from pytikv.client.txn.client import AsyncTransactionClient
-from pytikv.client.txn.factories import PLAIN, run_retried
+from pytikv.client.txn.factories import PLAIN
 from pytikv.client.txn.for_tables.parallel_reads import ParallelReads as ParallelReads
 from pytikv.client.txn.options import ReadOptions, TxnOptions, txn_options
 from pytikv.client.txn.reads.transaction_reads import QueryView
-from pytikv.client.txn.retries.attempts import NOT_GIVEN as NOT_GIVEN
+from pytikv.client.txn.retries.arguments import NOT_GIVEN as NOT_GIVEN
+from pytikv.client.txn.retries.arguments import TakesFields as TakesFields
+from pytikv.client.txn.retries.arguments import refuse_fields_as_options as refuse_fields_as_options
 from pytikv.client.txn.retries.attempts import Attempts
-from pytikv.client.txn.retries.attempts import TakesFields as TakesFields
-from pytikv.client.txn.retries.attempts import refuse_fields_as_options as refuse_fields_as_options
+from pytikv.client.txn.retries.loop import run_retried
 from pytikv.client.txn.serializable.conflicts import OWNER_FINDERS as OWNER_FINDERS
 from pytikv.client.txn.serializable.read_log import CountedPage as CountedPage
 from pytikv.client.txn.serializable.read_log import Progress as Progress
@@ -49,7 +50,6 @@ Reader = AsyncTransaction | AsyncSnapshot
 """What keys can be read from."""
 
 _READ_OPTIONS: Final = ReadOptions()
-_PESSIMISTIC: Final = TxnOptions(pessimistic=True)
 
 # --- blocking objects -------------------------------------------------------------------------------------------------
 
@@ -118,8 +118,8 @@ async def run_alone(
         from pytikv.client.txn.observed import OBSERVED
 
         factories = OBSERVED
-    tries = Attempts(backend.rt, None, backend.config, is_pessimistic=False)
-    return await run_retried(factories, backend, work, (), tries, lambda: txn_options({"causal": causal}))
+    tries = Attempts(backend, None, is_own=True)
+    return await run_retried(factories.retried, backend, work, (), tries, lambda: txn_options({"causal": causal}))
 
 
 def run_with_options(
@@ -131,7 +131,7 @@ def run_with_options(
 ) -> Any:
     """Like `db.run`, but `options` says before each attempt whether it is pessimistic."""
     core = core_of(db)
-    tries = core._attempts(attempts, _PESSIMISTIC)
+    tries = core._attempts(attempts)
     return db._run(fn, args, tries, lambda: core._txn_options(options().pessimistic, {}))
 
 

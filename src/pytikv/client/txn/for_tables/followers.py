@@ -11,10 +11,10 @@ import json
 from typing import Final, NamedTuple
 
 from pytikv.client.txn.backend.interface import TxnBackend
-from pytikv.client.txn.factories import PLAIN, run_retried
 from pytikv.client.txn.for_tables.restores import RECORD_PREFIX
 from pytikv.client.txn.options import ReadOptions, TxnOptions
 from pytikv.client.txn.retries.attempts import Attempts
+from pytikv.client.txn.retries.loop import run_retried
 from pytikv.client.txn.snapshot import AsyncSnapshot
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import StorageError, format_key
@@ -66,5 +66,5 @@ async def stop_followers(backend: TxnBackend, start: bytes, end: bytes) -> None:
             keys.append(key)
     if keys:
         # A follower that starts writes its note, so there may be a conflict.
-        tries = Attempts(backend.rt, None, backend.config, is_pessimistic=False)
-        await run_retried(PLAIN, backend, AsyncTransaction.batch_delete, (keys,), tries, TxnOptions)
+        tries = Attempts(backend, None, is_own=True)
+        await run_retried(AsyncTransaction, backend, AsyncTransaction.batch_delete, (keys,), tries, TxnOptions)

@@ -57,8 +57,6 @@ class SnapshotReader:
 
     before_wait: Callable[[Sequence[kvrpcpb.LockInfo]], None] | None = None
     """Gets the locks that are still in the way before the reader waits for one of them, and may raise instead."""
-    on_check_met: Callable[[], None] | None = None
-    """Called when the reader meets a lock of a serializable commit."""
 
     def __init__(self, backend: TxnBackend, start_ts: int, options: ReadOptions) -> None:
         self.options = options
@@ -211,8 +209,6 @@ class SnapshotReader:
         self, locks: Sequence[kvrpcpb.LockInfo], call: Call, context: RequestContext, *, at_once: bool
     ) -> RequestContext:
         known = (len(context.resolved_locks), len(context.committed_locks))
-        if self.on_check_met is not None and not all(lock.min_commit_ts for lock in locks):
-            self.on_check_met()
         try:
             resolver = LockResolver.of(self.backend)
             asked = _worth_asking(locks, resolver.statuses, passed=sum(known))

@@ -59,8 +59,6 @@ class TransactionReads:
 
     def _new_reader(self) -> engine.SnapshotReader:
         self._reader = engine.SnapshotReader(self._writes.backend, self._start_ts, self._options._read_options)
-        if self._writes.log is not None:
-            self._reader.on_check_met = self._writes.log.note_contention
         return self._reader
 
     async def _scan_reader(self) -> engine.SnapshotReader:

@@ -24,7 +24,7 @@ class Runner(Protocol):
 
     def _txn_options(self, pessimistic: bool, options: Mapping[str, Any]) -> TxnOptions: ...
 
-    def _attempts(self, limit: int | None, options: TxnOptions) -> Attempts: ...
+    def _attempts(self, limit: int | None) -> Attempts: ...
 
     def _run(
         self, fn: Callable[..., Awaitable[T]], args: tuple[Any, ...], tries: Attempts, options: Callable[[], TxnOptions]
@@ -48,4 +48,4 @@ async def run_escalating(db: Runner, work: Callable[..., Awaitable[T]], *args: o
             if txn in _asking:
                 options = db._txn_options(True, given)
 
-    return await db._run(attempt, (), db._attempts(None, options), lambda: options)
+    return await db._run(attempt, (), db._attempts(None), lambda: options)

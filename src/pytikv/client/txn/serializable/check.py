@@ -7,9 +7,6 @@ that passes has read what it would have read at its commit timestamp. `docs/deci
 
 The requests are ordinary gets and scans. They name the transaction in `resolved_locks`, and so see the stored data
 below its own locks.
-
-The locks of a commit that will fail hold up all readers of its keys. So a transaction whose reads have met another
-check also compares once before its prewrite. That *look* can only refuse a commit: the check still follows.
 """
 
 from __future__ import annotations
@@ -45,7 +42,6 @@ from pytikv.client.txn.state.buffer import WriteBuffer
 from pytikv.client.txn.writes.plan import is_locked_by_prewrite, is_only_checked
 from pytikv.observe.telemetry import as_step
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
-from pytikv.types import MAX_TIMESTAMP
 
 _SHARED_CONNECTION_REQUESTS: Final = 1024
 
@@ -122,7 +118,6 @@ class ReadCheck:
         self._waves = reads
         self._read_ts = read_ts
         self._own_id = own_id
-        self._yields_up_to = own_id
         self._made_s = backend.rt.now()
         self._patience_s = 0.0
         self._waits_since: dict[int, float] = {}  # by the start_ts of the lock
@@ -132,13 +127,10 @@ class ReadCheck:
         """Whether the check may take so long that the transaction's locks need a heartbeat."""
         return may_take_long(self._waves)
 
-    async def look(self, call: Call) -> None:
-        """Before the prewrite, raise ReadConflict if a read has changed, or another check is about to change one."""
-        # All checks that have their locks come first, also younger ones.
-        self._yields_up_to = MAX_TIMESTAMP
-        await self.run(await self._backend.timestamp(call.backoffer.deadline), call)
-        self._yields_up_to = self._own_id
-        self._made_s = self._backend.rt.now()
+    @property
+    def stretches(self) -> Sequence[Stretch]:
+        """The ranges that are read again."""
+        return [stretch for wave in self._waves for stretch in wave.stretches]
 
     async def run(self, ts: int, call: Call) -> None:
         """Raise ReadConflict unless all reads give the same at `ts`, which is from PD. Raises the errors of reads."""
@@ -200,7 +192,7 @@ class ReadCheck:
         now = self._backend.rt.now()
         since = min([self._waits_since.setdefault(lock.lock_version, now) for lock in locks], default=now)
         is_patience_over = now - since >= self._patience_s
-        lock = lock_to_yield_to(locks, self._yields_up_to, is_patience_over=is_patience_over)
+        lock = lock_to_yield_to(locks, self._own_id, is_patience_over=is_patience_over)
         if lock is not None:
             key = self._backend.codec.decode_key(lock.key)
             raise conflicts.key_is_changing(key, self._read_ts, lock.lock_version)

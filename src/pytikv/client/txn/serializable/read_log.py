@@ -259,7 +259,6 @@ class ReadLog:
         "direct",
         "first_expiry",
         "has_later_reads",
-        "is_contended",
         "owners",
         "presences",
         "read_ts",
@@ -279,12 +278,6 @@ class ReadLog:
         """Keys with whether they exist, as a later timestamp has shown. No lock of theirs keeps them so."""
         self.has_later_reads = False
         """Whether the program has learned something at a later timestamp that the transaction's locks keep true."""
-        self.is_contended = False
-        """Whether a read has met the lock of another serializable commit."""
-
-    def note_contention(self) -> None:
-        """Note that the reads are likely to be outdated at the commit."""
-        self.is_contended = True
 
     def new_query(self, unused: Callable[[], Unused]) -> Reads:
         """Return the place for the reads of a query."""

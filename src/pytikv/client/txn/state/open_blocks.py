@@ -1,4 +1,4 @@
-"""The transactions of strict clients whose `with` block the running code is in. `run` and `attempts` have one too.
+"""The guard against a client that stands in for the transaction of a strict client, inside its block.
 
 A table's call that is given the client there is no part of the transaction, which is nearly always a slip.
 
@@ -10,64 +10,25 @@ to run beside the transaction, so it gets a warning. Once the transaction has en
 from __future__ import annotations
 
 import warnings
-import weakref
-from contextvars import ContextVar
-from typing import Final, NamedTuple, Protocol
 
+from pytikv.calls.blocks import innermost_block, surrounding_transactions
 from pytikv.client.txn.backend.interface import TxnBackend
-from pytikv.client.txn.state.sharing.callers import current_caller
-from pytikv.client.txn.state.sharing.ledger import Caller
+from pytikv.client.txn.state.nesting import Member, is_waiting
 from pytikv.errors import InvalidArgument
-from pytikv.introspection.tasks import is_waiting_for
 from pytikv.rt.running_task import running_task
 from pytikv.settings.strictness import Hazard, report
 
 
-class _Transaction(Protocol):
-    @property
-    def is_open(self) -> bool: ...
-
-
-class _Block(NamedTuple):
-    txn: weakref.ref[_Transaction]
-    connection_id: int
-    caller: Caller
-
-    @property
-    def is_open(self) -> bool:
-        txn = self.txn()
-        return txn is not None and txn.is_open
-
-    def is_open_on(self, backend: TxnBackend) -> bool:
-        return self.is_open and self.connection_id == id(backend.shared)
-
-    def has_running_code(self) -> bool:
-        if self.caller is current_caller():
-            return True
-        owner = self.caller.task()
-        return owner is not None and is_waiting_for(owner, running_task())
-
-
-_blocks: Final[ContextVar[tuple[_Block, ...]]] = ContextVar("pytikv_open_blocks", default=())
-
-
-def enter_block(txn: _Transaction, backend: TxnBackend) -> None:
-    """Note that the running code is in the block of a transaction, until that has ended."""
-    outer = [block for block in _blocks.get() if block.is_open]
-    _blocks.set((*outer, _Block(weakref.ref(txn), id(backend.shared), current_caller())))
-
-
-def leave_blocks() -> None:
-    """Free a background task of pytikv from the blocks in which it was started."""
-    _blocks.set(())
+def _guarded(backend: TxnBackend) -> list[Member]:
+    """Return the surrounding transactions that a strict client with the same connection has begun."""
+    around: list[Member] = surrounding_transactions()
+    return [txn for txn in around if txn._backend.shared is backend.shared and txn._backend.config.strict]
 
 
 def check_read(backend: TxnBackend) -> None:
     """Report a table's read that was given the client in the block of a transaction with the same connection."""
-    for block in _blocks.get():
-        if block.is_open_on(backend):
-            _report_read(backend)
-            return
+    if innermost_block() is not None and _guarded(backend):
+        _report_read(backend)
 
 
 def _report_read(backend: TxnBackend) -> None:
@@ -84,10 +45,8 @@ def _report_read(backend: TxnBackend) -> None:
 
 def check_write(backend: TxnBackend, operation: str, table: str) -> None:
     """Like `check_read`, for an operation that writes."""
-    for block in _blocks.get():
-        if block.is_open_on(backend):
-            _report_write(backend, operation, table)
-            return
+    if innermost_block() is not None and _guarded(backend):
+        _report_write(backend, operation, table)
 
 
 def _report_write(backend: TxnBackend, operation: str, table: str) -> None:
@@ -104,7 +63,7 @@ def _report_write(backend: TxnBackend, operation: str, table: str) -> None:
 
 
 def _is_inside_block(backend: TxnBackend) -> bool:
-    return any(block.is_open_on(backend) and block.has_running_code() for block in _blocks.get())
+    return any(map(is_waiting, _guarded(backend)))
 
 
 def _warn_task(slip: str, harm: str, beside: str) -> None:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import dataclasses
-from collections.abc import Collection
+from collections.abc import Collection, Sequence
 from typing import Final, Protocol
 
 from pytikv.client.txn.backend.interface import TxnBackend
@@ -12,6 +12,7 @@ from pytikv.client.txn.reads.snapshot_reader import SnapshotReader
 from pytikv.client.txn.serializable.check import ReadCheck, check_now, check_of
 from pytikv.client.txn.serializable.expiring import NotExpired
 from pytikv.client.txn.serializable.read_log import ReadLog
+from pytikv.client.txn.serializable.stretches import Stretch
 from pytikv.client.txn.state.buffer import ASSERT_EXIST, UNCHANGED, UNWRITTEN, WriteBuffer
 from pytikv.client.txn.state.conditions import Condition
 from pytikv.client.txn.state.savepoint import Savepoints
@@ -47,6 +48,9 @@ class Writes(Protocol):
     log: ReadLog | None
     gives_way: bool
 
+    def check_commit(self, stretches: Sequence[Stretch], start_ts: int) -> None:
+        """Raise an error if the commit must not send its locks."""
+
 
 @dataclasses.dataclass(slots=True, eq=False, repr=False)
 class Ending:
@@ -56,7 +60,7 @@ class Ending:
     writes: Writes
     read_ts: Timestamp
     own_id: Timestamp
-    """The start_ts in the transaction's locks. `read_ts` is older if it was given, and newer after `first_lock`."""
+    """The start_ts in the transaction's locks. `read_ts` is older if it was given."""
     begun_s: float
     outcome: Outcome = _NOT_APPLIED
     commit_ts: Timestamp | None = None
@@ -76,6 +80,7 @@ class Ending:
                 check = check_of(backend, self.options, writes.log, writes.buffer, locks, self.own_id)
                 if writes.log.first_expiry is not None:
                     conditions = [*conditions, NotExpired(backend, writes.log)]
+            writes.check_commit(() if check is None else check.stretches, self.read_ts)
             directly: DirectCommit | None = backend.shared.get(DirectCommit)
             for condition in conditions:
                 if not condition.begin_commit():
@@ -86,8 +91,6 @@ class Ending:
             # All other commits ask PD anyway.
             if locks is not None and self.options.causal:
                 await locks.catch_up(call)
-            if check is not None and writes.log is not None and writes.log.is_contended and not check.is_large:
-                await check.look(call)
             if pipeline is not None and pipeline.has_flushed:
                 committer = await pipeline.committer(call)
             else:

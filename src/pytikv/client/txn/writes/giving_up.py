@@ -10,7 +10,7 @@ import logging
 from typing import Final
 
 from pytikv.client.txn.options import TxnOptions
-from pytikv.client.txn.retries.attempts import may_retry
+from pytikv.client.txn.retries.policy import may_retry
 from pytikv.client.txn.serializable.check import check_now, check_of
 from pytikv.client.txn.writes.ending import Writes
 from pytikv.errors import ClientClosed, ConnectionFailed, DeadlineExceeded, ReadConflict, TikvError

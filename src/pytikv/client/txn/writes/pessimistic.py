@@ -46,7 +46,7 @@ from pytikv.errors import (
 )
 from pytikv.observe.telemetry import as_step
 from pytikv.rt.shared import SharedFuture
-from pytikv.types import MAX_TIMESTAMP, Timestamp
+from pytikv.types import MAX_TIMESTAMP
 
 logger: Final = logging.getLogger("pytikv")
 
@@ -88,13 +88,6 @@ class PessimisticLocks(LockRequests):
             found |= await self._lock_some([wanted[done]], wish, call)
             done += 1
         return found | await self._lock_some(wanted[done:], wish, call) if done < len(wanted) else found
-
-    async def lock_before_start(self, keys: Sequence[bytes], call: Call) -> Timestamp:
-        """Lock user keys, and return a timestamp that sees all commits of their earlier holders."""
-        await self.lock(keys, LockWish(returns_values=True), call)
-        ts = await self._backend.timestamp(call.backoffer.deadline)
-        self._advance_to(ts)
-        return ts
 
     def _check(self, keys: Sequence[bytes], wish: LockWish) -> None:
         if self.beat is not None and self.beat.failure is not None:

@@ -10,21 +10,38 @@ from __future__ import annotations
 
 import contextlib
 from collections.abc import Container, Mapping, Sequence
+from typing import Protocol
 
 from pytikv.calls.current import end_of_call
+from pytikv.calls.iterators import UsedIterators
 from pytikv.client.txn import engine
 from pytikv.client.txn.backend.interface import TxnBackend
 from pytikv.client.txn.serializable.read_log import ReadLog
+from pytikv.client.txn.serializable.stretches import Stretch
 from pytikv.client.txn.state.buffer import LOCKED, MUST_NOT_EXIST, WriteBuffer
+from pytikv.client.txn.state.nesting import Nest
 from pytikv.client.txn.state.savepoint import AllOrNone, Savepoint, Savepoints
 from pytikv.client.txn.state.sharing.tracker import Tracker
-from pytikv.errors import InvalidArgument, KeyExists, format_key
+from pytikv.errors import InvalidArgument, KeyExists, KeyLocked, LockTimeout, format_key
+
+
+class Retry(Protocol):
+    """The call that a transaction is an attempt of; see `retries.attempts`."""
+
+    is_own: bool
+
+    def admit(self, writes: TransactionWrites, stretches: Sequence[Stretch], start_ts: int) -> None:
+        """Raise WriteConflict if the attempt should wait for its turn instead of committing."""
+
+    def used_iterators(self) -> UsedIterators:
+        """Return the iterators that the attempts have used."""
+        ...
 
 
 class TransactionWrites:
     """Every write and lock of one transaction goes through this object."""
 
-    __slots__ = ("backend", "buffer", "first_lock", "gives_way", "locks", "log", "pipeline", "savepoints", "tracker")
+    __slots__ = ("backend", "buffer", "gives_way", "locks", "log", "nest", "pipeline", "retry", "savepoints", "tracker")
 
     def __init__(self, backend: TxnBackend, buffer: WriteBuffer, tracker: Tracker | None) -> None:
         self.backend = backend
@@ -37,8 +54,9 @@ class TransactionWrites:
         """What a serializable transaction has read."""
         self.gives_way = False
         """Whether an optimistic commit conflicts with pessimistic locks, instead of waiting for them."""
-        self.first_lock: list[bytes] | None = None
-        """Shared with the other attempts of a `run` or a loop; see `Attempts.first_lock`."""
+        self.retry: Retry | None = None
+        self.nest: Nest | None = None
+        """Set if the transaction has begun inside the block of another one, or another one inside its block."""
 
     # --- without a request: only if there are neither `locks` nor a `pipeline` ----------------------------------------
 
@@ -157,6 +175,9 @@ class TransactionWrites:
             return {}
         if not keys:
             return {}
+        # A single try without a wait gets the store's own refusal.
+        if self.nest is not None and (wish.wait_s != 0 or self.retry is not None):
+            self.nest.refuse_wait(self.backend, keys, KeyLocked if wish.wait_s == 0 else LockTimeout, wish.is_shared)
         # The wait for locks is added to the time of a call.
         end = end_of_call(self.backend.rt.now(), self.backend.config, wish.wait_s or 0.0)
         if self.log is None:
@@ -175,7 +196,6 @@ class TransactionWrites:
         # The value shows whether an earlier read still holds, so that the commit need not read the key again.
         if len(unlocked) == len(keys) and any(map(log.has_key, keys)):
             wish = wish._replace(returns_values=True)
-        is_first = locks.primary is None and log.is_empty and _always_waits(wish)
         try:
             found = await locks.lock(keys, wish, self.backend.call(end))
         except KeyExists as error:
@@ -183,8 +203,6 @@ class TransactionWrites:
                 log.presences.add((error.key, True))
             raise
         log.presences.update((key, False) for key in unlocked if not self.buffer.flags(key) & LOCKED)
-        if is_first and self.first_lock is not None:
-            self.first_lock[:] = keys
         return found
 
     def locked_pairs(self, keys: Sequence[bytes], found: Mapping[bytes, engine.Found]) -> dict[bytes, bytes]:
@@ -199,17 +217,21 @@ class TransactionWrites:
                 pairs[key] = entry.found
         return pairs
 
+    def check_commit(self, stretches: Sequence[Stretch], start_ts: int) -> None:
+        """Raise an error if a commit that has read these ranges must not send its locks."""
+        if self.nest is not None:
+            if self.locks is None:
+                self.nest.refuse_commit(self.backend, self.buffer.sorted_keys())
+            self.nest.warn_of_repetition()
+        if self.retry is not None:
+            self.retry.admit(self, stretches, start_ts)
+
     async def roll_back(self, *, waits: bool) -> None:
         """Remove what the stores hold of the transaction. Without `waits`, locks are released in the background."""
         if self.pipeline is not None:
             await self.pipeline.roll_back()
         if self.locks is not None:
             await self.locks.roll_back(waits=waits)
-
-
-def _always_waits(wish: engine.LockWish) -> bool:
-    """Tell whether a lock request asks for nothing but an exclusive lock, and waits for it as long as it can."""
-    return wish.wait_s is None and not (wish.only_if_exists or wish.is_shared or wish.must_not_exist)
 
 
 def _exists(key: bytes) -> KeyExists:

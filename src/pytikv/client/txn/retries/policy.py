@@ -1,0 +1,45 @@
+"""Decides whether a transaction is retried, and how long it pauses first. Pure.
+
+An attempt is retried if its error is `retryable`, the error's outcome is NOT_APPLIED and the transaction did not
+commit. A commit whose response was lost is never retried. A pause is random, up to a limit that doubles from `BASE_S`
+to `CAP_S`, so that failed transactions do not meet again. One that waits for a turn (`turns`) needs no pause.
+"""
+
+from __future__ import annotations
+
+from typing import Final, NamedTuple, cast
+
+from pytikv.errors import Outcome, TikvError
+
+BASE_S: Final = 0.004
+CAP_S: Final = 0.5
+_MOST_DOUBLINGS: Final = 20
+
+
+def may_retry(error: BaseException, outcome: Outcome | None) -> bool:
+    """Return whether a transaction that ended with `outcome` may be retried after `error`."""
+    # An `asyncio.TaskGroup` wraps the errors of its tasks.
+    if isinstance(error, BaseExceptionGroup):
+        return all(may_retry(one, outcome) for one in cast("BaseExceptionGroup[BaseException]", error).exceptions)
+    if not isinstance(error, TikvError) or not error.retryable or error.outcome is not Outcome.NOT_APPLIED:
+        return False
+    return outcome in (None, Outcome.NOT_APPLIED)
+
+
+class Policy(NamedTuple):
+    """The limits of one call. No limit interrupts a running attempt."""
+
+    attempts: int | None
+    """The most attempts, or None for any number."""
+    until: float
+    """No attempt starts after this time. It may be infinite."""
+
+    def allows_another(self, made: int, now: float) -> bool:
+        """Return whether an attempt may follow those that were made."""
+        return made != self.attempts and self.until - now >= BASE_S
+
+    def pause_s(self, made: int, now: float, chance: float) -> float:
+        """Return the pause before the next attempt. `chance` is a random number from 0 to 1."""
+        longest = min(CAP_S, BASE_S * 2 ** min(made - 1, _MOST_DOUBLINGS))
+        # The attempt needs some time too.
+        return min(float(chance * longest), (self.until - now) / 2)

@@ -1,0 +1,129 @@
+"""Which turns a transaction needs, by what its last attempt has read and written. Pure.
+
+A transaction needs a turn *alone* at each row that it writes, and at each range that it reads and writes into. It
+*shares* the turn at a range that it only reads. It needs none at a row that it only reads, until that row makes it
+fail. So readers never exclude each other, and neither do transactions that insert into a range without reading it.
+"""
+
+from __future__ import annotations
+
+import itertools
+import operator
+from bisect import bisect_left
+from collections.abc import Callable, Iterable, Sequence
+from typing import Final, NamedTuple
+
+from pytikv.client.txn.serializable.conflicts import shown_range
+from pytikv.client.txn.serializable.stretches import Stretch
+from pytikv.errors import format_key
+
+MAX_ROWS: Final = 64
+MAX_RANGES: Final = 32
+"""A larger transaction takes the turns of some of its rows and ranges, and the one at which it has failed."""
+_LAST_BYTE: Final = b"\xff"
+
+
+class Turn(NamedTuple):
+    """A row, if `end` is None, or the range `[start, end)`. An empty end means no limit."""
+
+    start: bytes
+    end: bytes | None = None
+
+    def __str__(self) -> str:
+        if self.end is None:
+            return f"key {format_key(self.start)}"
+        return shown_range(self.start, self.end)
+
+    def has(self, key: bytes) -> bool:
+        """Tell whether a key lies in this range."""
+        return self.start <= key and (not self.end or key < self.end)
+
+    def overlaps(self, other: Turn) -> bool:
+        """Tell whether this range and another one have a key in common."""
+        return self.has(other.start) or other.has(self.start)
+
+    def keys_in(self, keys: Sequence[bytes]) -> Sequence[bytes]:
+        """Return those of some sorted keys that lie in this range."""
+        return keys[bisect_left(keys, self.start) : bisect_left(keys, self.end) if self.end else len(keys)]
+
+    def prefix(self) -> bytes:
+        """Return the longest prefix of all keys of this turn. Ranges that differ only in their borders share it."""
+        start, end = self
+        if end is None:
+            return start
+        for length in range(len(start), 0, -1):
+            stem = start[:length].rstrip(_LAST_BYTE)
+            if not stem or (end and end <= stem[:-1] + bytes([stem[-1] + 1])):
+                return start[:length]
+        return b""
+
+
+class Needs(NamedTuple):
+    """The turns that a transaction needs `alone`, and those that it can share with others."""
+
+    alone: tuple[Turn, ...] = ()
+    shared: tuple[Turn, ...] = ()
+
+    def covers(self, turn: Turn) -> bool:
+        """Tell whether these turns keep others away from a row or from a part of a range."""
+        own = self.alone + self.shared
+        if turn.end is None:
+            return turn in own
+        return any(one.end is not None and one.overlaps(turn) for one in own)
+
+
+def needs_of_ranges(
+    stretches: Iterable[Stretch], written: Sequence[bytes], is_present: Callable[[bytes], bool]
+) -> Needs:
+    """Return the turns for the ranges that were read. `written` is sorted; `is_present`: a write is no deletion."""
+    ranges: list[tuple[Turn, bool]] = []
+    for stretch in sorted(stretches, key=operator.attrgetter("start")):
+        turn = Turn(stretch.start, stretch.end)
+        is_changed = _is_changed(stretch, turn.keys_in(written), is_present)
+        # A long range was read in pieces, whose borders differ between transactions.
+        if ranges and (ranges[-1][0].has(turn.start) or ranges[-1][0].end == turn.start):
+            before, was_changed = ranges.pop()
+            end = max(before.end, stretch.end) if before.end and stretch.end else b""
+            turn, is_changed = Turn(before.start, end), is_changed or was_changed
+        ranges.append((turn, is_changed))
+    alone = tuple([turn for turn, is_changed in ranges if is_changed])
+    return Needs(alone, tuple([turn for turn, is_changed in ranges if not is_changed]))
+
+
+def _is_changed(stretch: Stretch, keys: Sequence[bytes], is_present: Callable[[bytes], bool]) -> bool:
+    """Tell whether the writes of some keys in a stretch change what another transaction would read there."""
+    if not keys or not stretch.kind.keys_only or not isinstance(stretch.pairs, list):
+        return bool(keys)
+    # A count does not depend on values.
+    for key in keys:
+        at = bisect_left(stretch.pairs, (key,))
+        was_present = at < len(stretch.pairs) and stretch.pairs[at][0] == key
+        if was_present != is_present(key):
+            return True
+    return False
+
+
+def cause_of(key: bytes, is_range: bool, ranges: Needs) -> Turn:
+    """Return the turn at which a transaction has failed. `is_range`: it had read `key` as a part of a range."""
+    candidates = ranges.alone + ranges.shared if is_range else ranges.alone
+    return next((turn for turn in candidates if turn.has(key)), Turn(key))
+
+
+def needs_after(cause: Turn, ranges: Needs, written: Sequence[bytes], read_rows: Iterable[Turn]) -> Needs:
+    """Return the turns for the next attempt. `read_rows`: the rows that were only read, and have made attempts fail."""
+    alone = [*ranges.alone[:MAX_RANGES], *map(Turn, written[:MAX_ROWS])]
+    shared = [*ranges.shared[:MAX_RANGES], *itertools.islice(read_rows, MAX_ROWS)]
+    if is_written(cause, ranges, written):
+        alone.insert(0, cause)
+    else:
+        shared.insert(0, cause)
+    own = dict.fromkeys(alone)
+    return Needs(tuple(own), tuple(dict.fromkeys(turn for turn in shared if turn not in own)))
+
+
+def is_written(turn: Turn, ranges: Needs, written: Sequence[bytes]) -> bool:
+    """Tell whether a transaction needs a turn alone."""
+    if turn.end is not None:
+        return turn in ranges.alone
+    at = bisect_left(written, turn.start)
+    return at < len(written) and written[at] == turn.start

@@ -1,0 +1,237 @@
+"""One call in the queues for turns: when it stops before a commit, what it waits for, and when it leaves.
+
+1. An attempt that fails with a conflict joins the queues of what it has used (`needs`), and begins again in its turn.
+2. A newcomer whose commit would make the holder of a turn fail stops before it locks anything, and joins too.
+3. A commit that writes into a range that it has read takes the range's turn if that is free. So even a crowd that
+   arrives all at once puts only one set of locks into the range.
+4. A holder that fails anyway has a rival elsewhere. It keeps its turn, and takes the turn's lock (`store_locks`).
+"""
+
+from __future__ import annotations
+
+from collections.abc import Coroutine, Sequence
+from typing import Any, Final
+
+from pytikv._interrupts import ignore_timeout
+from pytikv.client.txn.backend.interface import TxnBackend, recorded_work
+from pytikv.client.txn.retries.turns.needs import (
+    MAX_RANGES,
+    Needs,
+    Turn,
+    cause_of,
+    is_written,
+    needs_after,
+    needs_of_ranges,
+)
+from pytikv.client.txn.retries.turns.queues import Queues, Ticket
+from pytikv.client.txn.retries.turns.store_locks import Rivals, StoreLocks
+from pytikv.client.txn.serializable.conflicts import must_wait, owner_of, shown_owner
+from pytikv.client.txn.serializable.stretches import Stretch
+from pytikv.client.txn.writes.transaction_writes import TransactionWrites
+from pytikv.errors import ReadConflict, WriteConflict
+from pytikv.observe.telemetry import as_step
+
+PATIENCE_S: Final = 1.0
+"""A holder loses its turn after this time, or after `_PATIENCE_ATTEMPTS` times the length of the waiter's attempt."""
+_PATIENCE_ATTEMPTS: Final = 4
+_QUICK_RETRIES: Final = 3
+"""So often a call retries at once if it has failed in its turn. After that, the turn evidently does not help."""
+
+
+class Turns:
+    """What the calls of one client share."""
+
+    def __init__(self) -> None:
+        self.queues = Queues()
+        self.rivals = Rivals()
+
+
+class Place:
+    """The turns of one call. Belongs to one task or thread, which must `leave` in the end."""
+
+    def __init__(self, backend: TxnBackend) -> None:
+        self._backend = backend
+        turns = backend.shared.get(Turns) or backend.shared.setdefault(Turns, Turns())
+        self._queues, self._rivals = turns.queues, turns.rivals
+        self._ticket: Ticket | None = None
+        self._locks: StoreLocks | None = None
+        self._needs = Needs()
+        self._read_rows: dict[Turn, None] = {}
+        self._stopped_at: Turn | None = None
+        self._quick_retries = _QUICK_RETRIES
+        self.cause: Turn | None = None
+        """The turn at which the last attempt has failed or stopped."""
+        self.is_only_read = False
+        """Whether that attempt did not write there."""
+
+    # --- before a commit ----------------------------------------------------------------------------------------------
+
+    def admit(self, writes: TransactionWrites, stretches: Sequence[Stretch]) -> Turn | None:
+        """Return the turn that a commit should wait for, or None if it may go on."""
+        if self._ticket is not None:
+            return None
+        now, written = self._backend.rt.now(), writes.buffer.sorted_keys()
+        ranges = _ranges_of(writes, stretches)
+        busy = self._queues.busy_row(written)
+        if busy is None and self._rivals.until:
+            busy = next(iter(self._rivals.among([*ranges.alone, *map(Turn, written)], now)), None)
+        if busy is None and ranges.alone:
+            self._ticket = Ticket(Needs(ranges.alone[:MAX_RANGES], ranges.shared[:MAX_RANGES]), written)
+            busy = self._queues.claim(self._ticket, now)
+        return busy
+
+    def stop_at(self, turn: Turn, start_ts: int) -> WriteConflict:
+        """Return the error that ends an attempt which must wait for a turn."""
+        self._stopped_at = turn
+        return must_wait(turn.start, turn.end, start_ts)
+
+    # --- after a conflict ---------------------------------------------------------------------------------------------
+
+    def note_conflict(self, error: WriteConflict, writes: TransactionWrites) -> bool:
+        """Choose the turns for the next attempt. Return whether it must pause first, because they will not help."""
+        stopped_at, self._stopped_at = self._stopped_at, None
+        written = writes.buffer.sorted_keys()
+        ranges = _ranges_of(writes, () if writes.log is None else writes.log.used()[1])
+        cause = stopped_at or _cause_of(error, ranges)
+        if cause is None:
+            self.give_up_turn()
+            return True
+        self.cause, self.is_only_read = cause, not is_written(cause, ranges, written)
+        if cause.end is None and self.is_only_read:
+            self._read_rows[cause] = None
+
+        has_failed_in_turn = self._has_waited() and self._needs.covers(cause)
+        self._needs = needs_after(cause, ranges, written, self._read_rows)
+        # A conflict of reads is costly, so one without a queue in this client is enough to suspect another client.
+        if has_failed_in_turn or (stopped_at is None and isinstance(error, ReadConflict) and self._was_alone()):
+            self._rivals.note(self._own_turns_for(cause, ranges, writes), self._backend.rt.now())
+        if has_failed_in_turn and self._quick_retries:
+            self._quick_retries -= 1
+            return False
+
+        self.leave()
+        if self.is_only_read and not self._quick_retries:
+            # The turns of a reader that cannot win would only hold up the writers.
+            self._needs = Needs()
+            return True
+        return has_failed_in_turn
+
+    def _has_waited(self) -> bool:
+        return self._ticket is not None and self._ticket.written is None
+
+    def _was_alone(self) -> bool:
+        """Tell whether no other call of this client has a ticket, or the commit had the turn of its range."""
+        return self._ticket is not None or not self._queues.tickets
+
+    def _own_turns_for(self, cause: Turn, ranges: Needs, writes: TransactionWrites) -> list[Turn]:
+        """Return the turn that the rivals at `cause` need alone too, if there is one."""
+        if not self.is_only_read:
+            return [cause]
+        # Pessimistic transactions with the same first lock already run one after another.
+        if writes.locks is not None and writes.locks.primary is not None:
+            return [Turn(self._backend.codec.decode_key(writes.locks.primary))]
+        return list(ranges.alone[:1]) if cause.end is not None else []
+
+    # --- between attempts ---------------------------------------------------------------------------------------------
+
+    def __str__(self) -> str:
+        return "" if self.cause is None else f"{self.cause}{shown_owner(owner_of(self.cause.start))}"
+
+    async def wait(self, until: float, attempt_s: float) -> bool:
+        """Wait for the turns while their queues move. Return False if they have not come at `until`."""
+        backend, now = self._backend, self._backend.rt.now
+        if self.cause is None or not any(self._needs):
+            return True
+        if self._ticket is None:
+            self._ticket = Ticket(self._needs)
+            if not self._queues.join(self._ticket, now()):
+                self._ticket = None
+                # Without a turn, only chance keeps this call from meeting its rival again.
+                await backend.rt.sleep(min(backend.rt.rng.random() * PATIENCE_S, (until - now()) / 2))
+                return True
+        # Behind a call that is stuck, half of the time must remain for the own work.
+        patience_s = min(max(PATIENCE_S, _PATIENCE_ATTEMPTS * attempt_s), (until - now()) / 2)
+        waiting = self._wait(self._ticket, until, patience_s)
+        return await recorded_work(backend, "txn_turn", self._as_step(waiting, self.cause))
+
+    async def _as_step(self, waiting: Coroutine[Any, Any, bool], cause: Turn) -> bool:
+        return await as_step(self._backend.rt.now, "turn", str(self), waiting, "", owner_of(cause.start))
+
+    async def _wait(self, ticket: Ticket, until: float, patience_s: float) -> bool:
+        rt = self._backend.rt
+        while ticket.come is not None and not ticket.come.done():
+            if rt.now() >= until:
+                return False
+            with ignore_timeout():
+                await rt.wait(ticket.come, min(rt.now() + patience_s / 2, until))
+            self._queues.pass_stalled(ticket, rt.now(), patience_s)
+        await self._lock(ticket, until, patience_s)
+        ticket.since = rt.now()
+        return True
+
+    async def _lock(self, ticket: Ticket, until: float, patience_s: float) -> None:
+        """Take or inherit the locks of those turns that other clients want too."""
+        now, alone = self._backend.rt.now, ticket.needs.alone
+        self._locks = earlier = self._locks or ticket.inherited
+        ticket.inherited = None
+        wanted = self._rivals.among(alone, now())
+        if earlier is not None and earlier.serves(alone, now()):
+            earlier.uses_left -= 1
+            return
+        if earlier is not None:
+            wanted = wanted or [turn for turn in earlier.turns if turn in alone]
+            await earlier.release()
+            self._locks = None
+        if not wanted:
+            return
+
+        def on_progress() -> None:
+            ticket.since = now()
+            self._rivals.note(wanted, now())
+
+        self._locks = locks = StoreLocks(self._backend, wanted)
+        await locks.take(until, patience_s, on_progress)
+        locks.uses_left -= 1
+        if locks.has_met_rival:
+            on_progress()
+            return
+        self._rivals.forget(wanted)
+        if earlier is not None:
+            # Nobody else has asked for the locks during a whole cohort.
+            locks.turns, locks.uses_left = [], 0
+
+    def give_up_turn(self) -> None:
+        """Leave the queues after a failure that has nothing to do with turns, and wait for none before the retry."""
+        self._needs = Needs()
+        self.leave()
+
+    def leave(self) -> None:
+        """Leave the queues, and pass the locks on to the next call or release them. May be called again."""
+        ticket, now = self._ticket, self._backend.rt.now()
+        if ticket is None:
+            return
+        locks = self._locks or ticket.inherited
+        is_passed_on = self._queues.leave(ticket, now, locks)
+        # The call before may have passed its locks on at the last moment.
+        late = None if ticket.inherited is locks else ticket.inherited
+        self._ticket = self._locks = None
+        for unused in (None if is_passed_on else locks, late):
+            if unused is not None:
+                unused.release_later()
+
+
+def _ranges_of(writes: TransactionWrites, stretches: Sequence[Stretch]) -> Needs:
+    if not stretches:
+        return Needs()
+    buffer = writes.buffer
+    written = [key for key in buffer.sorted_keys() if buffer.written(key) is not None]
+    return needs_of_ranges(stretches, written, lambda key: buffer.get(key).found is not None)
+
+
+def _cause_of(error: WriteConflict, ranges: Needs) -> Turn | None:
+    if not isinstance(error, ReadConflict):
+        return None if error.key is None else cause_of(error.key, False, ranges)
+    key = error.key if error.key_range is None else error.key_range[0]
+    # A check that gives way to another commit names only the key, also if it has read a range.
+    is_range = error.key_range is not None or bool(error.conflict_start_ts)
+    return None if key is None else cause_of(key, is_range, ranges)

@@ -1,0 +1,154 @@
+"""Extends a turn to other clients, with a pessimistic lock on a key that is named after the turn.
+
+Only the first call in a client's queue asks for the lock, and only if there are signs of rivals elsewhere. It passes
+the lock on to the next few calls of its client, which saves round trips. The store serves the clients in their order.
+
+The lock belongs to no real transaction, and is always rolled back. So it leaves no data, and no read waits for it. It
+has no heartbeat: the lock of a client that is dead or stuck expires after `TTL_MS`.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import logging
+import zlib
+from collections.abc import Callable, Iterable
+from typing import Final
+
+from pytikv.client.txn import engine
+from pytikv.client.txn.backend.interface import TxnBackend
+from pytikv.client.txn.options import TxnOptions
+from pytikv.client.txn.retries.turns.needs import Turn
+from pytikv.client.txn.state.buffer import WriteBuffer
+from pytikv.errors import ClientClosed, KeyLocked, LockTimeout, TikvError
+from pytikv.rt.locks import mutex
+
+logger: Final = logging.getLogger("pytikv")
+
+TURN_PREFIX: Final = b"\xff\xffpytikv/turn/"
+TTL_MS: Final = 3000
+MAX_LOCKS: Final = 4
+COHORT: Final = 8
+COHORT_S: Final = 0.5
+"""A client gives the locks up after so many calls, or after this time."""
+WARM_S: Final = 1.0
+MAX_WARM: Final = 256
+_LOOK_S: Final = 0.5
+
+
+def lock_key(turn: Turn) -> bytes:
+    """Return the key whose lock stands for a turn. If two turns get the same key, that only costs time."""
+    prefix = turn.prefix()
+    return TURN_PREFIX + b"%08x%04x" % (zlib.crc32(prefix), len(prefix))
+
+
+class Rivals:
+    """The turns that other clients have wanted lately. Safe for threads."""
+
+    def __init__(self) -> None:
+        self._mutex = mutex()
+        self.until: dict[Turn, float] = {}
+        """The oldest entry comes first."""
+
+    def note(self, turns: Iterable[Turn], now: float) -> None:
+        """Expect rivals at these turns for the next `WARM_S`."""
+        with self._mutex:
+            for turn in turns:
+                self.until.pop(turn, None)
+                self.until[turn] = now + WARM_S
+            while len(self.until) > MAX_WARM:
+                del self.until[next(iter(self.until))]
+
+    def forget(self, turns: Iterable[Turn]) -> None:
+        """Expect no rivals at these turns."""
+        with self._mutex:
+            for turn in turns:
+                for known in self._matching(turn):
+                    del self.until[known]
+
+    def among(self, turns: Iterable[Turn], now: float) -> list[Turn]:
+        """Return those of some turns at which rivals are expected."""
+        with self._mutex:
+            while self.until and next(iter(self.until.values())) <= now:
+                del self.until[next(iter(self.until))]
+            return [turn for turn in turns if self._matching(turn)] if self.until else []
+
+    def _matching(self, turn: Turn) -> list[Turn]:
+        if turn.end is None:
+            return [turn] if turn in self.until else []
+        return [known for known in self.until if known.end is not None and known.overlaps(turn)]
+
+
+class StoreLocks:
+    """The locks for some turns. One call at a time owns the object, and must `release` it or pass it on."""
+
+    def __init__(self, backend: TxnBackend, turns: Iterable[Turn]) -> None:
+        self._backend = backend
+        self._locks: engine.PessimisticLocks | None = None
+        self.turns = list(turns)[:MAX_LOCKS]
+        # All clients lock in this order, so that none waits for another in a circle.
+        self.keys = sorted(set(map(lock_key, self.turns)))
+        self.has_met_rival = False
+        self._taken_at = 0.0
+        self.uses_left = 0
+
+    async def take(self, until: float, patience_s: float, on_progress: Callable[[], None]) -> None:
+        """Wait for the locks while their queues move, at most until `until`. Raises no TikvError."""
+        backend = self._backend
+        options = TxnOptions(pessimistic=True, fair_locking=True, lock_ttl_ms=TTL_MS)
+        try:
+            begun_s = backend.rt.now()
+            start_ts = await backend.timestamp(until)
+            buffer = WriteBuffer(options.max_entry_bytes, None)
+            self._locks = locks = engine.PessimisticLocks(backend, options, start_ts, begun_s, buffer)
+            for key in self.keys:
+                await self._take_one(locks, key, until, patience_s, on_progress)
+                locks.end_beat()
+        except TikvError as error:
+            logger.debug("a transaction goes on without the lock of its turn: %s", error)
+            return
+        self._taken_at = backend.rt.now()
+        self.uses_left = COHORT
+
+    async def _take_one(
+        self,
+        locks: engine.PessimisticLocks,
+        key: bytes,
+        until: float,
+        patience_s: float,
+        on_progress: Callable[[], None],
+    ) -> None:
+        now = self._backend.rt.now
+        # The first request does not wait, because only a refusal shows that there is a rival.
+        wait_s, holder, held_since = 0.0, 0, now()
+        while True:
+            try:
+                await locks.lock([key], engine.LockWish(wait_s=wait_s), self._backend.call(until))
+                return
+            except (KeyLocked, LockTimeout) as refusal:
+                self.has_met_rival = True
+                if refusal.lock_ts != holder:
+                    holder, held_since = refusal.lock_ts, now()
+                wait_s = min(_LOOK_S, held_since + COHORT_S + patience_s - now(), until - now() - _LOOK_S / 2)
+                if wait_s <= 0:
+                    raise
+            on_progress()
+
+    def serves(self, turns: Iterable[Turn], now: float) -> bool:
+        """Tell whether a call that needs these turns alone may use the locks that it has inherited."""
+        is_fresh = self.uses_left > 0 and now < self._taken_at + COHORT_S
+        return is_fresh and not set(self.keys).isdisjoint(map(lock_key, turns))
+
+    async def release(self) -> None:
+        """Give the locks up now."""
+        if self._locks is not None:
+            with contextlib.suppress(ClientClosed):
+                await self._locks.roll_back(waits=True)
+
+    def release_later(self) -> None:
+        """Give the locks up in the background. If that is not possible, they expire."""
+        if self._locks is None:
+            return
+        self._locks.end_beat()
+        with contextlib.suppress(ClientClosed):
+            engine.Background.of(self._backend).start((self.release, "release of a turn"))
