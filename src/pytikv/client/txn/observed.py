@@ -49,6 +49,12 @@ def _record(
     return backend.shared[Telemetry].call(method, one._facts() | facts, work, *args)
 
 
+def record_batch_get(txn: AsyncTransaction, read: _Work[T], keys: Sequence[bytes]) -> CoroutineType[Any, Any, T]:
+    """Return `read(keys)` as a recorded `batch_get` of an observed transaction."""
+    assert isinstance(txn, ObservedTransaction)
+    return _record(txn, "txn_batch_get", read, keys, keys=len(keys))
+
+
 class ObservedWrites(TransactionWrites):
     """The writes of a transaction that records its calls."""
 

@@ -31,7 +31,7 @@ from pytikv.model.queries.settling import settled
 from pytikv.model.queries.shortcuts import Needs, may_drop_rows, needed_groups, needs_of
 from pytikv.model.queries.sorting import SortedRow, Sorter
 from pytikv.model.queries.ties import TiesByKey
-from pytikv.model.queries.usage import Usage, followed
+from pytikv.model.queries.usage import Usage, followed, for_needs
 from pytikv.model.rows.by_key import Rows
 from pytikv.model.storage.walk import Found
 
@@ -284,11 +284,12 @@ class RowPages(Generic[R]):
             plan = self.plan = await narrowed(self.reads, rows, plan, query)
         reads, self._usage = followed(self.reads, plan)
         self.needs = needs_of(rows, plan, query, trusts_entries=trusts_entries(txn))
+        keys_only = is_counting and self.needs.keys_only
+        reads = for_needs(reads, rows, plan, self.needs, counts_keys=keys_only)
         self._may_drop_rows = may_drop_rows(rows, plan, query)
         self._loader = Loader(txn, rows, plan, self.needs, reads)
         self._filter = Filter(rows.records, plan, query, self.needs)
 
-        keys_only = is_counting and self.needs.keys_only
         if plan.sort is not None:
             self._reads_all = True
             self._stored = self._open(reads, None, None, keys_only=False)

@@ -18,7 +18,7 @@ from collections.abc import Awaitable, Callable, Coroutine, Sequence
 from typing import Any, Final
 
 from pytikv.client.pages import LARGE_PAGE_BYTES, Paging
-from pytikv.client.txn.for_tables.access import ParallelReads, Reader, Unused, batch_get_as_of, reads_single_keys
+from pytikv.client.txn.for_tables.access import ParallelReads, Part, Reader, Unused, batch_get_as_of, reads_single_keys
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.model.queries.bridges import MAX_ENTRIES, Bridge, Density
 from pytikv.model.queries.merging import OpenGroup, OpenRange
@@ -75,6 +75,20 @@ class Reads:
         # What is read in another way, together with other queries, always counts.
         if self.is_direct and isinstance(self.txn, AsyncTransaction) and other.parallel.own is not None:
             other.read = functools.partial(batch_get_as_of, self.txn, other.parallel.own)
+        return other
+
+    def for_part(self, part: Part, *, scans_rows: bool) -> Reads:
+        """Return reads of a serializable transaction that use only a part of each row's values.
+
+        `scans_rows`: whether the query's ranges hold rows. Entries of an index count whole.
+        """
+        other, parallel = copy.copy(self), self.parallel.for_part(part)
+        # Another query must not take values from here, since it may use more of them.
+        other.along = {}
+        if scans_rows:
+            other.parallel = parallel
+        if self.is_direct and isinstance(self.txn, AsyncTransaction) and parallel.own is not None:
+            other.read = functools.partial(batch_get_as_of, self.txn, parallel.own)
         return other
 
     def through(self, run: Run, read: Read) -> Reads:

@@ -4,17 +4,21 @@ A query fetches more than it hands out: whole pages, a page of each shard or mer
 the rows of all entries of a page. But its result depends only on what comes up to its last row, in the order of the
 query. So everything behind that row is taken out of the transaction's reads, unless the caller has learned that no row
 is left.
+
+A query that decodes only some fields has not used the others, so these are taken out too.
 """
 
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import TypeVar
+from typing import Any, TypeVar
 
-from pytikv.client.txn.for_tables.access import CountedPage, Progress, Unused
+from pytikv.client.txn.for_tables.access import CountedPage, Progress, Unused, existence
 from pytikv.model.queries.plans import Plan
 from pytikv.model.queries.ranges import Reads
+from pytikv.model.queries.shortcuts import Needs
 from pytikv.model.queries.ties import following_with_ties
+from pytikv.model.rows.by_key import Rows
 from pytikv.model.storage.entry_pages import EntryPage
 from pytikv.model.storage.walk import Found
 
@@ -28,6 +32,14 @@ def followed(reads: Reads, plan: Plan) -> tuple[Reads, Usage | None]:
     # Related rows are read through `reads` too, and may lie in the same ranges.
     usage = Usage(plan)
     return reads.apart(usage.unused), usage
+
+
+def for_needs(reads: Reads, rows: Rows[Any], plan: Plan, needs: Needs, *, counts_keys: bool) -> Reads:
+    """Return `Reads` of which a serializable transaction checks only the needed fields."""
+    if needs.fields is None or needs.from_entries or reads.own is None or reads.own.reads is None:
+        return reads
+    part = existence if counts_keys else rows.part_with(needs.fields)
+    return reads if part is None else reads.for_part(part, scans_rows=plan.index is None)
 
 
 class Usage:

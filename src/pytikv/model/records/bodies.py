@@ -59,6 +59,10 @@ class Body(ABC, Generic[R]):
         """Return a dict of `names` for each body, which must have the `needed` ones. None: there is no quick way."""
         return None
 
+    def stored_part(self, body: bytes, renamed: Mapping[str, str], names: _Names) -> bytes | None:
+        """Return bytes that decide what `decode_fields` takes from a body, or None if its other fields may matter."""
+        return None
+
     def present_name(self, stored: str) -> str:
         """Return the field that is stored under a name."""
         return stored
@@ -279,8 +283,7 @@ class _MapBody(Body[R]):
                 if self._unset not in part.values():
                     return part
                 return {name: value for name, value in part.items() if value is not self._unset}
-        elif model and (model.may_reshape or (model.encoded and not model.encoded.isdisjoint(names))):
-            # The validators of these fields may need the others.
+        elif self._needs_record(names):
             with contextlib.suppress(*REFUSALS, LookupError):
                 record: Any = self.decode(bodies, renamed)
                 return {name: getattr(record, name) for name in names if name in record.model_fields_set}
@@ -294,6 +297,18 @@ class _MapBody(Body[R]):
                 for part, value in zip(parts, column, strict=True):
                     part[name] = value
         return parts
+
+    def stored_part(self, body: bytes, renamed: Mapping[str, str], names: _Names) -> bytes | None:
+        if self._needs_record(names):
+            return None
+        members = self._merge([body], renamed)
+        stored_names = [self._wire_names.get(name, name) for name in names]
+        return self._join({name: members[name] for name in stored_names if name in members})
+
+    def _needs_record(self, names: _Names) -> bool:
+        """Tell whether the validators of some fields may need the others."""
+        model = self._model
+        return model is not None and (model.may_reshape or not model.encoded.isdisjoint(names))
 
     def _fields_one_by_one(
         self, bodies: list[bytes], renamed: Mapping[str, str], names: Iterable[str]
@@ -338,6 +353,9 @@ class _ProtobufBody(Body[R]):
 
     def decode_fields(self, bodies: list[bytes], renamed: Mapping[str, str], names: Iterable[str]) -> dict[str, Any]:
         return self._records.values(self.decode(bodies, renamed), names)
+
+    def stored_part(self, body: bytes, renamed: Mapping[str, str], names: _Names) -> bytes | None:
+        return self.encode(self.decode([body], renamed), names, True)
 
 
 def body_of(records: Records[R], codec: str) -> Body[R]:

@@ -375,6 +375,17 @@ class RowCodec(Framing[R]):
         except REFUSALS as error:
             raise self._records.error(f"has a stored row that cannot be read: {explained(error)}") from error
 
+    def stored_part(self, value: bytes, names: tuple[str, ...]) -> bytes | None:
+        """Return bytes that decide what `stored_fields` takes from a value, or None if there are none.
+
+        Raises RowError if the frame is damaged.
+        """
+        body = self.opened(value)
+        try:
+            return self.body.stored_part(body, self.renamed, names)
+        except REFUSALS:
+            return None
+
     def with_defaults(self, found: dict[str, Any], names: Collection[str]) -> dict[str, Any]:
         """Add the defaults of the named fields that are missing. Raises RowError if one has none."""
         if len(found) == len(names):

@@ -15,10 +15,12 @@ from typing import Any, NamedTuple
 
 from pytikv.client.txn.for_tables.access import (
     backend_of,
+    existence,
     has_written,
     is_serializable,
     note_later_read,
     note_presence,
+    part_reader,
     snapshot_at,
 )
 from pytikv.client.txn.transaction import AsyncTransaction
@@ -110,7 +112,7 @@ async def _note_refusal(
         else:
             note_presence(txn, key, exists=key in found)
     if unchanged:
-        await txn.batch_get(unchanged)
+        await part_reader(txn, existence)(unchanged)
 
 
 def _choose(guards: Guards, parents: Iterable[Parent], found: Collection[bytes]) -> dict[bytes, bytes]:

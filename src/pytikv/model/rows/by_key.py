@@ -11,7 +11,7 @@ from collections.abc import Callable, Sequence
 from typing import Any, Generic, TypeVar, cast
 
 from pytikv._dates import datetime
-from pytikv.client.txn.for_tables.access import Reader, is_serializable
+from pytikv.client.txn.for_tables.access import Part, Reader, existence, is_serializable, part_reader
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.model.catalog.duties import Declaration
 from pytikv.model.catalog.table_catalog import Catalog
@@ -22,6 +22,7 @@ from pytikv.model.rows.ids import Ids
 from pytikv.model.rows.indexes import Indexes, UncheckedValues, UniqueValues, UnsettledValues
 from pytikv.model.rows.new_rows import Encoder, NewRow
 from pytikv.model.rows.other_versions import OtherVersions
+from pytikv.model.rows.parts import part_for
 from pytikv.model.rows.pending import Pending
 from pytikv.model.rows.revisions import Revisions
 from pytikv.model.rows.unset_keys import UnsetKeys, numbering_fields
@@ -82,7 +83,14 @@ class Rows(Generic[R]):
     async def _encoded(self, txn: Reader, keys: Sequence[Any]) -> list[bytes]:
         if self._former_keys is None:
             return [self.layout.encoded(key) for key in keys]
-        return await self._former_keys.located(txn.batch_get, keys)
+        return await self._former_keys.located(part_reader(txn, existence), keys)
+
+    def part_with(self, fields: Sequence[str]) -> Part | None:
+        """Return what a read of some fields uses of each value of a row, or None if that may be all of it."""
+        return part_for(self.schema, self.stored, self.codec, fields) if self.has_exact_fields else None
+
+    def _fields_reader(self, txn: Reader, fields: Sequence[str]) -> Read:
+        return part_reader(txn, self.part_with(fields)) if is_serializable(txn) else txn.batch_get
 
     async def get(self, txn: Reader, key: Any) -> R | None:
         """Return the row, or None."""
@@ -195,7 +203,7 @@ class Rows(Generic[R]):
         if self.has_exact_fields:
             if self._expiry is not None and is_serializable(txn):
                 return await self._fields_relied_on(txn, encoded, fields, self._expiry.field)
-            return await self.load_fields(txn, txn.batch_get, encoded, fields)
+            return await self.load_fields(txn, self._fields_reader(txn, fields), encoded, fields)
         get, records = self.records.get, await self.load(txn, encoded)
         return [None if record is None else {field: get(record, field) for field in fields} for record in records]
 
@@ -203,7 +211,8 @@ class Rows(Generic[R]):
         self, txn: Reader, encoded: Sequence[bytes], fields: Sequence[str], expires: str
     ) -> list[dict[str, Any] | None]:
         """Like `_relied_on`, and load the fields."""
-        rows = await self.load_fields(txn, txn.batch_get, encoded, fields if expires in fields else (*fields, expires))
+        read = self._fields_reader(txn, fields)
+        rows = await self.load_fields(txn, read, encoded, fields if expires in fields else (*fields, expires))
         for key, row in zip(encoded, rows, strict=True):
             if row is not None:
                 rely_on(txn, self.layout.row_key(key), row[expires] if expires in fields else row.pop(expires))
@@ -328,12 +337,17 @@ class Rows(Generic[R]):
     async def exists(self, txn: Reader, key: Any) -> bool:
         """Tell whether the row exists."""
         row_key = self.layout.row_key((await self._encoded(txn, [key]))[0])
-        value = await txn.get(row_key)
+        read: Read = txn.batch_get
+        if is_serializable(txn):
+            read = part_reader(txn, existence if self._expiry is None else self.part_with(()))
+            value = (await read([row_key])).get(row_key)
+        else:
+            value = await txn.get(row_key)
         await self.catalog.require_table(txn)
         if value is None or self._expiry is None:
             return value is not None
         rows = self.stored.all_at({row_key: value})
-        return not await self._expiry.expired(txn.batch_get, rows, await time_of(txn), relier=txn)
+        return not await self._expiry.expired(read, rows, await time_of(txn), relier=txn)
 
     async def expired(self, read: Read, rows: Sequence[StoredRow], now: datetime.datetime) -> set[bytes]:
         """Return the stored keys of the rows that are expired, even if they do not fit the class."""

@@ -7,6 +7,7 @@ so the type checkers see every use. A blocking object wraps an asyncio object, i
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Coroutine, Mapping, Sequence
+from functools import partial
 from typing import TYPE_CHECKING, Any, Final, TypeVar, overload
 
 from pytikv._context_vars import reset_variable
@@ -25,6 +26,8 @@ from pytikv.client.txn.retries.arguments import refuse_fields_as_options as refu
 from pytikv.client.txn.retries.attempts import Attempts
 from pytikv.client.txn.retries.loop import run_retried
 from pytikv.client.txn.serializable.conflicts import OWNER_FINDERS as OWNER_FINDERS
+from pytikv.client.txn.serializable.parts import Part as Part
+from pytikv.client.txn.serializable.parts import existence as existence
 from pytikv.client.txn.serializable.read_log import CountedPage as CountedPage
 from pytikv.client.txn.serializable.read_log import Progress as Progress
 from pytikv.client.txn.serializable.read_log import Unused as Unused
@@ -191,6 +194,26 @@ async def read_ts(txn: Reader) -> int:
         return txn.start_ts
     reader = txn._reader or await txn._begin()
     return int(reader.start_ts)
+
+
+def part_reader(txn: Reader, part: Part | None) -> Callable[[Sequence[bytes]], Awaitable[dict[bytes, bytes]]]:
+    """Return `txn.batch_get` for a caller that uses only a part of each value. A serializable commit checks no more."""
+    if part is None or not isinstance(txn, AsyncTransaction) or txn._writes.log is None:
+        return txn.batch_get
+    read = partial(_batch_get_part, txn, part)
+    if not txn._is_observed:
+        return read
+    # The import is here because most programs never record their calls.
+    from pytikv.client.txn.observed import record_batch_get
+
+    return partial(record_batch_get, txn, read)
+
+
+async def _batch_get_part(txn: AsyncTransaction, part: Part, keys: Sequence[bytes]) -> dict[bytes, bytes]:
+    if not txn._life.token:
+        await txn._wait()
+    with txn._life:
+        return await txn._reads().batch_get(list(dict.fromkeys(keys)), part)
 
 
 async def batch_get_as_of(txn: AsyncTransaction, own: QueryView, keys: Sequence[bytes]) -> dict[bytes, bytes]:

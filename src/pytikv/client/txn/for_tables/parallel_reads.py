@@ -12,6 +12,7 @@ from typing import Any
 
 from pytikv.client.pages import Pages, Paging, ScanSpec
 from pytikv.client.txn import engine
+from pytikv.client.txn.serializable.parts import Part
 from pytikv.client.txn.serializable.read_log import Unused
 from pytikv.client.txn.snapshot import AsyncSnapshot
 from pytikv.client.txn.transaction import AsyncTransaction
@@ -33,6 +34,15 @@ class ParallelReads:
         assert self.own is not None
         other = copy.copy(self)
         other.own = self._txn._reads().apart(self.own, unused)
+        return other
+
+    def for_part(self, part: Part) -> ParallelReads:
+        """Return reads of a serializable transaction that see the same, and use only a part of each value."""
+        assert self.own is not None
+        view = copy.copy(self.own)
+        view.part = part
+        other = copy.copy(self)
+        other.own = view
         return other
 
     async def run(self, jobs: Sequence[Callable[[], Coroutine[Any, Any, object]]]) -> None:

@@ -17,7 +17,7 @@ Reads change nothing, so the outcome of every error is NOT_APPLIED, even if reso
 from __future__ import annotations
 
 import dataclasses
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from functools import partial
 from types import CoroutineType
 from typing import Any, Final
@@ -55,6 +55,8 @@ _Locks = dict[bytes, kvrpcpb.LockInfo]
 class SnapshotReader:
     """Reads users' keys at `start_ts`. Safe for many tasks and threads."""
 
+    before_resolve: Callable[[Sequence[kvrpcpb.LockInfo]], Awaitable[None]] | None = None
+    """Gets the locks that a read has met before anything is done about them, and may raise instead."""
     before_wait: Callable[[Sequence[kvrpcpb.LockInfo]], None] | None = None
     """Gets the locks that are still in the way before the reader waits for one of them, and may raise instead."""
 
@@ -208,6 +210,8 @@ class SnapshotReader:
     async def _resolve(
         self, locks: Sequence[kvrpcpb.LockInfo], call: Call, context: RequestContext, *, at_once: bool
     ) -> RequestContext:
+        if self.before_resolve is not None:
+            await self.before_resolve(locks)
         known = (len(context.resolved_locks), len(context.committed_locks))
         try:
             resolver = LockResolver.of(self.backend)

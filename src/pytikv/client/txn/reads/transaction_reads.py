@@ -19,6 +19,7 @@ from pytikv.client.txn import engine
 from pytikv.client.txn.options import TxnOptions
 from pytikv.client.txn.reads.merged_scan import MergedScan
 from pytikv.client.txn.serializable.logged_scan import LoggedScan
+from pytikv.client.txn.serializable.parts import Part
 from pytikv.client.txn.serializable.read_log import Reads, Unused
 from pytikv.client.txn.state.buffer import FrozenWrites, WriteBuffer
 from pytikv.client.txn.writes.transaction_writes import TransactionWrites
@@ -28,7 +29,7 @@ from pytikv.errors import InvalidArgument
 class QueryView(FrozenWrites):
     """A transaction as one query sees it: with the writes that it had made when the query began."""
 
-    __slots__ = ("moment", "reads")
+    __slots__ = ("moment", "part", "reads")
 
     def __init__(self, buffer: WriteBuffer, moment: int, reads: Reads | None) -> None:
         super().__init__(buffer)
@@ -36,6 +37,8 @@ class QueryView(FrozenWrites):
         """That beginning, for the tracker."""
         self.reads = reads
         """Where a serializable transaction notes the reads of the query."""
+        self.part: Part | None = None
+        """What the query uses of each value that it reads through this view. None: all of it."""
 
 
 class TransactionReads:
@@ -94,8 +97,8 @@ class TransactionReads:
             writes.log.direct.note_key(key, value)
         return value
 
-    async def batch_get(self, keys: Sequence[bytes]) -> dict[bytes, bytes]:
-        """Return the pairs that exist, in the order of `keys`, which are distinct."""
+    async def batch_get(self, keys: Sequence[bytes], part: Part | None = None) -> dict[bytes, bytes]:
+        """Return the pairs that exist, in the order of `keys`, which are distinct. The caller uses `part` of each."""
         writes = self._writes
         if self._writes.tracker is not None:
             self._writes.tracker.read(keys)
@@ -108,7 +111,7 @@ class TransactionReads:
         reader = self._reader or await self.reader()
         found = await reader.batch_get(rest) if rest else {}
         if writes.log is not None:
-            writes.log.direct.note_keys(rest, found)
+            writes.log.direct.note_keys(rest, found, part)
         if not own:
             return found
         merged = {key: own[key] if key in own else found.get(key) for key in keys}
@@ -148,7 +151,7 @@ class TransactionReads:
         rest = [key for key in keys if key not in own] if own else keys
         found = await reader.batch_get(rest)
         if view.reads is not None:
-            view.reads.note_keys(rest, found)
+            view.reads.note_keys(rest, found, view.part)
         if not own:
             return found
         return found | {key: value for key, value in own.items() if value is not None}
@@ -162,7 +165,7 @@ class TransactionReads:
             pages = MergedScan(pages, view.view(spec.start, spec.end, reverse=spec.reverse), spec)
         if view.reads is None:
             return pages
-        return LoggedScan(pages, spec, view, view.reads, is_iterated=False)
+        return LoggedScan(pages, spec, view, view.reads, is_iterated=False, part=view.part)
 
 
 def _merged_scan(reader: engine.SnapshotReader, buffer: WriteBuffer, spec: ScanSpec) -> Pages:

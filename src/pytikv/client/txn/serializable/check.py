@@ -13,6 +13,7 @@ from __future__ import annotations
 
 import dataclasses
 import itertools
+import operator
 from collections.abc import Mapping, Sequence
 from functools import partial
 from typing import Final, Protocol
@@ -36,14 +37,16 @@ from pytikv.client.txn.serializable.decisions import (
     unguarded,
     waves,
 )
+from pytikv.client.txn.serializable.either_way import compare_past_locks
 from pytikv.client.txn.serializable.read_log import ReadLog
-from pytikv.client.txn.serializable.stretches import Range, Seen, Stretch, is_as_seen
+from pytikv.client.txn.serializable.stretches import Digest, Parts, Range, Seen, Stretch, is_as_seen
 from pytikv.client.txn.state.buffer import WriteBuffer
 from pytikv.client.txn.writes.plan import is_locked_by_prewrite, is_only_checked
 from pytikv.observe.telemetry import as_step
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
 
 _SHARED_CONNECTION_REQUESTS: Final = 1024
+_seen_of: Final = operator.itemgetter(1)
 
 
 class HeldLocks(Protocol):
@@ -158,6 +161,14 @@ class ReadCheck:
         return max(config.batch_concurrency, _SHARED_CONNECTION_REQUESTS)
 
     async def _check_keys(self, reader: SnapshotReader, keys: Sequence[tuple[bytes, Seen]]) -> None:
+        compare = partial(self._compare_keys, keys)
+        if Parts not in map(type, map(_seen_of, keys)):
+            await compare(reader)
+            return
+        in_part = {key for key, seen in keys if isinstance(seen, Parts)}
+        await compare_past_locks(reader, compare, in_part.__contains__)
+
+    async def _compare_keys(self, keys: Sequence[tuple[bytes, Seen]], reader: SnapshotReader) -> None:
         found = await reader.batch_get(list(dict(keys)))
         for key, seen in keys:
             value = found.get(key)
@@ -165,6 +176,13 @@ class ReadCheck:
                 raise conflicts.key_changed(key, self._read_ts)
 
     async def _check_stretch(self, reader: SnapshotReader, stretch: Stretch) -> None:
+        compare = partial(self._compare_stretch, stretch)
+        if stretch.kind.part is None or isinstance(stretch.pairs, Digest):
+            await compare(reader)
+        else:
+            await compare_past_locks(reader, compare, lambda key: True)
+
+    async def _compare_stretch(self, stretch: Stretch, reader: SnapshotReader) -> None:
         # One more pair than the range may have shows that it has grown.
         limit = stretch.length + len(stretch.own) + 1
         paging = Paging(min(limit, MAX_SCAN_PAGE), growth=1, long_after=None)

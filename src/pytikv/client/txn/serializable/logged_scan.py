@@ -13,6 +13,7 @@ from typing import Final
 
 from pytikv.client.pages import Pages, Pair, ScanSpec, after_key
 from pytikv.client.txn.for_tables.restores import hides_records
+from pytikv.client.txn.serializable.parts import Part
 from pytikv.client.txn.serializable.read_log import CountedPage, Reads, SeenPage
 from pytikv.client.txn.serializable.stretches import Kind, Range
 from pytikv.client.txn.state.buffer import FrozenWrites
@@ -24,6 +25,7 @@ class LoggedScan:
     """Passes on the pages of `pages`, which is the scan `spec` merged with the writes `own`.
 
     `is_iterated`: whether the caller gets pair after pair. Otherwise each page counts as a whole.
+    `part`: what the caller uses of each value, or None for all of it.
     """
 
     __slots__ = (
@@ -39,12 +41,21 @@ class LoggedScan:
         "_reverse",
     )
 
-    def __init__(self, pages: Pages, spec: ScanSpec, own: FrozenWrites, reads: Reads, *, is_iterated: bool) -> None:
+    def __init__(
+        self,
+        pages: Pages,
+        spec: ScanSpec,
+        own: FrozenWrites,
+        reads: Reads,
+        *,
+        is_iterated: bool,
+        part: Part | None = None,
+    ) -> None:
         self._is_iterated = is_iterated
         self._pages = pages
         self._own = own
         self._reads = reads
-        self._kind = Kind(spec.keys_only, hides_records(spec.start, spec.end))
+        self._kind = Kind(spec.keys_only, hides_records(spec.start, spec.end), None if spec.keys_only else part)
         self._reverse = spec.reverse
         self._left = spec.limit
         self._rest: Range | None = None if spec.is_empty else (spec.start, spec.end)

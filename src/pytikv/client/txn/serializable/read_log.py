@@ -5,6 +5,8 @@ A read stays in the log whatever happens later: the program may act on it even a
 Only what the program was given counts. A scan notes each page with a `CountedPage`, which knows how far it was
 iterated. A table's query reads ahead in several ways, so it has a `Reads` of its own and says what it did not use.
 
+A read may use only a `Part` of each value. A key that was read in several ways counts with all that they have used.
+
 The log keeps up to `KEPT_BYTES` of values and as much of the newest pages, so that a conflict can name its key. The
 rest is kept as digests. So a scan of any length takes little memory, while each single key that was read takes some.
 """
@@ -21,12 +23,16 @@ from typing import Final, NamedTuple, TypeVar, overload
 from pytikv.client.pages import Pair
 from pytikv.client.txn.serializable.conflicts import key_expired
 from pytikv.client.txn.serializable.own_keys import Cover, OwnKeys
+from pytikv.client.txn.serializable.parts import Part
 from pytikv.client.txn.serializable.stretches import (
     PAIR_BYTES,
+    Digest,
     Kind,
+    Parts,
     Range,
     Seen,
     Stretch,
+    both,
     digest_of_value,
     gaps,
     is_in,
@@ -168,12 +174,36 @@ class Reads:
         """Note the value of a key, or None for a missing one."""
         if key not in self.keys:
             self.keys[key] = None if value is None else self._room.keep_value(value)
-        elif self.unused is not None:
-            # The query may have used the first read, and name only the second one as unused.
+            return
+        known = self.keys[key]
+        if type(known) is Parts:
+            self.keys[key] = known.whole
+        self._note_repeat(key)
+
+    def _note_repeat(self, key: bytes) -> None:
+        # A query may have used the first read, and name only the second one as unused.
+        if self.unused is not None:
             self._twice.add(key)
 
-    def note_keys(self, keys: Sequence[bytes], found: Mapping[bytes, bytes]) -> None:
-        """Note that these keys were read, and which of them exist."""
+    def _note_parts(self, keys: Sequence[bytes], found: Mapping[bytes, bytes], part: Part) -> None:
+        self._room.has_parts = True
+        # All values that are kept share this mapping.
+        lazy = {part: None}
+        for key in keys:
+            value = found.get(key)
+            if key not in self.keys:
+                self.keys[key] = None if value is None else _with_part(self._room.keep_value(value), value, lazy)
+                continue
+            known = self.keys[key]
+            if value is not None and isinstance(known, Parts) and part not in known.digests:
+                self.keys[key] = both(known, _with_part(known.whole, value, lazy))
+            self._note_repeat(key)
+
+    def note_keys(self, keys: Sequence[bytes], found: Mapping[bytes, bytes], part: Part | None = None) -> None:
+        """Note that these keys were read, and which of them exist. `part`: what was used of each value, if not all."""
+        if part is not None:
+            self._note_parts(keys, found, part)
+            return
         if self.keys.keys().isdisjoint(keys) and self._room.keep_values(found.values()):
             self.keys.update(dict.fromkeys(keys))
             self.keys.update(found)
@@ -202,19 +232,31 @@ class Reads:
         return keys, ranges
 
 
+def _with_part(kept: bytes | Digest, value: bytes, lazy: Mapping[Part, None]) -> Seen:
+    """Return what was seen of a value, of which the log has `kept` and the only part in `lazy` was used."""
+    if isinstance(kept, bytes):
+        return Parts(kept, lazy)
+    # The value will be gone at the check, so the part is taken now.
+    (part,) = lazy
+    used = part(value)
+    return kept if used is None else Parts(kept, {part: digest_of_value(used)})
+
+
 class _Room:
     """Limits the memory of one log."""
 
-    __slots__ = ("_folded", "_own", "_page_bytes", "_pages", "_value_bytes")
+    __slots__ = ("_folded", "_own", "_page_bytes", "_pages", "_value_bytes", "has_parts")
 
     def __init__(self) -> None:
+        self.has_parts = False
+        """Whether some key was noted with a part."""
         self._value_bytes = 0
         self._page_bytes = 0
         self._pages: collections.deque[SeenPage] = collections.deque()
         self._own = OwnKeys()
         self._folded: _Covers = collections.defaultdict(Cover)
 
-    def keep_value(self, value: bytes) -> Seen:
+    def keep_value(self, value: bytes) -> bytes | Digest:
         """Return the value, or its digest if there is no room."""
         # A digest would take more memory than such a value.
         if len(value) <= PAIR_BYTES:
@@ -309,6 +351,8 @@ class ReadLog:
         pages: list[tuple[SeenPage, list[Range]]] = []
         for reads in (self.direct, *self._queries):
             more_keys, unused = reads.used()
+            if self._room.has_parts:
+                more_keys = {key: both(keys[key], seen) if key in keys else seen for key, seen in more_keys.items()}
             keys.update(more_keys)
             pages += [(page, unused) for page in reads.pages]
         pages.sort(key=lambda one: one[0].number)

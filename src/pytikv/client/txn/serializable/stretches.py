@@ -10,10 +10,11 @@ import itertools
 import marshal
 import operator
 from bisect import bisect_left, bisect_right
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Final, NamedTuple
 
 from pytikv.client.pages import Pair
+from pytikv.client.txn.serializable.parts import Part, is_same_part
 
 PAIR_BYTES: Final = 130
 """The memory that a pair takes beside its key and value."""
@@ -32,8 +33,36 @@ class Digest(NamedTuple):
     size: int
 
 
-Seen = bytes | Digest | bool | None
-"""What was read of a key: its value, only whether it exists, or None for a missing key."""
+class Parts(NamedTuple):
+    """A value of which only some parts were used."""
+
+    whole: bytes | Digest
+    digests: Mapping[Part, Digest | None]
+    """Each part with its digest. That is None if `whole` is the value itself, from which the part can be taken."""
+
+    def holds_for(self, value: bytes) -> bool:
+        """Tell whether another value has the same parts."""
+        return is_as_seen(self.whole, value) or all(self._has(part, value) for part in self.digests)
+
+    def _has(self, part: Part, value: bytes) -> bool:
+        if isinstance(self.whole, bytes):
+            return is_same_part(part, self.whole, value)
+        found = part(value)
+        return found is not None and digest_of_value(found) == self.digests[part]
+
+
+Seen = bytes | Digest | Parts | bool | None
+"""What was read of a key: its value, parts of it, only whether it exists, or None for a missing key."""
+
+
+def both(first: Seen, second: Seen) -> Seen:
+    """Return what two reads of a key at one timestamp have seen together."""
+    if not isinstance(first, Parts):
+        return first
+    if not isinstance(second, Parts):
+        return second
+    whole = first.whole if isinstance(first.whole, bytes) else second.whole
+    return Parts(whole, {**first.digests, **second.digests})
 
 
 def _sha256(data: bytes) -> bytes:
@@ -54,11 +83,15 @@ def is_as_seen(seen: Seen, value: bytes | None) -> bool:
         return seen == (value is not None)
     if isinstance(seen, Digest):
         return value is not None and seen == digest_of_value(value)
+    if isinstance(seen, Parts):
+        return value is not None and seen.holds_for(value)
     return seen == value
 
 
 def size_of_seen(seen: Seen) -> int:
     """Return the size of the value that was read, as far as it is known."""
+    if isinstance(seen, Parts):
+        seen = seen.whole
     if isinstance(seen, Digest):
         return seen.size
     return len(seen) if isinstance(seen, bytes) else 0
@@ -78,6 +111,8 @@ class Kind(NamedTuple):
 
     keys_only: bool
     hides_records: bool
+    part: Part | None = None
+    """What was used of each value. None: all of it. Pairs that have become a digest are compared whole anyway."""
 
 
 class Stretch(NamedTuple):
@@ -109,14 +144,22 @@ class Stretch(NamedTuple):
         found = self._without_own(stored)
         if isinstance(self.pairs, Digest):
             return len(found) == self.length and _hash_of(found) == self.pairs.sha256
-        return found == self.pairs
+        if found == self.pairs:
+            return True
+        return self.kind.part is not None and self.first_change(stored) is None
 
     def first_change(self, stored: list[Pair]) -> bytes | None:
         """Return the first key that differs from `stored`, or None if a digest cannot tell."""
         if isinstance(self.pairs, Digest):
             return None
-        changes = set(self.pairs).symmetric_difference(self._without_own(stored))
-        return min(map(_key_of, changes), default=None)
+        old, new = dict(self.pairs), dict(self._without_own(stored))
+        changed = (key for key in sorted(old.keys() | new.keys()) if not self._is_alike(old.get(key), new.get(key)))
+        return next(changed, None)
+
+    def _is_alike(self, old: bytes | None, new: bytes | None) -> bool:
+        if old is None or new is None or self.kind.part is None:
+            return old == new
+        return is_same_part(self.kind.part, old, new)
 
     def _without_own(self, stored: list[Pair]) -> list[Pair]:
         return [pair for pair in stored if pair[0] not in self.own] if self.own else stored
@@ -144,12 +187,14 @@ def is_in(key: bytes, ranges: Sequence[Range]) -> bool:
 def joined(stretches: Iterable[Stretch]) -> list[Stretch]:
     """Return fewer stretches that say the same. All must have been read at one timestamp."""
     result: list[Stretch] = []
-    for stretch in sorted(stretches, key=lambda one: (one.kind, one.start)):
-        both = _join(result[-1], stretch) if result else None
-        if both is None:
+    # Parts have no order, so the kinds are numbered as they come.
+    numbers: dict[Kind, int] = {}
+    for stretch in sorted(stretches, key=lambda one: (numbers.setdefault(one.kind, len(numbers)), one.start)):
+        longer = _join(result[-1], stretch) if result else None
+        if longer is None:
             result.append(stretch)
         else:
-            result[-1] = both
+            result[-1] = longer
     return result
 
 
