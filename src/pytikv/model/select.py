@@ -23,14 +23,14 @@ from pytikv.errors import InvalidArgument, WrongType
 from pytikv.model.errors import shown
 from pytikv.model.queries.arguments import check_choice, checked_fields, checked_order, functions_of, with_conditions
 from pytikv.model.queries.columns import Column, name_of
-from pytikv.model.queries.conditions import Condition
+from pytikv.model.queries.conditions import Condition, spelled
 from pytikv.model.queries.explaining import Explanation
 from pytikv.model.queries.per_table import Page, Queries
 from pytikv.model.queries.query import Query
 from pytikv.model.queries.ranges import Reads
 from pytikv.model.queries.related import Relative, Source, with_relatives
 from pytikv.model.queries.relating import Via, check_relative, children_of, parent_of, spelled_call
-from pytikv.model.queries.spelling import spelled_query
+from pytikv.model.queries.spelling import pieces_of_query
 from pytikv.model.queries.subqueries import Subquery
 from pytikv.model.records.values import ValueType
 from pytikv.model.references.relations import Relations
@@ -90,8 +90,11 @@ class Select(Subquery, Generic[T]):
         return changed
 
     def __repr__(self) -> str:
-        calls = spelled_query(self._query, functions_of(self._query.where), gives_values=self._value is not None)
-        return ".".join([self._queries.rows.schema.name, calls, *(one.source.spelled for one in self._relatives)])
+        return spelled(self._pieces())
+
+    def _pieces(self) -> list[str | Condition]:
+        calls = pieces_of_query(self._query, functions_of(self._query.where), gives_values=self._value is not None)
+        return [f"{self._queries.rows.schema.name}.", *calls, *(f".{one.source.spelled}" for one in self._relatives)]
 
     # Type checkers must go on reporting a loop over a query.
     if not TYPE_CHECKING:
@@ -394,6 +397,9 @@ class Select(Subquery, Generic[T]):
     ) -> object:
         """Store the changes that `function` returns for each record, in many transactions. None leaves a row as it is.
 
+        A change to the record itself is not stored. If the function does not return that field, a strict client raises
+        WrongType, and others warn.
+
         The table may be in use, but rows that others write meanwhile may be missed. After an error, call it again: it
         starts from the beginning. A transaction may also be repeated, so `function` must be safe to apply twice, unless
         the conditions exclude finished rows. They cannot have a subquery. The options are those of `Table.build_index`.
@@ -441,16 +447,19 @@ class Select(Subquery, Generic[T]):
 
     # --- as the argument of `in_` -------------------------------------------------------------------------------------
 
-    def _check_as_subquery(self) -> None:
+    def _as_subquery(self) -> Query:
         if self._value is None:
             raise WrongType('a query in in_ must give one field: call values("field") on it')
-        self._queries.planner.plan(self._query.in_any_order())
+        return self._query.in_any_order()
+
+    def _check_plan(self, query: Query) -> None:
+        self._queries.planner.plan(query)
 
     def _value_type(self) -> ValueType:
         return self._queries.types.of(self._value or "")
 
-    async def _read_values(self, txn: Reader) -> Sequence[object]:
-        return await self._queries.all(txn, self._query.in_any_order(), self._finish)
+    async def _read_values(self, txn: Reader, query: Query) -> Sequence[object]:
+        return await self._queries.all(txn, query, self._finish)
 
 
 def _as_select(method: str, given: Any) -> Select[Any]:

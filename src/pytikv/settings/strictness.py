@@ -52,6 +52,7 @@ class Hazard(enum.Enum):
     DOUBTFUL_VALUE = "a condition has a value that its field cannot have, or the name of a column", Signal.WARNING
     PAIR_AS_RANGE = "a call that changes rows takes a pair of integers as a range", Signal.NONE
     UNTYPED_RANGE = "the bounds of a range cannot be checked, because a property has no type", Signal.WARNING
+    MISFIT_VALUE = "a row has a value for which Python cannot evaluate a condition", Signal.WARNING
     READ_BESIDE_TRANSACTION = "a table is given the client for a read inside a transaction's block", Signal.NONE
 
     # --- writes ---
@@ -59,6 +60,7 @@ class Hazard(enum.Enum):
     SURPLUS_KEY = "a change has a nested key that the class ignores", Signal.WARNING
     IMPOSSIBLE_CHANGE = "an update that finds no row has a value that its field cannot have", Signal.WARNING
     COLUMN_AS_TEXT = "an update stores the name of a column in place of its value", Signal.NONE
+    UNRETURNED_CHANGE = "the function of a backfill changes its record, and does not return that", Signal.WARNING
     SUBCLASS = "a record of a subclass would be read back as the table's class", Signal.NONE
     UNCHECKED_UNIQUE = "a unique index is not built, so it cannot check a write", Signal.NONE
     WRITE_BESIDE_TRANSACTION = "a table is given the client for a write inside a transaction's block", Signal.NONE

@@ -99,7 +99,7 @@ class Scene:
         choices = [
             (column == values[0], lambda value: value == values[0]),
             (column.in_(values), lambda value: value in values),
-            (column.in_(subquery), lambda value: value in given),
+            (column.in_(subquery), lambda value: value is not None and value in given),
             (column >= bound, lambda value: value is not None and value >= bound),
             (~column.in_(subquery), lambda value: value not in given),
         ]

@@ -124,8 +124,9 @@ def test_a_query_is_a_value_that_shows_itself(db, table):
     assert repr(-(table.c.stock + 1) * table.c.id) == "(-1 * (c.stock + 1)) * c.id"
 
 
-def test_with_text_keys_a_subquery_that_may_give_none_is_refused_whatever_the_data(new_prefix):
+def test_with_text_keys_a_subquery_that_may_give_none_is_refused_whatever_the_data(db, new_prefix):
     items = Table("item", OTHER.cls, key="id", index=["stock"], keys="text", prefix=new_prefix())
-    assert items.select(items.c.stock.in_(items.select().values("shelf"))).explain().index_name == "stock"
+    placed = items.select(items.c.stock.in_(items.select().values("place")))
+    assert placed.explain().index_name == "stock"
     with pytest.raises(RowError, match="lack the rows with None"):
-        items.select(items.c.stock.in_(items.select().values("place"))).explain()
+        items.select(~items.c.id.in_(placed.values("id"))).allow_scan().all(db)

@@ -66,10 +66,10 @@ class BulkChange(Generic[R]):
     def __init__(self, rows: Rows[R], plan: Plan, query: Query, changes: Mapping[str, object] | None) -> None:
         self._rows = rows
         self._plan = plan
-        self._query = query
+        self._query = query._replace(changes_rows=True)
         # If the ranges of the key alone decide, no record is judged, so even a row that cannot be read is changed.
         if plan.index is None and not may_drop_rows(rows, plan, query):
-            self._query = query._replace(fields=())
+            self._query = self._query._replace(fields=())
         self._changes = changes
         self._position: bytes | None = None
         self._moved: set[bytes] = set()
@@ -100,7 +100,7 @@ class BulkChange(Generic[R]):
         plan = pages.plan
         keys = [key for key in keys_of_rows(plan, pairs) if key not in self._moved]
         if txn.is_pessimistic:
-            keys = list(await Judge(rows, plan, self._query).accepted(txn, keys))
+            keys = list(await Judge(rows, plan, self._query, txn).accepted(txn, keys))
 
         if self._changes is None:
             return _Step(plan, await rows.writer.delete_at(txn, rows.layout.row_keys(keys)), position, [])

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Iterable, Iterator
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Set
 from enum import Enum
 from typing import Any, Final, Generic, NoReturn, TypeVar
 
@@ -23,7 +23,7 @@ from pytikv.model.queries.leaves import (
     one_of,
 )
 from pytikv.model.queries.nested import Nested, Path, hint_of
-from pytikv.model.queries.subqueries import InQuery, Subquery
+from pytikv.model.queries.subqueries import Subquery, in_query
 from pytikv.model.records.classes import Records
 from pytikv.model.records.sql_expressions import sql_advice
 from pytikv.model.records.values import Subject, ValueType, names_of
@@ -152,9 +152,10 @@ class Column(Operand):
         """Return the condition that the field equals one of some values. No row meets it if there are none.
 
         The values may be those of another query, `table.select(...).values("field")`. It is read at the same snapshot.
+        A None in its result selects no row. Under `~`, it excludes the rows that have None.
         """
         if isinstance(values, Subquery):
-            return self._on_row(InQuery(self._type.subject, self._type, values))
+            return self._on_row(in_query(self._type, values))
         if isinstance(values, (str, bytes)) or not isinstance(values, Iterable):
             raise WrongType(f"{self!r}.in_ takes a list of values, not {shown(values)}")
         return self._on_row(one_of(self._type.subject, self._members(self._type, take_all(values))))
@@ -186,11 +187,28 @@ class Column(Operand):
         """Return the condition `part in field`: an element of a list or set, a key of a dict, or a part of a text."""
         of_field, subject = self._type, self._type.subject
         if self._element is not None:
-            return self._on_row(HasElement(subject, one_of(subject, self._members(self._element, (part,)))))
+            (element,) = self._members(self._element, (part,))
+            if _has_hash(part) or not of_field.may_be(Mapping, Set):
+                return self._on_row(HasElement(subject, one_of(subject, (element,))))
+            self._refuse_as_key(part)
+            # Each row's value decides: a list may contain this, and a dict raises an error.
+            return self._on_row(Contains(subject, element))
         # Without a type, each row's value decides whether this is an element or a part of a text.
         if of_field.classes is None:
             return self._on_row(Contains(subject, converted(of_field, part)))
         return self._on_row(Contains(subject, checked_text(of_field, part)))
+
+    def _refuse_as_key(self, part: object) -> None:
+        """Raise RowError if Python would refuse to look for a value without a hash in every row."""
+        classes = self._type.classes
+        if classes is None or not all(issubclass(cls, (Mapping, Set, type(None))) for cls in classes):
+            return
+        text = f"cannot contain {shown(part)}, because a {type(part).__name__} is no key of a dict or element of a set"
+        if isinstance(part, Mapping) and self._type.may_be(Mapping):
+            raise self._type.subject.error(f"{text}: compare an item, as in {self!r}[key] == value")
+        # Python looks for a set in a set as if it were frozen.
+        if not isinstance(part, set) or not self._type.may_be(Set):
+            raise self._type.subject.error(f"{text}: call contains for each value, and join them with & or |")
 
     def _on_row(self, of_value: Condition) -> Condition:
         """Turn a condition on the value of this column into one on a row."""
@@ -239,6 +257,14 @@ class Column(Operand):
         )
 
     __bool__ = __contains__ = __invert__ = __and__ = __rand__ = __or__ = __ror__ = _no_condition
+
+
+def _has_hash(value: object) -> bool:
+    try:
+        hash(value)
+    except TypeError:
+        return False
+    return True
 
 
 def _has_name(cls: type) -> bool:

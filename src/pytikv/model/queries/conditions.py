@@ -45,6 +45,10 @@ class Condition:
         """Return a value whose repr identifies the condition in every process, for cursors."""
         return repr(self)
 
+    def pieces(self) -> Sequence[str | Condition]:
+        """Return the repr as texts, and as the conditions whose reprs stand between them; see `spelled`."""
+        return (repr(self),)
+
     def resolved(self) -> Condition:
         """Return the form that the planner works on, in which each chain of `&` or `|` is one condition."""
         return self
@@ -111,6 +115,24 @@ def checked_depth(depth: int) -> int:
     return depth
 
 
+def spelled(pieces: Sequence[str | Condition]) -> str:
+    """Join the pieces of a repr. Conditions and subqueries together may be too deep for recursion."""
+    texts: list[str] = []
+    waiting = list(reversed(pieces))
+    while waiting:
+        piece = waiting.pop()
+        if isinstance(piece, str):
+            texts.append(piece)
+        else:
+            waiting += reversed(piece.pieces())
+    return "".join(texts)
+
+
+def separated(separator: str, pieces: Iterable[str | Condition]) -> list[str | Condition]:
+    """Return pieces with a text between each two."""
+    return [one for piece in pieces for one in (separator, piece)][1:]
+
+
 class RowValues:
     """A `Read` that makes the elements of each field a set, once for all conditions on them."""
 
@@ -159,8 +181,12 @@ class Negation(Condition):
             return None
         return not result
 
+    def pieces(self) -> Sequence[str | Condition]:
+        """See `Condition`."""
+        return ("~(", self.inner, ")")
+
     def __repr__(self) -> str:
-        return f"~({self.inner!r})"
+        return spelled(self.pieces())
 
 
 @dataclasses.dataclass(frozen=True, slots=True, eq=False, repr=False)
@@ -187,8 +213,11 @@ class _Combination(Condition):
             return None
         return not self._decisive
 
+    def pieces(self) -> Sequence[str | Condition]:
+        return ["(", *separated(f"){self._operator}(", self.parts), ")"]
+
     def __repr__(self) -> str:
-        return self._operator.join(f"({part!r})" for part in self.parts)
+        return spelled(self.pieces())
 
 
 class AllOf(_Combination):

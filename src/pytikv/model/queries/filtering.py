@@ -6,8 +6,10 @@ import functools
 from collections.abc import Callable, Sequence
 from typing import Any, cast
 
+from pytikv.client.txn.for_tables.access import Reader, is_strict
 from pytikv.model.queries.conditions import AllOf, RowValues
 from pytikv.model.queries.loading import Loaded
+from pytikv.model.queries.misfits import watched
 from pytikv.model.queries.plans import Plan
 from pytikv.model.queries.query import Query
 from pytikv.model.queries.shortcuts import Needs
@@ -17,9 +19,10 @@ from pytikv.model.records.classes import Records
 class Filter:
     """The filters and the fields of one query."""
 
-    __slots__ = ("_needs", "_plan", "_query", "read")
+    __slots__ = ("_filters", "_needs", "_plan", "_query", "read")
 
-    def __init__(self, records: Records[Any], plan: Plan, query: Query, needs: Needs) -> None:
+    def __init__(self, records: Records[Any], plan: Plan, query: Query, needs: Needs, txn: Reader) -> None:
+        self._filters = plan.filters and watched(plan.filters, records, query, strict=is_strict(txn))
         self._plan = plan
         self._query = query
         self._needs = needs
@@ -29,7 +32,7 @@ class Filter:
     def matching(self, page: Loaded) -> Loaded:
         """Return the rows that meet the conditions that the ranges do not."""
         read = self.read
-        filters = self._plan.filters
+        filters = self._filters
         if self._plan.has_many_terms():
             # A row's values are prepared once for all conditions, since there may be thousands of both.
             everything = AllOf(tuple(filters))

@@ -47,6 +47,15 @@ class Leaf(Condition):
 
 
 @dataclasses.dataclass(frozen=True, slots=True, eq=False, repr=False)
+class Partial(Leaf):
+    """A condition that Python can evaluate only for some classes of values. It accepts no others; see `misfits`."""
+
+    @abstractmethod
+    def is_misfit(self, value: object) -> bool:
+        """Tell whether a value other than None was not accepted because of its class."""
+
+
+@dataclasses.dataclass(frozen=True, slots=True, eq=False, repr=False)
 class OneOf(Leaf):
     """The value equals one of `values`."""
 
@@ -111,7 +120,7 @@ def _text(value: object) -> str:
 
 
 @dataclasses.dataclass(frozen=True, slots=True, eq=False, repr=False)
-class Between(Leaf):
+class Between(Partial):
     """The value is in a range. None is no bound. Without any bound, all values are in it, and so is None."""
 
     low: object
@@ -136,15 +145,30 @@ class Between(Leaf):
 
     def _refuse_incomparable(self, value: object, error: TypeError) -> None:
         """Raise RowError, unless the field may hold several classes and this value has another than the bounds."""
-        bound = self.low
-        if bound is None:
-            bound = self.high
+        bound = self._bound()
         text = f"has the value {shown(value)}, not comparable with {shown(bound)}"
         if isinstance(value, datetime.datetime) and isinstance(bound, datetime.datetime):
             raise self.subject.error(f"{text}: give both a time zone, or neither") from error
-        is_text_and_number = isinstance(value, (str, *NUMBERS)) and isinstance(bound, (str, *NUMBERS))
-        if type(value) is type(bound) or (self.subject.is_untyped and not is_text_and_number):
+        if type(value) is type(bound) or (self.subject.is_untyped and not _are_texts_or_numbers(value, bound)):
             raise self.subject.error(text) from error
+
+    def is_misfit(self, value: object) -> bool:
+        """See `Partial`. A text beside a number is none, because the rules of conditions give that a result."""
+        bound = self._bound()
+        if _are_texts_or_numbers(value, bound):
+            return False
+        try:
+            _BELOW[False](bound, value)
+        except TypeError:
+            return True
+        except decimal.InvalidOperation:  # NaN within a list
+            return False
+        return False
+
+    def _bound(self) -> object:
+        if self.low is None:
+            return self.high
+        return self.low
 
     def constant(self) -> bool | None:
         """See `Condition`."""
@@ -163,6 +187,10 @@ class Between(Leaf):
         return f"({low}) & ({high})"
 
 
+def _are_texts_or_numbers(one: object, other: object) -> bool:
+    return isinstance(one, (str, *NUMBERS)) and isinstance(other, (str, *NUMBERS))
+
+
 def between(
     subject: Subject, low: object, high: object, *, includes_low: bool = True, includes_high: bool = False
 ) -> Leaf:
@@ -172,8 +200,12 @@ def between(
     return Between(subject, low, high, includes_low, includes_high)
 
 
+def _is_text_like(value: object, text: str | bytes) -> bool:
+    return isinstance(value, str if isinstance(text, str) else bytes)
+
+
 @dataclasses.dataclass(frozen=True, slots=True, eq=False, repr=False)
-class StartsWith(Leaf):
+class StartsWith(Partial):
     """The value is a str or bytes that begins with `text`."""
 
     text: str | bytes
@@ -184,12 +216,16 @@ class StartsWith(Leaf):
             return isinstance(value, str) and value.startswith(self.text)
         return isinstance(value, bytes) and value.startswith(self.text)
 
+    def is_misfit(self, value: object) -> bool:
+        """See `Partial`."""
+        return not _is_text_like(value, self.text)
+
     def __repr__(self) -> str:
         return f"c.{self.subject.field}.startswith({self.text!r})"
 
 
 @dataclasses.dataclass(frozen=True, slots=True, eq=False, repr=False)
-class EndsWith(Leaf):
+class EndsWith(Partial):
     """The value is a str or bytes that ends with `text`."""
 
     text: str | bytes
@@ -200,12 +236,16 @@ class EndsWith(Leaf):
             return isinstance(value, str) and value.endswith(self.text)
         return isinstance(value, bytes) and value.endswith(self.text)
 
+    def is_misfit(self, value: object) -> bool:
+        """See `Partial`."""
+        return not _is_text_like(value, self.text)
+
     def __repr__(self) -> str:
         return f"c.{self.subject.field}.endswith({self.text!r})"
 
 
 @dataclasses.dataclass(frozen=True, slots=True, eq=False, repr=False)
-class FoldedStartsWith(Leaf):
+class FoldedStartsWith(Partial):
     """The value is a str whose `casefold()` begins with `text`."""
 
     text: str
@@ -214,12 +254,16 @@ class FoldedStartsWith(Leaf):
         """See `Leaf`."""
         return isinstance(value, str) and value.casefold().startswith(self.text)
 
+    def is_misfit(self, value: object) -> bool:
+        """See `Partial`."""
+        return not isinstance(value, str)
+
     def __repr__(self) -> str:
         return f"c.{self.subject.field}.istartswith({self.text!r})"
 
 
 @dataclasses.dataclass(frozen=True, slots=True, eq=False, repr=False)
-class FoldedContains(Leaf):
+class FoldedContains(Partial):
     """The value is a str whose `casefold()` contains `text`."""
 
     text: str
@@ -227,6 +271,10 @@ class FoldedContains(Leaf):
     def accepts(self, value: object) -> bool:
         """See `Leaf`."""
         return isinstance(value, str) and self.text in value.casefold()
+
+    def is_misfit(self, value: object) -> bool:
+        """See `Partial`."""
+        return not isinstance(value, str)
 
     def __repr__(self) -> str:
         return f"c.{self.subject.field}.icontains({self.text!r})"
@@ -240,12 +288,15 @@ class Contains(Leaf):
 
     def accepts(self, value: object) -> bool:
         """See `Leaf`."""
-        # `part` is `comparable`, so the elements must be too: an enum is searched by its value.
-        if isinstance(value, (list, tuple, set, frozenset, dict)):
-            return self.part in map(comparable, cast("Iterable[object]", value))
         try:
+            # A dict or set raises TypeError for a part without a hash, which a search of its elements would not.
+            if isinstance(value, (set, frozenset, dict)) and self.part in value:
+                return True
+            # `part` is `comparable`, so the elements must be too: an enum is searched by its value.
+            if isinstance(value, (list, tuple, set, frozenset, dict)):
+                return self.part in map(comparable, cast("Iterable[object]", value))
             return value is not None and self.part in cast("Container[object]", value)
-        except TypeError as error:
+        except (TypeError, ValueError) as error:  # bytes raise ValueError for an int that is no byte
             raise self.subject.error(
                 f"has the value {shown(value)}, which cannot contain {shown(self.part)}"
             ) from error

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import dataclasses
 import typing
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from typing import Any, NamedTuple
 
 from pytikv.model.errors import shown
@@ -141,6 +141,10 @@ class Nested(Condition):
     def constant(self) -> bool | None:
         """See `Condition`."""
         return self.inner.constant()
+
+    def pieces(self) -> Sequence[str | Condition]:
+        """See `Condition`."""
+        return (self.inner,)
 
     def __repr__(self) -> str:
         return repr(self.inner)

@@ -288,7 +288,7 @@ class RowPages(Generic[R]):
         reads = for_needs(reads, rows, plan, self.needs, counts_keys=keys_only)
         self._may_drop_rows = may_drop_rows(rows, plan, query)
         self._loader = Loader(txn, rows, plan, self.needs, reads)
-        self._filter = Filter(rows.records, plan, query, self.needs)
+        self._filter = Filter(rows.records, plan, query, self.needs, txn)
 
         if plan.sort is not None:
             self._reads_all = True

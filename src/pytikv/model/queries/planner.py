@@ -87,10 +87,7 @@ class Planner(Generic[R]):
             return self._best(query)
         # The path does not depend on the values, so a query that has none is refused before anything is read.
         plan = self._with_results(query, dict.fromkeys(subqueries, ()))
-        if self._is_text:
-            # Except that the indexes of text keys lack None, which the data must not turn into an error some day.
-            self._with_results(query, {one: (None,) if one.may_have_none() else () for one in subqueries})
-        plan.pending = Pending(subqueries, functools.partial(self._with_results, query))
+        plan.pending = Pending(subqueries, functools.partial(self._with_results, query), query.changes_rows)
         return plan
 
     def _with_results(self, query: Query, results: Results) -> Plan:

@@ -11,7 +11,7 @@ from typing import Final, NamedTuple
 from pytikv.model.queries.bridges import Density
 from pytikv.model.queries.conditions import Condition
 from pytikv.model.queries.shapes import Ties
-from pytikv.model.queries.subqueries import InQuery, Results
+from pytikv.model.queries.subqueries import Results, Use
 from pytikv.model.storage.layout import Layout, Range, Span, path_name
 from pytikv.model.storage.table_schema import IndexSchema, Part
 
@@ -30,8 +30,10 @@ class IndexFacts(NamedTuple):
 class Pending(NamedTuple):
     """The subqueries that a plan waits for, and the function that plans again with their results."""
 
-    subqueries: Sequence[InQuery]
+    subqueries: Sequence[Use]
     plan_with: Callable[[Results], Plan]
+    changes_rows: bool
+    """As in the `Query` that has the subqueries."""
 
 
 @dataclasses.dataclass(slots=True)

@@ -40,6 +40,10 @@ class Query(NamedTuple):
     """Fields that the key or index must search, because the query runs once for each of many values of them."""
     is_strict: bool = False
     """Whether one of the earlier calls was given a strict client."""
+    changes_rows: bool = False
+    """Whether it chooses rows to update or delete, or is a subquery of such a query."""
+    is_negated: bool = False
+    """Whether it is a subquery under an odd number of negations."""
 
     @property
     def is_sliced(self) -> bool:

@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable, Sequence
 from typing import TypeVar
 
 from pytikv.client.txn.for_tables.access import Reader
 from pytikv.model.errors import SchemaError
 from pytikv.model.queries.plans import Plan
 from pytikv.model.queries.query import Query
-from pytikv.model.queries.subqueries import bound, subqueries_of
+from pytikv.model.queries.subqueries import Results, Use, bound, innermost_first, subqueries_of
 from pytikv.model.rows.by_key import Rows
 
 R = TypeVar("R")
@@ -18,13 +19,22 @@ async def with_subqueries(txn: Reader, plan: Plan) -> Plan:
     """Return a plan with the results of its subqueries, if it waits for any."""
     if plan.pending is None:
         return plan
-    return plan.pending.plan_with({one: await one.read(txn) for one in plan.pending.subqueries})
+    subqueries, plan_with, changes_rows = plan.pending
+    return plan_with(await _results(txn, subqueries, changes_rows))
 
 
 async def with_results(txn: Reader, query: Query) -> Query:
     """Like `with_subqueries`, for a query from which many plans will be made."""
-    results = {one: await one.read(txn) for one in subqueries_of(query.conditions)}
+    results = await _results(txn, subqueries_of(query.conditions), query.changes_rows)
     return query._replace(conditions=tuple([bound(condition, results) for condition in query.conditions]))
+
+
+async def _results(txn: Reader, uses: Iterable[Use], changes_rows: bool) -> Results:
+    """Read subqueries from the inside out, so that their depth takes no room on the stack."""
+    results: dict[Use, Sequence[object]] = {}
+    for use in innermost_first(uses):
+        results[use] = await use.read(txn, results, changes_rows)
+    return results
 
 
 async def settled(txn: Reader, rows: Rows[R], plan: Plan, *, is_resumed: bool) -> Plan:

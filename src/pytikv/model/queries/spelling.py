@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 
+from pytikv.model.queries.conditions import Condition, separated
 from pytikv.model.queries.query import Query
 from pytikv.model.storage.table_schema import Part
 
@@ -13,10 +14,13 @@ def spelled_part(part: Part) -> str:
     return f"Desc({part.field!r})" if part.is_descending else repr(part.field)
 
 
-def spelled_query(query: Query, functions: Sequence[Callable[..., object]], *, gives_values: bool) -> str:
-    """Return the calls from `select` on. The text is the same in every process, because cursors depend on it."""
+def pieces_of_query(
+    query: Query, functions: Sequence[Callable[..., object]], *, gives_values: bool
+) -> list[str | Condition]:
+    """Return the calls from `select` on. They are the same in every process, because cursors depend on them."""
     names = [getattr(function, "__name__", type(function).__name__) for function in functions]
-    calls = [f"select({', '.join([*map(repr, query.conditions), *names])})"]
+    arguments = separated(", ", [*query.conditions, *names])
+    calls = []
     if query.named is not None:
         calls.append(f"using({query.named!r})")
     if query.order:
@@ -32,4 +36,4 @@ def spelled_query(query: Query, functions: Sequence[Callable[..., object]], *, g
     if query.fields is not None:
         method = "values" if gives_values else "only"
         calls.append(f"{method}({', '.join(map(repr, query.fields))})")
-    return ".".join(calls)
+    return ["select(", *arguments, ")", *(f".{call}" for call in calls)]

@@ -131,7 +131,8 @@ class Upgrades:
 
     def _called(self, version: int, function: UpgradeFunction, row: Any) -> Any:
         """Return the checked result of one function."""
-        kind, key = type(row), self._key(row)
+        # A tuple in a key is stored as a list, which the function could change in place.
+        kind, key = type(row), [copy.deepcopy(part) if type(part) is list else part for part in self._key(row)]
         before = copy.deepcopy(row) if isinstance(function, Upgrade) else None
         try:
             row = function(row)

@@ -73,7 +73,7 @@ class AtomicChange(Generic[R]):
     async def _judge_again(self, txn: AsyncTransaction, keys: Sequence[bytes]) -> None:
         """Raise WriteConflict unless the rows, which are locked now, meet the newest results of the subqueries."""
         plan = await with_subqueries(txn, self._plan)
-        judge = Judge(self._rows, plan, self._query)
+        judge = Judge(self._rows, plan, self._query, txn)
         for key, record in zip(keys, await self._rows.load(txn, keys, txn.batch_get_for_update), strict=True):
             if record is None or not judge.accepts(record):
                 raise judge.outdated(key)
@@ -89,7 +89,8 @@ class AtomicChange(Generic[R]):
         self, txn: AsyncTransaction, plan: Plan, found: Sequence[bytes], next_keys: _NextKeys
     ) -> list[bytes]:
         """Judge the rows `found` and those that follow, up to the limit. It locks no more rows than it must."""
-        judge, limit, most_bytes = Judge(self._rows, plan, self._query), self._query.limit, max_txn_bytes(txn)
+        judge = Judge(self._rows, plan, self._query, txn)
+        limit, most_bytes = self._query.limit, max_txn_bytes(txn)
         chosen: dict[bytes, int] = {}
         size_bytes = at = 0
         while found and len(chosen) != limit:

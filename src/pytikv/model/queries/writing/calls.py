@@ -27,7 +27,7 @@ class Writes:
             raise read_only(queries.rows.schema.name)
         self._rows = queries.rows
         self._planner = queries.planner
-        self._query = query.in_any_order()
+        self._query = query.in_any_order()._replace(changes_rows=True)
 
     def update(self, txn: object, changes: Mapping[str, object]) -> object:
         """See `Select.update`."""

@@ -13,9 +13,10 @@ import functools
 from collections.abc import Sequence
 from typing import Generic, TypeVar
 
-from pytikv.client.txn.for_tables.access import reads_newest
+from pytikv.client.txn.for_tables.access import is_strict, reads_newest
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import WriteConflict
+from pytikv.model.queries.misfits import watched
 from pytikv.model.queries.plans import Plan
 from pytikv.model.queries.query import Query
 from pytikv.model.queries.shortcuts import may_drop_rows
@@ -27,9 +28,10 @@ R = TypeVar("R")
 class Judge(Generic[R]):
     """The conditions of one query. Its plan must have the results of its subqueries."""
 
-    def __init__(self, rows: Rows[R], plan: Plan, query: Query) -> None:
+    def __init__(self, rows: Rows[R], plan: Plan, query: Query, txn: AsyncTransaction) -> None:
         self._rows = rows
         self._plan = plan
+        self._conditions = watched(plan.conditions, rows.records, query, strict=is_strict(txn))
         self._where = query.where
         # If the ranges of the key alone decide, even a row that cannot be read is changed.
         self._needs_records = plan.index is not None or may_drop_rows(rows, plan, query)
@@ -38,7 +40,7 @@ class Judge(Generic[R]):
         """Tell whether a record meets all conditions."""
         index = self._plan.index
         read = functools.partial(self._rows.records.get, record)
-        if not all(condition.matches(read) for condition in self._plan.conditions):
+        if not all(condition.matches(read) for condition in self._conditions):
             return False
         if self._where is not None and not self._where(record):
             return False

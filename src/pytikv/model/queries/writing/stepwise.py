@@ -15,6 +15,7 @@ from typing import Generic, TypeVar, cast
 
 from pytikv.client.pages import Paging
 from pytikv.client.txn.client import AsyncTransactionClient
+from pytikv.client.txn.for_tables.access import is_strict
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import WrongType
 from pytikv.model.errors import shown
@@ -25,10 +26,12 @@ from pytikv.model.queries.query import Query
 from pytikv.model.queries.ranges import Reads, StoredPages
 from pytikv.model.queries.settling import settled
 from pytikv.model.queries.writing.judging import Judge, entries_in
+from pytikv.model.records.contents import Contents
 from pytikv.model.rows.by_key import Rows
 from pytikv.model.storage.jobs import Spans, StepSpans
 from pytikv.model.storage.layout import Span
 from pytikv.model.storage.walk import Found, OnProgress, Pace, Progress, Walk
+from pytikv.settings.strictness import Hazard, report
 
 R = TypeVar("R")
 
@@ -74,7 +77,7 @@ class StepwiseChange(Generic[R]):
         rows = self._rows
         # The index may have been dropped since the last step.
         plan = await settled(txn, rows, self._plan, is_resumed=True)
-        judge = Judge(rows, plan, self._query)
+        judge = Judge(rows, plan, self._query, txn)
         found = self._due(pairs)
         if not found:
             return 0
@@ -82,7 +85,7 @@ class StepwiseChange(Generic[R]):
             keys = await judge.accepted(txn, list(found))
             return await rows.writer.delete_at(txn, rows.layout.row_keys(keys))
 
-        compute = functools.partial(self._changes, judge, self._function)
+        compute = functools.partial(self._changes, judge, self._function, is_strict(txn))
         updated = await rows.writer.update_rows(txn, list(found), {}, compute=compute, skips_expired=True)
         # Another job may meet a new entry as soon as it is committed, so it is noted before.
         for row in updated:
@@ -101,29 +104,33 @@ class StepwiseChange(Generic[R]):
                 due[key] = stored
         return due
 
-    def _changes(self, judge: Judge[R], function: Callable[[R], object], record: R) -> Mapping[str, object]:
+    def _changes(
+        self, judge: Judge[R], function: Callable[[R], object], strict: bool, record: R
+    ) -> Mapping[str, object]:
         if not judge.accepts(record):
             return {}
-        before = [getattr(record, field, None) for field in self._rows.records.fields]
+        before = Contents(self._rows.records, record)
         changes = function(record)
         if changes is None:
-            self._refuse_assignments(record, before)
+            for field in before.changed():
+                # A function that sets a field and returns None can only expect that field to be stored.
+                _report_unreturned(field, raises=strict or before.was_assigned(field))
             return {}
         if not isinstance(changes, Mapping):
             if inspect.iscoroutine(changes):
                 changes.close()
                 raise WrongType("the function of backfill cannot be async, because it runs within a transaction")
             raise WrongType(f"the function of backfill must return a dict of changes or None, not {shown(changes)}")
+        for field in before.changed():
+            if field not in changes:
+                _report_unreturned(field, raises=strict)
         assignments = Assignments(self._rows.records, cast("Mapping[str, object]", changes), is_select=True)
         return assignments.given | assignments.computed_for(record)
 
-    def _refuse_assignments(self, record: R, before: Sequence[object]) -> None:
-        """Raise WrongType if a function that returned None has set a field, since it expects that to be stored."""
-        for field, old in zip(self._rows.records.fields, before, strict=True):
-            new = getattr(record, field, None)
-            # A protobuf message makes a new object for each read, also for NaN.
-            if new is not old and repr(new) != repr(old):
-                raise WrongType(
-                    f"the function of backfill has set {field!r} in its record, which is not stored: return the "
-                    f"changes, as in {{{field!r}: value}}"
-                )
+
+def _report_unreturned(field: str, *, raises: bool) -> None:
+    error = WrongType(
+        f"the function of backfill has set {field!r} in its record or changed it in place, which is not stored: return "
+        f"the changes, as in {{{field!r}: value}}, or work on a copy"
+    )
+    report(Hazard.UNRETURNED_CHANGE, error, strict=raises)

@@ -1,0 +1,128 @@
+"""A change that a user's function makes to its record is stored or reported, at any depth."""
+
+import dataclasses
+import math
+from typing import Any
+
+import msgspec
+import pydantic
+import pytest
+from google.protobuf import descriptor_pb2
+
+from pytikv.errors import WrongType
+from pytikv.model import RowError, Table
+
+
+@dataclasses.dataclass
+class Part:
+    sizes: list[int] = dataclasses.field(compare=False, repr=False)
+
+
+@dataclasses.dataclass
+class Plain:
+    id: int
+    note: str
+    tags: list[str]
+    marks: set[int]
+    meta: dict[str, Any]
+    part: Part
+    weight: float
+
+
+class Struct(msgspec.Struct):
+    id: int
+    note: str
+    tags: list[str]
+    marks: set[int]
+    meta: dict[str, Any]
+    part: Part
+    weight: float
+
+
+class Model(pydantic.BaseModel, extra="allow"):
+    id: int
+    note: str
+    tags: list[str]
+    marks: set[int]
+    meta: dict[str, Any]
+    part: Part
+    weight: float
+
+
+CHANGES = [
+    ("tags", lambda row: row.tags.append("b")),
+    ("tags", lambda row: row.tags.clear()),
+    ("marks", lambda row: row.marks.add(2)),
+    ("meta", lambda row: row.meta.update(new=None)),
+    ("meta", lambda row: row.meta["deep"][0].update(on=True)),
+    ("part", lambda row: row.part.sizes.append(2)),
+    ("part", lambda row: setattr(row.part, "sizes", [])),
+]
+
+
+def record(cls, **extra):
+    meta = {"deep": [{"on": 1}]}
+    return cls(id=1, note="", tags=["a"], marks={1}, meta=meta, part=Part([1]), weight=math.nan, **extra)
+
+
+def stored(db, table):
+    row = table.get(db, 1)
+    return repr([row.tags, row.marks, row.meta, row.part.sizes])
+
+
+def returning(result, change):
+    return lambda row: (change(row), result)[1]
+
+
+@pytest.mark.parametrize("cls", [Plain, Struct, Model])
+def test_backfill_stores_or_reports_it(db, new_prefix, cls):
+    table, strict = Table("row", cls, key="id", codec="msgpack", prefix=new_prefix()), db.with_options(strict=True)
+    every = table.select()
+    for field, change in CHANGES:
+        table.put(db, record(cls))
+        before = stored(db, table)
+        for result in (None, {}, {"note": "x"}):
+            with pytest.raises(WrongType, match=f"{field!r} in its record or changed it in place"):
+                every.backfill(strict, returning(result, change))
+            with pytest.warns(UserWarning, match=f"{field!r} in its record or changed it in place"):
+                assert every.backfill(db, returning(result, change)).changed == bool(result)
+        assert stored(db, table) == before
+        every.backfill(strict, lambda row, field=field, change=change: change(row) or {field: getattr(row, field)})
+        assert stored(db, table) != before
+    assert every.backfill(strict, lambda row: row.tags.sort()).changed == 0
+
+
+def test_backfill_notices_it_in_extra_fields_and_messages(db, new_prefix):
+    models = Table("model", Model, key="id", codec="msgpack", prefix=new_prefix())
+    models.put(db, record(Model, more=[1]))
+    files = Table("file", descriptor_pb2.FileDescriptorProto, key="name", prefix=new_prefix())
+    files.put(db, descriptor_pb2.FileDescriptorProto(name="a", message_type=[{"name": "A"}]))
+    strict = db.with_options(strict=True)
+    for table, field, change in [
+        (models, "more", lambda row: row.more.append(2)),
+        (models, "other", lambda row: setattr(row, "other", 2)),
+        (files, "dependency", lambda row: row.dependency.append("b")),
+        (files, "message_type", lambda row: setattr(row.message_type[0], "name", "B")),
+        (files, "options", lambda row: setattr(row.options, "go_package", "b")),
+    ]:
+        assert table.select().backfill(strict, lambda row: None).changed == 0
+        with pytest.raises(WrongType, match=f"has set {field!r}"):
+            table.select().backfill(strict, change)
+
+
+@pytest.mark.parametrize(("field", "change"), CHANGES)
+def test_migrate_stores_it(db, new_prefix, field, change):
+    options = {"key": "id", "codec": "msgpack", "prefix": new_prefix()}
+    old, new = Table("row", Plain, version=1, **options), Table("row", Plain, version=2, **options)
+    old.put(db, record(Plain))
+    before = stored(db, old)
+    new.migrate(db, convert=lambda row: change(row) or row)
+    assert stored(db, new) != before
+
+
+def test_an_upgrade_cannot_change_a_key_in_place(db, new_prefix):
+    cell, prefix = dataclasses.make_dataclass("Cell", [("at", tuple[int, int]), ("id", int)]), new_prefix()
+    Table("cell", cell, key=("id", "at"), version=1, prefix=prefix).put(db, cell((1, 2), 1))
+    upgrade = {1: lambda row: row["at"].reverse() or row}
+    with pytest.raises(RowError, match=r"whose key upgrade\[1\] changed"):
+        Table("cell", cell, key=("id", "at"), version=2, upgrade=upgrade, prefix=prefix).select().all(db)
