@@ -21,13 +21,14 @@ UPDATES = [
 ]
 
 
-def test_only_other_clients_store_it(new_place):
+def test_other_clients_warn_and_store_it(new_place):
     with new_place().connect(strict=True) as db:
         for update in UPDATES:
             users.put(db, User(1, "Ada"))
             with pytest.raises(RowError, match="in an f-string"):
                 update(db)
             assert users.get(db, 1).name == "Ada"
-            update(db.with_options(strict=False))
+            with pytest.warns(UserWarning, match="in an f-string"):
+                update(db.with_options(strict=False))
             assert users.get(db, 1).name == "c.name!"
         assert users.update(db, 1, name="c.name").name == "c.name"

@@ -59,7 +59,7 @@ class Hazard(enum.Enum):
     IGNORED_CHANGE = "an update names a field that the class computes", Signal.WARNING
     SURPLUS_KEY = "a change has a nested key that the class ignores", Signal.WARNING
     IMPOSSIBLE_CHANGE = "an update that finds no row has a value that its field cannot have", Signal.WARNING
-    COLUMN_AS_TEXT = "an update stores the name of a column in place of its value", Signal.NONE
+    COLUMN_AS_TEXT = "an update stores the name of a column in place of its value", Signal.WARNING
     UNRETURNED_CHANGE = "the function of a backfill changes its record, and does not return that", Signal.WARNING
     SUBCLASS = "a record of a subclass would be read back as the table's class", Signal.NONE
     UNCHECKED_UNIQUE = "a unique index is not built, so it cannot check a write", Signal.NONE

@@ -3,8 +3,11 @@
 import copy
 import dataclasses
 import enum
+import logging
 import pickle
+from concurrent.futures import ThreadPoolExecutor
 
+import msgspec
 import pytest
 
 from pytikv.model import Desc, RowError, Table
@@ -77,6 +80,11 @@ def test_an_attribute_that_hides_a_nested_value_is_refused(db, posts, hidden, ad
     [
         lambda c: {"text": f"old{c.text}"},
         lambda c: {"text": str(c.id)},
+        lambda c: {"text": "post-" + format(c.id)},
+        lambda c: {"text": f"{c.id:>9}"},
+        lambda c: {"text": c.text + str(c.id)},
+        lambda c: {"text": f"{2 * c.id}"},
+        lambda c: {"tags": [{"deep": (f"{c.id}!",)}]},
         lambda c: {"text": "%s!" % (c.id + 1)},
         lambda c: {"text": c.text + f"-{c.id}"},
         lambda c: {"tags": [f"{c.author['name']}"]},
@@ -96,10 +104,47 @@ def test_names_and_texts_of_columns_serve_as_before(db, posts):
     assert list(posts.query(db, fields=names)) == [vars(Post(1))]
     assert (str(c.id), f"{c.author}", f"{c.author.name:>7}") == ("c.id", "c.author", " author")
     assert posts.update(db, 1, **{c.author.name: Author("Alan")}, text="an author").text == "an author"
-    assert posts.update(db, 1, text=f"sorted by {c.id}").text == "sorted by c.id"
-    assert posts.update(db, 1, text=c.author.name).text == "author"
+    with pytest.warns(UserWarning, match="is only its name"):
+        changed = posts.update(db, 1, text=f"sorted by {c.id} and {c.text}", tags=["a", f"{c.id}"])
+    assert posts.get(db, 1) == changed
+    assert (changed.text, changed.tags) == ("sorted by c.id and c.text", ["a", "c.id"])
+    with pytest.warns(UserWarning, match="the name of the column itself"):
+        assert posts.update(db, 1, text=c.author.name).text == "author"
     assert posts.update(db, 1, text=c.id.name).text == "id"
     assert posts.update(db, 1, text="by " + c.author["name"]).text == "by Alan"
+
+
+@pytest.mark.parametrize("write", WRITES.values(), ids=WRITES)
+def test_only_the_value_decides_whether_it_is_refused(db, posts, write):
+    with ThreadPoolExecutor(1) as other_thread:
+        formatted = other_thread.submit("by {}".format, posts.c.text).result()
+    for text in ["eric.text@example.org", "c.text", "\x7f", f"by {posts.c.text!r}"]:
+        assert f"sorted by {posts.c.text}".endswith("c.text")
+        write(posts, db, lambda text=text: {"text": text})
+        assert posts.get(db, 1).text == text
+        with pytest.raises(RowError, match=r"is given 'by c\.text'"):
+            write(posts, db, lambda: {"text": formatted})
+
+
+@pytest.mark.parametrize("spell", [str, format, "{}".format, lambda column: f"{column}"])
+def test_the_text_of_a_column_serves_as_a_key_a_name_and_a_label(db, posts, spell):
+    text = spell(posts.c.text)
+    assert ({"c.text": 1}[text], {text: 1}["c.text"], {text: 1}[str(posts.c["text"])]) == (1, 1, 1)
+    assert (repr(text), len(text), sorted(["c.z", text, "c.a"])[1]) == ("'c.text'", 6, "c.text")
+    assert text.encode() == b"c.text"
+    assert text.startswith(str(posts.c.text))
+    for name in (text[2:], text.removeprefix("c."), text.split(".")[1], text.replace("c.", "")):
+        assert posts.select().only(name).all(db) == [{"text": ""}]
+    assert copy.deepcopy(text) == pickle.loads(pickle.dumps(text)) == "c.text"
+    assert b"c.text" in f"sorted by {text}".encode("ascii")
+    posts.put(db, Post(2, text=text, tags=[text]))
+    assert posts.select(text=text).allow_scan().all(db) == [Post(2, text="c.text", tags=["c.text"])]
+
+
+def test_str_gives_logs_and_encoders_the_plain_text(posts, caplog):
+    logging.getLogger("program").warning("sorted by %s and %s", posts.c.text, posts.c.author["name"])
+    assert caplog.messages == ["sorted by c.text and c.author['name']"]
+    assert msgspec.json.encode([str(posts.c.text)]) == b'["c.text"]'
 
 
 def test_a_nested_value_or_property_is_not_called_a_missing_field(db, posts):

@@ -15,14 +15,16 @@ from typing import Any, Final, Generic, NoReturn, TypeVar
 
 from pytikv.errors import InvalidArgument, WrongType
 from pytikv.model.errors import RowError, shown
-from pytikv.model.queries.column_texts import Note, noted, take_notes, texts_in
 from pytikv.model.queries.conditions import MAX_DEPTH, Condition, Read
 from pytikv.model.queries.hidden_names import hidden_name
 from pytikv.model.records.classes import Records
+from pytikv.model.records.column_marks import ColumnText, has_mark, unmarked
 from pytikv.model.records.values import Subject
 from pytikv.settings.strictness import Hazard, report
 
 R = TypeVar("R")
+
+ONLY_ITS_NAME: Final = "is only its name: join texts with +, or call backfill. If you mean the name, use its repr"
 
 _OPERATORS: Final[Mapping[str, Callable[[Any, Any], object]]] = {
     "+": operator.add,
@@ -51,9 +53,8 @@ class Operand:
         """Say what to write for a nested value that an attribute of this class hides."""
         return f"call it, as in {self!r}.{name}(...)"
 
-    def __str__(self) -> str:
-        advice = f"{self!r} in an f-string, str() or % is only its name: join texts with +, or call backfill"
-        return noted(Note(repr(self), advice))
+    def __format__(self, spec: str) -> str:
+        return ColumnText(format(repr(self), spec))
 
     def __add__(self, other: object) -> Formula:
         return Formula(self, "+", other)
@@ -123,6 +124,9 @@ class Formula(Operand):
         for side in self._sides:
             yield from _subjects_of(side)
 
+    def __str__(self) -> str:
+        return format(self)
+
     def __repr__(self) -> str:
         left, right = map(_spelled, self._sides)
         return f"{left} {self._symbol} {right}"
@@ -176,6 +180,8 @@ def _subjects_of(side: object) -> Iterable[Subject]:
 def _spelled(side: object) -> str:
     if isinstance(side, Formula):
         return f"({side!r})"
+    if isinstance(side, Operand):
+        return repr(side)
     return shown(side)
 
 
@@ -183,7 +189,7 @@ class Assignments(Generic[R]):
     """The changes of an update, whose values may be columns or formulas.
 
     Raises RowError for one of another table. The name or text of a column is refused too, except by an earlier call
-    without formulas of a client that is not `strict`: there it has always been stored, and may be meant as a label.
+    without formulas of a client that is not `strict`: it may be meant as a label, so that warns and stores it.
     """
 
     __slots__ = ("_records", "formulas", "given")
@@ -192,7 +198,6 @@ class Assignments(Generic[R]):
         self, records: Records[R], changes: Mapping[str, object], *, is_select: bool = False, strict: bool = False
     ) -> None:
         self._records = records
-        notes = take_notes()
         self.given = records.reusable(changes)
         """The values that are the same for all rows."""
         self.formulas: dict[str, Operand] = {}
@@ -201,22 +206,24 @@ class Assignments(Generic[R]):
                 check_subjects(records, _subjects_of(value), "a value from")
                 self.formulas[name] = value
                 del self.given[name]
-        try:
-            for value in self.given.values():
+        for name, value in self.given.items():
+            try:
                 refuse_hidden(value)
-            for note in notes:
-                self._refuse_text(note, changes)
-        except RowError as error:
-            if is_select or self.formulas:
-                raise
-            report(Hazard.COLUMN_AS_TEXT, error, strict=strict)
+                self._refuse_text(name, value)
+            except RowError as error:
+                report(Hazard.COLUMN_AS_TEXT, error, strict=strict or is_select or bool(self.formulas))
+                self.given[name] = unmarked(value)
         if self.formulas:
             records.refuse_unknown(self.formulas)
+            for name, formula in self.formulas.items():
+                for value in _constants(formula):
+                    self._refuse_text(name, value)
 
-    def _refuse_text(self, note: Note, changes: Mapping[str, object]) -> None:
-        for name, value in changes.items():
-            if any(note.text in text for given in _constants(value) for text in texts_in(given)):
-                raise self._records.error(f"cannot be {shown(value)}. {note.advice}", name)
+    def _refuse_text(self, name: str, value: object) -> None:
+        if has_mark(value):
+            raise self._records.error(
+                f"is given {shown(unmarked(value))}, but a column in an f-string {ONLY_ITS_NAME}", name
+            )
 
     @property
     def compute(self) -> Callable[[R], Mapping[str, object]] | None:
