@@ -45,7 +45,7 @@ class Condition:
         """Return a value whose repr identifies the condition in every process, for cursors."""
         return repr(self)
 
-    def pieces(self) -> Sequence[str | Condition]:
+    def _pieces(self) -> Sequence[str | Condition]:
         """Return the repr as texts, and as the conditions whose reprs stand between them; see `spelled`."""
         return (repr(self),)
 
@@ -124,7 +124,7 @@ def spelled(pieces: Sequence[str | Condition]) -> str:
         if isinstance(piece, str):
             texts.append(piece)
         else:
-            waiting += reversed(piece.pieces())
+            waiting += reversed(piece._pieces())  # noqa: SLF001 (it is hidden only from users)
     return "".join(texts)
 
 
@@ -181,12 +181,11 @@ class Negation(Condition):
             return None
         return not result
 
-    def pieces(self) -> Sequence[str | Condition]:
-        """See `Condition`."""
+    def _pieces(self) -> Sequence[str | Condition]:
         return ("~(", self.inner, ")")
 
     def __repr__(self) -> str:
-        return spelled(self.pieces())
+        return spelled(self._pieces())
 
 
 @dataclasses.dataclass(frozen=True, slots=True, eq=False, repr=False)
@@ -213,11 +212,11 @@ class _Combination(Condition):
             return None
         return not self._decisive
 
-    def pieces(self) -> Sequence[str | Condition]:
+    def _pieces(self) -> Sequence[str | Condition]:
         return ["(", *separated(f"){self._operator}(", self.parts), ")"]
 
     def __repr__(self) -> str:
-        return spelled(self.pieces())
+        return spelled(self._pieces())
 
 
 class AllOf(_Combination):

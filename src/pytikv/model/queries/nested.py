@@ -142,8 +142,7 @@ class Nested(Condition):
         """See `Condition`."""
         return self.inner.constant()
 
-    def pieces(self) -> Sequence[str | Condition]:
-        """See `Condition`."""
+    def _pieces(self) -> Sequence[str | Condition]:
         return (self.inner,)
 
     def __repr__(self) -> str:

@@ -47,7 +47,7 @@ class Subquery:
 
     @abstractmethod
     def _pieces(self) -> Sequence[str | Condition]:
-        """Return the repr in the form of `Condition.pieces`."""
+        """Return the repr in the form of `Condition._pieces`."""
 
     @abstractmethod
     async def _read_values(self, txn: Any, query: Query) -> Sequence[object]:
@@ -67,12 +67,11 @@ class InQuery(Leaf):
         """See `Leaf`."""
         raise WrongType(f"the condition on {self.subject.field!r} has a subquery, which works only in a query")
 
-    def pieces(self) -> Sequence[str | Condition]:
-        """See `Condition`."""
+    def _pieces(self) -> Sequence[str | Condition]:
         return [f"c.{self.subject.field}.in_(", *self.source._pieces(), ")"]
 
     def __repr__(self) -> str:
-        return spelled(self.pieces())
+        return spelled(self._pieces())
 
 
 def in_query(kind: ValueType, source: Subquery) -> InQuery:
