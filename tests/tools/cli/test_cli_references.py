@@ -76,7 +76,7 @@ def test_a_delete_that_cascades_needs_a_confirmation(run):
 @pytest.mark.parametrize("words", [("drop", "owner"), ("drop", "owner", *BOTH), ("truncate", "owner", *BOTH)])
 def test_a_parent_with_children_is_not_emptied(run, words):
     done = run("table", *words, "--yes")
-    assert (done.code > 0, "the reference 'owner' of table 'pet' refers to its rows" in done.err) == (True, True)
+    assert (done.code, "the reference 'owner' of table 'pet' refers to its rows" in done.err) == (1, True)
     assert run("table", "query", "owner", "--count").out == "2\n"
 
 

@@ -37,11 +37,17 @@ def needed_index(link: Link, index: str) -> SchemaError:
     )
 
 
+class ParentInUse(SchemaError):
+    """The stored rows forbid a job, and not the declaration. Commands have another exit code for that."""
+
+    code = SchemaError.code
+
+
 def parent_in_use(link: Link, done: str) -> SchemaError:
     """A table is truncated or dropped, and rows refer to it. `done` is the participle."""
     child, parent = link.child.name, link.target.place.name
     first = "delete the children" if link.child == link.target.place else f"empty table {child!r}"
-    return SchemaError(
+    return ParentInUse(
         f"table {parent!r} was not {done}, because {_reference(link)} refers to its rows: first {first}, set "
         f"{link.name!r} to None in its rows, or remove the reference and run pytikv table apply"
     )

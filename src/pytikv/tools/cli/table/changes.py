@@ -6,7 +6,7 @@ import contextlib
 import json
 import re
 import warnings
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
@@ -15,7 +15,7 @@ from pytikv.errors import InvalidArgument
 from pytikv.settings.strictness import Hazard, report
 from pytikv.tools.cli import output
 from pytikv.tools.cli.confirmation import YesOption, confirm_deletion
-from pytikv.tools.cli.failures import USAGE, Failure
+from pytikv.tools.cli.failures import FAILED, USAGE, Failure, fail
 from pytikv.tools.cli.options import command
 from pytikv.tools.cli.session import transaction_client
 from pytikv.tools.cli.table.cells import KeyArgument, check_fields, key_of, no_row, show_row, texts_of
@@ -191,15 +191,27 @@ def truncate(
     """Delete all rows of a table and their index entries. The table and its indexes stay usable.
 
     It takes many transactions, so rows that are written meanwhile may remain. After an interruption, run it again.
-    A table to which other rows refer is refused.
+    A table to which other rows refer is refused, with exit code 1.
     """
     table = find_table(flags.tables, name)
     if not yes:
         confirm_deletion(f"all rows of table {name!r}", flags.url)
-    with flags.connect() as db, output.task(f"truncate {name}") as update:
+    with _failing_for_parent(flags), flags.connect() as db, output.task(f"truncate {name}") as update:
         done = table.truncate(db, on_progress=_counting_rows(update))
     text = f"{output.amount(done.rows, 'row')} deleted"
     output.result({"table": name, "deleted": done.rows}, text, as_json=flags.as_json)
+
+
+@contextlib.contextmanager
+def _failing_for_parent(flags: TableFlags) -> Iterator[None]:
+    """Exit with FAILED if rows refer to the table, because nothing is wrong with the command line."""
+    from pytikv.model.catalog.link_refusals import ParentInUse
+
+    try:
+        yield
+    except ParentInUse as error:
+        code = fail(error, as_json=flags.as_json)
+        raise typer.Exit(FAILED if code == USAGE else code) from None
 
 
 def _counting_rows(update: Callable[..., None]) -> Callable[[Progress], None]:
@@ -240,7 +252,7 @@ def drop(
     table = _table_to_drop(flags.tables, name, flags.url, prefix)
     if not yes:
         confirm_deletion(f"table {name!r} with all its rows", flags.url)
-    with flags.connect() as db, output.task(f"drop {name}") as update:
+    with _failing_for_parent(flags), flags.connect() as db, output.task(f"drop {name}") as update:
         deleted = on_whole_table(table.schema, "drop", db, drop_table, table.rows, _counting_rows(update))
     if deleted is None:
         raise Failure(f"the store has no table {name!r}", advice="`pytikv table ls` without --tables lists its tables")
