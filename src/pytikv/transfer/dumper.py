@@ -21,6 +21,7 @@ from typing import Any, BinaryIO, cast
 
 from pytikv.errors import InvalidArgument
 from pytikv.transfer.csv_writer import CsvWriter
+from pytikv.transfer.escape import printable
 from pytikv.transfer.template import ENCODERS
 
 Pair = tuple[bytes, bytes]
@@ -42,7 +43,7 @@ def dump(
     stays as it was.
     """
     count = 0
-    with _text(name) as text:
+    with _text(name, format) as text:
         line = _json_line
         if format == "csv":
             line = (csv or CsvWriter()).line
@@ -66,13 +67,38 @@ def _json_line(cells: Sequence[str | None]) -> str:
     return json.dumps({"key": cells[0], "value": cells[1]}, ensure_ascii=False) + "\n"
 
 
+class _Terminal(io.RawIOBase):
+    """Writes UTF-8 to a terminal, and escapes the characters that would control it. Give it whole characters."""
+
+    def __init__(self, out: BinaryIO, form: str) -> None:
+        self._out = out
+        self._form = form
+
+    def writable(self) -> bool:
+        return True
+
+    def write(self, data: Any) -> int:
+        self._out.write(printable(bytes(data).decode("utf-8", "backslashreplace"), self._form).encode())
+        self._out.flush()
+        return len(data)
+
+
+def standard_output(format: str) -> BinaryIO:
+    """Return standard output for an export. A pipe or a file gets the exact bytes, and a terminal only text."""
+    sys.stdout.flush()
+    if not sys.stdout.isatty():
+        return sys.stdout.buffer
+    form = "\\x{:02x}" if format == "csv" else "\\u{:04x}"
+    return cast("BinaryIO", _Terminal(sys.stdout.buffer, form))
+
+
 @contextlib.contextmanager
-def _text(name: str) -> Iterator[io.TextIOBase]:
+def _text(name: str, format: str) -> Iterator[io.TextIOBase]:
     """Open the target of a dump. Standard output stays open afterwards."""
     if names_folder(name):
         raise InvalidArgument(f"{name} names a folder: name a file, or - for standard output")
     with contextlib.ExitStack() as stack:
-        out: Any = sys.stdout.buffer if name == "-" else stack.enter_context(exported_file(Path(name)))
+        out: Any = standard_output(format) if name == "-" else stack.enter_context(exported_file(Path(name)))
         if name.lower().endswith(".gz"):
             out = stack.enter_context(gzip.GzipFile(fileobj=out, mode="wb"))
         text = io.TextIOWrapper(out, encoding="utf-8", newline="")

@@ -38,6 +38,7 @@ class TextFiles:
     def __init__(self, rows: Rows[Any], format: str, csv: CsvWriter, null: str, *, is_packed: bool) -> None:
         self.identity = format + csv.variant
         self.suffix = format + (".gz" if is_packed else "")
+        self.format = format
         self.csv = csv
         self._rows = rows
         self._is_json = format == "jsonl"

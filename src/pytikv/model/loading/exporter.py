@@ -5,7 +5,6 @@ from __future__ import annotations
 import dataclasses
 import functools
 import shutil
-import sys
 from collections.abc import Sequence
 from pathlib import Path
 from typing import Any, Final
@@ -21,7 +20,7 @@ from pytikv.model.loading.export_manifest import Manifest, read_manifest
 from pytikv.model.loading.export_report import ExportReport, OnExport, count_rows, with_notes
 from pytikv.model.regions import TablePart, part_plan, table_parts
 from pytikv.model.table import Table
-from pytikv.transfer.dumper import check_target, exported_file, replace_atomically
+from pytikv.transfer.dumper import check_target, exported_file, replace_atomically, standard_output
 
 _MANIFEST: Final = "manifest.json"
 
@@ -35,8 +34,7 @@ async def export_to_stdout(
     async with AsyncHeldBarrier(db, "export", ts) as held:
         parts = await table_parts(db, table, held)
         report = ExportReport(parts[0].ts, len(parts))
-        out = sys.stdout.buffer
-        sys.stdout.flush()
+        out = standard_output(form.format)
         form.join([], out)  # only the header
         tell = functools.partial(count_rows, report, on_progress)
         for part in parts:
