@@ -49,10 +49,13 @@ def test_a_search_finds_each_table_once_also_without_its_catalog_row():
     assert [table.place for table in table_search.text_tables(scan, b"")] == [TEXT]
 
 
-@pytest.mark.parametrize(("limit", "found"), [(2, 1), (3, 2)])
-def test_a_search_ends_after_its_limit_of_other_keys(limit, found):
+@pytest.mark.parametrize(("limit", "found", "reported"), [(2, 1, [2]), (3, 2, [])])
+def test_a_search_only_ends_after_its_limit_of_other_keys_if_it_can_say_so(monkeypatch, limit, found, reported):
+    monkeypatch.setattr(table_search, "MAX_OTHER_KEYS", limit)
     scan = scan_of(stored(USER, TEXT) | dict.fromkeys([b"a", b"b", b"c"], b""))
-    assert len(list(all_tables(scan, limit=limit))) == found
+    limits = []
+    assert (len(list(all_tables(scan, on_limit=limits.append))), limits) == (found, reported)
+    assert len(list(all_tables(scan))) == 2
 
 
 def test_only_catalog_rows_and_notes_describe_a_table():

@@ -5,7 +5,6 @@ from __future__ import annotations
 import contextlib
 import hashlib
 import time
-from typing import Final
 
 from pytikv.backup.errors import BackupError, ChangesLost
 from pytikv.backup.follow.following import Follower
@@ -29,9 +28,6 @@ from pytikv.client.base import ConnectTarget
 from pytikv.client.watch.options import check_flag
 from pytikv.errors import Outcome, TikvError
 from pytikv.types import Timestamp
-
-_SEARCHED_KEYS: Final = 1000
-"""A copy has no list of its tables. It looks for them until it has passed so many other keys."""
 
 
 def copy(
@@ -90,7 +86,13 @@ def copy(
 
 
 def _warn_of_sequences(origin: Store, spans: list[Span]) -> None:
-    tables = (table for span in spans if span.kind == "txn" for table in all_tables(origin.scan, span, _SEARCHED_KEYS))
+    def stopped(keys: int) -> None:
+        warn(
+            f"the search for tables ended after {keys:,} keys of no table: if further tables have `ids`, check that "
+            "their sequences are copied too"
+        )
+
+    tables = (table for span in of_kind("txn", spans) for table in all_tables(origin.scan, span, stopped))
     warn(*lost_sequences(origin.scan, (table.place.catalog_key for table in tables), spans))
 
 

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import contextlib
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from itertools import islice
 from typing import Final
 
 from pytikv.backup.errors import BackupDamaged, BackupError
@@ -28,7 +27,6 @@ Scan = Callable[[Span], Iterator[Pair]]
 """Iterates over the pairs of a span in a backup or a store."""
 
 _MAX_PREFIX_BYTES: Final = 128
-_MAX_CATALOGS: Final = 10_000
 
 
 def spans_of(ranges: Iterable[tuple[bytes, bytes]]) -> list[Span]:
@@ -71,13 +69,18 @@ def table_at(scan: Scan, place: Place) -> Footprint | None:
 def text_tables(scan: Scan, prefix: bytes) -> Iterator[Footprint]:
     """Iterate over the tables that have text keys and this prefix."""
     head = prefix + TEXT_CATALOGS
-    for key, value in islice(scan(Span("txn", head, head + b"\xff")), _MAX_CATALOGS):
+    for key, value in scan(Span("txn", head, head + b"\xff")):
         if is_catalog(value) and (place := place_of(key)) is not None:
             yield footprint(place, value)
 
 
-def all_tables(scan: Scan, within: Span | None = None, limit: int | None = None) -> Iterator[Footprint]:
-    """Walk over the keys and jump over each table. The search ends after `limit` keys that belong to no table."""
+def all_tables(
+    scan: Scan, within: Span | None = None, on_limit: Callable[[int], None] | None = None
+) -> Iterator[Footprint]:
+    """Walk over the keys and jump over each table.
+
+    With `on_limit`, the search ends after `MAX_OTHER_KEYS` keys that belong to no table, and calls it with that number.
+    """
     rest: list[Span] = [within or Span("txn", b"", b"")]
     others, refuted = 0, None
     while rest:
@@ -90,7 +93,9 @@ def all_tables(scan: Scan, within: Span | None = None, limit: int | None = None)
                     rest = [part for each in [*rest, span] for part in reversed(each.without(known))]
                     break
                 refuted = place
-            if (others := others + 1) > (limit or MAX_OTHER_KEYS):
+            others += 1
+            if on_limit is not None and others > MAX_OTHER_KEYS:
+                on_limit(MAX_OTHER_KEYS)
                 return
 
 
