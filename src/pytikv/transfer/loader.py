@@ -125,6 +125,7 @@ class Loader:
                 pool.shutdown(wait=not self._stop.urgent, cancel_futures=True)
             self._settle()
         report = self._report
+        report.duplicates.close()
         report.seconds = time.perf_counter() - started
         report.bad.sort()
         if report.error in self._failures:
@@ -154,7 +155,10 @@ class Loader:
 
     def _batches(self, rows: Iterator[Row | BadRow]) -> Iterator[_Batch]:
         options, report = self._options, self._report
-        report.skipped = report.acknowledged = sum(1 for _ in itertools.islice(rows, options.skip))
+        for row in itertools.islice(rows, options.skip):
+            report.skipped = report.acknowledged = report.skipped + 1
+            if not isinstance(row, BadRow):
+                report.duplicates.remember(row.key)
         batch = _Batch(report.skipped)
         for row in rows:
             if isinstance(row, BadRow):
@@ -243,7 +247,11 @@ class Loader:
             return
         refused = future.result()
         report.rows += batch.rows - len(refused)
-        report.duplicates.add(batch.pairs, batch.rows)
+        try:
+            report.duplicates.add(batch.pairs, batch.rows)
+        except TikvError as failure:
+            settle(failure, report.rows)
+            report.error, self._halted = report.error or failure, True
         report.payload_bytes += batch.payload_bytes
         for row in refused:
             self._halted |= self._note_bad(row)

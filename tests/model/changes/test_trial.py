@@ -73,13 +73,13 @@ def test_the_fields_that_a_class_changes_count_in_unbuilt_indexes_of_rows_withou
         assert tried(db, table, ready=ready)[0].changed_fields == wanted
 
 
-def test_duplicates_count_among_a_limited_number_of_live_values(db, monkeypatch):
+@pytest.mark.parametrize("memory_bytes", [0, 200, 1 << 20])
+def test_duplicates_count_among_any_number_of_live_values(db, monkeypatch, memory_bytes):
+    monkeypatch.setattr("pytikv.transfer.large.MEMORY_BYTES", memory_bytes)
     past = datetime.datetime(2000, 1, 1, tzinfo=datetime.UTC)
     logins(unique=[]).put_many(db, [Login(0, "a"), Login(1, "a", past), Login(2, "b"), Login(3, "b")])
     ((_, reason),) = tried(db, logins())[0].misfits.found(4)
     assert reason == "1 of 4 rows read repeat a value of this unique index, for example: the rows 2 and 3 have 'b'"
-    monkeypatch.setattr("pytikv.model.changes.trial._MAX_UNIQUE_VALUES", 1)
-    assert tried(db, logins())[0].misfits.found(4) == []
 
 
 def test_a_row_outside_a_partial_index_may_share_a_value_but_not_own_its_entry(db):

@@ -100,14 +100,14 @@ def test_the_error_says_if_the_index_could_not_be_taken_out_of_use(db, monkeypat
     assert table.index_states(db) == {"name": "building"}
 
 
-@pytest.mark.parametrize(("kept", "state"), [(1, "changed"), (2, "ready")])
-def test_the_trial_before_a_replacement_keeps_a_limited_number_of_values(db, monkeypatch, kept, state):
-    monkeypatch.setattr("pytikv.model.upkeep.builds._MAX_TRIED_VALUES", kept)
+@pytest.mark.parametrize("memory_bytes", [0, 1 << 20])
+def test_the_trial_before_a_replacement_compares_any_number_of_values(db, monkeypatch, memory_bytes):
+    monkeypatch.setattr("pytikv.transfer.large.MEMORY_BYTES", memory_bytes)
     old = release(NAME, index=["name"])
     old.put_many(db, [old.cls(*pair) for pair in enumerate("abb")])
     with pytest.raises(UniqueViolation):
         release(NAME, unique=["name"]).build_index(db, "name")
-    assert old.index_report(db)["name"].state == state
+    assert old.index_report(db)["name"].state == "ready"
 
 
 def test_duplicates_that_an_upgrade_corrects_do_not_stop_a_replacement(db):

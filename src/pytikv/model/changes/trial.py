@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import contextlib
 from collections.abc import Collection, Iterator, Sequence
-from typing import Any, Final
+from typing import Any
 
 from pytikv._dates import datetime
 from pytikv.client.txn.snapshot import AsyncSnapshot
@@ -16,8 +16,7 @@ from pytikv.model.storage.stored_rows import StoredRow
 from pytikv.model.storage.upgrades import plain_fields
 from pytikv.model.table import Table
 from pytikv.model.upkeep.claims import Claims
-
-_MAX_UNIQUE_VALUES: Final = 1_000_000
+from pytikv.transfer.large import LargeMap
 
 Upgraded = tuple[StoredRow, Sequence[bytes]]
 """A row, and its values after an upgrade if one is due."""
@@ -33,7 +32,8 @@ class Trial:
         self._rows = table.rows
         self._ready = ready
         self._now = now
-        self._owners: dict[bytes, tuple[Any, ...]] = {}
+        self._owners = LargeMap()
+        """For the key of each unique entry, the stored key of the first row that has it."""
         self.seen = 0
         self.misfits = Tally()
         """The rows that the declaration cannot read or index."""
@@ -137,12 +137,12 @@ class Trial:
         if not entries or (field and is_expired(getattr(record, field), self._now)):
             return
         for entry in entries:
-            if entry.key in self._owners:
-                rows = f"the rows {shown_key(self._owners[entry.key])} and {shown_key(row.key)}"
+            if (owner := self._owners.get(entry.key)) is not None:
+                rows = f"the rows {shown_key(self._rows.layout.key_of_row(owner))} and {shown_key(row.key)}"
                 example = f"{rows} have {shown_key(entry.values)}"
                 self.misfits.add(entry.index_name, "repeat a value of this unique index", example)
-            elif len(self._owners) < _MAX_UNIQUE_VALUES:
-                self._owners[entry.key] = row.key
+            else:
+                self._owners.put(entry.key, row.row_key)
 
     def _wanted(self, row: StoredRow, record: Any, name: str, entries: Sequence[Entry]) -> dict[bytes, bytes | None]:
         """Return the values that some keys of an index should have. None: no entry of this row."""

@@ -127,7 +127,7 @@ class LoadKeys(Generic[R]):
     def _is_repeated(self, record: R) -> bool:
         """Note an unset key, and tell whether an earlier row had it."""
         before = self._unset_keys.count
-        self._unset_keys.add([repr(self._rows.layout.key_of(record))], 1)
+        self._unset_keys.add([repr(self._rows.layout.key_of(record)).encode()], 1)
         return self._unset_keys.count > before
 
     @property

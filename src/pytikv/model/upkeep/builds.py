@@ -14,6 +14,7 @@ different jobs that find the same unique value conflict too, because both write 
 
 from __future__ import annotations
 
+import contextlib
 import functools
 from collections.abc import Sequence
 from typing import Any, Final
@@ -35,10 +36,10 @@ from pytikv.model.storage.stored_rows import Read, StoredRow
 from pytikv.model.storage.walk import Found, OnProgress, Pace, Progress, Walk
 from pytikv.model.upkeep.claims import Claims
 from pytikv.model.upkeep.table_job import TableJob, note_position, require, revise
+from pytikv.transfer.large import LargeMap
 
 _FAILURES: Final = (InvalidArgument, UniqueViolation, TransactionTooLarge)
 """The errors of a row that does not fit the index (RowError is an InvalidArgument), or the limits of the store."""
-_MAX_TRIED_VALUES: Final = 1_000_000
 
 
 class Build(TableJob):
@@ -73,7 +74,7 @@ class Build(TableJob):
 
     async def _try_rows(self) -> None:
         """Raise the error of a build that would fail, before it replaces an index that other releases use."""
-        owners: dict[int, bytes] = {}  # by the hash of a unique entry
+        owners = LargeMap()  # by the key of a unique entry
 
         async def look(snapshot: AsyncSnapshot, found: list[Found]) -> None:
             rows = [self._stored.at(*pair) for pair in found]
@@ -82,12 +83,13 @@ class Build(TableJob):
             claims = Claims(self._rows, snapshot, self._name)
             for row, entries in zip(rows, await self._entries(snapshot.batch_get, rows), strict=True):
                 for entry in () if row.row_key in expired else entries:
-                    if entry.is_exclusive and await claims.is_claimed(entry, owners.get(hash(entry.key))):
+                    if entry.is_exclusive and await claims.is_claimed(entry, owners.get(entry.key)):
                         raise violation(self._schema.name, entry)
-                    if entry.is_exclusive and len(owners) < _MAX_TRIED_VALUES:
-                        owners[hash(entry.key)] = row.row_key
+                    if entry.is_exclusive:
+                        owners.put(entry.key, row.row_key)
 
-        await Walk(self._db, self._pace).look(self._layout.ranges(None), look)
+        with contextlib.closing(owners):
+            await Walk(self._db, self._pace).look(self._layout.ranges(None), look)
 
     async def _walk(self) -> Progress:
         after = (await self._db.run(self._catalog.read)).work.get(self._work)
