@@ -137,3 +137,45 @@ def test_other_clients_only_get_notes(db):
 def test_a_single_name_needs_brackets(db):
     with pytest.raises(WrongType, match="drop_columns must be a list"):
         load(db, items, [], drop_columns="note")
+
+
+@pytest.mark.parametrize("repeated", [0, 150, 299])
+def test_a_repeated_key_is_found_beyond_the_keys_that_fit_in_memory(db, monkeypatch, repeated):
+    monkeypatch.setattr("pytikv.transfer.large.MEMORY_BYTES", 5000)
+    rows = [*(Item(id, "first") for id in range(300)), Item(repeated, "second")]
+    with pytest.raises(IncompleteWrite, match="several rows with one key"):
+        load(db, items, rows, max_bytes=1000)
+    assert items.get(db, repeated) in (None, Item(repeated, "first"))
+
+
+def test_a_load_that_continues_knows_the_keys_of_the_rows_that_it_skips(db, tmp_path):
+    rows = [Item(1, "first"), Item(2, "other"), Item(1, "second")]
+    for skipped in (0, 2):
+        with pytest.raises(IncompleteWrite, match="several rows with one key") as caught:
+            load(db, items, rows, max_bytes=1, checkpoint=tmp_path / "state")
+        assert (caught.value.result.skipped, items.get(db, 1).name) == (skipped, "first")
+
+
+def test_names_that_may_be_dropped_do_not_hide_one_that_may_not(db):
+    allowed = {f"unused{number}": 0 for number in range(150)}
+    with pytest.raises(IncompleteWrite, match="the source has 'stok'"):
+        load(db, items, [{"id": 1, "name": "a", **allowed, "stok": 1}], drop_columns=list(allowed))
+    row = {"id": 1, "name": "a", "box": {**allowed, "widht": 1}}
+    with pytest.raises(IncompleteWrite, match=r"the source has 'box\.widht'"):
+        load(db, items, [row], drop_columns=[f"box.{name}" for name in allowed])
+
+
+@pytest.mark.parametrize("separator", ",;\t|")
+@pytest.mark.parametrize("text", ["id,name,\n1,a,\n", "id,name,,\r\n1,a,,\r\n", "id,name,\n1,a\n", "id,,name,\n1, ,a,"])
+def test_an_empty_column_without_a_name_is_no_loss(db, tmp_path, separator, text):
+    (path := tmp_path / "items.csv").write_bytes(text.replace(",", separator).encode())
+    report = load(db, items, path, reset_fields=True)
+    assert (report.notes, items.get(db, 1)) == ([], Item(1, "a"))
+
+
+def test_a_value_in_a_column_without_a_name_is_a_loss(db, tmp_path):
+    (path := tmp_path / "items.csv").write_text("id,name,\n" + "".join(f"{id},a,\n" for id in range(300)) + "300,a,5\n")
+    with pytest.raises(IncompleteWrite, match="the source has values in a column without a name"):
+        load(db, items, path)
+    assert items.get(db, 300) is None
+    assert load(db, items, path, drop_columns=[""]).rows == 301

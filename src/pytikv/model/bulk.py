@@ -13,6 +13,10 @@ table can be used during the load, since every row is written in a transaction.
 file that stores this number after each wave, so that the same call continues there after a crash. Rows that are written
 twice do no harm. The file is removed when the load is complete.
 
+*References within the table.* A row whose parent is missing *waits*, in a temporary file if there are many, until the
+source has ended. The waiting rows are then written parents first (`loading.cycles`), and only then is a missing parent
+an error. While a row waits, the acknowledged number does not grow.
+
 *Errors.* Rows that do not fit the class or that the table refuses (UniqueViolation) are reported with their line (with
 their number, from 1, for an iterable) and skipped, up to `max_errors`. One more stops the load, and so does an error of
 the store. These errors are in the report and are not raised: check `is_complete`. A load that stopped or skipped rows

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from typing import Any, Final
 
 from pytikv.errors import ConfigError, InvalidArgument, KeyExists, WrongType, format_key
@@ -72,6 +73,9 @@ class ReferenceViolation(RowError):
     `table` is the name of the child table, and `field` its field that refers; several are joined by ", ". `parent` is
     the name of the parent table, and `key` the key of the parent row.
     """
+
+    _orphans: Mapping[bytes, tuple[bytes, ReferenceViolation]] = {}
+    """For a batch: all rows of the transaction that lack a parent; see `RowWriter.orphans`."""
 
     def __init__(
         self, message: str = "", *, table: str = "", field: str = "", parent: str = "", key: Any = None

@@ -174,7 +174,7 @@ class Table(EarlierQueries[R], TableUpkeep[R], TakesFields):
         stored = StoredRows(layout, records, row_codec, self.upgrades)
         self.rows = Rows(Encoder(records, row_codec, layout, stored), None, ids, revision)
         if updated is not None:
-            self.rows.writer.add(Updated(updated, self.schema, records))
+            self.rows.writer.add(Updated(updated, self.schema, records, revision))
         self.queries = Queries(self.rows, bytes(secret))
         self._registration = register(self.schema)
         # A pickle needs all arguments, and copies of those that the caller may change later.

@@ -33,6 +33,8 @@ class Checkpoint:
         self._path = path
         self._source = source
         self._written_at = 0.0
+        self.exists = False
+        """Whether `load` has found the file, or `save` has written it."""
 
     def load(self) -> int:
         """Return the number of rows that an earlier run acknowledged. Raises InvalidArgument for another file."""
@@ -47,6 +49,7 @@ class Checkpoint:
             raise InvalidArgument(
                 f"{self._path} belongs to an import of {source}, not {self._source}: choose another file"
             )
+        self.exists = True
         if rows and state.get("stamp", self._stamp) != self._stamp:
             self._note(
                 f"the input has changed since the earlier run, but rows up to {rows:,} are skipped: "
@@ -61,7 +64,7 @@ class Checkpoint:
         state = {"source": self._source, "acknowledged": acknowledged, "stamp": self._stamp}
         with replace_atomically(self._path) as out:
             out.write(json.dumps(state).encode())
-        self._written_at = monotonic()
+        self._written_at, self.exists = monotonic(), True
 
     def remove(self) -> None:
         """Remove the file, because the load is complete."""

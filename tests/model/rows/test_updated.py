@@ -12,6 +12,7 @@ import pytest
 from google.protobuf import descriptor_pb2, descriptor_pool, message_factory, timestamp_pb2
 
 from pytikv.model import Ref, RowError, SchemaError, Sequence, Table, bulk
+from pytikv.model.export import export
 from pytikv.model.rows.expiry import time_at
 from pytikv.model.storage import registry
 from tests.model.catalog.test_memory import release
@@ -141,6 +142,51 @@ def test_a_load_keeps_the_time_that_it_brings_and_does_not_miss_the_column(db):
     bulk.load(db, table, [Post(1, changed=PAST), Post(2, changed=PAST)])
     assert [post.id for post in table.select(changed=PAST).all(db)] == [1, 2]
     assert bulk.load(db, table, [{"id": 3, "title": "", "rev": 0, "until": None}]).notes == []
+
+
+@pytest.mark.parametrize("options", OPTIONS, ids=lambda options: "-".join(options))
+@pytest.mark.parametrize("strict", [False, True])
+def test_a_load_of_an_edited_export_moves_the_time_of_the_changed_rows(db, tmp_path, options, strict):
+    table, path, db = posts(**options), tmp_path / "posts.csv", db.with_options(strict=strict)
+    bulk.load(db, table, [Post(1, "edited", PAST), Post(2, "same", PAST), Post(3, "deleted", PAST)])
+    export(db, table, path)
+    path.write_text(path.read_text().replace("edited", "new"))
+    table.delete(db, 3)
+    began = now(db)
+    bulk.load(db, table, path)
+    edited, same, added = table.select().all(db)
+    assert (edited.title, same.changed, added.changed) == ("new", PAST, PAST)
+    assert began <= edited.changed <= now(db)
+    assert table.check(db).is_sound
+
+
+@pytest.mark.parametrize("cls", [Post, Struct, Model, Message], ids=lambda cls: cls.__module__)
+def test_each_kind_of_record_is_compared_with_the_row_that_it_replaces(db, cls):
+    table, time = posts(cls), PAST.replace(year=2002)
+    given = {"changed": {"seconds": int(time.timestamp())} if cls is Message else time}
+    for _ in range(2):
+        bulk.load(db, table, [cls(id=1, title="old", **given)])
+        assert time_of(table.get(db, 1)) == time
+    began = now(db)
+    bulk.load(db, table, [cls(id=1, title="new", **given)])
+    assert time_of(table.get(db, 1)) >= began
+
+
+def test_a_load_that_continues_does_not_take_back_the_time_of_an_edit(db, tmp_path, monkeypatch):
+    table, state = posts(), tmp_path / "state"
+    bulk.load(db, table, [Post(1, "old", PAST)])
+
+    def interrupt(*_):
+        raise KeyboardInterrupt
+
+    with monkeypatch.context() as patch:
+        # The load ends between the commit of a wave and the note of it.
+        patch.setattr("pytikv.model.loading.loader.Loader._tell_progress", interrupt)
+        with pytest.raises(KeyboardInterrupt):
+            bulk.load(db, table, [Post(1, "new", PAST)], checkpoint=state)
+    edited = table.get(db, 1)
+    assert bulk.load(db, table, [Post(1, "new", PAST)], checkpoint=state).rows == 1
+    assert (table.get(db, 1), edited.changed > PAST) == (edited, True)
 
 
 def test_a_batch_stores_a_record_as_it_was_when_it_was_given(db):

@@ -75,7 +75,9 @@ class NestedNames:
         except RecursionError:
             return
         for name in names:
-            if (field, name) not in self._ignored and len(self._ignored) <= _MAX_IGNORED:
+            # Names that may be dropped do not count, or they would hide the others.
+            is_new = (field, name) not in self._ignored and not self._release.may_drop(f"{field}.{name}")
+            if is_new and len(self._ignored) <= _MAX_IGNORED:
                 self._note(field, name)
 
     def _note(self, field: str, name: str) -> None:

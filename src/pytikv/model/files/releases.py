@@ -104,9 +104,13 @@ class Release:
         optional = [name for name, one in self.records.fields.items() if one.is_argument and not one.is_required]
         return [name for name in optional if name not in known and not _allows(self.reset_fields, name)]
 
+    def may_drop(self, name: str) -> bool:
+        """Tell whether the load was told that it may leave out a name of the source."""
+        return _allows(self.drop_columns, name)
+
     def note_dropped(self, name: str, note: str) -> None:
         """Report a name of the source that matches no field, unless the load was told to drop it."""
-        if not _allows(self.drop_columns, name):
+        if not self.may_drop(name):
             self.dropped[name] = None
             # A strict load stops, and its error names what it would have dropped.
             if not self.strict:

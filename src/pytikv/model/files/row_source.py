@@ -158,7 +158,7 @@ def _csv_rows(texts: TextRows[Any], source: Source, reading: Reading) -> Iterato
         reading = reading._replace(delimiter="\t")
         texts = TextRows(texts.records, null=source.null, form=texts.given, release=texts.release)
     head, pieces = opened(source, texts.note)
-    texts.note_ignored(head.columns)
+    pieces = texts.noting_ignored(head.columns, pieces)
     texts.note_missing(head.columns)
     records = _empty_keys(texts).watched(head, pieces)
     detector = ColumnForms(texts.records, head.columns, texts.given)
@@ -177,11 +177,11 @@ def _empty_keys(texts: TextRows[Any]) -> EmptyCells:
 def _sheet_rows(texts: TextRows[Any], name: str, format: str, reading: Reading) -> OpenedRows:
     sheet = read_sheet(name, format, texts.wanted, texts.note, sheet=reading.sheet, columns=reading.columns)
     columns = sheet.head.columns
-    texts.note_ignored(columns)
+    pieces = texts.noting_ignored(columns, sheet.pieces())
     texts.note_missing(columns)
     forms = ColumnForms(texts.records, columns, texts.given).of_file(sheet.pieces(), texts.note)
     reader = typed_reader(texts, columns, forms, has_null_texts=True)
-    pieces = _empty_keys(texts).watched(sheet.head, sheet.pieces())
+    pieces = _empty_keys(texts).watched(sheet.head, pieces)
     return OpenedRows(read_by_pieces(pieces, reader), sheet.size_bytes, sheet.position)
 
 

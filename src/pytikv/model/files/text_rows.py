@@ -22,7 +22,7 @@ import functools
 import json
 import re
 import typing
-from collections.abc import Callable, Collection, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from typing import Any, Final, Generic, TypeVar
 
 from pytikv.errors import InvalidArgument
@@ -48,10 +48,11 @@ from pytikv.model.records.fields import Field
 from pytikv.model.records.framing import VERSION
 from pytikv.model.records.hints import aliases_of, arms, class_of, reachable
 from pytikv.transfer.csv_head import Wanted
-from pytikv.transfer.csv_rows import Note, QuotedText, null_texts
+from pytikv.transfer.csv_rows import BadRow, Note, Piece, QuotedText, null_texts
 
 R = TypeVar("R")
 
+_UNNAMED: Final = "column {} has no name and is ignored"
 AS_JSON: Final = ":json"
 """Ends the name of a column whose cells are JSON."""
 
@@ -204,9 +205,27 @@ class TextRows(Generic[R]):
         known, table = self.wanted.known, self.records.table
         for at, name in enumerate(columns, 1):
             if not name:
-                self.note_dropped("", f"column {at} has no name and is ignored")
+                self.note_dropped("", _UNNAMED.format(at))
             elif name not in known:
                 self.note_dropped(name, f"column {name!r} is not a field of table {table!r} and is ignored")
+
+    def noting_ignored(self, columns: Sequence[str], pieces: Iterator[Piece | BadRow]) -> Iterator[Piece | BadRow]:
+        """Like `note_ignored`, for a file or sheet. A column without a name is only dropped if it has a value."""
+        unnamed = [at for at, name in enumerate(columns) if not name]
+        for at in unnamed:
+            # A gap in the header may be a mistake, but many programs end each line with a separator.
+            if any(columns[at:]) and self.release and not self.release.strict:
+                self.note_dropped("", _UNNAMED.format(at + 1))
+        self.note_ignored(list(filter(None, columns)))
+        return self._noting_values(unnamed, pieces) if unnamed else pieces
+
+    def _noting_values(self, unnamed: Sequence[int], pieces: Iterator[Piece | BadRow]) -> Iterator[Piece | BadRow]:
+        for piece in pieces:
+            rows = () if isinstance(piece, BadRow) else piece[1]
+            for at in unnamed:
+                if any(_has_value(cells[at]) for cells in rows):
+                    self.note_dropped("", _UNNAMED.format(at + 1))
+            yield piece
 
     def note_dropped(self, name: str, note: str) -> None:
         """Tell the load of a name that is no field."""
@@ -480,3 +499,7 @@ def _json_or_text(parse: Reader, text: str) -> Any:
 def _loosely(parse: Reader, text: str) -> Any:
     """Return a value that pydantic converts itself: the text, or its parsed JSON."""
     return parse(text) if text[:1] in ("[", "{") else str(text)
+
+
+def _has_value(cell: object) -> bool:
+    return cell is not None and (not isinstance(cell, str) or bool(cell.strip()))

@@ -6,7 +6,6 @@ import contextlib
 import dataclasses
 import itertools
 import logging
-import operator
 from collections.abc import Callable, Coroutine, Generator, Iterator
 from typing import Any, Final, NamedTuple
 
@@ -19,9 +18,11 @@ from pytikv.client.txn.for_tables.record_batches import Operation
 from pytikv.errors import IncompleteWrite, InvalidArgument, KeyExists, Outcome, TikvError, TransactionTooLarge
 from pytikv.model.batch import AsyncBatchWriter
 from pytikv.model.files.row_source import Numbered, OpenedRows, RowStream
+from pytikv.model.loading.cycles import Form, Wave, waves_of
 from pytikv.model.loading.load_keys import LoadKeys
 from pytikv.model.loading.losses import Losses, Reset
 from pytikv.model.loading.presplit import borders_of, sample_of
+from pytikv.model.loading.waiting_rows import Taken, WaitingRows
 from pytikv.model.storage.dispatch import recorded_in_client
 from pytikv.model.table import Table
 from pytikv.settings import strictness
@@ -33,8 +34,11 @@ logger: Final = logging.getLogger("pytikv.load")
 
 _MORE, _ALL, _STOP = object(), object(), object()
 
-_key_of_item: Final = operator.itemgetter(1)
 _REFUSALS: Final = (InvalidArgument, KeyExists, TransactionTooLarge)
+_DRAFTS_STAY: Final = (
+    "the load has stopped within a large cycle of references, so some rows of that cycle are stored without their "
+    "parents: load the source again"
+)
 
 
 class Refused(NamedTuple):
@@ -58,7 +62,7 @@ class LoadReport:
         done_bytes: Number of bytes read from the file.
         size_bytes: Size of the file, or None if unknown.
         notes: Remarks on how the source was read, such as columns that match no field. Each is logged as a warning.
-        duplicates: Number of rows whose key an earlier row of this run had. Only the first million keys are remembered.
+        duplicates: Number of rows whose key an earlier row of the source had, without the skipped rows.
     """
 
     rows: int = 0
@@ -122,9 +126,13 @@ class Loader:
     """For each item of the wave, the position in `_added` of the row that the writer has."""
     _duplicates: Duplicates = dataclasses.field(default_factory=Duplicates)
     _passed: int = 0
-    _added: list[tuple[int, Operation]] = dataclasses.field(default_factory=list)
+    _added: list[Taken] = dataclasses.field(default_factory=list)
     """The rows of the wave with their lines, also those that a later row with the same key has displaced."""
     _has_failed: bool = False
+    _has_drafts: bool = False
+    """Whether drafts were written, which the report does not count as rows."""
+    _is_resumed: bool = False
+    """Whether an earlier run may have written rows beyond the acknowledged ones."""
     _sampled: bool = False
     """Whether the source had rows when it was read for the split."""
     _unreadable: InvalidArgument | None = None
@@ -139,6 +147,7 @@ class Loader:
             self._db, max_items=None, max_bytes=1 << 62, concurrency=self._concurrency, expect_new=True
         )
         self._keys = LoadKeys(self._table.rows, can_repeat=self._state is not None)
+        self._waiting = WaitingRows(self._table.rows)
         self._began_s = backend_of(self._db).rt.now()
 
     def run_blocking(self, db: TransactionClient) -> LoadReport:
@@ -159,20 +168,68 @@ class Loader:
         """Read the source, and yield the calls to the client. Each must have ended before the next is asked for."""
         report, more = self.report, _MORE
         done = 0 if self._state is None else self._state.load()
+        self._is_resumed = self._state is not None and self._state.exists
         # An earlier run has split the regions before it wrote its first row.
         if self._split and not done:
             with self._source.open() as opened:
                 sample = sample_of(opened.rows)
             self._sampled = bool(sample)
             yield self._db.split(borders_of(self._table, sample, self._split), scatter=True)
-        with self._source.open() as opened:
+        with self._source.open() as opened, contextlib.closing(self._duplicates), contextlib.closing(self._waiting):
             report.size_bytes = opened.size_bytes
             rows = self._losses.followed(opened.rows, lambda source: self._keys.decided(source, self._note))
-            report.skipped = report.acknowledged = self._passed = sum(1 for _ in itertools.islice(rows, done))
+            report.skipped = report.acknowledged = self._passed = self._skip(rows, done)
             while more is _MORE and not self._has_failed:
                 more = self._fill(rows)
-                yield recorded_in_client(self._table.schema, "load", self._db, self._write(opened))
+                yield self._recorded(self._write_read(opened))
+            if more is _ALL and self._waiting.count and not self._has_failed:
+                yield from self._calls_for_waiting()
+            elif self._waiting.count:
+                self._note(f"rows that were not written because their parents had not come: {self._waiting.count:,}")
         self._end(more)
+
+    def _recorded(self, write: Coroutine[Any, Any, None]) -> Coroutine[Any, Any, None]:
+        return recorded_in_client(self._table.schema, "load", self._db, write)
+
+    def _skip(self, rows: Iterator[Numbered | BadRow], count: int) -> int:
+        """Pass the rows of an earlier run, and return their number. Later rows may repeat their keys."""
+        skipped = 0
+        for row in itertools.islice(rows, count):
+            skipped += 1
+            if not isinstance(row, BadRow):
+                # The earlier run has reported the rows that do not fit.
+                with contextlib.suppress(InvalidArgument):
+                    self._duplicates.remember(self._table.rows.writer.put_operation(row[1], None, True).place)
+        return skipped
+
+    def _refuse_orphans(self) -> None:
+        """Report the waiting rows that need no second attempt, and set `_has_failed` if they are too many."""
+        allowed = self._max_errors - len(self.report.errors)
+        orphans = itertools.islice(self._waiting.take_orphans(self._duplicates), allowed + 1)
+        self._end_wave({}, list(itertools.starmap(Refused, orphans)))
+
+    def _calls_for_waiting(self) -> Generator[Coroutine[Any, Any, object], None, None]:
+        """Yield the calls that write the waiting rows, parents first."""
+        drafts = 0
+        try:
+            self._refuse_orphans()
+            if self._has_failed:
+                return
+            with contextlib.closing(waves_of(self._waiting, self._table.rows, self._wave_bytes)) as waves:
+                for wave in waves:
+                    drafts += len(wave.rows) if wave.form is Form.DRAFTS else 0
+                    yield self._recorded(self._write_waiting(wave))
+                    if self._has_failed:
+                        return
+                    drafts -= len(wave.rows) if wave.form is Form.AFTER_DRAFTS else 0
+            self.report.acknowledged = self._passed
+            self._tell_progress()
+        except TikvError as error:
+            self._fail(error)
+        finally:
+            # This also runs after Ctrl-C.
+            if drafts:
+                self._note(_DRAFTS_STAY)
 
     def _note(self, note: str) -> None:
         warn_of(self.report, self._table.name, note)
@@ -203,7 +260,7 @@ class Loader:
         outcome = None if done.error is None else done.error.outcome
         error = IncompleteWrite(text + advice + kept, result=done, outcome=outcome)
         error.__cause__ = done.error
-        settle(error, done.rows)
+        settle(error, done.rows + self._has_drafts)
         strict = self._db.config.strict
         strictness.report(strictness.Hazard.INCOMPLETE_LOAD, error, strict=strict, text=text, log=logger)
 
@@ -212,7 +269,7 @@ class Loader:
 
         Return _MORE if rows may be left, _ALL at the end of the source, and _STOP if the load must end.
         """
-        encode, latest, writer = self._table.rows.writer.put_operation, self._latest, self._writer
+        encode, writer = self._table.rows.writer.put_operation, self._writer
         keys, held, self._held = self._keys, self._held, []
         try:
             for row in itertools.chain(held, rows):
@@ -227,10 +284,7 @@ class Loader:
                                 self._held.append(row)
                                 return _MORE
                             id = keys.next_id(row[1])
-                        operation = encode(row[1], id, True)
-                        latest[writer.add_encoded(operation)] = len(self._added)
-                        self._added.append((row[0], operation))
-                        self._losses.add(operation)
+                        self._add(Taken(row[0], encode(row[1], id, True), self._losses.given))
                     except InvalidArgument as error:
                         row = BadRow(row[0], str(error))
                 if isinstance(row, BadRow):
@@ -249,41 +303,110 @@ class Loader:
             raise InvalidArgument("split reads the rows twice, but this source can be read only once")
         return _ALL
 
-    async def _write(self, opened: OpenedRows) -> None:
-        """Write the wave, and set `_has_failed` if the load must stop."""
+    def _add(self, row: Taken) -> None:
+        """Make a row a part of the wave."""
+        row.operation.row.may_repeat = self._is_resumed
+        self._latest[self._writer.add_encoded(row.operation)] = len(self._added)
+        self._added.append(row)
+        self._losses.add(row.operation, row.given)
+
+    async def _write_read(self, opened: OpenedRows) -> None:
+        """Write the wave that was read from the source, and set `_has_failed` if the load must stop."""
         report = self.report
-        # The hashes of numbers collide, as those of -1 and -2 do.
-        self._duplicates.add(map(repr, map(_key_of_item, self._latest)), len(self._added))
         try:
+            self._duplicates.add([row.operation.place for row in self._added], len(self._added))
             self._losses.check_wave(self._duplicates.count)
-            await self._keys.before_wave(backend_of(self._db), map(_key_of_item, self._latest))
+            await self._keys.before_wave(backend_of(self._db), (key for _, key in self._latest))
         except TikvError as failure:
-            settle(failure, report.rows)
-            report.error, self._has_failed = failure, True
+            self._fail(failure)
             return
-        errors = await self._flush()
-        report.rows, report.seconds = self._writer.result.written, backend_of(self._db).rt.now() - self._began_s
-        report.done_bytes = opened.position()
-        for at, error in sorted(errors.items()):
-            if _is_refusal(error):
-                report.errors.append(Refused(self._added[at][0], str(error)))
-            elif report.error is None:
-                report.error = InvalidArgument(str(error)) if isinstance(error, Reset) else error
-        report.errors.sort()
-        is_in_doubt = any(error.outcome is not Outcome.NOT_APPLIED for error in errors.values())
-        report.duplicates, self._added = self._duplicates.count, []
-        self._latest.clear()
-        # The error must say that the load as a whole has written rows, even if its own transaction has not.
-        if report.error is not None:
-            settle(report.error, report.rows + is_in_doubt)
-        if report.error is not None or (errors and len(report.errors) > self._max_errors):
-            self._has_failed = True
-            return
-        report.acknowledged = self._passed
-        if self._state is not None:
+        # The file tells the next run that this one may have written rows.
+        if self._state is not None and not self._state.exists:
             self._state.save(report.acknowledged, now=True)
+        errors = await self._flush()
+        report.done_bytes, report.duplicates = opened.position(), self._duplicates.count
+        try:
+            errors = self._let_wait(errors)
+        except TikvError as failure:
+            self._fail(failure)
+        self._end_wave(errors, self._refusals(errors))
+        if not self._has_failed:
+            # Waiting rows are lost in a crash, so the next run must read them again.
+            if not self._waiting.count:
+                report.acknowledged = self._passed
+            self._tell_progress()
+
+    def _let_wait(self, errors: dict[int, TikvError]) -> dict[int, TikvError]:
+        """Keep the refused rows that later rows may help, and return the errors of the others."""
+        waiting = self._waiting
+        waiting.forget(self._added[at].operation.row_key for at in self._latest.values() if at not in errors)
+        later = {at for at, error in errors.items() if waiting.lacks_parent(error)}
+        if later or waiting.count:
+            # A waiting row may give up the unique value that another row needs.
+            later.update(at for at, error in errors.items() if isinstance(error, KeyExists) and _is_refusal(error))
+        for at in sorted(later):
+            waiting.add(self._added[at], errors[at])
+        return {at: error for at, error in errors.items() if at not in later}
+
+    async def _write_waiting(self, wave: Wave) -> None:
+        """Write a wave of waiting rows, and set `_has_failed` if the load must stop."""
+        for row in wave.rows:
+            self._add(row)
+        written = self._writer.result.written
+        errors = await self._flush()
+        if wave.form is Form.DRAFTS:
+            self._has_drafts = self._has_drafts or self._writer.result.written > written
+            self._writer.result.written = written
+        self._end_wave(errors, self._refusals_of_waiting(errors))
+        if errors and wave.form is not Form.WHOLE and not self._has_failed:
+            text = "a row of a large cycle of references was refused, and all others need it: correct that row"
+            self._fail(InvalidArgument(text))
+        if not self._has_failed:
+            self._tell_progress()
+
+    def _refusals(self, errors: dict[int, TikvError]) -> list[Refused]:
+        return [Refused(self._added[at].line, str(error)) for at, error in errors.items() if _is_refusal(error)]
+
+    def _refusals_of_waiting(self, errors: dict[int, TikvError]) -> list[Refused]:
+        """Like `_refusals`. The descendants of a refused row are only listed if that row does not stop the load."""
+        causes, descendants = {}, []
+        for at, error in errors.items():
+            if (line := self._waiting.line_of_parent(error)) is None:
+                causes[at] = error
+            else:
+                descendants.append(Refused(self._added[at].line, f"its parent in line {line} was not written: {error}"))
+        refused = self._refusals(causes)
+        # After an error of the store, nothing is known against the parent.
+        if len(refused) < len(causes) or len(self.report.errors) + len(refused) > self._max_errors:
+            return refused
+        return refused + descendants
+
+    def _end_wave(self, errors: dict[int, TikvError], refused: list[Refused]) -> None:
+        """Add the result of a wave to the report, and set `_has_failed` if the load must stop."""
+        report = self.report
+        report.rows, report.seconds = self._writer.result.written, backend_of(self._db).rt.now() - self._began_s
+        report.errors += refused
+        report.errors.sort()
+        self._added = []
+        self._latest.clear()
+        for _, error in sorted(errors.items()):
+            if not _is_refusal(error) and report.error is None:
+                report.error = InvalidArgument(str(error)) if isinstance(error, Reset) else error
+        if report.error is not None:
+            self._fail(report.error, any(error.outcome is not Outcome.NOT_APPLIED for error in errors.values()))
+        elif refused and len(report.errors) > self._max_errors:
+            self._has_failed = True
+
+    def _fail(self, error: TikvError, is_in_doubt: bool = False) -> None:
+        # The error must say that the load as a whole has written rows, even if its own transaction has not.
+        settle(error, self.report.rows + self._has_drafts + is_in_doubt)
+        self.report.error, self._has_failed = error, True
+
+    def _tell_progress(self) -> None:
+        if self._state is not None:
+            self._state.save(self.report.acknowledged, now=True)
         if self._on_progress is not None:
-            self._on_progress(report)
+            self._on_progress(self.report)
 
     async def _flush(self) -> dict[int, TikvError]:
         """Write the wave, and return the errors by position. For a refused row, try the one that it displaced."""
@@ -296,7 +419,7 @@ class Loader:
             errors |= {self._latest[item]: error for item, error in failed.items()}
             if not failed or not all(map(_is_refusal, failed.values())):
                 return errors
-            for at, (_, operation) in enumerate(self._added):
+            for at, (_, operation, _) in enumerate(self._added):
                 if operation.item in failed and at not in errors:
                     self._latest[self._writer.add_encoded(operation)] = at
 

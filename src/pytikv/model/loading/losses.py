@@ -39,7 +39,8 @@ class Losses:
         self.keep_last = keep_last
         self._strict = db.config.strict
         self._resets = Resets(release)
-        self._given: Mapping[str, Any] | None = None
+        self.given: Mapping[str, Any] | None = None
+        """What the source gives for its latest row, if that row may reset a stored value."""
 
     def followed(self, source: SourceRows, look_ahead: Callable[[SourceRows], SourceRows]) -> SourceRows:
         """Return the rows of `look_ahead(source)`, and keep track of what the source gives for the latest of them."""
@@ -54,7 +55,7 @@ class Losses:
 
         def taken() -> SourceRows:
             for row in look_ahead(read()):
-                self._given = waiting.popleft()
+                self.given = waiting.popleft()
                 yield row
 
         return taken()
@@ -63,11 +64,11 @@ class Losses:
         """Report a record of a subclass."""
         self._rows.records.report_subclass(record, self._strict)
 
-    def add(self, operation: Operation) -> None:
-        """Note that the latest row is a part of the wave."""
-        if self._given is not None and not operation.row.has_new_id:
+    def add(self, operation: Operation, given: Mapping[str, Any] | None) -> None:
+        """Note that a row is a part of the wave."""
+        if given is not None and not operation.row.has_new_id:
             row = operation.row
-            row.check_old = functools.partial(self._check_old, operation.item[1], row.record, self._given)
+            row.check_old = functools.partial(self._check_old, operation.item[1], row.record, given)
 
     def check_wave(self, duplicates: int) -> None:
         """Report the losses of a wave, before it is written. `duplicates`: the rows so far that repeat a key."""
@@ -79,7 +80,8 @@ class Losses:
 
     def _dropping(self) -> InvalidArgument:
         names = list(self._release.dropped)
-        text = f"the source has {', '.join(map(repr, names))}, which the class would drop"
+        shown_names = [repr(name) if name else "values in a column without a name" for name in names]
+        text = f"the source has {', '.join(shown_names)}, which the class would drop"
         return InvalidArgument(f"{text}: rename what is misspelt, or pass drop_columns={names!r}")
 
     def _check_old(self, key: object, new: object, given: Mapping[str, Any], old: object) -> None:

@@ -147,6 +147,19 @@ def _parsed(given: Any) -> Any:
         return None
 
 
+def plain_outline(given: Mapping[str, Any]) -> dict[str, Any]:
+    """Return what a source gives for a row as dicts, lists and None, which `Resets` judges alike."""
+    return {_key_text(name): _plain(_parsed(value)) for name, value in given.items()}
+
+
+def _plain(given: Any) -> Any:
+    if isinstance(given, dict):
+        return {_key_text(key): _plain(value) for key, value in given.items()}
+    if isinstance(given, list):
+        return list(map(_plain, given))
+    return None
+
+
 def _other_names(cls: type) -> Mapping[str, str]:
     return input_names(cls) if is_model(cls) or is_pydantic_dataclass(cls) else aliases_of(cls)
 

@@ -6,18 +6,21 @@ reference alone needs no check: a delete of the parent finds that row, and then 
 
 from __future__ import annotations
 
+import collections
 import contextlib
-from collections.abc import Iterable, Sequence
+from collections.abc import Collection, Iterable, Iterator, Sequence
 from typing import Any
 
 from pytikv.client.txn.for_tables.access import give_way
 from pytikv.model.catalog.duties import Duty
 from pytikv.model.catalog.links import Link
+from pytikv.model.errors import ReferenceViolation
 from pytikv.model.references.cascade import Cascade, ParentTable
 from pytikv.model.references.guards import mark_key
 from pytikv.model.references.parents import Parent, hold_parents, keys_to_read, missing, parent_at
 from pytikv.model.references.relations import Relations
-from pytikv.model.rows.changes import DELETE, UPDATE, Write
+from pytikv.model.rows.changes import DELETE, PUT, UPDATE, RowChange, Write
+from pytikv.model.rows.new_rows import NewRow
 from pytikv.model.rows.participants import Participant
 from pytikv.model.rows.pending import Pending
 from pytikv.model.storage.layout import Entry
@@ -85,8 +88,22 @@ class References(Participant):
             pending.shared[_Consequences] = consequences
             try:
                 await consequences.run()
+            except ReferenceViolation as error:
+                # Only a batch has rows without records. It goes on with the others, so it must know all orphans.
+                if write.kind == PUT and not write.records and len(write.rows) > 1:
+                    found = await pending.txn.batch_get([one.row_key for one in self._new_parents(write)])
+                    error._orphans = _orphans(write, found)  # noqa: SLF001 (not for programs)
+                raise
             finally:
                 del pending.shared[_Consequences]
+
+    def own_parents(self, write: Write[Any], new: NewRow[Any]) -> Iterator[bytes]:
+        """See `Participant`."""
+        for link in write.duty.links:
+            if link.target.place == link.child:
+                parent = parent_at(link, _new_reference(write, write.encoder.schema, link, new))
+                if parent is not None:
+                    yield parent.row_key
 
     def _parent_in(self, link: Link, write: Write[Any]) -> Parent | None:
         """Return the parent that the changes of an update name by themselves."""
@@ -100,18 +117,48 @@ class References(Participant):
     def _new_parents(self, write: Write[Any]) -> list[Parent]:
         """Return the parents that the written rows refer to, unless they did so before."""
         found: list[Parent] = []
-        schema, written = write.duty.layout.schema, write.written()
         for link in write.duty.links:
-            keys: dict[tuple[Any, ...], None] = {}
-            for row, new in written:
-                key = _stored_reference(schema, link, new.key, new.entries)
-                if key is None:
-                    key = write.encoder.records.key_picker(link.fields)(new.record)
-                # A row that replaces an expired one is new.
-                if row.old is None or row.is_expired or key != _stored_reference(schema, link, row.old.key, row.before):
-                    keys[key] = None
+            keys = {key: None for _, key in _changed_references(write, link)}
             found += filter(None, [parent_at(link, key) for key in keys])
         return found
+
+
+def _changed_references(write: Write[Any], link: Link) -> Iterator[tuple[RowChange[Any], tuple[Any, ...]]]:
+    """Yield the written rows with the values of a reference, unless they had these values before."""
+    schema = write.duty.layout.schema
+    for row, new in write.written():
+        key = _new_reference(write, schema, link, new)
+        # A row that replaces an expired one is new.
+        if row.old is None or row.is_expired or key != _stored_reference(schema, link, row.old.key, row.before):
+            yield row, key
+
+
+def _new_reference(write: Write[Any], schema: TableSchema, link: Link, new: NewRow[Any]) -> tuple[Any, ...]:
+    """Return the values of a new row's reference. `schema` has the indexes of its entries."""
+    key = _stored_reference(schema, link, new.key, new.entries)
+    if key is None:
+        return write.encoder.records.key_picker(link.fields)(new.record)
+    return key
+
+
+def _orphans(write: Write[Any], stored: Collection[bytes]) -> dict[bytes, tuple[bytes, ReferenceViolation]]:
+    """Return the rows of a put whose parent is neither stored nor can be written, with its key and the error."""
+    children: dict[bytes, list[tuple[bytes, Parent]]] = collections.defaultdict(list)
+    for link in write.duty.links:
+        for row, key in _changed_references(write, link):
+            parent = parent_at(link, key)
+            if parent is not None and parent.row_key not in stored:
+                children[parent.row_key].append((row.row_key, parent))
+    written = {row.row_key for row in write.rows}
+    absent = [row_key for row_key in children if row_key not in written]
+    orphans: dict[bytes, tuple[bytes, ReferenceViolation]] = {}
+    # The list grows during the loop, because the children of an orphan are orphans too.
+    for row_key in absent:
+        for child, parent in children.get(row_key, ()):
+            if child not in orphans:
+                orphans[child] = row_key, missing(parent)
+                absent.append(child)
+    return orphans
 
 
 def _stored_reference(

@@ -44,6 +44,8 @@ class NewRow(Generic[R]):
     has_new_id: bool = False
     """Whether its id comes from the table's sequence. Such a row never replaces another."""
     is_loaded: bool = False
+    may_repeat: bool = False
+    """Whether its load may have written it before. If so, it must not count as a change of the row."""
     check_old: Callable[[R], None] | None = None
     """For a strict load: gets the record that this row replaces, in the transaction that writes, and may raise."""
 
@@ -97,7 +99,7 @@ class Encoder(Generic[R]):
     def again(self, row: NewRow[R], record: R, key: tuple[Any, ...] | None = None) -> NewRow[R]:
         """Encode a row anew, with a corrected record or under another key."""
         new = self.new_row(record, key or row.key)
-        new.has_new_id = row.has_new_id
+        new.has_new_id, new.may_repeat = row.has_new_id, row.may_repeat
         return new
 
     def with_entries(self, row: NewRow[R], layout: Layout) -> NewRow[R]:

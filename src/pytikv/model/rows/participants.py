@@ -7,6 +7,7 @@ from typing import Any
 
 from pytikv.model.catalog.duties import Duty
 from pytikv.model.rows.changes import DELETE, PUT, UPDATE, Write
+from pytikv.model.rows.new_rows import NewRow
 from pytikv.model.rows.pending import Pending
 
 
@@ -36,6 +37,14 @@ class Participant:
     def stamp(self, write: Write[Any], record: Any) -> Any:
         """Return a record that is about to be encoded, with the fields that the rule sets."""
         return record
+
+    def draft(self, record: Any) -> Any:
+        """Return a loaded record as an earlier state of its row, so that a later load stores the record as it is."""
+        return record
+
+    def own_parents(self, write: Write[Any], new: NewRow[Any]) -> Iterable[bytes]:
+        """Return the stored keys of the rows in the same table that a row of a batch cannot be written without."""
+        return ()
 
     def keys(self, write: Write[Any]) -> Iterable[bytes]:
         """Return further keys for the one read. Without indexes or an `old_field`, a put reads no others.

@@ -16,7 +16,8 @@ from typing import Generic, TypeVar
 
 from pytikv.model.errors import SchemaError, StaleRow, shown
 from pytikv.model.records.classes import Records
-from pytikv.model.rows.changes import INSERT, PROGRAM, PUT, UPKEEP, Write
+from pytikv.model.rows.changes import INSERT, LOAD, PROGRAM, PUT, UPKEEP, RowChange, Write
+from pytikv.model.rows.new_rows import NewRow
 from pytikv.model.rows.participants import Participant
 from pytikv.model.storage.layout import given_key
 from pytikv.model.storage.table_schema import TableSchema
@@ -63,6 +64,9 @@ class Revisions(Participant, Generic[R]):
         revision = self.of(record) + 1 if write.source == PROGRAM else max(self.of(record), 1)
         return self._records.with_field(record, self.field, revision)
 
+    def draft(self, record: R) -> R:
+        return self._records.with_field(record, self.field, self.of(record) - 1)
+
     def may_skip_read(self, write: Write[R]) -> bool:
         return write.source != PROGRAM or all(self.of(new.record) == 1 for _, new in write.written())
 
@@ -78,7 +82,7 @@ class Revisions(Participant, Generic[R]):
             revision = self.of(new.record)
             if write.kind == PUT and write.source == PROGRAM:
                 self.refuse_stale(new.key, revision - 1, stored if exists else None)
-            if revision <= stored:
+            if revision <= stored and not (write.source == LOAD and _replaces_nothing(write, row, new)):
                 revision = stored + 1
                 row.new = write.encoder.again(new, self._records.with_field(new.record, self.field, revision))
             earlier[row.row_key] = revision
@@ -97,3 +101,11 @@ class Revisions(Participant, Generic[R]):
             stored=stored,
             key=row,
         )
+
+
+def _replaces_nothing(write: Write[R], row: RowChange[R], new: NewRow[R]) -> bool:
+    """Tell whether a loaded row is new, or is stored already as its load has written it."""
+    if row.old is None:
+        return True
+    places = write.encoder.stored.places(row.encoded_key)
+    return new.may_repeat and all(write.seen.get(place) == new.puts[place] for place in places)

@@ -3,20 +3,25 @@
 The time is that of the transaction's `start_ts`, which comes from PD, so it costs no request and no client's clock
 matters. A row that already has a later time keeps it: a pessimistic transaction can replace a row that is newer than
 its start, and a load can bring any time.
+
+A loaded row that brings the stored time and other values is an edited export, so it gets the time of its write.
 """
 
 from __future__ import annotations
 
 import contextlib
+from collections.abc import Iterable
 from typing import Any
 
 from pytikv._dates import datetime
 from pytikv.model.errors import RowError, SchemaError, shown
 from pytikv.model.records.classes import Records
+from pytikv.model.records.equality import is_kept
 from pytikv.model.records.fields import is_repeated
 from pytikv.model.records.hints import arms
-from pytikv.model.rows.changes import CONVERT, INSERT, LOAD, PROGRAM, PUT, UPDATE, Write
+from pytikv.model.rows.changes import CONVERT, INSERT, LOAD, PROGRAM, PUT, UPDATE, RowChange, Write
 from pytikv.model.rows.expiry import time_at
+from pytikv.model.rows.new_rows import NewRow
 from pytikv.model.rows.participants import Participant
 from pytikv.model.storage.table_schema import TableSchema
 
@@ -24,11 +29,13 @@ from pytikv.model.storage.table_schema import TableSchema
 class Updated(Participant):
     """Sets the field. Raises SchemaError if it cannot hold the time."""
 
-    def __init__(self, field: str, schema: TableSchema, records: Records[Any]) -> None:
+    def __init__(self, field: str, schema: TableSchema, records: Records[Any], revision: str | None) -> None:
         if fault := _fault(field, schema, records):
             raise SchemaError(f"table {schema.name!r}: updated={shown(field)} {fault}")
         self._field = self.old_field = field
         self._records = records
+        self._content = [one for one in records.fields.values() if one.name not in (field, revision)]
+        """The fields that the table does not set itself."""
         self.owns = (field, "is the time of the last write, which the table sets itself: leave it out")
 
     def stamp(self, write: Write[Any], record: Any) -> Any:
@@ -47,21 +54,67 @@ class Updated(Participant):
         earlier = self._records.get(record, self._field) if write.kind == UPDATE else None
         return self._with_time(record, _later(write, earlier))
 
+    def draft(self, record: Any) -> Any:
+        time = _instant(self._records.get(record, self._field))
+        if time is None or time.year == datetime.MINYEAR or self._is_unset(record):
+            return record
+        return self._with_time(record, time - datetime.timedelta(milliseconds=1))
+
+    def keys(self, write: Write[Any]) -> Iterable[bytes]:
+        if write.source != LOAD or not write.encoder.schema.groups:
+            return ()
+        # An edit may be in any group.
+        return [place for row in write.rows for place in write.encoder.stored.places(row.encoded_key)]
+
     def revise(self, write: Write[Any]) -> None:
         if write.kind not in (PUT, INSERT) or write.source not in (PROGRAM, LOAD, CONVERT):
             return
-        unset = (None, *self._records.fields[self._field].constant)
         for row, new in write.written():
-            given, earlier = self._records.get(new.record, self._field), None
-            if write.source == LOAD and given not in unset:
-                continue
+            given, earlier = _instant(self._records.get(new.record, self._field)), None
             if row.old is not None:
                 # A put can replace a row that is damaged.
                 with contextlib.suppress(RowError):
-                    earlier = write.encoder.stored.field(row.old, self._field)
-            time = _instant(earlier) if write.source == CONVERT else _later(write, earlier)
-            if time is not None and time != _instant(given):
+                    earlier = _instant(write.encoder.stored.field(row.old, self._field))
+            if write.source == CONVERT:
+                time = earlier
+            elif write.source == LOAD and not self._is_unset(new.record):
+                time = self._time_of_loaded(write, row, new, earlier)
+            else:
+                time = _later(write, earlier)
+            if time is not None and time != given:
                 row.new = write.encoder.again(new, self._with_time(new.record, time))
+
+    def _is_unset(self, record: Any) -> bool:
+        return self._records.get(record, self._field) in (None, *self._records.fields[self._field].constant)
+
+    def _time_of_loaded(
+        self, write: Write[Any], row: RowChange[Any], new: NewRow[Any], earlier: datetime.datetime | None
+    ) -> datetime.datetime | None:
+        """Return the time for a loaded row that brings one. `earlier` is the stored time."""
+        given = _instant(self._records.get(new.record, self._field))
+        if given is None or earlier is None or row.is_expired:
+            return given
+        if given == earlier and self._is_changed(write, row, new):
+            return _later(write, earlier)
+        # The first write of the row may have moved its time, and the second must not take that back.
+        if new.may_repeat and given < earlier and not self._is_changed(write, row, new):
+            return earlier
+        return given
+
+    def _is_changed(self, write: Write[Any], row: RowChange[Any], new: NewRow[Any]) -> bool:
+        """Tell whether a program would read other values from a new row than from the old one."""
+        records, places = self._records, write.encoder.stored.places(row.encoded_key)
+        held = [value for place in places if (value := write.seen.get(place)) is not None]
+        if held == [new.puts[place] for place in places]:
+            return False
+        try:
+            old = write.encoder.stored.record(row.row_key, held)
+        except RowError:
+            return True
+        if not is_kept(records.extras(old), records.extras(new.record)):
+            return True
+        pairs = ((records.get(old, one.name), records.get(new.record, one.name), one.hint) for one in self._content)
+        return not all(is_kept(before, after, hint) for before, after, hint in pairs)
 
     def _with_time(self, record: Any, time: datetime.datetime) -> Any:
         if self._records.kind != "protobuf":

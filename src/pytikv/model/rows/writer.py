@@ -10,6 +10,7 @@ from pytikv.client.txn.for_tables.access import is_strict
 from pytikv.client.txn.for_tables.record_batches import Item, Operation
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import TikvError
+from pytikv.model.catalog.links import Link
 from pytikv.model.catalog.table_catalog import Catalog
 from pytikv.model.errors import ReferenceViolation, read_only, shown
 from pytikv.model.rows.changes import CONVERT, DELETE, INSERT, LOAD, PROGRAM, PUT, UPDATE, UPKEEP, RowChange, Write
@@ -195,6 +196,38 @@ class Writer(Generic[R]):
         """Tell whether a record was refused because of its parent or its children."""
         return isinstance(error, ReferenceViolation)
 
+    def orphans(self, error: TikvError) -> Mapping[bytes, tuple[bytes, TikvError]]:
+        """Return all rows without a parent that the error of a transaction knows."""
+        return error._orphans if isinstance(error, ReferenceViolation) else {}  # noqa: SLF001 (not for programs)
+
+    @property
+    def own_links(self) -> list[Link]:
+        """The references from the table to itself that its latest write had to keep."""
+        return [link for link in self.way.steps.duty.links if link.target.place == link.child]
+
+    def own_parents(self, new: NewRow[R]) -> list[bytes]:
+        """Return the stored keys of the rows in this table that a row of `put_operation` refers to."""
+        write = self.request(PUT)
+        return [key for one in self.way.steps.participants for key in one.own_parents(write, new)]
+
+    def in_order(self, operations: Sequence[Operation]) -> Sequence[Operation]:
+        """Return puts of this table so that parents come before their children, except in cycles."""
+        if not self.own_links:
+            return operations
+        from pytikv.model.rows.parents_first import parents_first
+
+        by_key = {operation.row_key: operation for operation in operations}
+
+        def parents_of(row_key: bytes) -> list[bytes]:
+            return [key for key in self.own_parents(by_key[row_key].row) if key in by_key]
+
+        return [by_key[key] for group in parents_first(by_key, parents_of) for key in group]
+
+    def note_lost_commit(self, rows: Sequence[NewRow[R]]) -> None:
+        """Note that some rows may have been written, before they are written again."""
+        for new in rows:
+            new.may_repeat = True
+
     def reaches_unwritten(self, key: Any, put: Item) -> TikvError:
         """Return the error for the deletion of a row, which would cascade to the row of a put that was not written."""
         text = (
@@ -226,6 +259,17 @@ class Writer(Generic[R]):
             record = self.request(PUT, LOAD if replaces else PROGRAM).stamped(record)
         new = self.encoder.new_row(record)
         new.has_new_id, new.is_loaded = id is not None, replaces
+        return self._operation(new)
+
+    def draft_operation(self, record: R) -> Operation:
+        """Encode a loaded record for a write that its load will replace. Raises RowError."""
+        for one in self.way.participants:
+            record = one.draft(record)
+        new = self.encoder.new_row(record)
+        new.is_loaded = True
+        return self._operation(new)
+
+    def _operation(self, new: NewRow[R]) -> Operation:
         place = self._layout.unsharded_key(new.encoded_key)
         return Operation(self, place, (self.home[1], given_key(new.key)), new.size, new, new.row_key)
 

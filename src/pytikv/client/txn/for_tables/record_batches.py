@@ -29,9 +29,10 @@ If a flush is interrupted (KeyboardInterrupt, cancellation, a closed client), th
 sent but not reported as unprocessed, with an undetermined outcome.
 
 Tables with references are written in *stages*: puts with parents first, then deletions with children first. Within a
-table, a record that is refused because of another row is tried again with the others of its kind, and puts are tried
-again before the first deletion. A put that is still not written may have been meant to move its row away from a deleted
-parent, so a deletion that would cascade to that row is refused, also in a later flush.
+table, a record that is refused because of another row is tried again with the others of its kind, parents first, and
+puts are tried again before the first deletion. A transaction names all its rows that lack a parent, so it is not split
+for them. A put that is still not written may have been meant to move its row away from a deleted parent, so a deletion
+that would cascade to that row is refused, also in a later flush.
 
 A batch is not one transaction: readers may see some records before others. To write all or nothing, use a transaction.
 
@@ -112,6 +113,21 @@ class RowWriter(Protocol):
 
     def depends_on_others(self, error: TikvError) -> bool:
         """Tell whether a record was refused because of a row that the batch may still write or delete."""
+        ...
+
+    def orphans(self, error: TikvError) -> Mapping[bytes, tuple[bytes, TikvError]]:
+        """Return all rows without a parent that the error of a transaction knows.
+
+        For the stored key of each, the result has that of the missing parent, and the row's own error.
+        """
+        ...
+
+    def in_order(self, operations: Sequence[Operation]) -> Sequence[Operation]:
+        """Return puts of this table so that parents come before their children, except in cycles."""
+        ...
+
+    def note_lost_commit(self, rows: Sequence[Any]) -> None:
+        """Note that some rows may have been written, before they are written again."""
         ...
 
     def reaches_unwritten(self, key: Any, put: Item) -> TikvError:
@@ -220,6 +236,7 @@ class AsyncBatchWriter(AsyncWriter[Item]):
         self._refused: dict[_Place, TikvError] = {}  # in this flush, by others' unique values or references
         self._lost: Counter[_Place] = Counter()  # in this flush, the undetermined commits of each row
         self._has_released = False  # whether a transaction since then may have removed such a reason
+        self._related: set[bytes] = set()  # in this flush, the row keys of the puts that may be parents
         self._unwritten: dict[bytes, Item] = {}  # by row key, the open and the failed puts in tables with references
 
     async def put(self, table: TableLike[R], record: R) -> Item:
@@ -295,6 +312,7 @@ class AsyncBatchWriter(AsyncWriter[Item]):
                 self._known.update(self._met)
                 self._met.clear()
                 self._lost.clear()
+                self._related.clear()
         return self._flushed()
 
     def _note_unwritten(self, operations: Sequence[Operation]) -> None:
@@ -302,7 +320,9 @@ class AsyncBatchWriter(AsyncWriter[Item]):
         for operation in operations if related else ():
             if operation.row is None:
                 self._unwritten.pop(operation.row_key, None)
-            elif operation.writer in related:
+                continue
+            self._related.add(operation.row_key)
+            if operation.writer in related:
                 self._unwritten[operation.row_key] = operation.item
 
     async def _write_stages(self, stages: Sequence[Sequence[Operation]]) -> None:
@@ -312,28 +332,44 @@ class AsyncBatchWriter(AsyncWriter[Item]):
             pieces = engine.batches(stage, _size_of, int(backend.prewrite_bytes * _ROOM))
             await engine.run_bounded(backend.rt, [partial(self._write, piece) for piece in pieces], self._concurrency)
         # Rows that refer to each other in a cycle can only be written together.
-        if stages and not all(isinstance(error, KeyExists) for error in self._refused.values()):
+        if stages and self._refused_by_references():
             self._has_released = True
         while self._refused and self._has_released:
             self._has_released = False
-            again, self._refused = [self._sent[place] for place in self._refused], {}
-            for may_cascade in (False, True):
-                if some := [operation for operation in again if _may_cascade(operation) == may_cascade]:
-                    await self._write(some)
+            await self._write_again(list(self._refused))
+            # The search for a row with a taken unique value may have cut a cycle in two.
+            related = self._refused_by_references()
+            if not self._has_released and 1 < len(related) < len(self._refused):
+                await self._write_again(related)
+
+    def _refused_by_references(self) -> list[_Place]:
+        return [place for place, error in self._refused.items() if not isinstance(error, KeyExists)]
+
+    async def _write_again(self, places: Sequence[_Place]) -> None:
+        """Try refused records again: first those that cannot cascade, and then the others."""
+        again = [self._sent[place] for place in places]
+        for place in places:
+            del self._refused[place]
+        if early := [operation for operation in again if not _may_cascade(operation)]:
+            await self._write(_parents_first(early))
+        if late := list(filter(_may_cascade, again)):
+            await self._write(late)
 
     async def _write(self, operations: Sequence[Operation]) -> None:
-        """Write records in one transaction. If one of them is refused, split them in half."""
+        """Write records in one transaction. If one is refused, and the error does not say which, split them in half."""
         try:
             await self._recorded(operations, self._commit(operations))
         except TikvError as error:
+            if orphans := operations[0].writer.orphans(error):
+                await self._write_others(operations, orphans)
+                return
             may_pass_later = isinstance(error, KeyExists) or operations[0].writer.depends_on_others(error)
             if len(operations) == 1 and may_pass_later:
                 self._refused[operations[0].place] = error
                 return
             if len(operations) == 1 or not isinstance(error, _REFUSALS):
                 for operation in operations:
-                    del self._sent[operation.place]
-                    self.result.note(operation.item, error, self._lost[operation.place])
+                    self._give_up(operation, error)
                 return
             middle = len(operations) // 2
             await self._write(operations[:middle])
@@ -344,6 +380,27 @@ class AsyncBatchWriter(AsyncWriter[Item]):
             for operation in operations if self._unwritten else ():
                 self._unwritten.pop(operation.row_key, None)
             self.result.written += len(operations)
+
+    async def _write_others(
+        self, operations: Sequence[Operation], orphans: Mapping[bytes, tuple[bytes, TikvError]]
+    ) -> None:
+        """Write records without the orphans. Those whose parent is in this flush are tried again later."""
+        others = []
+        for operation in operations:
+            if operation.row_key not in orphans:
+                others.append(operation)
+                continue
+            parent, error = orphans[operation.row_key]
+            if parent in self._related:
+                self._refused[operation.place] = error
+            else:
+                self._give_up(operation, error)
+        if others:
+            await self._write(others)
+
+    def _give_up(self, operation: Operation, error: TikvError) -> None:
+        del self._sent[operation.place]
+        self.result.note(operation.item, error, self._lost[operation.place])
 
     def _recorded(self, operations: Sequence[Operation], work: Coroutine[Any, Any, None]) -> Coroutine[Any, Any, None]:
         """Return `work`. If the client is observed, it counts as an operation of each table that it writes."""
@@ -371,6 +428,8 @@ class AsyncBatchWriter(AsyncWriter[Item]):
                 has_released = await run_escalating(self._db, _bounded, work, tables, operations, spared, **_OPTIONS)
             except CommitUndetermined:
                 self._lost.update(operation.place for operation in operations)
+                for writer, (rows, _) in tables.items():
+                    writer.note_lost_commit(rows)
                 if lost == _LOST_COMMITS - 1:
                     raise
             else:
@@ -394,6 +453,14 @@ def _stages(operations: Sequence[Operation]) -> tuple[list[Sequence[Operation]],
         rank = ranks[operation.writer]
         (late if rank and operation.row is None else early)[rank].append(operation)
     return [early[rank] for rank in sorted(early)], [late[rank] for rank in sorted(late, reverse=True)]
+
+
+def _parents_first(operations: Sequence[Operation]) -> list[Operation]:
+    """Order records so that the first half of them rarely needs a row of the second."""
+    tables: dict[RowWriter, list[Operation]] = defaultdict(list)
+    for operation in operations:
+        tables[operation.writer].append(operation)
+    return [operation for writer, own in tables.items() for operation in writer.in_order(own)]
 
 
 def _by_table(operations: Sequence[Operation]) -> _Tables:
