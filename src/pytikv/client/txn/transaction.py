@@ -158,6 +158,8 @@ class AsyncTransaction(AsyncScans):
                 self._nest().begin_inside(self, surrounding_transactions())
             if options.isolation == "serializable":
                 writes.log = ReadLog(self.start_ts)
+            if writes.retry is not None and writes.retry.likely_keys:
+                await self._reads().fetch_ahead(writes.retry.likely_keys)
             self._life.state = OPEN
         finally:
             self._life.leave()

@@ -94,6 +94,10 @@ class SnapshotReader:
         value: bytes | None = answer
         return value
 
+    def cached_keys(self, most_bytes: int) -> list[bytes]:
+        """Return the keys that were read singly or in batches, or none if they take more than `most_bytes`."""
+        return list(self._cache) if CACHE_BYTES - self._cache_left <= most_bytes else []
+
     async def get_with_commit_ts(self, key: bytes) -> tuple[bytes, int] | None:
         """Return the value and its commit timestamp, or None if the key does not exist."""
         began = self._now()

@@ -64,6 +64,14 @@ class TransactionReads:
         self._reader = engine.SnapshotReader(self._writes.backend, self._start_ts, self._options._read_options)
         return self._reader
 
+    def cached_keys(self, most_bytes: int) -> list[bytes]:
+        """See `SnapshotReader.cached_keys`."""
+        return [] if self._reader is None else self._reader.cached_keys(most_bytes)
+
+    async def fetch_ahead(self, keys: Sequence[bytes]) -> None:
+        """Read keys into the cache. They count as read only when the program asks for them."""
+        await (await self.reader()).batch_get(keys)
+
     async def _scan_reader(self) -> engine.SnapshotReader:
         pipeline = self._writes.pipeline
         if pipeline is not None and pipeline.has_flushed:

@@ -16,7 +16,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Callable, Sequence
-from typing import Any
+from typing import Any, Final
 
 from pytikv.calls.blocks import surrounding_transactions
 from pytikv.calls.current import current_deadline, end_of_call
@@ -32,6 +32,8 @@ from pytikv.client.txn.writes.transaction_writes import TransactionWrites
 from pytikv.errors import DeadlineExceeded, Outcome, ReadConflict, TikvError, TransactionError, WriteConflict
 from pytikv.observe.telemetry import gave_up
 
+_FETCHED_AHEAD_BYTES: Final = 256 << 10
+
 
 class Attempts:
     """The state of one call. Belongs to one task or thread, which must call `end` however the call ends.
@@ -42,6 +44,8 @@ class Attempts:
     made = 0
     can_repeat: Callable[[], bool] | None = None
     """Tells whether the program's code would really run again after a failed commit. None: it would."""
+    likely_keys: Sequence[bytes] = ()
+    """The keys that the attempt before has read. One that holds up a queue fetches them in one round trip."""
     _began = 0.0
     _attempt_began = 0.0
     _attempt_s = 0.0
@@ -139,6 +143,7 @@ class Attempts:
             self._give_up(error, self._advice or _lock_advice(error, txn))
             return False
         self.used_iterators().end_attempt(fn, args)
+        self.likely_keys = () if txn._made_reads is None else txn._made_reads.cached_keys(_FETCHED_AHEAD_BYTES)
         if isinstance(error, TransactionError):
             self._conflicts = (1 if self._conflicts is None else self._conflicts[0] + 1), now, str(error)
         self._pause_s = policy.pause_s(self.made, now, self._backend.rt.rng.random()) if must_pause else 0.0
@@ -191,6 +196,8 @@ class Attempts:
                 if not self._policy().allows_another(self.made, rt.now()):
                     self._give_up(error, wording.turn_advice(str(self._place), rt.now() - began))
                     return False
+        if self._place is None or not self._place.has_queued or len(self.likely_keys) < 2:
+            self.likely_keys = ()
         self._attempt_began = rt.now()
         return True
 

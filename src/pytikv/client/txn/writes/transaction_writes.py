@@ -29,6 +29,7 @@ class Retry(Protocol):
     """The call that a transaction is an attempt of; see `retries.attempts`."""
 
     is_own: bool
+    likely_keys: Sequence[bytes]
 
     def admit(self, writes: TransactionWrites, stretches: Sequence[Stretch], start_ts: int) -> None:
         """Raise WriteConflict if the attempt should wait for its turn instead of committing."""

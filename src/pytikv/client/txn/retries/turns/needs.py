@@ -1,8 +1,8 @@
 """Which turns a transaction needs, by what its last attempt has read and written. Pure.
 
-A transaction needs a turn *alone* at each row that it writes, and at each range that it reads and writes into. It
-*shares* the turn at a range that it only reads. It needs none at a row that it only reads, until that row makes it
-fail. So readers never exclude each other, and neither do transactions that insert into a range without reading it.
+A transaction needs a turn *alone* at each range that it reads and writes into, and at each busy row that it writes. It
+*shares* the turn at a range that it only reads, and at a row that it only reads and that has made it fail. So readers
+never exclude each other, and neither do transactions that insert into a range without reading it.
 """
 
 from __future__ import annotations
@@ -109,16 +109,14 @@ def cause_of(key: bytes, is_range: bool, ranges: Needs) -> Turn:
     return next((turn for turn in candidates if turn.has(key)), Turn(key))
 
 
-def needs_after(cause: Turn, ranges: Needs, written: Sequence[bytes], read_rows: Iterable[Turn]) -> Needs:
-    """Return the turns for the next attempt. `read_rows`: the rows that were only read, and have made attempts fail."""
-    alone = [*ranges.alone[:MAX_RANGES], *map(Turn, written[:MAX_ROWS])]
-    shared = [*ranges.shared[:MAX_RANGES], *itertools.islice(read_rows, MAX_ROWS)]
-    if is_written(cause, ranges, written):
-        alone.insert(0, cause)
-    else:
-        shared.insert(0, cause)
-    own = dict.fromkeys(alone)
-    return Needs(tuple(own), tuple(dict.fromkeys(turn for turn in shared if turn not in own)))
+def needs_after(cause: Turn, ranges: Needs, written: Sequence[bytes], busy_rows: Iterable[Turn]) -> Needs:
+    """Return the turns for the next attempt. `busy_rows`: those at which this call or others have failed."""
+    alone: dict[Turn, None] = {}
+    shared: dict[Turn, None] = {}
+    rows = itertools.islice(busy_rows, MAX_ROWS)
+    for turn in (cause, *ranges.alone[:MAX_RANGES], *ranges.shared[:MAX_RANGES], *rows):
+        (alone if is_written(turn, ranges, written) else shared)[turn] = None
+    return Needs(tuple(alone), tuple(shared))
 
 
 def is_written(turn: Turn, ranges: Needs, written: Sequence[bytes]) -> bool:

@@ -19,7 +19,6 @@ from pytikv.client.txn.retries.turns.needs import (
     Needs,
     Turn,
     cause_of,
-    is_written,
     needs_after,
     needs_of_ranges,
 )
@@ -54,15 +53,14 @@ class Place:
         turns = backend.shared.get(Turns) or backend.shared.setdefault(Turns, Turns())
         self._queues, self._rivals = turns.queues, turns.rivals
         self._ticket: Ticket | None = None
-        self._locks: StoreLocks | None = None
         self._needs = Needs()
-        self._read_rows: dict[Turn, None] = {}
+        self._failed_rows: dict[Turn, None] = {}
         self._stopped_at: Turn | None = None
         self._quick_retries = _QUICK_RETRIES
         self.cause: Turn | None = None
         """The turn at which the last attempt has failed or stopped."""
-        self.is_only_read = False
-        """Whether that attempt did not write there."""
+        self.has_queued = False
+        """Whether the last wait was behind other calls."""
 
     # --- before a commit ----------------------------------------------------------------------------------------------
 
@@ -96,41 +94,44 @@ class Place:
         if cause is None:
             self.give_up_turn()
             return True
-        self.cause, self.is_only_read = cause, not is_written(cause, ranges, written)
-        if cause.end is None and self.is_only_read:
-            self._read_rows[cause] = None
+        self.cause = cause
+        if cause.end is None:
+            self._failed_rows[cause] = None
+        rows = [*_first_lock(writes), *self._failed_rows, *self._busy_rows(written)]
+        needs = needs_after(cause, ranges, written, rows)
 
+        # A conflict of reads is costly, so a single one without a rival in this client points to another client.
+        is_unexplained = stopped_at is None and isinstance(error, ReadConflict) and self._was_alone()
         has_failed_in_turn = self._has_waited() and self._needs.covers(cause)
-        self._needs = needs_after(cause, ranges, written, self._read_rows)
-        # A conflict of reads is costly, so one without a queue in this client is enough to suspect another client.
-        if has_failed_in_turn or (stopped_at is None and isinstance(error, ReadConflict) and self._was_alone()):
-            self._rivals.note(self._own_turns_for(cause, ranges, writes), self._backend.rt.now())
-        if has_failed_in_turn and self._quick_retries:
+        if has_failed_in_turn or is_unexplained:
+            self._rivals.note(self._turn_of_rivals(cause, needs, writes), self._backend.rt.now())
+
+        # A holder keeps its place, unless others queue at a further turn that it needs.
+        may_keep = has_failed_in_turn or (self._has_waited() and not self._queues.is_wanted(cause))
+        if may_keep and self._quick_retries:
             self._quick_retries -= 1
             return False
-
         self.leave()
-        if self.is_only_read and not self._quick_retries:
-            # The turns of a reader that cannot win would only hold up the writers.
-            self._needs = Needs()
-            return True
-        return has_failed_in_turn
+        # The turns of a reader that cannot win would only hold up the writers.
+        is_hopeless = cause in needs.shared and not self._quick_retries
+        self._needs = Needs() if is_hopeless else needs
+        return is_hopeless or has_failed_in_turn
+
+    def _busy_rows(self, written: Sequence[bytes]) -> list[Turn]:
+        return self._queues.queued_rows(written) + self._rivals.among(map(Turn, written), self._backend.rt.now())
 
     def _has_waited(self) -> bool:
         return self._ticket is not None and self._ticket.written is None
 
     def _was_alone(self) -> bool:
-        """Tell whether no other call of this client has a ticket, or the commit had the turn of its range."""
-        return self._ticket is not None or not self._queues.tickets
+        """Tell whether the commit had the turn of its range, or no call of this client had any turn."""
+        return not self._has_waited() and (self._ticket is not None or not self._queues.tickets)
 
-    def _own_turns_for(self, cause: Turn, ranges: Needs, writes: TransactionWrites) -> list[Turn]:
+    def _turn_of_rivals(self, cause: Turn, needs: Needs, writes: TransactionWrites) -> list[Turn]:
         """Return the turn that the rivals at `cause` need alone too, if there is one."""
-        if not self.is_only_read:
+        if cause in needs.alone:
             return [cause]
-        # Pessimistic transactions with the same first lock already run one after another.
-        if writes.locks is not None and writes.locks.primary is not None:
-            return [Turn(self._backend.codec.decode_key(writes.locks.primary))]
-        return list(ranges.alone[:1]) if cause.end is not None else []
+        return [] if writes.locks is None and cause.end is None else list(needs.alone[:1])
 
     # --- between attempts ---------------------------------------------------------------------------------------------
 
@@ -140,6 +141,7 @@ class Place:
     async def wait(self, until: float, attempt_s: float) -> bool:
         """Wait for the turns while their queues move. Return False if they have not come at `until`."""
         backend, now = self._backend, self._backend.rt.now
+        self.has_queued = False
         if self.cause is None or not any(self._needs):
             return True
         if self._ticket is None:
@@ -166,14 +168,14 @@ class Place:
                 await rt.wait(ticket.come, min(rt.now() + patience_s / 2, until))
             self._queues.pass_stalled(ticket, rt.now(), patience_s)
         await self._lock(ticket, until, patience_s)
+        self.has_queued = ticket.come is not None or ticket.locks is not None
         ticket.since = rt.now()
         return True
 
     async def _lock(self, ticket: Ticket, until: float, patience_s: float) -> None:
         """Take or inherit the locks of those turns that other clients want too."""
         now, alone = self._backend.rt.now, ticket.needs.alone
-        self._locks = earlier = self._locks or ticket.inherited
-        ticket.inherited = None
+        earlier = ticket.locks
         wanted = self._rivals.among(alone, now())
         if earlier is not None and earlier.serves(alone, now()):
             earlier.uses_left -= 1
@@ -181,7 +183,7 @@ class Place:
         if earlier is not None:
             wanted = wanted or [turn for turn in earlier.turns if turn in alone]
             await earlier.release()
-            self._locks = None
+            ticket.locks = None
         if not wanted:
             return
 
@@ -189,7 +191,7 @@ class Place:
             ticket.since = now()
             self._rivals.note(wanted, now())
 
-        self._locks = locks = StoreLocks(self._backend, wanted)
+        ticket.locks = locks = StoreLocks(self._backend, wanted)
         await locks.take(until, patience_s, on_progress)
         locks.uses_left -= 1
         if locks.has_met_rival:
@@ -207,17 +209,12 @@ class Place:
 
     def leave(self) -> None:
         """Leave the queues, and pass the locks on to the next call or release them. May be called again."""
-        ticket, now = self._ticket, self._backend.rt.now()
-        if ticket is None:
+        if self._ticket is None:
             return
-        locks = self._locks or ticket.inherited
-        is_passed_on = self._queues.leave(ticket, now, locks)
-        # The call before may have passed its locks on at the last moment.
-        late = None if ticket.inherited is locks else ticket.inherited
-        self._ticket = self._locks = None
-        for unused in (None if is_passed_on else locks, late):
-            if unused is not None:
-                unused.release_later()
+        locks = self._queues.leave(self._ticket, self._backend.rt.now())
+        self._ticket = None
+        if locks is not None:
+            locks.release_later()
 
 
 def _ranges_of(writes: TransactionWrites, stretches: Sequence[Stretch]) -> Needs:
@@ -226,6 +223,13 @@ def _ranges_of(writes: TransactionWrites, stretches: Sequence[Stretch]) -> Needs
     buffer = writes.buffer
     written = [key for key in buffer.sorted_keys() if buffer.written(key) is not None]
     return needs_of_ranges(stretches, written, lambda key: buffer.get(key).found is not None)
+
+
+def _first_lock(writes: TransactionWrites) -> list[Turn]:
+    """Return the turn of a pessimistic transaction's first lock. Those who share it run one after another anyway."""
+    if writes.locks is None or writes.locks.primary is None:
+        return []
+    return [Turn(writes.backend.codec.decode_key(writes.locks.primary))]
 
 
 def _cause_of(error: WriteConflict, ranges: Needs) -> Turn | None:

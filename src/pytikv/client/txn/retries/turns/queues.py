@@ -14,6 +14,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from typing import Any, Final
 
 from pytikv.client.txn.retries.turns.needs import Needs, Turn
+from pytikv.client.txn.retries.turns.store_locks import StoreLocks
 from pytikv.rt.locks import mutex
 from pytikv.rt.shared import SharedFuture
 
@@ -27,7 +28,7 @@ ABANDONED_S: Final = 60.0
 class Ticket:
     """A call's place in the queues of its turns."""
 
-    __slots__ = ("after", "before", "come", "inherited", "needs", "number", "since", "written")
+    __slots__ = ("after", "before", "come", "locks", "needs", "number", "since", "written")
 
     def __init__(self, needs: Needs, written: Sequence[bytes] | None = None) -> None:
         self.needs = needs
@@ -40,8 +41,8 @@ class Ticket:
         """Set if the call has to wait."""
         self.since: float | None = None
         """When the turn came, or its holder last showed progress. None while the call waits."""
-        self.inherited: Any = None
-        """What the call before has passed on with the turn."""
+        self.locks: StoreLocks | None = None
+        """The locks at the stores that the call has taken, or that the call before has passed on with the turn."""
 
 
 class _Queue:
@@ -87,6 +88,15 @@ class Queues:
             self._add(ticket, before, now)
         return True
 
+    def queued_rows(self, keys: Iterable[bytes]) -> list[Turn]:
+        """Return the turns of those keys that have a queue."""
+        return [Turn(key) for key in keys if key in self._rows]
+
+    def is_wanted(self, turn: Turn) -> bool:
+        """Tell whether any ticket is at a turn, or at a range that overlaps it."""
+        with self._mutex:
+            return any(True for _ in self._in_the_way(Needs(alone=(turn,))))
+
     def busy_row(self, written: Iterable[bytes]) -> Turn | None:
         """Return the turn of a row whose holder a commit of these keys would make fail, or None."""
         with self._mutex:
@@ -106,33 +116,32 @@ class Queues:
                 self._add(ticket, (), now)
         return None
 
-    def leave(self, ticket: Ticket, now: float, legacy: object = None) -> bool:
-        """Take a ticket out, even one that still waits. May be called again.
+    def leave(self, ticket: Ticket, now: float) -> StoreLocks | None:
+        """Take a ticket out, even one that still waits. Return its locks, unless the next call has inherited them.
 
-        Return whether a call whose turn has come now has inherited `legacy`.
+        May be called again.
         """
         with self._mutex:
             due = self._remove(ticket, now)
+            locks, ticket.locks = ticket.locks, None
             if due:
-                due[0].inherited = legacy
-        for other in due:
-            if other.come is not None:
-                other.come.set_result(None)
-        return bool(due)
+                due[0].locks, locks = locks, None
+        _wake(due)
+        return locks
 
     def pass_stalled(self, ticket: Ticket, now: float, patience_s: float) -> None:
         """End the turns directly before a ticket whose holders have shown no progress for `patience_s`."""
         with self._mutex:
             stalled = [other for other in ticket.before if _is_older(other, now - patience_s)]
-        for other in stalled:
-            self.leave(other, now)
+            due = [later for other in stalled for later in self._remove(other, now)]
+        _wake(due)
 
     def _make_room(self, now: float) -> None:
         """Drop the oldest ticket of a full table if its call was abandoned. Nobody may ever wait behind that one."""
         with self._mutex:
             oldest = next(iter(self.tickets)) if self._is_full() else None
-        if oldest is not None and _is_older(oldest, now - ABANDONED_S):
-            self.leave(oldest, now)
+            due = self._remove(oldest, now) if oldest is not None and _is_older(oldest, now - ABANDONED_S) else []
+        _wake(due)
 
     # --- with the mutex -----------------------------------------------------------------------------------------------
 
@@ -202,6 +211,12 @@ def _link(before: Iterable[Ticket], later: Ticket) -> None:
     for earlier in before:
         earlier.after[later] = None
         later.before[earlier] = None
+
+
+def _wake(due: Iterable[Ticket]) -> None:
+    for ticket in due:
+        if ticket.come is not None:
+            ticket.come.set_result(None)
 
 
 def _is_older(ticket: Ticket, time: float) -> bool:
