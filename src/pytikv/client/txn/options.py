@@ -249,7 +249,7 @@ class TxnOptions:
     lock_ttl_ms: int | None = field(default=None, metadata=_kind(_count(1, 3_600_000)))
     """Milliseconds after which the locks expire if the client is silent. None: 3 to 20 s by size; 20 s in pessimistic
     and large transactions. Heartbeats prolong them every 10 s, so a smaller value lets others end a transaction that
-    takes longer."""
+    takes longer. With None, a serializable commit or a pessimistic async commit expires after 3 s of silence."""
 
     fair_locking: bool = field(default=False, metadata=_FLAG)
     """Pessimistic transactions: whether a key that changed meanwhile is locked nevertheless, instead of waiting again.

@@ -11,7 +11,6 @@ import contextlib
 from collections.abc import Collection, Iterable, Iterator, Sequence
 from typing import Any
 
-from pytikv.client.txn.for_tables.access import give_way
 from pytikv.model.catalog.duties import Duty
 from pytikv.model.catalog.links import Link
 from pytikv.model.errors import ReferenceViolation
@@ -83,8 +82,6 @@ class References(Participant):
         if write.duty.children and (deleted := [row.old for row in write.rows if row.old and row.new is None]):
             consequences.cascade.add(self._table, deleted)
         if running is None:
-            # A pessimistic child or delete reads after it has taken its guards, so it waits for others' commits.
-            give_way(pending.txn)
             pending.shared[_Consequences] = consequences
             try:
                 await consequences.run()

@@ -150,6 +150,7 @@ def _writes_b(request: Any) -> bool:
 
 def test_a_large_optimistic_write_is_kept_alive(store: Store, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("pytikv.client.txn.writes.committer.HEARTBEAT_BYTES", 100)
+    monkeypatch.setattr("pytikv.client.txn.writes.committer.BASE_TTL_BYTES", 10)
     store.split(b"b")
     node = store.node(timeout=60)
     node.faults = [Fault("KvPrewrite", "drop request", n, _writes_b) for n in range(16)]

@@ -28,6 +28,7 @@ from pytikv.client.requests.call import Call
 from pytikv.client.txn.admin.range_task import OnProgress, Progress, RangeTask
 from pytikv.client.txn.backend.interface import TxnBackend
 from pytikv.client.txn.backend.key_errors import key_error, user_key
+from pytikv.client.txn.locks.quick_beat import without_mark
 from pytikv.client.txn.locks.resolver import LockResolver
 from pytikv.codec.api import KeyCodec
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
@@ -75,7 +76,7 @@ def _lock_info(lock: kvrpcpb.LockInfo, kind: kvrpcpb.Op, codec: KeyCodec) -> Loc
         ttl_ms=lock.lock_ttl,
         for_update_ts=Timestamp(lock.lock_for_update_ts),
         min_commit_ts=Timestamp(lock.min_commit_ts),
-        txn_size=lock.txn_size,
+        txn_size=without_mark(lock.txn_size),
         use_async_commit=lock.use_async_commit,
         secondaries=tuple(user_key(key, codec) for key in lock.secondaries),
     )

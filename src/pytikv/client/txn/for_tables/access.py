@@ -303,14 +303,6 @@ def write_all(txn: AsyncTransaction, writes: Mapping[bytes, bytes | None]) -> Co
     return txn._write_all(writes)
 
 
-def give_way(txn: AsyncTransaction) -> None:
-    """Let an optimistic commit raise WriteConflict at a pessimistic lock, instead of waiting with its own locks.
-
-    The owner of that lock may be waiting for those, and no store finds such a deadlock: it lasts until they expire.
-    """
-    txn._writes.gives_way = True
-
-
 def show_unchanged(txn: AsyncTransaction, key: bytes, value: bytes) -> None:
     """Let a transaction read a pair that the store got after its start. A lock must keep others from changing it."""
     txn._buffer.show(key, value)

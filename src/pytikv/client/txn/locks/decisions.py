@@ -12,7 +12,8 @@ Only final statuses may be cached. A reader ignores a lock whose transaction is 
 after the reader's timestamp (IGNORE). The reader gets the new value if the transaction committed before (ACCESS).
 Otherwise the reader waits. Writers wait for every transaction that is alive.
 
-*Expiry* uses only PD's time. A lock lives up to and including the millisecond `start + ttl`.
+*Expiry* uses only PD's time. A lock lives up to and including the millisecond `start + ttl`. A commit that has promised
+a quick heartbeat expires sooner (`quick_beat`).
 
 *Async commit*: if the primary says so, the transaction is committed as soon as all its keys are locked.
 `SecondaryCheck` collects the responses about the secondaries. If a lock is missing, the store's response decides:
@@ -27,9 +28,10 @@ from __future__ import annotations
 
 import dataclasses
 import enum
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from typing import Final, NamedTuple
 
+from pytikv.client.txn.locks.quick_beat import has_mark, shortened_ttl_ms, without_mark
 from pytikv.errors import ServerError
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
 from pytikv.types import MAX_TIMESTAMP, Timestamp
@@ -131,12 +133,31 @@ class LockGroup:
     @property
     def is_large(self) -> bool:
         """Whether the locks are resolved by region, not by key."""
-        return any(lock.txn_size >= LITE_BELOW_KEYS for lock in self.locks.values())
+        return any(without_mark(lock.txn_size) >= LITE_BELOW_KEYS for lock in self.locks.values())
 
     @property
     def is_small(self) -> bool:
         """Whether the locks are resolved by key, or together with those of other transactions."""
         return not self.is_pessimistic and not self.is_large
+
+    @property
+    def has_quick_beat(self) -> bool:
+        """Whether the transaction expires before its TTL, which the stores do not know."""
+        return has_mark(self.first.txn_size)
+
+    def ttl_ms(self, status: TxnStatus) -> int:
+        """Return the TTL that counts for the transaction, which is alive."""
+        if not self.has_quick_beat:
+            return status.ttl_ms
+        # The primary key may not be prewritten yet, and then shows no sign of the commit.
+        return shortened_ttl_ms(max(status.ttl_ms, self.first.lock_ttl))
+
+    def needs_any(self, status: TxnStatus, is_held: Callable[[bytes], bool]) -> bool:
+        """Return whether these are locks of an optimistic commit that is known to write a key for which `is_held`."""
+        if self.is_pessimistic or self.first.lock_for_update_ts:
+            return False
+        secondaries = () if status.primary is None else status.primary.secondaries
+        return any(map(is_held, (self.primary, *secondaries)))
 
     def left(self, status: TxnStatus) -> list[bytes]:
         """Return the keys that are still locked after the transaction has ended with `status`.

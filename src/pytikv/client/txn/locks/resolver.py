@@ -8,6 +8,9 @@ an expired transaction. Then the locks are handled as `decisions` says:
 * **Committed or rolled back**: the locks are removed (`removal`). Readers do not wait for that: they ignore the locks
   or read the new value behind them.
 * **Async commit, expired**: the secondaries decide; they are checked region by region.
+* **Silent, after it promised a quick heartbeat** (`quick_beat`): the transaction is ended before its TTL.
+* **An optimistic commit that needs a key of the pessimistic caller**: it is ended, because both would wait for each
+  other. Only commits of other clients get here; ours withdraw (`writes.withdrawal`).
 * **Primary not found** (TxnNotFound): its prewrite may still arrive. Or the transaction was rolled back, and the record
   of this is gone from a key that is written often. After `_MAX_CHECKS` the caller repeats its own request, because the
   lock may be gone as well. After the lock's TTL the transaction is rolled back for good.
@@ -128,16 +131,24 @@ class LockResolver:
         return ReadLocks(tuple(ignore), () if at_once else tuple(access), min(waits, default=0))
 
     async def resolve_for_write(
-        self, locks: Sequence[kvrpcpb.LockInfo], start_ts: int, call: Call, *, resolve_pessimistic_region: bool = False
+        self,
+        locks: Sequence[kvrpcpb.LockInfo],
+        start_ts: int,
+        call: Call,
+        *,
+        resolve_pessimistic_region: bool = False,
+        is_held: Callable[[bytes], bool] | None = None,
     ) -> int:
         """Resolve locks that block a write. Return the milliseconds to wait, or 0 if all were resolved.
 
         `start_ts`: the writer's; 0 if its snapshot needs no protection from these transactions.
-        `resolve_pessimistic_region`: also roll back the transactions' other pessimistic locks in the region. Raises
-        like `resolve_for_read`.
+        `resolve_pessimistic_region`: also roll back the transactions' other pessimistic locks in the region.
+        `is_held`: whether the writer has a pessimistic lock on a wire key. Raises like `resolve_for_read`.
         """
         groups = group_locks(locks)
-        statuses = await self._settle_all(groups, start_ts, call, pessimistic_region=resolve_pessimistic_region)
+        statuses = await self._settle_all(
+            groups, start_ts, call, pessimistic_region=resolve_pessimistic_region, is_held=is_held
+        )
         alive = [(group, status) for group, status in zip(groups, statuses, strict=True) if status.is_alive]
         return min([max(1, await self._wait_ms(group, status, call)) for group, status in alive], default=0)
 
@@ -174,6 +185,7 @@ class LockResolver:
         *,
         in_background: bool = False,
         pessimistic_region: bool = False,
+        is_held: Callable[[bytes], bool] | None = None,
     ) -> list[TxnStatus]:
         statuses: dict[int, TxnStatus] = {}
         small: list[tuple[LockGroup, TxnStatus]] = []
@@ -182,6 +194,8 @@ class LockResolver:
         async def one(place: int, own: Call) -> None:
             group = groups[place]
             status = await self._status(group, start_ts, own, now_ts=now_ts)
+            if status.is_alive and is_held is not None and group.needs_any(status, is_held):
+                status = await self._end(group, own)
             if status.is_final and group.is_small:
                 small.append((group, status))
             else:
@@ -227,6 +241,8 @@ class LockResolver:
                 status, keys = await self._recover(group, status, call)
             except FellBack:
                 status = await self._status(group, start_ts, call, force_sync_commit=True)
+        if status.is_alive and group.has_quick_beat and not await self._wait_ms(group, status, call):
+            status = await self._end(group, call)
         if status.is_alive:
             return status
         if group.is_pessimistic:
@@ -237,7 +253,7 @@ class LockResolver:
 
     async def _wait_ms(self, group: LockGroup, status: TxnStatus, call: Call) -> int:
         """Return the milliseconds until the locks expire, or 0."""
-        return expires_in_ms(group.start_ts, status.ttl_ms, await self._now_ts(call))
+        return expires_in_ms(group.start_ts, group.ttl_ms(status), await self._now_ts(call))
 
     async def _now_ts(self, call: Call) -> int:
         return await self._backend.low_resolution_timestamp(_TIME_AGE_S, call.backoffer.deadline)
@@ -268,11 +284,12 @@ class LockResolver:
             )
             if status is not _NOT_FOUND:
                 return status
-            left_ms = expires_in_ms(group.start_ts, lock.lock_ttl, await self._now_ts(call)) if lock.lock_ttl else 0
+            by_lock = TxnStatus(Fate.ALIVE, ttl_ms=lock.lock_ttl)
+            left_ms = await self._wait_ms(group, by_lock, call) if lock.lock_ttl else 0
             if not left_ms:
                 rollback_if_not_exist = True
             elif group.is_pessimistic:
-                return TxnStatus(Fate.ALIVE, ttl_ms=lock.lock_ttl)
+                return by_lock
             else:
                 cause = f"the primary of transaction {group.start_ts} is not locked"
                 await call.backoffer.backoff(backoff.TXN_NOT_FOUND, cause, at_most_s=left_ms / 1000)

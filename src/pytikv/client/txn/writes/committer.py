@@ -29,6 +29,7 @@ import dataclasses
 import logging
 import math
 from collections.abc import Collection, Sequence
+from functools import partial
 from types import CoroutineType
 from typing import Any, Final, Protocol
 
@@ -39,6 +40,7 @@ from pytikv.client.txn.backend.interface import RequestContext, TxnBackend
 from pytikv.client.txn.backend.key_batches import send_to_key
 from pytikv.client.txn.backend.key_errors import key_error
 from pytikv.client.txn.gc.visibility import Visibility
+from pytikv.client.txn.locks.quick_beat import MANAGED_TTL_MS
 from pytikv.client.txn.options import TxnOptions
 from pytikv.client.txn.serializable.check import ReadCheck
 from pytikv.client.txn.state.buffer import WriteBuffer
@@ -53,6 +55,7 @@ from pytikv.client.txn.writes.cleanup import (
 from pytikv.client.txn.writes.commit_ts import later_timestamp, new_commit_ts
 from pytikv.client.txn.writes.heartbeat import Beat, Heartbeats
 from pytikv.client.txn.writes.plan import (
+    BASE_TTL_BYTES,
     HEARTBEAT_BYTES,
     Plan,
     Terms,
@@ -60,6 +63,7 @@ from pytikv.client.txn.writes.plan import (
     choose_protocol,
     max_commit_ts,
     mutation_key,
+    needs_quick_beat,
 )
 from pytikv.client.txn.writes.presplit import presplit
 from pytikv.client.txn.writes.prewrite import Prewrite
@@ -152,10 +156,7 @@ class Committer:
 
     def __post_init__(self) -> None:
         self.context = self.options._write_context
-        on_primary = None
-        if (self.plan.size > HEARTBEAT_BYTES or (self.check is not None and self.check.is_large)) and self.beat is None:
-            on_primary = self._begin_beat
-        self.prewrite = Prewrite(self.backend, self.terms, self.plan, self.context, on_primary)
+        self.prewrite = Prewrite(self.backend, self.terms, self.plan, self.context, None)
 
     async def run(self, call: Call, conditions: Collection[Condition] = ()) -> None:
         """Commit while `conditions` hold. Raises the TikvError that prevented the commit, or CommitUndetermined."""
@@ -207,6 +208,8 @@ class Committer:
             self._let_stores_commit()
         if len(self.plan.mutations) >= options.presplit_keys:
             await presplit(backend, self.plan, options, call)
+        if terms.for_update_ts or self.plan.size > BASE_TTL_BYTES or (self.check is not None and self.check.is_large):
+            self._keep_locks_alive()
         await as_step(backend.rt.now, "phase", "prewrite", self.prewrite.run(call))
         if self.broken is not None:
             raise self.broken
@@ -247,11 +250,25 @@ class Committer:
             commit_ts = await self._new_commit_ts(call)
             await self._commit_others(await self._commit_primary(commit_ts, call), call)
 
-    def _begin_beat(self) -> None:
+    def _keep_locks_alive(self) -> None:
+        """Choose the heartbeat of a commit that is pessimistic or may take long."""
+        terms, now = self.terms, self.backend.rt.now()
+        if needs_quick_beat(terms, self.options):
+            terms.has_quick_beat = True
+            terms.lock_ttl_ms = MANAGED_TTL_MS + int((now - self.begun_s) * 1000)
+        if self.beat is not None:
+            if terms.has_quick_beat:
+                self.beat.quicken(now)
+        elif terms.has_quick_beat or self.plan.size > HEARTBEAT_BYTES or self.check is not None:
+            self.prewrite.on_primary = partial(self._begin_beat, now)
+
+    def _begin_beat(self, ttl_set_s: float) -> None:
         """Start a heartbeat when the primary has been prewritten, because the other writes may take long."""
         if self.beat is None and not self.terms.is_one_pc:
             self.beat = Beat(self.terms.primary, self.terms.start_ts)
             Heartbeats.of(self.backend).begin(self.beat)
+            if self.terms.has_quick_beat:
+                self.beat.quicken(ttl_set_s)
 
     async def _committed_at(self, call: Call) -> int:
         """Return the commit timestamp from the primary key, or 0 if that key is locked and not committed."""

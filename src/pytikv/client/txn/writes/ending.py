@@ -6,6 +6,7 @@ import dataclasses
 from collections.abc import Collection, Sequence
 from typing import Final, Protocol
 
+from pytikv.client.requests.call import Call
 from pytikv.client.txn.backend.interface import TxnBackend
 from pytikv.client.txn.options import ASSERTION_LEVELS, TxnOptions, at_leaders
 from pytikv.client.txn.reads.snapshot_reader import SnapshotReader
@@ -20,7 +21,6 @@ from pytikv.client.txn.writes.committer import Committer, DirectCommit
 from pytikv.client.txn.writes.pessimistic import PessimisticLocks
 from pytikv.client.txn.writes.pipelined import Pipeline
 from pytikv.client.txn.writes.plan import (
-    MANAGED_TTL_MS,
     Plan,
     Terms,
     broken_assertion,
@@ -28,6 +28,8 @@ from pytikv.client.txn.writes.plan import (
     lock_ttl_ms,
     plan_mutations,
 )
+from pytikv.client.txn.writes.prewrite import MustWithdraw
+from pytikv.client.txn.writes.withdrawal import wait_for_keys
 from pytikv.errors import AssertionFailed, Outcome, TikvError, format_key
 from pytikv.types import Timestamp
 
@@ -46,7 +48,6 @@ class Writes(Protocol):
     pipeline: Pipeline | None
     savepoints: Savepoints | None
     log: ReadLog | None
-    gives_way: bool
 
     def check_commit(self, stretches: Sequence[Stretch], start_ts: int) -> None:
         """Raise an error if the commit must not send its locks."""
@@ -60,7 +61,7 @@ class Ending:
     writes: Writes
     read_ts: Timestamp
     own_id: Timestamp
-    """The start_ts in the transaction's locks. `read_ts` is older if it was given."""
+    """The start_ts in the transaction's locks. `read_ts` is older if it was given. A withdrawal renews it."""
     begun_s: float
     outcome: Outcome = _NOT_APPLIED
     commit_ts: Timestamp | None = None
@@ -106,12 +107,29 @@ class Ending:
                 await check_now(backend, writes.log, check, call)
             self.outcome = _APPLIED
             return
-        if writes.gives_way:
-            committer.prewrite.gives_way = True
-        try:
-            await committer.run(call, conditions)
-        finally:
-            self.outcome, self.commit_ts = committer.outcome, committer.commit_ts
+        while True:
+            try:
+                await committer.run(call, conditions)
+                return
+            except MustWithdraw:
+                # The commit goes on outside this handler, so that its errors have no context.
+                pass
+            finally:
+                self.outcome, self.commit_ts = committer.outcome, committer.commit_ts
+            committer = await self._begin_again(committer.plan, call)
+
+    async def _begin_again(self, plan: Plan, call: Call) -> Committer:
+        """After a commit has withdrawn, wait for its keys, and return a committer with a new id."""
+        writes = self.writes
+        backend = writes.backend
+        self.begun_s = backend.rt.now()
+        self.own_id = await wait_for_keys(backend, self.options, plan, self.own_id, call)
+        check = None
+        if writes.log is not None:
+            check = check_of(backend, self.options, writes.log, writes.buffer, None, self.own_id)
+        committer = self._committer(check)
+        assert committer is not None
+        return committer
 
     async def _commit_directly(self, directly: DirectCommit, check: ReadCheck | None) -> bool:
         """Let an embedded store commit without the protocol. Return False if that is not possible."""
@@ -148,8 +166,6 @@ class Ending:
         terms.assertion_level = ASSERTION_LEVELS[options.assertions]
         if check is not None:
             terms.makes_readers_wait = True
-            if check.is_large:
-                terms.lock_ttl_ms = lock_ttl_ms(plan.size, elapsed_ms, options.lock_ttl_ms or MANAGED_TTL_MS)
         if locks is None:
             return Committer(backend, options, terms, plan, self.begun_s, check)
         terms.for_update_ts = locks.for_update_ts

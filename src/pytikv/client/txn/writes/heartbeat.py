@@ -3,6 +3,7 @@
 One `Heartbeats` per connection serves all transactions of a client. A heartbeat is sent every `PERIOD_S`, so a shorter
 transaction costs no request. A failed heartbeat is repeated after `_RETRY_S`, well before the TTL is over. The new TTL
 is the transaction's age plus `MANAGED_TTL_MS`. The age is measured in PD's time, not by this machine's clock.
+A commit that holds up readers changes to a shorter period (`Beat.quicken`, `locks.quick_beat`).
 
 No heartbeat waits for another heartbeat or for background jobs, so a silent region costs no other transaction its lock.
 
@@ -28,7 +29,7 @@ from pytikv.client.connections.rpcs import KV_TXN_HEART_BEAT
 from pytikv.client.txn.backend.interface import TxnBackend, recorded_work, shared_service
 from pytikv.client.txn.backend.key_batches import send_to_key
 from pytikv.client.txn.backend.key_errors import key_error
-from pytikv.client.txn.writes.plan import MANAGED_TTL_MS
+from pytikv.client.txn.locks.quick_beat import MANAGED_TTL_MS, QUICK_PERIOD_S
 from pytikv.errors import TikvError, TransactionAborted
 from pytikv.observe.telemetry import forget_record
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
@@ -61,6 +62,12 @@ class Beat:
     is_sending: bool = False
     failed: int = 0
     failure: TikvError | None = None
+    period_s: float = PERIOD_S
+
+    def quicken(self, ttl_set_s: float) -> None:
+        """Change a running heartbeat to the short period. `ttl_set_s`: when the TTL of the locks was computed."""
+        self.period_s = QUICK_PERIOD_S
+        self.due_s = ttl_set_s + QUICK_PERIOD_S
 
 
 class Heartbeats:
@@ -107,7 +114,8 @@ class Heartbeats:
         forget_record()
         try:
             while (due_s := self._first_due()) is not None:
-                await self._backend.rt.sleep(max(0.0, due_s - self._backend.rt.now()))
+                # Nobody wakes this task, so it looks in time for a heartbeat that has become quick.
+                await self._backend.rt.sleep(min(max(0.0, due_s - self._backend.rt.now()), QUICK_PERIOD_S))
                 self._start_round()
         except BaseException:
             # After a cancellation or a failure, the next transaction starts a new task.
@@ -129,7 +137,7 @@ class Heartbeats:
         with self._lock:
             due = [beat for beat in self._beats if beat.due_s <= now_s]
             for beat in due:
-                beat.due_s = now_s + PERIOD_S
+                beat.due_s = now_s + beat.period_s
             sends = [self._beats[beat] for beat in due if not beat.is_sending]
             if sends:
                 self._rounds = [task for task in self._rounds if not task.done()]
@@ -143,7 +151,7 @@ class Heartbeats:
         beat.is_sending = True
         try:
             while beat in self._beats and not await self._try(beat):
-                await self._backend.rt.sleep(_RETRY_S)
+                await self._backend.rt.sleep(min(_RETRY_S, beat.period_s))
         finally:
             beat.is_sending = False
 

@@ -47,12 +47,12 @@ from pytikv.client.requests.call import Call
 from pytikv.client.requests.contexts import rpc_timeout_s
 from pytikv.client.txn.backend.interface import TxnBackend
 from pytikv.client.txn.backend.key_batches import for_each_batch
-from pytikv.client.txn.backend.key_errors import key_error, locks_met, refused_entry
+from pytikv.client.txn.backend.key_errors import key_error, locks_met, refused_entry, user_key
+from pytikv.client.txn.locks.quick_beat import MANAGED_TTL_MS
 from pytikv.client.txn.locks.resolver import LockResolver
 from pytikv.client.txn.options import TxnOptions
 from pytikv.client.txn.writes.heartbeat import Beat, Heartbeats
 from pytikv.client.txn.writes.lock_places import LockPlaces, Place
-from pytikv.client.txn.writes.plan import MANAGED_TTL_MS
 from pytikv.errors import (
     CircuitOpen,
     InvalidArgument,
@@ -371,7 +371,7 @@ class LockRequests:
         silent = [lock for lock in locks if not 0 < lock.duration_to_last_update_ms < _ALIVE_MS]
         wait_ms = 1 if len(silent) < len(locks) else 0
         if silent:
-            wait_ms = max(wait_ms, await self._resolve(silent, call))
+            wait_ms = max(wait_ms, await self._resolve(silent, taking.wish, call))
         if wait_ms == 0:
             return 0
         taking.store_wait_s = math.inf
@@ -380,16 +380,21 @@ class LockRequests:
             self._raise_locked(locks[0], taking.wish)
         return min(wait_ms / 1000, taking.wait_until - now)
 
-    async def _resolve(self, locks: Sequence[kvrpcpb.LockInfo], call: Call) -> int:
+    async def _resolve(self, locks: Sequence[kvrpcpb.LockInfo], wish: LockWish, call: Call) -> int:
         """Remove the locks of transactions that have ended. Return the milliseconds to wait for the others, or 0."""
         resolver = LockResolver.of(self._backend)
+        # A call that does not wait closes no cycle.
+        is_held = None if wish.wait_s == 0 else self._is_held
         try:
-            return await resolver.resolve_for_write(locks, 0, call, resolve_pessimistic_region=True)
+            return await resolver.resolve_for_write(locks, 0, call, resolve_pessimistic_region=True, is_held=is_held)
         except Overloaded as error:
             if not self._is_crowded_out(error, call):
                 raise
             # The owners count as alive until the check after the next wait.
             return _ALIVE_MS
+
+    def _is_held(self, wire_key: bytes) -> bool:
+        return user_key(wire_key, self._backend.codec) in self._locked_at
 
     def _raise_locked(self, lock: kvrpcpb.LockInfo, wish: LockWish) -> NoReturn:
         key = self._backend.codec.decode_key(lock.key)

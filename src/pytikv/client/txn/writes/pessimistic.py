@@ -176,6 +176,7 @@ class PessimisticLocks(LockRequests):
         if found is not None:
             if wish.only_if_exists and not found.exists:
                 self._in_doubt[key] = None
+                self._locked_at.pop(key, None)
                 return
             flags |= LOCKED_EXISTS if found.exists else LOCKED_ABSENT
             if found.exists and wish.returns_values:
@@ -202,6 +203,7 @@ class PessimisticLocks(LockRequests):
         taken = [key for key in keys if not self._buffer.flags(key) & LOCKED]
         for key in taken:
             self.expected.pop(key, None)
+            self._locked_at.pop(key, None)
         if is_first and len(taken) == len(keys):
             self._forget_primary()
         if taken:

@@ -38,6 +38,7 @@ from bisect import bisect_left
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Final, TypeVar
 
+from pytikv.client.txn.locks.quick_beat import BASE_TTL_MS, MANAGED_TTL_MS, with_mark
 from pytikv.client.txn.options import TxnOptions
 from pytikv.client.txn.state.buffer import (
     ASSERT_EXIST,
@@ -63,9 +64,9 @@ PREWRITE_BYTES: Final = 64 << 10
 HEARTBEAT_BYTES: Final = 32 << 20
 PRESPLIT_BYTES: Final = 32 << 20
 SPLIT_KEYS_MAX: Final = 2048
-BASE_TTL_MS: Final = 3000
-MANAGED_TTL_MS: Final = 20_000
 _TTL_MS_PER_ROOT_MIB: Final = 6000
+BASE_TTL_BYTES: Final = (1 << 20) * BASE_TTL_MS**2 // _TTL_MS_PER_ROOT_MIB**2
+"""Larger writes get a TTL above `BASE_TTL_MS`."""
 UNKNOWN_TXN_SIZE: Final = (1 << 64) - 1
 
 _CHECK_NOT_EXISTS: Final = int(kvrpcpb.CheckNotExists)
@@ -280,6 +281,15 @@ class Terms:
     secondaries: Sequence[bytes] = ()
     makes_readers_wait: bool = False
     """Whether readers cannot push the commit timestamp, because each new one would need another check of the reads."""
+    has_quick_beat: bool = False
+    """Whether the locks promise a quick heartbeat; see `locks.quick_beat`."""
+
+
+def needs_quick_beat(terms: Terms, options: TxnOptions) -> bool:
+    """Return whether a commit whose locks have a long TTL could hold up readers until they expire."""
+    if options.lock_ttl_ms is not None:
+        return False
+    return options.isolation == "serializable" or (terms.is_async_commit and terms.for_update_ts > 0)
 
 
 def prewrite_request(terms: Terms, batch: Sequence[Mutation], txn_size: int) -> kvrpcpb.PrewriteRequest:
@@ -289,7 +299,7 @@ def prewrite_request(terms: Terms, batch: Sequence[Mutation], txn_size: int) -> 
     request.primary_lock = terms.primary
     request.start_version = terms.start_ts
     request.lock_ttl = terms.lock_ttl_ms
-    request.txn_size = txn_size
+    request.txn_size = with_mark(txn_size) if terms.has_quick_beat else txn_size
     # Readers cannot push a lock whose min_commit_ts is 0. Any other is above all timestamps that the transaction used.
     if not terms.makes_readers_wait:
         used = terms.for_update_ts if terms.for_update_ts > terms.start_ts else terms.start_ts

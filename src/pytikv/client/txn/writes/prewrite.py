@@ -2,7 +2,8 @@
 
 Each batch is sent until it gets a response. If its region changes, its keys are grouped again. If a batch meets a lock,
 the lock is resolved or waited for. An optimistic transaction that meets the lock of a younger transaction gives up at
-once, because it would conflict anyway. The first failure cancels the other batches.
+once, because it would conflict anyway. It does not wait for a pessimistic lock while other batches may hold locks
+(`withdrawal`). The first failure cancels the other batches.
 
 *Fallback.* A store that cannot commit before `max_commit_ts` returns the timestamp 0. Then the whole transaction
 changes to 2PC, and later requests no longer ask for async commit or 1PC.
@@ -32,6 +33,7 @@ from pytikv.client.requests.call import Call, RegionStale
 from pytikv.client.txn.backend.interface import RequestContext, TxnBackend
 from pytikv.client.txn.backend.key_batches import COMMITTER_CONCURRENCY
 from pytikv.client.txn.backend.key_errors import key_error, locks_met, refused_entry
+from pytikv.client.txn.locks.decisions import group_locks
 from pytikv.client.txn.locks.resolver import LockResolver
 from pytikv.client.txn.writes.plan import (
     UNKNOWN_TXN_SIZE,
@@ -48,6 +50,10 @@ from pytikv.client.txn.writes.plan import (
 from pytikv.errors import InvalidArgument, Outcome, TikvError, WriteConflict, format_key
 from pytikv.observe.telemetry import as_step
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
+
+
+class MustWithdraw(WriteConflict):
+    """The commit must give up its locks before it waits for a pessimistic lock; see `withdrawal`. Internal."""
 
 
 @dataclasses.dataclass(slots=True, eq=False)
@@ -87,8 +93,8 @@ class Prewrite:
     one_pc_in_doubt: bool = False
     one_pc_commit_ts: int = 0
     min_commit_ts: int = 0
-    gives_way: bool = False
-    """See `access.give_way`."""
+    is_divided: bool = False
+    """Whether there are several requests, so that one may have left locks while another is refused."""
 
     @property
     def may_be_committed(self) -> bool:
@@ -123,6 +129,7 @@ class Prewrite:
                 parts.append((region, _Part(batch, txn_size, part.is_again, part.was_lost)))  # noqa: PERF401 (quicker)
         if len(parts) > 1:
             self.terms.is_one_pc = False
+            self.is_divided = True
         return parts
 
     async def _send(self, region: Any, part: _Part, call: Call) -> None:
@@ -179,10 +186,9 @@ class Prewrite:
             terms.is_one_pc = terms.is_async_commit = False
             return
         is_pessimistic = terms.for_update_ts > 0
-        # With 1PC there is one request, so the transaction holds no lock while it waits.
-        gives_way = self.gives_way and not is_pessimistic and not terms.is_one_pc
+        may_withdraw = self.is_divided and not is_pessimistic
         await settle_locks(
-            self.backend, errors, terms.start_ts, call, may_wait_for_younger=is_pessimistic, gives_way=gives_way
+            self.backend, errors, terms.start_ts, call, may_wait_for_younger=is_pessimistic, may_withdraw=may_withdraw
         )
 
 
@@ -193,12 +199,13 @@ def settle_locks(
     call: Call,
     *,
     may_wait_for_younger: bool,
-    gives_way: bool = False,
+    may_withdraw: bool = False,
+    kind: backoff.BackoffKind = backoff.TXN_LOCK,
 ) -> Coroutine[Any, Any, None]:
     """Resolve the locks that a write met, and wait for those whose transactions are alive. Raises all other errors.
 
-    Raises WriteConflict for the lock of a younger transaction, unless `may_wait_for_younger`. With `gives_way`, it does
-    so for a pessimistic lock too, if there would be a wait.
+    Raises WriteConflict for the lock of a younger transaction, unless `may_wait_for_younger`. With `may_withdraw`,
+    raises MustWithdraw instead of waiting for a pessimistic lock. `kind`: how long the waits are.
     """
     for error in errors:
         if not error.HasField("locked"):
@@ -206,14 +213,15 @@ def settle_locks(
     locks = locks_met(errors)
     for lock in locks:
         if lock.lock_version > start_ts and not may_wait_for_younger:
-            raise _conflict(backend, lock, start_ts, f"began after this one ({start_ts})")
-    return as_step(backend.rt.now, "lock_wait", "write", _settle(backend, locks, start_ts, call, gives_way))
+            raise _younger_lock(backend, lock, start_ts)
+    return as_step(backend.rt.now, "lock_wait", "write", _settle(backend, locks, start_ts, call, may_withdraw, kind))
 
 
-def _conflict(backend: TxnBackend, lock: kvrpcpb.LockInfo, start_ts: int, reason: str) -> WriteConflict:
+def _younger_lock(backend: TxnBackend, lock: kvrpcpb.LockInfo, start_ts: int) -> WriteConflict:
     key = backend.codec.decode_key(lock.key)
     return WriteConflict(
-        f"key {format_key(key)} is locked by transaction {lock.lock_version}, which {reason}: retry the transaction",
+        f"key {format_key(key)} is locked by transaction {lock.lock_version}, which began after this one ({start_ts}): "
+        "retry the transaction",
         key=key,
         start_ts=start_ts,
         conflict_start_ts=lock.lock_version,
@@ -222,15 +230,19 @@ def _conflict(backend: TxnBackend, lock: kvrpcpb.LockInfo, start_ts: int, reason
 
 
 async def _settle(
-    backend: TxnBackend, locks: Sequence[kvrpcpb.LockInfo], start_ts: int, call: Call, gives_way: bool
+    backend: TxnBackend,
+    locks: Sequence[kvrpcpb.LockInfo],
+    start_ts: int,
+    call: Call,
+    may_withdraw: bool,
+    kind: backoff.BackoffKind,
 ) -> None:
     resolver = LockResolver.of(backend)
     wait_ms = await resolver.resolve_for_write(locks, start_ts, call, resolve_pessimistic_region=True)
     if wait_ms > 0:
-        for lock in locks if gives_way else ():
-            if lock.lock_type == kvrpcpb.PessimisticLock:
-                raise _conflict(backend, lock, start_ts, "is pessimistic")
         key = format_key(backend.codec.decode_key(locks[0].key))
         met = "a lock" if len(locks) == 1 else f"{len(locks)} locks, the first"
         cause = f"a write met {met} on {key} of transaction {locks[0].lock_version}"
-        await call.backoffer.backoff(backoff.TXN_LOCK, cause, at_most_s=wait_ms / 1000)
+        if may_withdraw and any(group.is_pessimistic for group in group_locks(locks)):
+            raise MustWithdraw(cause, start_ts=start_ts)
+        await call.backoffer.backoff(kind, cause, at_most_s=wait_ms / 1000)

@@ -42,7 +42,7 @@ class Retry(Protocol):
 class TransactionWrites:
     """Every write and lock of one transaction goes through this object."""
 
-    __slots__ = ("backend", "buffer", "gives_way", "locks", "log", "nest", "pipeline", "retry", "savepoints", "tracker")
+    __slots__ = ("backend", "buffer", "locks", "log", "nest", "pipeline", "retry", "savepoints", "tracker")
 
     def __init__(self, backend: TxnBackend, buffer: WriteBuffer, tracker: Tracker | None) -> None:
         self.backend = backend
@@ -53,8 +53,6 @@ class TransactionWrites:
         self.savepoints: Savepoints | None = None
         self.log: ReadLog | None = None
         """What a serializable transaction has read."""
-        self.gives_way = False
-        """Whether an optimistic commit conflicts with pessimistic locks, instead of waiting for them."""
         self.retry: Retry | None = None
         self.nest: Nest | None = None
         """Set if the transaction has begun inside the block of another one, or another one inside its block."""
