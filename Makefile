@@ -17,7 +17,7 @@ MUTATE_TOOLS := 'cosmic-ray~=8.4'
 
 # A new Python changes event loops, threads, signals, forks, TLS, the collector, pickles, annotations and bytecode.
 PYTHON_TESTS := $(addprefix tests/,test_*.py introspection rt wire embedded calls settings/test_url.py client/test_*.py \
-                  client/connections client/raw/test_raw_served.py client/txn/test_*.py client/txn/backend client/txn/for_tables \
+                  client/connections client/raw/test_raw_served.py client/txn/test_*.py client/txn/backend client/txn/batches \
                   client/txn/retries client/txn/state client/watch/test_lifetime.py \
                   model/queries model/records/test_hints.py model/description/test_class_types.py \
                   strict/test_beside_transactions.py)

@@ -105,9 +105,9 @@ TWINS = (
         hidden=("add_put", "add_delete"),
     ),
     Twin(
-        "client/txn/for_tables/record_batches.py",
+        "client/txn/batches/record_batches.py",
         "BatchWriter",
-        "client/txn/for_tables/record_batches.py:AsyncBatchWriter",
+        "client/txn/batches/record_batches.py:AsyncBatchWriter",
         hidden=("add", "add_delete", "add_with_id", "is_full"),
     ),
     Twin("client/txn/admin/blocking.py", "Administration", "client/txn/admin/facade.py:AsyncAdministration"),

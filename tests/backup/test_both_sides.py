@@ -25,7 +25,7 @@ from pytikv.backup import (
     verify,
 )
 from pytikv.backup.folder.folders import Folder
-from pytikv.client.txn.for_tables.followers import NOTE_PREFIX
+from pytikv.client.txn.admin.followers import NOTE_PREFIX
 from pytikv.tools.bench.stores import TxnStore, drive
 from tests.backup.following import at_once, restored, running
 from tests.backup.running import command

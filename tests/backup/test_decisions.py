@@ -20,7 +20,7 @@ from pytikv.backup.plan.moment_plan import Choice, choose_moment, moment_in
 from pytikv.backup.plan.requests import RestoreRequest, Scope
 from pytikv.backup.plan.routes import PartIndex
 from pytikv.backup.spans import Span, joined
-from pytikv.client.txn.for_tables.followers import Note
+from pytikv.client.txn.admin.followers import Note
 from pytikv.errors import WrongType
 from pytikv.model.upkeep.footprint import Place
 from tests.backup.test_plans import ALL, END, LOG, MANIFEST, MARKER, MIDDLE, ORIGIN, START

@@ -27,7 +27,7 @@ from pytikv.backup import (
 from pytikv.backup.folder.folders import Folder
 from pytikv.backup.follow import following, log_writer, mirror, steps
 from pytikv.client.regions.features import Feature
-from pytikv.client.txn.for_tables.followers import NOTE_PREFIX
+from pytikv.client.txn.admin.followers import NOTE_PREFIX
 from pytikv.client.watch import spill
 from tests.backup.following import at_once, restored, running, unwitnessed
 from tests.backup.running import command

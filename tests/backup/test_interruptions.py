@@ -12,7 +12,7 @@ import pytest
 
 import pytikv
 from pytikv.backup import BackupError, VerifyFailed, backup, copy, restore, unfinished, verify
-from pytikv.client.txn.gc.barrier import HeldBarrier
+from pytikv.client.txn.for_tables.barrier import HeldBarrier
 from pytikv.model import Table
 from pytikv.model.export import export
 
@@ -108,7 +108,7 @@ def test_a_run_that_was_overtaken_fails_and_must_start_over(data, folder, operat
 def test_a_barrier_is_renewed_until_its_block_ends(data, monkeypatch):
     url = data.filled(txn=1, raw=0)
     with pytikv.TransactionClient.connect(url) as db:
-        monkeypatch.setattr("pytikv.client.txn.gc.barrier.BARRIER_TTL_S", 2)
+        monkeypatch.setattr("pytikv.client.txn.for_tables.barrier.BARRIER_TTL_S", 2)
         with HeldBarrier(db, "test") as ts:
             db.delete_gc_barrier(f"pytikv-test-{ts}")
             renewed = threading.Event()

@@ -30,7 +30,7 @@ from pytikv.backup.folder.claims import is_backup_file
 from pytikv.backup.folder.log_reader import Log
 from pytikv.backup.folder.overlays import Overlay
 from pytikv.backup.follow import following, log_writer
-from pytikv.client.txn.gc.barrier import HeldBarrier
+from pytikv.client.txn.for_tables.barrier import HeldBarrier
 from pytikv.model import Table
 from tests.backup.following import at_once, now, restored, running
 from tests.backup.running import command, contents

@@ -9,7 +9,7 @@ import warnings
 import pytest
 
 import pytikv
-from pytikv.client.txn.gc.barrier import HeldBarrier
+from pytikv.client.txn.for_tables.barrier import HeldBarrier
 from pytikv.client.txn.writes.heartbeat import Heartbeats
 from pytikv.model import Sweeper, Table
 from pytikv.model.catalog.leases import _Connection

@@ -39,7 +39,7 @@ UNUSED = {
         f"{NETWORK} {STORE} {OF_TABLES} {AT_CONNECT} urllib typer difflib msgspec"
     ),
     DECLARE: f"{NETWORK} {STORE} {OF_TABLES} {AT_CONNECT}",
-    "pytikv.TransactionClient; import pytikv.client.txn.backend.remote": f"{STORE} {OF_CLUSTERS} typer",
+    "pytikv.TransactionClient; import pytikv.client.txn.remote.backend": f"{STORE} {OF_CLUSTERS} typer",
     "pytikv.TransactionClient.connect('embedded://:memory:').close()": f"{NETWORK} typer",
     "pytikv.RawClient.connect('embedded://:memory:').close()": f"{NETWORK} typer",
     """

@@ -15,7 +15,7 @@ from pytikv.client.connections.backoff import Backoffer
 from pytikv.client.requests.by_region import Piece
 from pytikv.client.requests.sender import Call, RegionStale
 from pytikv.client.txn.backend.interface import DEFAULT_CONTEXT, RequestContext
-from pytikv.client.txn.writes.plan import BATCH_BYTES
+from pytikv.client.txn.backend.sizes import BATCH_BYTES
 from pytikv.codec.columns import decode_columns
 from pytikv.errors import TikvError
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb

@@ -9,7 +9,7 @@ If the store runs in another process, only the order and the chain of old values
 
 import itertools
 
-from pytikv.client.txn.for_tables.followers import NOTE_PREFIX
+from pytikv.client.txn.admin.followers import NOTE_PREFIX
 from pytikv.client.watch.watch import AsyncWatch
 from pytikv.server.engine.interface import CF_DEFAULT, CF_WRITE
 from pytikv.server.feed.subscription import Subscription

@@ -14,7 +14,7 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable
 from contextvars import ContextVar
 from types import TracebackType
-from typing import Any, TypeVar
+from typing import Any, TypeVar, cast
 
 from pytikv._context_vars import reset_variable
 from pytikv.errors import Outcome, TikvError
@@ -28,6 +28,16 @@ def settle(error: TikvError, writes: int) -> None:
     """Correct the outcome of the error that ends a call, of which so many writes may have been applied."""
     if writes > 0 and error.outcome is Outcome.NOT_APPLIED:
         error.outcome = Outcome.UNDETERMINED
+
+
+def may_retry(error: BaseException, outcome: Outcome | None) -> bool:
+    """Return whether a transaction that ended with `outcome` may be retried after `error`."""
+    # An `asyncio.TaskGroup` wraps the errors of its tasks.
+    if isinstance(error, BaseExceptionGroup):
+        return all(may_retry(one, outcome) for one in cast("BaseExceptionGroup[BaseException]", error).exceptions)
+    if not isinstance(error, TikvError) or not error.retryable or error.outcome is not Outcome.NOT_APPLIED:
+        return False
+    return outcome in (None, Outcome.NOT_APPLIED)
 
 
 def count_writes(writes: int = 1) -> None:

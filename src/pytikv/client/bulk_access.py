@@ -12,8 +12,9 @@ from typing import Required, TypedDict, Unpack
 from pytikv.client.pages import BatchSize, Pair
 from pytikv.client.raw.blocking import RawClient
 from pytikv.client.txn.blocking.client import Snapshot, Transaction, TransactionClient
-from pytikv.client.txn.for_tables import portions, restores
-from pytikv.client.txn.for_tables.watching import new_watch
+from pytikv.client.txn.for_tables import portions
+from pytikv.client.txn.reads import restores
+from pytikv.client.txn.watching import new_watch
 from pytikv.client.watch.blocking import Watch
 from pytikv.client.watch.changes import Change
 from pytikv.types import KeyRange

@@ -16,10 +16,10 @@ from typing import Any, Final, overload
 
 from pytikv.client.batch_result import MAX_BYTES
 from pytikv.client.resilience.admission import gather_parts
+from pytikv.client.txn.batches.record_batches import AsyncBatchWriter, BatchWriter, Item
 from pytikv.client.txn.blocking.client import TransactionClient
 from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.client.txn.for_tables.access import backend_of
-from pytikv.client.txn.for_tables.record_batches import AsyncBatchWriter, BatchWriter, Item
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import WrongType
 from pytikv.model.storage.dispatch import (

@@ -6,7 +6,7 @@ import pytest
 
 import pytikv
 from pytikv.client.regions.features import safe_for_watch_instead
-from pytikv.client.txn.for_tables import watching
+from pytikv.client.txn import watching
 from pytikv.client.watch import remote, spill
 from pytikv.client.watch.frontier import Frontier
 from pytikv.proto.kvrpcpb_pb2 import PrewriteRequest

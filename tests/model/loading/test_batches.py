@@ -10,7 +10,7 @@ from typing import Any
 
 import pytest
 
-from pytikv.client.txn.for_tables import record_batches as batches
+from pytikv.client.txn.batches import record_batches as batches
 from pytikv.embedded.txn import EmbeddedTxn
 from pytikv.errors import InvalidArgument, Outcome
 from pytikv.model import Table, UniqueViolation

@@ -8,8 +8,8 @@ from typing import Any
 
 import pytest
 
+from pytikv.client.txn.batches import record_batches as batches
 from pytikv.client.txn.client import AsyncTransactionClient
-from pytikv.client.txn.for_tables import record_batches as batches
 from pytikv.errors import Outcome, TikvError
 from pytikv.model import Table, UniqueViolation
 from pytikv.model.batch import AsyncBatchWriter

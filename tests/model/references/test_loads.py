@@ -10,7 +10,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 import pytikv
-from pytikv.client.txn.for_tables import record_batches
+from pytikv.client.txn.batches import record_batches
 from pytikv.model import Ref, Sequence, Table
 from pytikv.model.bulk import load
 from pytikv.model.export import export
@@ -230,7 +230,7 @@ def test_a_cycle_whose_field_cannot_be_none(db, monkeypatch, kind):
     links = Table("link", Link, key="id", refs={"next": Ref("link")}, **{kind: ["next"]})
     rows = [Link(id, (id + 1) % 20) for id in range(20)]
     with monkeypatch.context() as patch:
-        patch.setattr("pytikv.client.txn.for_tables.step_size.STEP_BYTES", 10_000)
+        patch.setattr("pytikv.client.txn.batches.step_size.STEP_BYTES", 10_000)
         report = load(db, links, rows, max_bytes=200)
     # Without a unique index, the draft of a row can refer to itself.
     assert (report.is_complete, report.errors) == (kind == "index", [])

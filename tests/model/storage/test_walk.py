@@ -5,7 +5,7 @@ import math
 
 import pytest
 
-from pytikv.client.txn.for_tables.step_size import STEP_BYTES, StepTooLarge
+from pytikv.client.txn.batches.step_size import STEP_BYTES, StepTooLarge
 from pytikv.errors import CommitUndetermined, InvalidArgument, TransactionTooLarge, WriteConflict, WrongType
 from pytikv.model.storage.dispatch import in_client
 from pytikv.model.storage.jobs import Jobs, Pace, Stepped, behind, up_to

@@ -8,8 +8,8 @@ import inspect
 import pytest
 
 import pytikv
+from pytikv.client.txn.batches import step_size
 from pytikv.client.txn.client import AsyncTransactionClient
-from pytikv.client.txn.for_tables import step_size
 from pytikv.client.watch.matcher import ROW_BYTES
 from pytikv.model import Index, Table
 from pytikv.model.bulk import load

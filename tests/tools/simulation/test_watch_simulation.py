@@ -2,7 +2,7 @@
 
 import pytest
 
-from pytikv.client.txn.for_tables import watching
+from pytikv.client.txn import watching
 from pytikv.client.watch import feed, watch
 from pytikv.client.watch.frontier import Frontier
 from pytikv.client.watch.stalls import Stalls

@@ -1,6 +1,6 @@
 """The GC barrier and the note that a follower keeps in its source.
 
-A GC barrier at the position keeps the history. A note (`client/txn/for_tables/followers.py`) names the one process that
+A GC barrier at the position keeps the history. A note (`client/txn/admin/followers.py`) names the one process that
 may follow, and the newest commit that was passed on. A range delete removes the note, and a source that is put back to
 an earlier state has an older one. The follower confirms the note after it has received changes, and before it passes
 them on.
@@ -15,8 +15,8 @@ import uuid
 from typing import Final
 
 from pytikv.backup.store.stores import Store, patiently
+from pytikv.client.txn.admin.followers import NOTE_PREFIX, Note, decode_note
 from pytikv.client.txn.blocking.client import Snapshot, Transaction
-from pytikv.client.txn.for_tables.followers import NOTE_PREFIX, Note, decode_note
 from pytikv.errors import InvalidArgument, TikvError
 from pytikv.types import KeyRange
 

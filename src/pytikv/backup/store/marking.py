@@ -25,8 +25,8 @@ from pytikv.client.base import ConnectTarget
 from pytikv.client.bulk_access import last_restore
 from pytikv.client.pages import Pair
 from pytikv.client.txn.blocking.client import Transaction
-from pytikv.client.txn.for_tables.restores import RECORD_PREFIX, encode_record
 from pytikv.client.txn.option_types import TransactionOptions
+from pytikv.client.txn.reads.restores import RECORD_PREFIX, encode_record
 from pytikv.client.watch.changes import RESTORE_SOURCE
 from pytikv.errors import Outcome, TikvError, format_key
 from pytikv.settings.url import parse_target

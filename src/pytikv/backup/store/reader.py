@@ -21,7 +21,7 @@ from pytikv.client.bulk_access import scan_pages
 from pytikv.client.connections.rpc_errors import AnswerTooLarge
 from pytikv.client.pages import Paging
 from pytikv.client.raw.blocking import RawClient
-from pytikv.client.txn.gc.barrier import HeldBarrier
+from pytikv.client.txn.for_tables.barrier import HeldBarrier
 from pytikv.errors import SnapshotTooOld
 from pytikv.types import Timestamp
 

@@ -71,8 +71,8 @@ class RemoteRaw(RemoteView):
     @cached_property
     def _txn_backend(self) -> TxnBackend:
         # The import is here because most raw programs never need transactions.
-        from pytikv.client.txn.backend.remote import RemoteTxn
         from pytikv.client.txn.backend.shared_state import new_shared
+        from pytikv.client.txn.remote.backend import RemoteTxn
 
         return RemoteTxn(self._cluster, self.config, self.codec.for_transactions(), new_shared())
 

@@ -18,8 +18,8 @@ from pytikv.client.observed import recorded
 from pytikv.client.txn import engine
 from pytikv.client.txn.admin.facade import AsyncAdministration
 from pytikv.client.txn.backend.interface import STOP_SAFE_TIMESTAMP, WATCHES, TxnBackend, open_txn_backend
+from pytikv.client.txn.batches.record_batches import AsyncBatchWriter
 from pytikv.client.txn.factories import PLAIN, Factories
-from pytikv.client.txn.for_tables.record_batches import AsyncBatchWriter
 from pytikv.client.txn.options import TxnOptions, read_options, txn_options
 from pytikv.client.txn.retries.arguments import NOT_GIVEN, refuse_fields_as_options, shows_none
 from pytikv.client.txn.retries.attempts import Attempts
@@ -250,7 +250,7 @@ class AsyncTransactionClient(AsyncAdministration):
         Raises InvalidArgument, UnsupportedByServer, and SnapshotTooOld if `start_ts` is below the GC safe point.
         """
         # The import is here because most programs never watch.
-        from pytikv.client.txn.for_tables.watching import new_watch
+        from pytikv.client.txn.watching import new_watch
 
         return new_watch(
             self._connection,

@@ -22,7 +22,7 @@ _HOMES: Final = {
     "Pipeline": "pytikv.client.txn.writes.pipelined",
     "SnapshotReader": "pytikv.client.txn.reads.snapshot_reader",
     "SnapshotScan": "pytikv.client.txn.reads.scan",
-    "batches": "pytikv.client.txn.writes.plan",
+    "batches": "pytikv.client.txn.backend.sizes",
     "refuse_mixed_state": "pytikv.client.txn.writes.giving_up",
     "run_bounded": "pytikv.client.requests.by_region",
 }
@@ -38,6 +38,7 @@ def load() -> None:
 if TYPE_CHECKING:
     from pytikv.client.requests.by_region import run_bounded as run_bounded
     from pytikv.client.txn.backend.background import Background as Background
+    from pytikv.client.txn.backend.sizes import batches as batches
     from pytikv.client.txn.reads.scan import SnapshotScan as SnapshotScan
     from pytikv.client.txn.reads.snapshot_reader import SnapshotReader as SnapshotReader
     from pytikv.client.txn.writes.ending import Ending as Ending
@@ -47,7 +48,6 @@ if TYPE_CHECKING:
     from pytikv.client.txn.writes.lock_requests import LockWish as LockWish
     from pytikv.client.txn.writes.pessimistic import PessimisticLocks as PessimisticLocks
     from pytikv.client.txn.writes.pipelined import Pipeline as Pipeline
-    from pytikv.client.txn.writes.plan import batches as batches
 else:
     # A transaction on a backend that `connect` did not open, as in a simulation, loads the parts at their first use.
     def __getattr__(name: str) -> object:

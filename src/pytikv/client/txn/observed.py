@@ -23,12 +23,12 @@ from pytikv.client.arguments import check_keys
 from pytikv.client.observed import ObservedPages
 from pytikv.client.pages import Pages, ScanSpec
 from pytikv.client.txn.factories import AsyncAttempt, Factories
+from pytikv.client.txn.operations.writes import TransactionWrites
 from pytikv.client.txn.options import TxnOptions
 from pytikv.client.txn.reads.snapshot_reader import SnapshotReader
 from pytikv.client.txn.snapshot import AsyncSnapshot
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.client.txn.writes.lock_requests import Found, LockWish
-from pytikv.client.txn.writes.transaction_writes import TransactionWrites
 from pytikv.observe.telemetry import Telemetry
 from pytikv.types import Versioned
 

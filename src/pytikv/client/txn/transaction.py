@@ -5,8 +5,8 @@ The transaction checks the arguments of a call, takes the token, and hands it to
     Lifecycle           whether it is open, and that one operation runs at a time          `state.lifecycle`
     WriteBuffer         its writes until the commit                                        `state.buffer`
     Tracker             asyncio: reports a write that may lose another task's update       `state.sharing`
-    TransactionReads    reads the buffer and the stores                                    `reads.transaction_reads`
-    TransactionWrites   writes and locks; has the savepoints, locks and pipeline           `writes.transaction_writes`
+    TransactionReads    reads the buffer and the stores                                    `operations.reads`
+    TransactionWrites   writes and locks; has the savepoints, locks and pipeline           `operations.writes`
     ReadLog             serializable: what was read, for the check at the commit           `serializable.read_log`
     Ending              runs the commit, where an optimistic transaction finds conflicts   `writes.ending`
 
@@ -41,19 +41,19 @@ from pytikv.client.pages import Pages, ScanSpec
 from pytikv.client.scans import AsyncScans
 from pytikv.client.txn import engine
 from pytikv.client.txn.backend.interface import TxnBackend
+from pytikv.client.txn.operations.drop_guard import Disarmed, DropGuard
+from pytikv.client.txn.operations.reads import TransactionReads
+from pytikv.client.txn.operations.scan import TransactionScan
+from pytikv.client.txn.operations.writes import TransactionWrites
 from pytikv.client.txn.options import TxnOptions
-from pytikv.client.txn.reads.transaction_reads import TransactionReads
-from pytikv.client.txn.reads.transaction_scan import TransactionScan
 from pytikv.client.txn.serializable.read_log import ReadLog
 from pytikv.client.txn.state.buffer import ASSERT_EXIST, ASSERT_NOT_EXIST, WriteBuffer
 from pytikv.client.txn.state.conditions import Condition
-from pytikv.client.txn.state.drop_guard import Disarmed, DropGuard
 from pytikv.client.txn.state.lifecycle import COMMITTED, FAILED, NEW, OPEN, ROLLED_BACK, Lifecycle, State
 from pytikv.client.txn.state.nesting import Clash, Nest, explain_clash, runner_of
 from pytikv.client.txn.state.savepoint import Savepoint
 from pytikv.client.txn.state.sharing.tracker import Tracker
 from pytikv.client.txn.state.task_order import wait_for_token
-from pytikv.client.txn.writes.transaction_writes import TransactionWrites
 from pytikv.errors import ClientClosed, InvalidArgument, Outcome, WriteConflict, format_key
 from pytikv.types import Timestamp
 

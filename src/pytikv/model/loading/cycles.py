@@ -11,8 +11,8 @@ import enum
 from collections.abc import Generator, Iterable, Iterator
 from typing import Any, Final, NamedTuple
 
-from pytikv.client.txn.for_tables import step_size
-from pytikv.client.txn.for_tables.record_batches import Operation
+from pytikv.client.txn.batches import step_size
+from pytikv.client.txn.batches.record_batches import Operation
 from pytikv.errors import InvalidArgument
 from pytikv.model.errors import RowError
 from pytikv.model.loading.waiting_rows import Taken, WaitingRows

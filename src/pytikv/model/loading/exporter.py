@@ -12,7 +12,7 @@ from typing import Any, Final
 from pytikv.client.requests.by_region import run_bounded
 from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.client.txn.for_tables.access import backend_of
-from pytikv.client.txn.gc.barrier import AsyncHeldBarrier
+from pytikv.client.txn.for_tables.barrier import AsyncHeldBarrier
 from pytikv.errors import InvalidArgument, SnapshotTooOld
 from pytikv.model.errors import RowError
 from pytikv.model.loading.export_formats import Files, TextFiles

@@ -11,10 +11,10 @@ from typing import Any, Final, NamedTuple
 
 from pytikv._pickles import loads_older_pickles
 from pytikv.calls.outcome import settle
+from pytikv.client.txn.batches.record_batches import Operation
 from pytikv.client.txn.blocking.client import TransactionClient
 from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.client.txn.for_tables.access import backend_of, runtime_of
-from pytikv.client.txn.for_tables.record_batches import Operation
 from pytikv.errors import IncompleteWrite, InvalidArgument, KeyExists, Outcome, TikvError, TransactionTooLarge
 from pytikv.model.batch import AsyncBatchWriter
 from pytikv.model.files.row_source import Numbered, OpenedRows, RowStream

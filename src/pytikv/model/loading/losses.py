@@ -12,8 +12,8 @@ import functools
 from collections.abc import Callable, Iterator, Mapping
 from typing import Any
 
+from pytikv.client.txn.batches.record_batches import Operation
 from pytikv.client.txn.client import AsyncTransactionClient
-from pytikv.client.txn.for_tables.record_batches import Operation
 from pytikv.errors import InvalidArgument, TikvError
 from pytikv.model.errors import shown
 from pytikv.model.files.columns import Numbered

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Container, Generator, Iterable, Iterator, Mapping
 from typing import Any, Final, NamedTuple
 
-from pytikv.client.txn.for_tables.record_batches import Operation
+from pytikv.client.txn.batches.record_batches import Operation
 from pytikv.errors import TikvError
 from pytikv.model.errors import ReferenceViolation
 from pytikv.model.loading.resets import plain_outline

@@ -38,7 +38,7 @@ from pytikv.client.txn.for_tables.access import (
     now_ts,
     snapshot_at,
 )
-from pytikv.client.txn.for_tables.restores import last_restore
+from pytikv.client.txn.reads.restores import last_restore
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import ClientClosed, InvalidArgument, TransactionError, WriteConflict
 from pytikv.model.patterns.names import name_key

@@ -6,8 +6,8 @@ from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from typing import Any, Generic, TypeVar, cast
 
 from pytikv.client.txn.backend.interface import TxnBackend
+from pytikv.client.txn.batches.record_batches import Item, Operation
 from pytikv.client.txn.for_tables.access import is_strict
-from pytikv.client.txn.for_tables.record_batches import Item, Operation
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import TikvError
 from pytikv.model.catalog.links import Link

@@ -18,9 +18,9 @@ from typing import Any, Final, TypeVar, TypeVarTuple
 
 from pytikv._pickles import ClassOrBase
 from pytikv.client.arguments import check_count
+from pytikv.client.txn.batches.step_size import STEP_BYTES, StepTooLarge, check_step
 from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.client.txn.for_tables.access import Reader, backend_of
-from pytikv.client.txn.for_tables.step_size import STEP_BYTES, StepTooLarge, check_step
 from pytikv.client.txn.snapshot import AsyncSnapshot
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import CommitUndetermined, TikvError, TransactionAborted, TransactionTooLarge, WriteConflict

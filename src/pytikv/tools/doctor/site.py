@@ -15,7 +15,7 @@ from pytikv.client.raw.backend import RawBackend, open_backend
 from pytikv.client.raw.remote import RemoteRaw
 from pytikv.client.requests.cluster import Cluster
 from pytikv.client.txn.backend.interface import TxnBackend, open_txn_backend
-from pytikv.client.txn.backend.remote import RemoteTxn
+from pytikv.client.txn.remote.backend import RemoteTxn
 from pytikv.errors import TikvError
 from pytikv.rt.interface import Runtime
 from pytikv.settings.client_config import ClientConfig

@@ -2,7 +2,8 @@
 
 import pytest
 
-from pytikv.client.txn.for_tables import access, step_size
+from pytikv.client.txn.batches import step_size
+from pytikv.client.txn.for_tables import access
 from pytikv.client.txn.for_tables.range_deletes import delete_first
 from pytikv.client.txn.options import ReadOptions
 from pytikv.client.txn.snapshot import AsyncSnapshot

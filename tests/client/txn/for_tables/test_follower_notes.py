@@ -6,9 +6,9 @@ import json
 import pytest
 
 import pytikv
+from pytikv.client.txn.admin.followers import NOTE_PREFIX, Note, decode_note, stop_followers
 from pytikv.client.txn.for_tables.access import snapshot_at
-from pytikv.client.txn.for_tables.followers import NOTE_PREFIX, Note, decode_note, stop_followers
-from pytikv.client.txn.for_tables.restores import (
+from pytikv.client.txn.reads.restores import (
     RECORD_PREFIX,
     RESERVED_PREFIX,
     encode_record,

@@ -83,7 +83,7 @@ def start_child() -> Iterator[Callable[..., Child]]:
 DYING = """
 import json, os, signal, sys, traceback
 import pytikv
-from pytikv.client.txn.backend.remote import RemoteTxn
+from pytikv.client.txn.remote.backend import RemoteTxn
 
 def work(url, at, served, options, value, keys):
     send = RemoteTxn.send

@@ -19,10 +19,10 @@ from pytikv.client.requests.sender import RegionStale
 from pytikv.client.resilience.admission import StillQueued
 from pytikv.client.resilience.guard import Refused
 from pytikv.client.txn.backend.interface import DEFAULT_CONTEXT, GcState, RequestContext
-from pytikv.client.txn.backend.remote import RemoteTxn
 from pytikv.client.txn.gc.pd_gc import PdGc
 from pytikv.client.txn.options import ReadOptions
 from pytikv.client.txn.reads.snapshot_reader import SnapshotReader
+from pytikv.client.txn.remote.backend import RemoteTxn
 from pytikv.codec import api
 from pytikv.codec.api import NULL_KEYSPACE_ID
 from pytikv.errors import (

@@ -13,7 +13,7 @@ import pytest
 
 import pytikv
 from pytikv import InvalidArgument, KeyExists, Outcome, ReadConflict
-from pytikv.client.txn.for_tables.restores import RECORD_PREFIX, RESERVED_PREFIX
+from pytikv.client.txn.reads.restores import RECORD_PREFIX, RESERVED_PREFIX
 from pytikv.client.txn.serializable import read_log
 
 BOTH = pytest.mark.parametrize("pessimistic", [False, True], ids=["optimistic", "pessimistic"])

@@ -14,8 +14,8 @@ from pytikv.client.regions.cache import RegionCache
 from pytikv.client.regions.loader import RegionLoader
 from pytikv.client.regions.stores import StoreCache
 from pytikv.client.requests.cluster import Cluster
-from pytikv.client.txn.backend.remote import RemoteTxn
 from pytikv.client.txn.options import TxnOptions
+from pytikv.client.txn.remote.backend import RemoteTxn
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.codec import memcomparable
 from pytikv.errors import CommitUndetermined, Outcome

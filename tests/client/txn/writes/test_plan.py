@@ -6,6 +6,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from pytikv.client.txn.backend.sizes import batches
 from pytikv.client.txn.options import TxnOptions
 from pytikv.client.txn.state.buffer import (
     ASSERT_EXIST,
@@ -24,7 +25,6 @@ from pytikv.client.txn.writes.plan import (
     Mutation,
     Plan,
     Terms,
-    batches,
     broken_assertion,
     choose_primary,
     choose_protocol,

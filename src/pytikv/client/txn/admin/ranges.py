@@ -22,9 +22,9 @@ from pytikv.client.connections.rpcs import KV_DELETE_RANGE, UNSAFE_DESTROY_RANGE
 from pytikv.client.regions.store_errors import check_text
 from pytikv.client.requests.by_region import Piece
 from pytikv.client.requests.call import Call
+from pytikv.client.txn.admin.followers import stop_followers
 from pytikv.client.txn.admin.range_task import OnProgress, RangeTask
 from pytikv.client.txn.backend.interface import TxnBackend
-from pytikv.client.txn.for_tables.followers import stop_followers
 from pytikv.errors import InvalidArgument, Outcome, ServerError, TikvError
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
 

@@ -1,6 +1,6 @@
 """The interface below transactions. It speaks kvproto messages and has two implementations.
 
-`client.txn.backend.remote` sends the messages to stores, `pytikv.embedded.txn` passes them to a store in the process
+`client.txn.remote.backend` sends the messages to stores, `pytikv.embedded.txn` passes them to a store in the process
 without serializing them. Snapshots, two-phase commit and lock resolution are written once on top of this interface, so
 both stores run the same recovery protocol.
 
@@ -252,6 +252,6 @@ def shared_service(backend: TxnBackend, kind: type[T], make: Callable[[TxnBacken
 async def open_txn_backend(rt: Runtime, target: Target, config: ClientConfig) -> TxnBackend:
     """Connect to the transactional data at `target`. Raises like `connect`."""
     # The client half must not import the server half, and a program must not load the backend that it does not use.
-    module = "pytikv.embedded.txn" if target.scheme == "embedded" else "pytikv.client.txn.backend.remote"
+    module = "pytikv.embedded.txn" if target.scheme == "embedded" else "pytikv.client.txn.remote.backend"
     backend: TxnBackend = await importlib.import_module(module).open_txn(rt, target, config)
     return backend

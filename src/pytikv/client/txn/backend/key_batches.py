@@ -15,7 +15,7 @@ from pytikv.client.requests.by_region import run_by_region
 from pytikv.client.requests.call import Call, RegionStale
 from pytikv.client.txn.backend.interface import DEFAULT_CONTEXT, RequestContext, TxnBackend
 from pytikv.client.txn.backend.key_errors import key_error
-from pytikv.client.txn.writes.plan import BATCH_BYTES, batches
+from pytikv.client.txn.backend.sizes import BATCH_BYTES, batches
 from pytikv.rt.tracebacks import to_raise
 
 COMMITTER_CONCURRENCY: Final = 128

@@ -16,10 +16,10 @@ from typing import TYPE_CHECKING, Any, TypeVar, TypeVarTuple
 
 from pytikv.client.batch_result import MAX_BYTES
 from pytikv.client.txn.admin.blocking import Administration
+from pytikv.client.txn.batches.record_batches import BatchWriter
 from pytikv.client.txn.blocking.snapshot import Snapshot
 from pytikv.client.txn.blocking.transaction import Transaction
 from pytikv.client.txn.client import AsyncTransactionClient
-from pytikv.client.txn.for_tables.record_batches import BatchWriter
 from pytikv.client.txn.options import TxnOptions
 from pytikv.client.txn.retries.arguments import NOT_GIVEN, refuse_fields_as_options, shows_none
 from pytikv.client.txn.retries.attempts import Attempts

@@ -1,1 +1,1 @@
-"""What tables, watches, backups and followers need of transactions beyond the public methods."""
+"""What tables and backups need of transactions beyond the public methods."""

@@ -18,8 +18,8 @@ from pytikv.client.txn.blocking.client import Snapshot, Transaction, Transaction
 from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.client.txn.factories import PLAIN
 from pytikv.client.txn.for_tables.parallel_reads import ParallelReads as ParallelReads
+from pytikv.client.txn.operations.reads import QueryView
 from pytikv.client.txn.options import ReadOptions, TxnOptions, txn_options
-from pytikv.client.txn.reads.transaction_reads import QueryView
 from pytikv.client.txn.retries.arguments import NOT_GIVEN as NOT_GIVEN
 from pytikv.client.txn.retries.arguments import TakesFields as TakesFields
 from pytikv.client.txn.retries.arguments import refuse_fields_as_options as refuse_fields_as_options

@@ -1,1 +1,1 @@
-"""Garbage collection as a client sees it: safe points, barriers, and where PD keeps them."""
+"""Garbage collection as a client sees it: the safe points, and where PD keeps them and the barriers."""

@@ -25,9 +25,9 @@ from pytikv.client.requests.call import Call
 from pytikv.client.txn.backend.background import Background
 from pytikv.client.txn.backend.interface import TxnBackend
 from pytikv.client.txn.backend.key_batches import for_each_batch, send_checked
+from pytikv.client.txn.backend.sizes import BATCH_BYTES
 from pytikv.client.txn.locks.decisions import LockGroup, TxnStatus
 from pytikv.client.txn.locks.joint_resolve import JointResolve
-from pytikv.client.txn.writes.plan import BATCH_BYTES
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
 
 TOGETHER: Final = 16

@@ -1,1 +1,1 @@
-"""Snapshot reads and scans, merged with a transaction's own writes."""
+"""Snapshot reads and scans, and the scan that merges them with a transaction's own writes."""

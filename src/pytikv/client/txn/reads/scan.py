@@ -23,7 +23,7 @@ from pytikv.client.pieces import after_piece
 from pytikv.client.requests.by_region import Piece
 from pytikv.client.requests.call import RegionStale
 from pytikv.client.scanning import Scan
-from pytikv.client.txn.for_tables.restores import RECORD_PREFIX, hides_records
+from pytikv.client.txn.reads.restores import RECORD_PREFIX, hides_records
 from pytikv.client.txn.reads.snapshot_reader import SnapshotReader
 from pytikv.client.txn.state.conditions import OWN_STORE
 from pytikv.codec.api import ABOVE_ALL

@@ -21,14 +21,15 @@ from typing import Any, Final
 from pytikv.calls.blocks import surrounding_transactions
 from pytikv.calls.current import current_deadline, end_of_call
 from pytikv.calls.iterators import UsedIterators
+from pytikv.calls.outcome import may_retry
 from pytikv.client.txn.backend.interface import TxnBackend
+from pytikv.client.txn.operations.writes import TransactionWrites
 from pytikv.client.txn.retries import wording
-from pytikv.client.txn.retries.policy import Policy, may_retry
+from pytikv.client.txn.retries.policy import Policy
 from pytikv.client.txn.retries.turns.place import Place, Turns
 from pytikv.client.txn.serializable.stretches import Stretch
 from pytikv.client.txn.state import nesting
 from pytikv.client.txn.transaction import AsyncTransaction
-from pytikv.client.txn.writes.transaction_writes import TransactionWrites
 from pytikv.errors import DeadlineExceeded, Outcome, ReadConflict, TikvError, TransactionError, WriteConflict
 from pytikv.observe.telemetry import gave_up
 

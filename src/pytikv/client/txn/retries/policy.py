@@ -1,29 +1,17 @@
 """Decides whether a transaction is retried, and how long it pauses first. Pure.
 
-An attempt is retried if its error is `retryable`, the error's outcome is NOT_APPLIED and the transaction did not
-commit. A commit whose response was lost is never retried. A pause is random, up to a limit that doubles from `BASE_S`
+An attempt is retried if that is safe (`calls.outcome.may_retry`), and neither the attempts nor the time have run out.
+A pause is random, up to a limit that doubles from `BASE_S`
 to `CAP_S`, so that failed transactions do not meet again. One that waits for a turn (`turns`) needs no pause.
 """
 
 from __future__ import annotations
 
-from typing import Final, NamedTuple, cast
-
-from pytikv.errors import Outcome, TikvError
+from typing import Final, NamedTuple
 
 BASE_S: Final = 0.004
 CAP_S: Final = 0.5
 _MOST_DOUBLINGS: Final = 20
-
-
-def may_retry(error: BaseException, outcome: Outcome | None) -> bool:
-    """Return whether a transaction that ended with `outcome` may be retried after `error`."""
-    # An `asyncio.TaskGroup` wraps the errors of its tasks.
-    if isinstance(error, BaseExceptionGroup):
-        return all(may_retry(one, outcome) for one in cast("BaseExceptionGroup[BaseException]", error).exceptions)
-    if not isinstance(error, TikvError) or not error.retryable or error.outcome is not Outcome.NOT_APPLIED:
-        return False
-    return outcome in (None, Outcome.NOT_APPLIED)
 
 
 class Policy(NamedTuple):

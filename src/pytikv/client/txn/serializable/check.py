@@ -14,9 +14,9 @@ from __future__ import annotations
 import dataclasses
 import itertools
 import operator
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from functools import partial
-from typing import Final, Protocol
+from typing import Final
 
 from pytikv.calls.current import deadline
 from pytikv.client.arguments import MAX_SCAN_PAGE
@@ -29,58 +29,19 @@ from pytikv.client.txn.reads.scan import SnapshotScan
 from pytikv.client.txn.reads.snapshot_reader import SnapshotReader
 from pytikv.client.txn.serializable import conflicts
 from pytikv.client.txn.serializable.decisions import (
-    Guard,
     Wave,
     lock_to_yield_to,
     may_take_long,
     patience_s,
-    unguarded,
-    waves,
 )
 from pytikv.client.txn.serializable.either_way import compare_past_locks
 from pytikv.client.txn.serializable.read_log import ReadLog
 from pytikv.client.txn.serializable.stretches import Digest, Parts, Range, Seen, Stretch, is_as_seen
-from pytikv.client.txn.state.buffer import WriteBuffer
-from pytikv.client.txn.writes.plan import is_locked_by_prewrite, is_only_checked
 from pytikv.observe.telemetry import as_step
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
 
 _SHARED_CONNECTION_REQUESTS: Final = 1024
 _seen_of: Final = operator.itemgetter(1)
-
-
-class HeldLocks(Protocol):
-    """The locks of a pessimistic transaction."""
-
-    def is_unchanged_since(self, key: bytes, ts: int) -> bool:
-        """Return whether a key is locked, and has no version after `ts`."""
-        ...
-
-    def stored(self, key: bytes) -> tuple[bool, bytes] | None:
-        """Return whether a locked key exists, and its value. None if that is not known."""
-        ...
-
-
-def check_of(
-    backend: TxnBackend,
-    options: TxnOptions,
-    log: ReadLog,
-    buffer: WriteBuffer,
-    locks: HeldLocks | None,
-    own_id: int,
-) -> ReadCheck | None:
-    """Return the check that a commit needs, or None if its locks guard all its reads. Raises ReadConflict."""
-    keys, stretches = log.used()
-    read_ts = log.read_ts
-    if locks is None:
-        # A key that was inserted and deleted again must not exist, but gets no lock that would keep it so.
-        keys += [(key, None) for key, _, flags in buffer.items() if is_only_checked(flags)]
-        guard_of = partial(_guard_of_prewrite, buffer, log.owners)
-    else:
-        guard_of = partial(_guard_of_lock, locks, read_ts)
-    held = {*buffer.sorted_keys(), *log.owners}
-    reads = waves(unguarded(keys, held, guard_of, read_ts), stretches)
-    return ReadCheck(backend, options, reads, read_ts, own_id) if reads else None
 
 
 async def check_now(backend: TxnBackend, log: ReadLog, check: ReadCheck | None, call: Call) -> None:
@@ -91,25 +52,6 @@ async def check_now(backend: TxnBackend, log: ReadLog, check: ReadCheck | None, 
     log.refuse_expired(ts)
     if check is not None:
         await check.run(ts, call)
-
-
-def _guard_of_prewrite(buffer: WriteBuffer, owners: Mapping[bytes, bytes], key: bytes, seen: Seen) -> Guard:
-    if is_locked_by_prewrite(buffer.get(key).flags):
-        return Guard.HOLDS
-    if key in owners and is_locked_by_prewrite(buffer.get(owners[key]).flags):
-        return Guard.HOLDS
-    return Guard.NONE
-
-
-def _guard_of_lock(locks: HeldLocks, read_ts: int, key: bytes, seen: Seen) -> Guard:
-    # Whether a key exists may have been learned at a later timestamp than `read_ts`.
-    if not isinstance(seen, bool) and locks.is_unchanged_since(key, read_ts):
-        return Guard.HOLDS
-    found = locks.stored(key)
-    if found is None:
-        return Guard.NONE
-    exists, value = found
-    return Guard.HOLDS if is_as_seen(seen, value if exists else None) else Guard.BROKEN
 
 
 class ReadCheck:

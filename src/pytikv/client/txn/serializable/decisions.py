@@ -16,9 +16,9 @@ import enum
 from collections.abc import Callable, Container, Iterable, Sequence
 from typing import Final, NamedTuple
 
+from pytikv.client.txn.backend.sizes import batches
 from pytikv.client.txn.serializable.conflicts import key_changed
 from pytikv.client.txn.serializable.stretches import PAIR_BYTES, Seen, Stretch, size_of_seen
-from pytikv.client.txn.writes.plan import batches
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
 
 WAVE_BYTES: Final = 2 << 20

@@ -12,7 +12,7 @@ from collections.abc import Sequence
 from typing import Final
 
 from pytikv.client.pages import Pages, Pair, ScanSpec, after_key
-from pytikv.client.txn.for_tables.restores import hides_records
+from pytikv.client.txn.reads.restores import hides_records
 from pytikv.client.txn.serializable.parts import Part
 from pytikv.client.txn.serializable.read_log import CountedPage, Reads, SeenPage
 from pytikv.client.txn.serializable.stretches import Kind, Range

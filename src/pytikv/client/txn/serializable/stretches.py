@@ -107,7 +107,7 @@ def _hash_of(pairs: list[Pair]) -> bytes:
 
 
 class Kind(NamedTuple):
-    """How a range was scanned. `hides_records`: see `client.txn.for_tables.restores`."""
+    """How a range was scanned. `hides_records`: see `client.txn.reads.restores`."""
 
     keys_only: bool
     hides_records: bool

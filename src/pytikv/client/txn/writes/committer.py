@@ -39,6 +39,7 @@ from pytikv.client.txn.backend.background import Background
 from pytikv.client.txn.backend.interface import RequestContext, TxnBackend
 from pytikv.client.txn.backend.key_batches import send_to_key
 from pytikv.client.txn.backend.key_errors import key_error
+from pytikv.client.txn.backend.sizes import batches
 from pytikv.client.txn.gc.visibility import Visibility
 from pytikv.client.txn.locks.quick_beat import MANAGED_TTL_MS
 from pytikv.client.txn.options import TxnOptions
@@ -59,7 +60,6 @@ from pytikv.client.txn.writes.plan import (
     HEARTBEAT_BYTES,
     Plan,
     Terms,
-    batches,
     choose_protocol,
     max_commit_ts,
     mutation_key,

@@ -10,7 +10,7 @@ from pytikv.client.requests.call import Call
 from pytikv.client.txn.backend.interface import TxnBackend
 from pytikv.client.txn.options import ASSERTION_LEVELS, TxnOptions, at_leaders
 from pytikv.client.txn.reads.snapshot_reader import SnapshotReader
-from pytikv.client.txn.serializable.check import ReadCheck, check_now, check_of
+from pytikv.client.txn.serializable.check import ReadCheck, check_now
 from pytikv.client.txn.serializable.expiring import NotExpired
 from pytikv.client.txn.serializable.read_log import ReadLog
 from pytikv.client.txn.serializable.stretches import Stretch
@@ -18,6 +18,7 @@ from pytikv.client.txn.state.buffer import ASSERT_EXIST, UNCHANGED, UNWRITTEN, W
 from pytikv.client.txn.state.conditions import Condition
 from pytikv.client.txn.state.savepoint import Savepoints
 from pytikv.client.txn.writes.committer import Committer, DirectCommit
+from pytikv.client.txn.writes.guarded_reads import check_of
 from pytikv.client.txn.writes.pessimistic import PessimisticLocks
 from pytikv.client.txn.writes.pipelined import Pipeline
 from pytikv.client.txn.writes.plan import (

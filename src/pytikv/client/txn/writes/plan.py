@@ -31,13 +31,13 @@ from __future__ import annotations
 
 import dataclasses
 import functools
-import itertools
 import math
 import operator
 from bisect import bisect_left
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from typing import Final, TypeVar
+from typing import Final
 
+from pytikv.client.txn.backend.sizes import BATCH_BYTES, batches
 from pytikv.client.txn.locks.quick_beat import BASE_TTL_MS, MANAGED_TTL_MS, with_mark
 from pytikv.client.txn.options import TxnOptions
 from pytikv.client.txn.state.buffer import (
@@ -56,9 +56,6 @@ from pytikv.client.txn.state.buffer import (
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
 from pytikv.types import LOGICAL_BITS, Timestamp
 
-T = TypeVar("T")
-
-BATCH_BYTES: Final = 16 << 10
 PREWRITE_BYTES: Final = 64 << 10
 """Larger than in client-go (16 KiB), so that more transactions fit into one request and can use 1PC."""
 HEARTBEAT_BYTES: Final = 32 << 20
@@ -210,20 +207,6 @@ def choose_primary(mutations: Sequence[Mutation], locked_first: bytes | None) ->
 def sizes(mutations: Iterable[Mutation]) -> list[tuple[bytes, int]]:
     """Return each key with its `write_size`."""
     return [(key, size) for key, _, size, _ in mutations]
-
-
-def batches(items: Sequence[T], size_of: Callable[[T], int], limit: int = BATCH_BYTES) -> list[Sequence[T]]:
-    """Divide items in order. A batch is closed when it has at least `limit` bytes."""
-    if len(items) <= 1:
-        return [items]
-    before = list(itertools.accumulate(map(size_of, items), initial=0))
-    found: list[Sequence[T]] = []
-    start = 0
-    while start < len(items):
-        end = bisect_left(before, before[start] + limit, start + 1)
-        found.append(items[start:end])
-        start = end
-    return found
 
 
 def split_keys(mutations: Sequence[Mutation], limit: int = PRESPLIT_BYTES) -> list[bytes]:

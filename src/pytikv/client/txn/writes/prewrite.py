@@ -33,6 +33,7 @@ from pytikv.client.requests.call import Call, RegionStale
 from pytikv.client.txn.backend.interface import RequestContext, TxnBackend
 from pytikv.client.txn.backend.key_batches import COMMITTER_CONCURRENCY
 from pytikv.client.txn.backend.key_errors import key_error, locks_met, refused_entry
+from pytikv.client.txn.backend.sizes import batches
 from pytikv.client.txn.locks.decisions import group_locks
 from pytikv.client.txn.locks.resolver import LockResolver
 from pytikv.client.txn.writes.plan import (
@@ -40,7 +41,6 @@ from pytikv.client.txn.writes.plan import (
     Mutation,
     Plan,
     Terms,
-    batches,
     has_key,
     mutation_key,
     prewrite_request,

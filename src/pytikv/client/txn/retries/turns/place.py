@@ -14,6 +14,7 @@ from typing import Any, Final
 
 from pytikv._interrupts import ignore_timeout
 from pytikv.client.txn.backend.interface import TxnBackend, recorded_work
+from pytikv.client.txn.operations.writes import TransactionWrites
 from pytikv.client.txn.retries.turns.needs import (
     MAX_RANGES,
     Needs,
@@ -26,7 +27,6 @@ from pytikv.client.txn.retries.turns.queues import Queues, Ticket
 from pytikv.client.txn.retries.turns.store_locks import Rivals, StoreLocks
 from pytikv.client.txn.serializable.conflicts import must_wait, owner_of, shown_owner
 from pytikv.client.txn.serializable.stretches import Stretch
-from pytikv.client.txn.writes.transaction_writes import TransactionWrites
 from pytikv.errors import ReadConflict, WriteConflict
 from pytikv.observe.telemetry import as_step
 

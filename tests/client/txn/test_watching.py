@@ -4,7 +4,7 @@ import pytest
 
 from pytikv.client.connections.rpcs import KV_PREWRITE
 from pytikv.client.txn.backend.key_batches import send_to_key
-from pytikv.client.txn.for_tables.watching import _History
+from pytikv.client.txn.watching import _History
 from pytikv.client.watch.stores import Holder
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
 from tests.support.txn_world import simulated

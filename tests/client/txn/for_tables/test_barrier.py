@@ -3,7 +3,7 @@
 import pytest
 
 import pytikv
-from pytikv.client.txn.gc.barrier import BARRIER_TTL_S, AsyncHeldBarrier, HeldBarrier
+from pytikv.client.txn.for_tables.barrier import BARRIER_TTL_S, AsyncHeldBarrier, HeldBarrier
 from tests.support.txn_world import error_of, simulated
 
 

@@ -1,5 +1,5 @@
 # `make generate` writes the public methods of these classes, except what is marked "By hand":
-#   BatchWriter from client/txn/for_tables/record_batches.py:AsyncBatchWriter
+#   BatchWriter from client/txn/batches/record_batches.py:AsyncBatchWriter
 """A batch writer for records of any tables.
 
     with db.batch() as writer:
@@ -54,7 +54,7 @@ from pytikv.client.batch_writers import AsyncWriter, Writer
 from pytikv.client.txn import engine
 from pytikv.client.txn.backend.interface import TxnBackend
 from pytikv.client.txn.backend.shared_state import Slot
-from pytikv.client.txn.for_tables.step_size import check_step
+from pytikv.client.txn.batches.step_size import check_step
 from pytikv.client.txn.retries.escalation import Runner, run_escalating
 from pytikv.client.txn.state.open_blocks import check_write
 from pytikv.client.txn.transaction import AsyncTransaction

@@ -8,7 +8,7 @@ from functools import partial
 import pytest
 
 import pytikv
-from pytikv.client.txn.backend import safe_ts
+from pytikv.client.txn.remote import safe_ts
 from pytikv.cluster import LocalCluster
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
 from pytikv.proto import metapb_pb2 as metapb

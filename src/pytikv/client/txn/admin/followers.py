@@ -11,8 +11,8 @@ import json
 from typing import Final, NamedTuple
 
 from pytikv.client.txn.backend.interface import TxnBackend
-from pytikv.client.txn.for_tables.restores import RECORD_PREFIX
 from pytikv.client.txn.options import ReadOptions, TxnOptions
+from pytikv.client.txn.reads.restores import RECORD_PREFIX
 from pytikv.client.txn.retries.attempts import Attempts
 from pytikv.client.txn.retries.loop import run_retried
 from pytikv.client.txn.snapshot import AsyncSnapshot

@@ -5,8 +5,8 @@ import dataclasses
 import pytest
 
 import pytikv
-from pytikv.client.txn.for_tables import record_batches
-from pytikv.client.txn.for_tables.record_batches import AsyncBatchWriter, BatchWriter
+from pytikv.client.txn.batches import record_batches
+from pytikv.client.txn.batches.record_batches import AsyncBatchWriter, BatchWriter
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.model import Table
 

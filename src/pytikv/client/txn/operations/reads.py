@@ -16,13 +16,13 @@ from typing import Any
 from pytikv.calls.current import end_of_call
 from pytikv.client.pages import Pages, ScanSpec
 from pytikv.client.txn import engine
+from pytikv.client.txn.operations.writes import TransactionWrites
 from pytikv.client.txn.options import TxnOptions
 from pytikv.client.txn.reads.merged_scan import MergedScan
 from pytikv.client.txn.serializable.logged_scan import LoggedScan
 from pytikv.client.txn.serializable.parts import Part
 from pytikv.client.txn.serializable.read_log import Reads, Unused
 from pytikv.client.txn.state.buffer import FrozenWrites, WriteBuffer
-from pytikv.client.txn.writes.transaction_writes import TransactionWrites
 from pytikv.errors import InvalidArgument
 
 

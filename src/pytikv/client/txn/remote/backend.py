@@ -35,10 +35,10 @@ from pytikv.client.requests.contexts import NO_EXTRA, PRIORITIES, Extra
 from pytikv.client.requests.remote_view import RemoteView
 from pytikv.client.resilience.guard import Refused
 from pytikv.client.txn.backend.interface import DEFAULT_CONTEXT, STOP_SAFE_TIMESTAMP, RequestContext
-from pytikv.client.txn.backend.safe_ts import SafeTimestamp
 from pytikv.client.txn.backend.shared_state import Shared, new_shared
 from pytikv.client.txn.gc.pd_gc import PdGc
 from pytikv.client.txn.gc.visibility import Visibility
+from pytikv.client.txn.remote.safe_ts import SafeTimestamp
 from pytikv.client.txn.writes.plan import PREWRITE_BYTES
 from pytikv.client.txn.writes.secondaries import Post
 from pytikv.codec.api import KeyCodec

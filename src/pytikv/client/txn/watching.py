@@ -11,9 +11,9 @@ from pytikv.client.requests.call import RegionStale
 from pytikv.client.txn.admin.locks import scan_page
 from pytikv.client.txn.backend.interface import WATCHES, TxnBackend
 from pytikv.client.txn.backend.key_errors import user_key
-from pytikv.client.txn.for_tables.restores import ended_between, last_restore
 from pytikv.client.txn.locks.resolver import LockResolver
 from pytikv.client.txn.options import ReadOptions
+from pytikv.client.txn.reads.restores import ended_between, last_restore
 from pytikv.client.txn.snapshot import AsyncSnapshot
 from pytikv.client.txn.writes.cleanup import record_rollbacks
 from pytikv.client.watch.changes import Change

@@ -9,7 +9,7 @@ from __future__ import annotations
 import sys
 import warnings
 
-from pytikv.client.txn.writes.transaction_writes import TransactionWrites
+from pytikv.client.txn.operations.writes import TransactionWrites
 from pytikv.rt import forks
 
 

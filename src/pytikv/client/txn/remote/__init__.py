@@ -1,0 +1,1 @@
+"""The backend for a cluster: requests to the stores and to PD."""
