@@ -62,7 +62,7 @@ def has_pydantic_config(cls: Any) -> bool:
     return hasattr(cls, "__pydantic_config__")
 
 
-def pydantic_config(cls: Any) -> Any:
+def pydantic_config(cls: Any) -> dict[str, Any] | None:
     """Return the settings of a class that is no model, or None."""
     return getattr(cls, "__pydantic_config__", None)
 
