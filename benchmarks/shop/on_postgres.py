@@ -1,7 +1,7 @@
 """The shop on PostgreSQL with SERIALIZABLE: the same tables, indexes and references, and a connection for each worker.
 
 Rows of one table are read or written in one statement, as `get_many` and `put_many` do. A transaction that fails is
-retried at once.
+retried after a random wait that grows.
 """
 
 from __future__ import annotations
@@ -21,6 +21,8 @@ from shop.rows import DISTRICTS, Customer, District, History, Item, Line, OpenOr
 from shop.sessions import Session
 
 _TIMEOUT_S = 30.0
+_FIRST_WAIT_S = 0.004
+_LONGEST_WAIT_S = 0.5
 _TABLES = {
     Item: "items",
     Warehouse: "warehouses",
@@ -231,13 +233,14 @@ class PostgresShop:
         await session.execute("VACUUM ANALYZE")
 
     async def run(self, worker: int, call: Call, note_attempt: Callable[[], None]) -> int:
-        until = self._rt.now() + _TIMEOUT_S
+        until, wait_s = self._rt.now() + _TIMEOUT_S, _FIRST_WAIT_S
         while self._rt.now() < until:
             note_attempt()
             try:
                 return await self._attempt(self._sessions[worker], call)
             except (psycopg.errors.SerializationFailure, psycopg.errors.DeadlockDetected):
-                continue
+                await self._rt.sleep(self._rt.rng.uniform(0, wait_s))
+                wait_s = min(2 * wait_s, _LONGEST_WAIT_S)
         raise GaveUp
 
     async def _attempt(self, session: Session, call: Call) -> int:

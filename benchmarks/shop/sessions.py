@@ -41,40 +41,48 @@ class Simulator:
         self._rt = rt
         self._monitor = monitor
         self._pool = pool
-        self._blocked: list[Future[None]] = []
+        self._waiting: dict[int, list[Future[None]]] = {}
+        """The statements that wait for a lock, by each of PostgreSQL's processes that blocks them."""
 
     async def execute(self, connection: psycopg.Connection[Any], sql: str, values: tuple[object, ...]) -> list[Any]:
         await self._rt.sleep(ROUND_TRIP_S / 2)
         process = connection.info.backend_pid
         statement = self._pool.submit(connection.execute, sql, values)
-        has_waited = False
-        while self._is_blocked(statement, process):
-            has_waited = True
-            await self._until_locks_change()
+        earlier: list[int] = []
+        while blockers := self._blockers_of(statement, process):
+            # A statement that has moved on to another row has left the queue of the last one.
+            if earlier and set(blockers).isdisjoint(earlier):
+                self._wake_behind(process)
+            earlier = blockers
+            await self._wait_behind(blockers)
 
         # Locks are released by the end of a transaction, by an error, and by a statement that leaves a queue.
-        if has_waited or connection.info.transaction_status != psycopg.pq.TransactionStatus.INTRANS:
-            while self._blocked:
-                wake(self._blocked.pop(0))
+        if earlier or connection.info.transaction_status != psycopg.pq.TransactionStatus.INTRANS:
+            self._wake_behind(process)
         await self._rt.sleep(ROUND_TRIP_S / 2)
         cursor = statement.result()
         return cursor.fetchall() if cursor.description else []
 
-    def _is_blocked(self, statement: concurrent.futures.Future[Any], process: int) -> bool:
-        """Wait in real time until a statement has ended or waits for a lock."""
+    def _blockers_of(self, statement: concurrent.futures.Future[Any], process: int) -> list[int]:
+        """Wait in real time until a statement has ended, or waits for the locks of the returned processes."""
         while not concurrent.futures.wait([statement], _LOOK_AGAIN_REAL_S).done:
             [(blockers,)] = self._monitor.execute("SELECT pg_blocking_pids(%s)", [process])
             if blockers:
-                return True
-        return False
+                return list(blockers)
+        return []
 
-    async def _until_locks_change(self) -> None:
+    async def _wait_behind(self, blockers: list[int]) -> None:
         changed = self._rt.create_future()
-        self._blocked.append(changed)
+        for process in blockers:
+            self._waiting.setdefault(process, []).append(changed)
         # PostgreSQL ends a deadlock by its own clock, which wakes nobody here.
         timer = self._rt.call_at(self._rt.now() + _LOOK_AGAIN_VIRTUAL_S, lambda: wake(changed))
         await changed
         timer.cancel()
+
+    def _wake_behind(self, process: int) -> None:
+        for changed in self._waiting.pop(process, ()):
+            wake(changed)
 
 
 class SimulatedSession:
