@@ -25,10 +25,8 @@ ALLOWED = {
     "model/records/known.py": {"msgspec._core"},
     # The code of our own closures is the key of a cache.
     "server/pd/route_maker.py": {"__code__"},
-    # The loops of `attempts`.
-    "client/txn/factories.py": {"_getframe"},
-    "client/txn/blocking/client.py": {"_getframe"},
-    "client/txn/retries/attempts.py": {"__code__", "co_code", "co_flags", "f_code", "f_lasti"},
+    # `run` asks whether a method of our own tables takes keywords. A signature would slow each call.
+    "client/txn/retries/arguments.py": {"__code__", "co_flags"},
 }
 
 

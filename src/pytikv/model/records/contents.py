@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence, Set
 from typing import Any, Final
 
+from pytikv.introspection.libraries import PYDANTIC_EXTRAS
 from pytikv.model.records.classes import Records
 from pytikv.model.records.hints import is_record, member_hints
 
@@ -60,7 +61,7 @@ def _form(value: Any) -> object:
         return set, frozenset(value)
     if is_record(kind):
         members = [_form(getattr(value, name, _MISSING)) for name in member_hints(kind)]
-        return kind, members, _form(getattr(value, "__pydantic_extra__", None))
+        return kind, members, _form(getattr(value, PYDANTIC_EXTRAS, None))
     if hasattr(value, "SerializePartialToString"):
         return kind, value.SerializePartialToString(deterministic=True)
     return kind, value
