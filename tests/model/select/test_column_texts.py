@@ -83,6 +83,8 @@ def test_an_attribute_that_hides_a_nested_value_is_refused(db, posts, hidden, ad
         lambda c: {"text": "post-" + format(c.id)},
         lambda c: {"text": f"{c.id:>9}"},
         lambda c: {"text": c.text + str(c.id)},
+        lambda c: {"text": "post-" + str(c.id)},
+        lambda c: {"text": "old-%s" % c.text},  # noqa: UP031 (this form is the case)
         lambda c: {"text": f"{2 * c.id}"},
         lambda c: {"tags": [{"deep": (f"{c.id}!",)}]},
         lambda c: {"text": "%s!" % (c.id + 1)},
@@ -141,10 +143,10 @@ def test_the_text_of_a_column_serves_as_a_key_a_name_and_a_label(db, posts, spel
     assert posts.select(text=text).allow_scan().all(db) == [Post(2, text="c.text", tags=["c.text"])]
 
 
-def test_str_gives_logs_and_encoders_the_plain_text(posts, caplog):
-    logging.getLogger("program").warning("sorted by %s and %s", posts.c.text, posts.c.author["name"])
+def test_repr_gives_logs_and_encoders_the_plain_text(posts, caplog):
+    logging.getLogger("program").warning("sorted by %r and %r", posts.c.text, posts.c.author["name"])
     assert caplog.messages == ["sorted by c.text and c.author['name']"]
-    assert msgspec.json.encode([str(posts.c.text)]) == b'["c.text"]'
+    assert msgspec.json.encode([repr(posts.c.text)]) == b'["c.text"]'
 
 
 def test_a_nested_value_or_property_is_not_called_a_missing_field(db, posts):

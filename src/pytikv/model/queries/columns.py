@@ -10,7 +10,7 @@ from pytikv.calls.iterators import take_all
 from pytikv.errors import WrongType
 from pytikv.model.errors import RowError, shown
 from pytikv.model.queries.conditions import Condition, Read
-from pytikv.model.queries.formulas import ONLY_ITS_NAME, Operand, refuse_hidden, refuse_method
+from pytikv.model.queries.formulas import Operand, refuse_hidden, refuse_method
 from pytikv.model.queries.hidden_names import marked
 from pytikv.model.queries.leaves import (
     Contains,
@@ -100,13 +100,6 @@ class Column(Operand):
 
     def __repr__(self) -> str:
         return f"c.{self._type.subject.field}"
-
-    def __str__(self) -> str:
-        # Logs, keys and encoders get exactly the plain text, so an update can know it only by its identity.
-        if self._path.members:
-            # A program may name any number of items, and `marked` would keep a text for each.
-            return repr(self)
-        return marked(repr(self), "", f"str({self!r}) {ONLY_ITS_NAME}")
 
     def _value(self, read: Read) -> object:
         return self._path.value(read)

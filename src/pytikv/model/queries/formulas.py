@@ -24,7 +24,7 @@ from pytikv.settings.strictness import Hazard, report
 
 R = TypeVar("R")
 
-ONLY_ITS_NAME: Final = "is only its name: join texts with +, or call backfill. If you mean the name, use its repr"
+_ONLY_ITS_NAME: Final = "is only its name: join texts with +, or call backfill. If you mean the name, use its repr"
 
 _OPERATORS: Final[Mapping[str, Callable[[Any, Any], object]]] = {
     "+": operator.add,
@@ -55,6 +55,9 @@ class Operand:
 
     def __format__(self, spec: str) -> str:
         return ColumnText(format(repr(self), spec))
+
+    def __str__(self) -> str:
+        return format(self)
 
     def __add__(self, other: object) -> Formula:
         return Formula(self, "+", other)
@@ -123,9 +126,6 @@ class Formula(Operand):
     def _subjects(self) -> Iterator[Subject]:
         for side in self._sides:
             yield from _subjects_of(side)
-
-    def __str__(self) -> str:
-        return format(self)
 
     def __repr__(self) -> str:
         left, right = map(_spelled, self._sides)
@@ -222,7 +222,7 @@ class Assignments(Generic[R]):
     def _refuse_text(self, name: str, value: object) -> None:
         if has_mark(value):
             raise self._records.error(
-                f"is given {shown(unmarked(value))}, but a column in an f-string {ONLY_ITS_NAME}", name
+                f"is given {shown(unmarked(value))}, but a column in an f-string {_ONLY_ITS_NAME}", name
             )
 
     @property

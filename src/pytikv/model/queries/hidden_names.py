@@ -13,7 +13,7 @@ from typing import Final, NamedTuple
 
 
 class HiddenName(NamedTuple):
-    """The name of a column of `table`, and how to write either meaning. Without a table, conditions accept it."""
+    """The name of a column of `table`, and how to write either meaning."""
 
     text: str
     table: str

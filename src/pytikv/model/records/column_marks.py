@@ -1,7 +1,7 @@
 """The mark by which an update knows that a text was made of a column, as in `f"old-{c.email}"`. No I/O.
 
 Programs also format columns for labels and logs, so that cannot raise. The text gets the character DEL before its "c."
-instead. Terminals do not show it, and every encoding has it. `str` and `repr` give the text without the mark.
+instead. Terminals do not show it, and every encoding has it. `repr` gives the text without the mark.
 """
 
 from __future__ import annotations
