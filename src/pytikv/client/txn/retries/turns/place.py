@@ -161,6 +161,9 @@ class Place:
 
     async def _wait(self, ticket: Ticket, until: float, patience_s: float) -> bool:
         rt = self._backend.rt
+        if ticket.near is not None:
+            with ignore_timeout():
+                await rt.wait(ticket.near, until)
         while ticket.come is not None and not ticket.come.done():
             if rt.now() >= until:
                 return False

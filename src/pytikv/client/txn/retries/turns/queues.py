@@ -28,7 +28,7 @@ ABANDONED_S: Final = 60.0
 class Ticket:
     """A call's place in the queues of its turns."""
 
-    __slots__ = ("after", "before", "come", "locks", "needs", "number", "since", "written")
+    __slots__ = ("after", "before", "come", "locks", "near", "needs", "number", "since", "written")
 
     def __init__(self, needs: Needs, written: Sequence[bytes] | None = None) -> None:
         self.needs = needs
@@ -39,6 +39,8 @@ class Ticket:
         self.after: dict[Ticket, None] = {}
         self.come: SharedFuture[None] | None = None
         """Set if the call has to wait."""
+        self.near: SharedFuture[None] | None = None
+        """Comes earlier, when a ticket directly before this one runs. Until then, a waiter has nobody to watch."""
         self.since: float | None = None
         """When the turn came, or its holder last showed progress. None while the call waits."""
         self.locks: StoreLocks | None = None
@@ -163,11 +165,12 @@ class Queues:
     def _add(self, ticket: Ticket, before: Sequence[Ticket], now: float) -> None:
         self.tickets[ticket] = None
         ticket.number = next(self._numbers)
+        _link(before, ticket)
         if before:
-            ticket.come = SharedFuture()
+            ticket.come, ticket.near = SharedFuture(), SharedFuture()
+            _tell_near([ticket])
         else:
             ticket.since = now
-        _link(before, ticket)
         for turn, is_alone in _each(ticket.needs):
             table, name = self._place_of(turn)
             queue = table.get(name) or table.setdefault(name, _Queue())
@@ -192,6 +195,9 @@ class Queues:
         due = [later for later in ticket.after if not later.before]
         for later in due:
             later.since = now
+        for later in due:
+            _tell_near(later.after)
+        _tell_near(ticket.after)
         ticket.before, ticket.after = {}, {}
         del self.tickets[ticket]
         return due
@@ -211,6 +217,13 @@ def _link(before: Iterable[Ticket], later: Ticket) -> None:
     for earlier in before:
         earlier.after[later] = None
         later.before[earlier] = None
+
+
+def _tell_near(tickets: Iterable[Ticket]) -> None:
+    for ticket in tickets:
+        is_near = not ticket.before or any(earlier.since is not None for earlier in ticket.before)
+        if is_near and ticket.near is not None:
+            ticket.near.set_result(None)
 
 
 def _wake(due: Iterable[Ticket]) -> None:
