@@ -209,7 +209,11 @@ class Committer:
         if len(self.plan.mutations) >= options.presplit_keys:
             await presplit(backend, self.plan, options, call)
         if terms.for_update_ts or self.plan.size > BASE_TTL_BYTES or (self.check is not None and self.check.is_large):
-            self._keep_locks_alive()
+            if terms.is_one_pc:
+                # A single request commits at once, or leaves locks that readers can pass.
+                self.prewrite.on_divided = self._keep_locks_alive
+            else:
+                self._keep_locks_alive()
         await as_step(backend.rt.now, "phase", "prewrite", self.prewrite.run(call))
         if self.broken is not None:
             raise self.broken

@@ -95,6 +95,8 @@ class Prewrite:
     min_commit_ts: int = 0
     is_divided: bool = False
     """Whether there are several requests, so that one may have left locks while another is refused."""
+    on_divided: Callable[[], None] | None = None
+    """Called once, when `is_divided` becomes true and before these requests are sent."""
 
     @property
     def may_be_committed(self) -> bool:
@@ -127,9 +129,11 @@ class Prewrite:
                 return [(region, part)]
             for batch in (items,) if self.plan.size < most else batches(items, write_size, most):
                 parts.append((region, _Part(batch, txn_size, part.is_again, part.was_lost)))  # noqa: PERF401 (quicker)
-        if len(parts) > 1:
+        if len(parts) > 1 and not self.is_divided:
             self.terms.is_one_pc = False
             self.is_divided = True
+            if self.on_divided is not None:
+                self.on_divided()
         return parts
 
     async def _send(self, region: Any, part: _Part, call: Call) -> None:
