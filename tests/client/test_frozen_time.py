@@ -21,6 +21,7 @@ from pytikv.model.patterns import Lease
 from pytikv.rt import aio_timers
 from tests.support.paths import ROOT
 from tests.support.places import EMBEDDED
+from tests.support.rivals import as_rival
 
 PAST = datetime.datetime(2024, 1, 1, tzinfo=datetime.UTC)
 HOUR = datetime.timedelta(hours=1)
@@ -55,7 +56,8 @@ def work(db):
     def lose_once(txn):
         attempts.append(txn.get(b"k"))
         if len(attempts) == 1:
-            db.run(lambda rival: rival.put(b"k", b"rival"))
+            with as_rival():
+                db.run(lambda rival: rival.put(b"k", b"rival"))
         txn.put(b"k", b"own")
 
     attempts = []
@@ -63,7 +65,7 @@ def work(db):
         db.run(lose_once)
         assert [changes.poll(20).value for _ in range(2)] == [b"rival", b"own"]
         assert changes.poll(0.01) is None
-    with db.begin(pessimistic=True) as owner, db.begin(pessimistic=True) as waiter:
+    with db.begin(pessimistic=True) as owner, as_rival(), db.begin(pessimistic=True) as waiter:
         owner.lock_keys([b"lock"])
         with pytest.raises(pytikv.LockTimeout):
             waiter.lock_keys([b"lock"], wait=0.01)
@@ -73,7 +75,8 @@ async def work_async(db):
     async def lose_once(txn):
         attempts.append(await txn.get(b"k"))
         if len(attempts) == 1:
-            await db.run(lambda rival: rival.put(b"k", b"rival"))
+            with as_rival():
+                await db.run(lambda rival: rival.put(b"k", b"rival"))
         await txn.put(b"k", b"own")
 
     attempts = []
@@ -81,7 +84,8 @@ async def work_async(db):
         await db.run(lose_once)
         assert [(await changes.poll(20)).value for _ in range(2)] == [b"rival", b"own"]
         assert await changes.poll(0.01) is None
-    async with db.begin(pessimistic=True) as owner, db.begin(pessimistic=True) as waiter:
+    owner, waiter = await db.begin(pessimistic=True), await db.begin(pessimistic=True)
+    async with owner, waiter:
         await owner.lock_keys([b"lock"])
         with pytest.raises(pytikv.LockTimeout):
             await waiter.lock_keys([b"lock"], wait=0.01)

@@ -24,6 +24,7 @@ from pytikv.server.storage.latches import Latches
 from tests.support.cases import only
 from tests.support.every_call import CALLS, Clients, prepare, run_now
 from tests.support.interrupts import PACKAGE, Interrupt, TimeLimit, send, send_in_library
+from tests.support.rivals import as_rival
 from tests.support.waiting import until
 
 pytestmark = [
@@ -205,7 +206,7 @@ def test_at_every_point_of_a_lock_wait_that_expires(new_place, kind, path):
     with new_place().connect() as db:
         for number in itertools.count():
             keys = [b"%d" % number]
-            with db.begin(pessimistic=True) as holder, db.begin(pessimistic=True) as txn:
+            with db.begin(pessimistic=True) as holder, as_rival(), db.begin(pessimistic=True) as txn:
                 holder.lock_keys(keys)
                 interrupt = Interrupt(number, kind, within=str(Path(PACKAGE, path)))
                 with pytest.raises((kind, pytikv.LockTimeout)) as caught, interrupt:

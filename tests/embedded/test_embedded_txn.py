@@ -22,6 +22,7 @@ from pytikv.client.connections.rpcs import KV_PREWRITE
 from pytikv.client.txn.writes.committer import Committer
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
 from pytikv.server.mvcc.errors import KeyIsLocked
+from tests.support.rivals import as_rival
 from tests.support.waiting import until
 
 
@@ -38,7 +39,7 @@ def db(target: str) -> Iterator[pytikv.TransactionClient]:
 
 
 def commit(db: pytikv.TransactionClient, **pairs: bytes) -> pytikv.Transaction:
-    with db.begin() as txn:
+    with as_rival(), db.begin() as txn:
         for key, value in pairs.items():
             txn.put(key.encode(), value)
     return txn
@@ -336,7 +337,7 @@ def test_run_and_attempts_try_again(db: pytikv.TransactionClient) -> None:
 @pytest.mark.long
 def test_a_hot_key_is_tried_for_as_long_as_there_is_time(target: str, monkeypatch: pytest.MonkeyPatch) -> None:
     """Not only for ten attempts."""
-    monkeypatch.setattr("pytikv.client.txn.retries.attempts.CAP_S", 0.004)
+    monkeypatch.setattr("pytikv.client.txn.retries.policy.CAP_S", 0.004)
     with pytikv.TransactionClient.connect(target) as db:
         tries = []
 
@@ -364,8 +365,9 @@ def test_a_hot_key_is_tried_for_as_long_as_there_is_time(target: str, monkeypatc
                 await txn.put(b"k", b"mine")
                 tries.append(1)
                 if len(tries) % 15:
-                    async with db.begin() as other:
-                        await other.put(b"k", b"theirs")
+                    with as_rival():
+                        async with db.begin() as other:
+                            await other.put(b"k", b"theirs")
 
             await db.run(add)
             assert len(tries) == 45
@@ -451,8 +453,9 @@ def test_the_same_in_asyncio(target: str) -> None:
                 value = int(await txn.get(b"k") or b"0")
                 seen.append(value)
                 if len(seen) < 3:
-                    async with db.begin() as other:
-                        await other.put(b"k", b"%d" % (value + 10))
+                    with as_rival():
+                        async with db.begin() as other:
+                            await other.put(b"k", b"%d" % (value + 10))
                 await txn.put(b"k", b"%d" % (value + step))
                 return value
 
@@ -468,8 +471,9 @@ def test_the_same_in_asyncio(target: str) -> None:
                 async for txn in db.attempts(10):
                     async with txn:
                         await txn.put(b"k", b"mine")
-                        async with db.begin() as other:
-                            await other.put(b"k", b"theirs")
+                        with as_rival():
+                            async with db.begin() as other:
+                                await other.put(b"k", b"theirs")
                         return "done"
                 return "never"
 

@@ -11,6 +11,7 @@ import pytest
 
 from pytikv import ReadConflict
 from pytikv.model import Desc, Index, Ref, ReferenceViolation, Sequence, Table
+from tests.support.rivals import as_rival
 
 
 @dataclasses.dataclass
@@ -252,7 +253,8 @@ def test_the_change_of_a_query_has_the_isolation_of_its_client(new_place, method
 
     def lets_a_row_in(job):
         if not calls:
-            jobs.put(other, Job(2, 0, due=1))
+            with as_rival():
+                jobs.put(other, Job(2, 0, due=1))
         calls.append(job)
         return True
 

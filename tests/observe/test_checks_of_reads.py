@@ -7,6 +7,7 @@ import pickle
 import pytikv
 from tests.observe.metrics.test_metrics import registry
 from tests.observe.test_traced_clients import EMBEDDED, exporter, provider
+from tests.support.rivals import as_rival
 from tests.support.scraping import counts, samples
 
 __all__ = ["exporter", "provider", "registry"]
@@ -17,7 +18,8 @@ def conflict_once():
 
     def work(txn):
         if txn.get(b"a") is None:
-            db.run(lambda other: other.put(b"a", b""))
+            with as_rival():
+                db.run(lambda other: other.put(b"a", b""))
         txn.put(b"b", b"")
 
     with pytikv.TransactionClient.connect(EMBEDDED) as db:

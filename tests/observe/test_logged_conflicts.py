@@ -10,6 +10,7 @@ import json
 import pytest
 
 import pytikv
+from tests.support.rivals import as_rival
 
 URL = "embedded://:memory:"
 
@@ -18,7 +19,8 @@ def blocking(way, conflicts):
     def work(txn):
         txn.put(b"k", b"mine")
         if conflicts:
-            db.run(lambda other: other.put(b"k", conflicts.pop()))
+            with as_rival(), db.begin() as other:
+                other.put(b"k", conflicts.pop())
 
     with pytikv.TransactionClient.connect(URL) as db:
         if way == "run":
@@ -42,7 +44,9 @@ def with_asyncio(way, conflicts):
         async def work(txn):
             await txn.put(b"k", b"mine")
             if conflicts:
-                await db.run(lambda other: other.put(b"k", conflicts.pop()))
+                with as_rival():
+                    async with db.begin() as other:
+                        await other.put(b"k", conflicts.pop())
 
         async with pytikv.AsyncTransactionClient.connect(URL) as db:
             if way == "run":

@@ -21,6 +21,7 @@ from pytikv.observe.profile import profile
 from pytikv.observe.report import MethodStats, Report, StoreStats
 from pytikv.observe.telemetry import Telemetry, current_record
 from pytikv.rt.clock import ambient_clock
+from tests.support.rivals import as_rival
 from tests.support.serving import Serving
 
 
@@ -319,7 +320,7 @@ def test_a_real_server_reports_its_time() -> None:
 def test_a_lock_wait_does_not_count_as_network() -> None:
 
     with Serving() as server, pytikv.TransactionClient.connect(server.url) as client:
-        with client.begin(pessimistic=True) as holder:
+        with client.begin(pessimistic=True) as holder, as_rival():
             holder.lock_keys([b"k"])
             with profile() as report, client.begin(pessimistic=True) as waiter, contextlib.suppress(pytikv.LockTimeout):
                 waiter.lock_keys([b"k"], wait=0.1)

@@ -11,6 +11,7 @@ import pytikv
 from pytikv import IncompleteWrite, InvalidArgument, Outcome, ReadConflict, WriteConflict
 from pytikv.model.patterns import Lease
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
+from tests.support.rivals import as_rival
 
 
 @pytest.fixture
@@ -34,7 +35,8 @@ def test_get_and_put_in_a_pessimistic_transaction_lose_no_increment(db):
         value = int(txn.get(b"n") or 0)
         calls.append(value)
         if len(calls) == 1:
-            db.run(increment, pessimistic=True)
+            with as_rival():
+                db.run(increment, pessimistic=True)
         txn.put(b"n", b"%d" % (value + 1))
 
     db.run(increment, pessimistic=True)

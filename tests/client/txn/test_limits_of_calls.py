@@ -4,6 +4,7 @@ import pytest
 
 import pytikv
 from pytikv.client.regions.features import Feature
+from tests.support.rivals import as_rival
 
 
 @pytest.mark.needs(Feature.LISTED_PESSIMISTIC_LOCKS)
@@ -34,7 +35,8 @@ def test_a_deadline_that_passes_after_conflicts_names_them(db, retry):
         txn.put(b"stock", b"mine")
         if len(attempts) == 4:
             raise pytikv.DeadlineExceeded("PD did not respond")
-        db.run(lambda rival: rival.put(b"stock", b"theirs"))
+        with as_rival(), db.begin() as rival:
+            rival.put(b"stock", b"theirs")
 
     with pytest.raises(pytikv.DeadlineExceeded, match=r"^the time ran out after 3 conflicts .*b'stock'.*Then: PD did"):
         retry(db, lose)

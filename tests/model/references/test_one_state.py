@@ -12,6 +12,7 @@ import pytikv
 from pytikv import ReadConflict
 from pytikv.model import Ref, ReferenceViolation, RowExists, Table, UniqueViolation
 from tests.support.racing_references import Row
+from tests.support.rivals import as_rival
 
 OPTIONS = {"pessimistic": True, "isolation": "serializable"}
 
@@ -177,11 +178,13 @@ def test_run_repeats_an_asyncio_function_that_was_refused_a_parent_that_it_had_r
     async def order(txn, db):
         is_found = await forum.users.exists(txn, 1)
         if not seen:
-            await forum.users.delete(db, 1)
+            with as_rival():
+                await forum.users.delete(db, 1)
         post = None
         with contextlib.suppress(ReferenceViolation):
             post = await forum.posts.insert(txn, Row(7, 1))
-        await forum.users.put(db, Row(1))
+        with as_rival():
+            await forum.users.put(db, Row(1))
         seen.append((is_found, post is not None))
 
     async def main():

@@ -12,6 +12,7 @@ from pytikv.client.regions.features import Feature
 from pytikv.model import RowError, Table
 from pytikv.model.batch import multi_get
 from pytikv.model.patterns import Adaptive, Counter, optimistic
+from tests.support.rivals import as_rival
 
 
 @dataclasses.dataclass
@@ -111,7 +112,7 @@ def test_a_batch_judges_the_expiry_of_a_record_as_it_was_at_put(db):
 def test_get_for_update_waits_as_long_as_it_is_told(db, options):
     visits = Table("visit", Visit, key="id", **options)
     visits.put_many(db, [Visit(1, "Oslo"), Visit(2, "Rome")])
-    with db.begin(pessimistic=True) as holder, db.begin(pessimistic=True) as txn:
+    with db.begin(pessimistic=True) as holder, as_rival(), db.begin(pessimistic=True) as txn:
         visits.get_for_update(holder, 1)
         with pytest.raises(pytikv.KeyLocked):
             visits.get_for_update(txn, 1, wait=0)

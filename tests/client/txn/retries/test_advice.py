@@ -6,6 +6,7 @@ import pytest
 
 from pytikv.errors import WriteConflict
 from tests.support.places import EMBEDDED
+from tests.support.rivals import as_rival
 
 
 def put(txn, key, value):
@@ -14,7 +15,8 @@ def put(txn, key, value):
 
 def test_the_advice_to_lock_names_the_read_that_locks(db):
     def overtaken(txn):
-        db.run(put, b"a", b"theirs")
+        with as_rival():
+            db.run(put, b"a", b"theirs")
         txn.put(b"a", b"mine")
 
     with pytest.raises(WriteConflict, match=r"get_for_update.*pessimistic=True"):

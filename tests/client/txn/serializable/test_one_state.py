@@ -11,6 +11,7 @@ import pytikv
 from pytikv import KeyExists, KeyLocked, ReadConflict
 from tests.client.txn.serializable.test_protocol import put
 from tests.client.txn.serializable.test_reads import begin, write
+from tests.support.rivals import as_rival
 from tests.support.txn_world import Fault
 
 OPTIONS = {"isolation": "serializable", "pessimistic": True}
@@ -38,7 +39,8 @@ def test_a_body_that_gives_up_on_a_mixed_state_is_run_again(db, start, rolls_bac
 
     def work(txn):
         if not seen:
-            write(db, NEW)
+            with as_rival():
+                write(db, NEW)
         seen.append(set(READS[read](txn)))
         if len(seen[-1]) > 1:
             if not rolls_back:
@@ -58,7 +60,8 @@ def test_an_insert_of_a_number_that_another_has_taken_is_run_again(is_loop):
             async def take(txn):
                 number = int(await txn.get(b"next") or 1)
                 if rivals:
-                    await rivals.pop()()
+                    with as_rival():
+                        await rivals.pop()()
                 await txn.insert(b"invoice %d" % number, b"")
                 await txn.put(b"next", b"%d" % (number + 1))
 

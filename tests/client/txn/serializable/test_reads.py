@@ -15,6 +15,7 @@ import pytikv
 from pytikv import InvalidArgument, KeyExists, Outcome, ReadConflict
 from pytikv.client.txn.reads.restores import RECORD_PREFIX, RESERVED_PREFIX
 from pytikv.client.txn.serializable import read_log
+from tests.support.rivals import as_rival
 
 BOTH = pytest.mark.parametrize("pessimistic", [False, True], ids=["optimistic", "pessimistic"])
 KEYS = [b"k%02d" % number for number in range(12)]
@@ -342,18 +343,19 @@ def test_the_error_names_the_key_and_nothing_stays_behind(place, pessimistic):
         assert db.run(lambda other: other.get_for_update(OUT), pessimistic=True) is None
 
 
-def test_run_starts_again_and_advises_a_lock_on_one_row(db):
+def test_run_starts_again_and_advises_a_snapshot(db):
     seen = []
 
     def count(txn, disturbs):
         seen.append(len(list(txn.scan(b"k", b"l"))))
         if len(seen) <= disturbs:
-            write(db, {b"k%d" % txn.start_ts: b""})
+            with as_rival():
+                write(db, {b"k%d" % txn.start_ts: b""})
         txn.put(OUT, b"")
 
     db.run(count, 2, isolation="serializable")
     assert seen == [0, 1, 2]
-    with pytest.raises(ReadConflict, match=r"gave up after 2 attempts in \S+ s; if many transactions depend"):
+    with pytest.raises(ReadConflict, match=r"gave up after 2 attempts in \S+ s; the transaction has read .*snapshot"):
         db.run(count, 100, isolation="serializable", attempts=2)
 
 
@@ -364,7 +366,8 @@ def skews(db, start):
     def work(txn):
         attempts.append(txn.get(b"k"))
         if len(attempts) == 1:
-            write(db, {b"k": b"%d" % txn.start_ts})
+            with as_rival():
+                write(db, {b"k": b"%d" % txn.start_ts})
         txn.put(OUT, b"")
 
     start(work)

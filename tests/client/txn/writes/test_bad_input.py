@@ -221,7 +221,8 @@ def test_none_waits_as_long_as_a_call_may_take_on_tikv(db: pytikv.TransactionCli
 @simulated
 async def test_none_waits_as_long_as_a_call_may_take(node: Node) -> None:
     timeout = node.config.timeout
-    async with node.begin(pessimistic=True) as holder, node.begin(pessimistic=True) as waiting:
+    holder, waiting = await node.begin(pessimistic=True), await node.begin(pessimistic=True)
+    async with holder, waiting:
         await holder.lock_keys([b"k"])
         # An explicit wait may exceed the timeout.
         for wait in (None, timeout + 2):

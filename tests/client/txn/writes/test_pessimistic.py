@@ -840,7 +840,8 @@ async def test_fair_locking_is_for_single_exclusive_locks(node):
 @simulated
 async def test_a_store_queues_a_lock_briefly_at_first_and_then_for_half_of_rpc_timeout(node):
     node.config = node.config.replace(rpc_timeout=1.0)
-    async with node.begin(pessimistic=True) as holder, node.begin(pessimistic=True) as txn:
+    holder, txn = await node.begin(pessimistic=True), await node.begin(pessimistic=True)
+    async with holder, txn:
         await holder.put(b"a", b"1")
         node.steps.clear()
         assert (await error_of(txn.lock_keys([b"a"], wait=1))).lock_ts == holder.start_ts
@@ -852,7 +853,8 @@ async def test_a_store_queues_a_lock_briefly_at_first_and_then_for_half_of_rpc_t
 async def test_a_wait_ends_in_time_to_name_the_holder(node, seconds, waited):
     node.config = node.config.replace(timeout=seconds)
     await node.rt.sleep(7)
-    async with node.begin(pessimistic=True) as holder, node.begin(pessimistic=True) as txn:
+    holder, txn = await node.begin(pessimistic=True), await node.begin(pessimistic=True)
+    async with holder, txn:
         await holder.put(b"a", b"1")
         began = node.rt.now()
         assert (await error_of(txn.lock_keys([b"a"]))).lock_ts == holder.start_ts
