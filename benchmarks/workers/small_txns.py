@@ -29,5 +29,20 @@ def cases(url: str) -> dict[str, Callable[[int], None]]:
                 txn.put(_KEY, _VALUE)
                 txn.put(_OTHER_KEY, _VALUE)
 
+    def update(txn: pytikv.Transaction) -> None:
+        txn.put(_KEY, txn.get(_KEY) or _VALUE)
+
+    def run(n: int) -> None:
+        for _ in range(n):
+            db.run(update)
+
+    def count_and_write(txn: pytikv.Transaction) -> None:
+        list(txn.scan(_KEY, _KEY + b"\xff", limit=10))
+        txn.put(_KEY, _VALUE)
+
+    def rule(n: int) -> None:
+        for _ in range(n):
+            db.run(count_and_write, isolation="serializable")
+
     one_phase(1)
-    return {"get": get, "1pc": one_phase, "2pc": two_phases}
+    return {"get": get, "1pc": one_phase, "2pc": two_phases, "run": run, "rule": rule}
