@@ -21,11 +21,12 @@ from __future__ import annotations
 import contextlib
 import logging
 import sys
+import weakref
 from collections.abc import Container, Coroutine, Generator, Iterable, Mapping
 from types import TracebackType
 from typing import Any, Final, TypeVar
 
-from pytikv.calls.blocks import enter_block, innermost_block, surrounding_transactions
+from pytikv.calls.blocks import Block, current_block, set_block, surrounding_transactions
 from pytikv.calls.current import end_of_call
 from pytikv.calls.iterators import UsedIterators
 from pytikv.calls.outcome import count_writes
@@ -82,6 +83,7 @@ class AsyncTransaction(AsyncScans):
         "__weakref__",
         "_backend",
         "_begun_s",
+        "_block",
         "_buffer",
         "_calls",
         "_commit_ts",
@@ -124,6 +126,7 @@ class AsyncTransaction(AsyncScans):
         self._begun_s = 0.0
         self._conditions: dict[object, Condition] = {}  # by their owners
         self._drop_guard: Disarmed | None = None
+        self._block: Block | None = None
         self._runner: object = None  # the thread or task that uses the transaction, until it ends
 
     def __repr__(self) -> str:
@@ -153,9 +156,8 @@ class AsyncTransaction(AsyncScans):
             if options.pipelined:
                 writes.pipeline = engine.Pipeline(backend, options, ts, self._begun_s, self._buffer)
             self._drop_guard = DropGuard(ts, writes)
-            if innermost_block() is not None and not (writes.retry is not None and writes.retry.is_own):
-                self._runner = runner_of(backend.rt)
-                self._nest().begin_inside(self, surrounding_transactions())
+            if current_block():
+                self._begin_inside(surrounding_transactions())
             if options.isolation == "serializable":
                 writes.log = ReadLog(self.start_ts)
             if writes.retry is not None and writes.retry.likely_keys:
@@ -182,12 +184,8 @@ class AsyncTransaction(AsyncScans):
     async def __aenter__(self: _Self) -> _Self:
         if self._life.state is NEW:
             await self._begin()
-        self._enter_block()
+        self._enter_block(runner_of(self._backend.rt))
         return self
-
-    def _enter_block(self) -> None:
-        enter_block(self)
-        self._runner = runner_of(self._backend.rt)
 
     @property
     def start_ts(self) -> Timestamp:
@@ -243,6 +241,22 @@ class AsyncTransaction(AsyncScans):
             await wait_for_token(self._life, self._backend.rt)
 
     # --- inner transactions and retries -------------------------------------------------------------------------------
+
+    def _enter_block(self, runner: object) -> None:
+        """Note that the thread or task `runner` is in the block of this transaction, until that has ended."""
+        self._runner = runner
+        block = [weakref.ref(self)]
+        if current_block() and (outer := surrounding_transactions()):
+            block += map(weakref.ref, outer)
+        else:
+            self._block = block
+        set_block(block)
+
+    def _begin_inside(self, outer: list[AsyncTransaction]) -> None:
+        retry = self._writes.retry
+        if outer and not (retry is not None and retry.is_own):
+            self._runner = runner_of(self._backend.rt)
+            self._nest().begin_inside(self, outer)
 
     def _nest(self) -> Nest:
         if self._writes.nest is None:
@@ -588,6 +602,8 @@ class AsyncTransaction(AsyncScans):
     def _end(self, state: State) -> None:
         self._life.state = state
         self._runner = None
+        if self._block is not None:
+            self._block.clear()
         if self._drop_guard is not None:
             self._drop_guard.__class__ = Disarmed
         if self._writes.locks is not None:

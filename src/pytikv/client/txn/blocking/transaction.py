@@ -5,6 +5,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
+from threading import get_ident
 from types import TracebackType
 from typing import TypeVar
 
@@ -38,7 +39,7 @@ class Transaction(Scans[AsyncTransaction]):
         return repr(self._core).replace("Async", "", 1)
 
     def __enter__(self: _Txn) -> _Txn:
-        self._core._enter_block()
+        self._core._enter_block(get_ident())
         return self
 
     def __exit__(

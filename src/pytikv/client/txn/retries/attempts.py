@@ -22,10 +22,11 @@ from pytikv.calls.blocks import surrounding_transactions
 from pytikv.calls.current import current_deadline, end_of_call
 from pytikv.calls.iterators import UsedIterators
 from pytikv.calls.outcome import may_retry
-from pytikv.client.txn.backend.interface import TxnBackend
+from pytikv.client.txn.backend.interface import TxnBackend, shared_service
 from pytikv.client.txn.operations.writes import TransactionWrites
 from pytikv.client.txn.retries import wording
 from pytikv.client.txn.retries.policy import Policy
+from pytikv.client.txn.retries.turns.commits import Commit
 from pytikv.client.txn.retries.turns.place import Place, Turns
 from pytikv.client.txn.serializable.stretches import Stretch
 from pytikv.client.txn.state import nesting
@@ -53,7 +54,7 @@ class Attempts:
     _pause_s = 0.0
     _place: Place | None = None
     _iterators: UsedIterators | None = None
-    _error: BaseException | None = None
+    _commit: Commit | None = None
     _conflicts: tuple[int, float, str] | None = None
     """How many attempts ended with a conflict, and when and how the last of them did."""
     _advice = ""
@@ -81,6 +82,8 @@ class Attempts:
 
     def end(self) -> None:
         """Note that no attempt follows. May be called again."""
+        if self._commit is not None:
+            self._backend.shared[Turns].commits.end(self._commit)
         if self._place is not None:
             self._place.leave()
 
@@ -98,16 +101,20 @@ class Attempts:
 
     def admit(self, writes: TransactionWrites, stretches: Sequence[Stretch], start_ts: int) -> None:
         """Raise WriteConflict if the attempt should wait for its turn instead of committing."""
-        if not stretches:
-            turns = self._backend.shared.get(Turns)
-            if turns is None or not (turns.queues.tickets or turns.rivals.until):
-                return
+        turns = self._backend.shared.get(Turns)
+        if stretches:
+            turns = turns or shared_service(self._backend, Turns, Turns)
+            self._commit = turns.commits.begin(writes.buffer.sorted_keys(), stretches)
+        if turns is not None and (turns.queues.tickets or turns.rivals.until):
+            self._stop_if_busy(writes, stretches, start_ts)
+
+    def _stop_if_busy(self, writes: TransactionWrites, stretches: Sequence[Stretch], start_ts: int) -> None:
         # A transaction that has locked all that it has read gains nothing from a turn: it has waited at the stores.
         is_safe = writes.locks is not None and (writes.log is None or writes.log.is_empty)
         if is_safe or not self._takes_turns(writes):
             return
         self._place = place = self._place or Place(self._backend)
-        turn = place.admit(writes, stretches)
+        turn = place.admit(writes, stretches, self._commit)
         if turn is None or not self._policy().allows_another(self.made, self._backend.rt.now()):
             return
         # Stopping would repeat the inner transactions.
@@ -127,6 +134,8 @@ class Attempts:
 
         Raises InvalidArgument if the retry would get an iterator that is used up.
         """
+        if self._commit is not None:
+            self._backend.shared[Turns].commits.end(self._commit)
         now = self._backend.rt.now()
         self._attempt_s = now - (self._attempt_began or self._began)
         if self._conflicts is not None and isinstance(error, DeadlineExceeded):

@@ -57,7 +57,17 @@ async def check_now(backend: TxnBackend, log: ReadLog, check: ReadCheck | None, 
 class ReadCheck:
     """The check of one commit. Make it just before the prewrite."""
 
-    def __init__(self, backend: TxnBackend, options: TxnOptions, reads: list[Wave], read_ts: int, own_id: int) -> None:
+    def __init__(
+        self,
+        backend: TxnBackend,
+        options: TxnOptions,
+        reads: list[Wave],
+        stretches: Sequence[Stretch],
+        read_ts: int,
+        own_id: int,
+    ) -> None:
+        self.stretches = stretches
+        """The ranges of all waves."""
         self._backend = backend
         self._options = at_leaders(options.read_options())
         self._waves = reads
@@ -71,11 +81,6 @@ class ReadCheck:
     def is_large(self) -> bool:
         """Whether the check may take so long that the transaction's locks need a heartbeat."""
         return may_take_long(self._waves)
-
-    @property
-    def stretches(self) -> Sequence[Stretch]:
-        """The ranges that are read again."""
-        return [stretch for wave in self._waves for stretch in wave.stretches]
 
     async def run(self, ts: int, call: Call) -> None:
         """Raise ReadConflict unless all reads give the same at `ts`, which is from PD. Raises the errors of reads."""

@@ -11,7 +11,7 @@ from __future__ import annotations
 
 import warnings
 
-from pytikv.calls.blocks import innermost_block, surrounding_transactions
+from pytikv.calls.blocks import current_block, surrounding_transactions
 from pytikv.client.txn.backend.interface import TxnBackend
 from pytikv.client.txn.state.nesting import Member, is_waiting
 from pytikv.errors import InvalidArgument
@@ -27,7 +27,7 @@ def _guarded(backend: TxnBackend) -> list[Member]:
 
 def check_read(backend: TxnBackend) -> None:
     """Report a table's read that was given the client in the block of a transaction with the same connection."""
-    if innermost_block() is not None and _guarded(backend):
+    if current_block() and _guarded(backend):
         _report_read(backend)
 
 
@@ -45,7 +45,7 @@ def _report_read(backend: TxnBackend) -> None:
 
 def check_write(backend: TxnBackend, operation: str, table: str) -> None:
     """Like `check_read`, for an operation that writes."""
-    if innermost_block() is not None and _guarded(backend):
+    if current_block() and _guarded(backend):
         _report_write(backend, operation, table)
 
 

@@ -50,6 +50,14 @@ class Writes(Protocol):
     savepoints: Savepoints | None
     log: ReadLog | None
 
+    @property
+    def retry(self) -> object:
+        """None unless the transaction is an attempt of a call that retries."""
+
+    @property
+    def nest(self) -> object:
+        """None unless the transaction has an outer or an inner one."""
+
     def check_commit(self, stretches: Sequence[Stretch], start_ts: int) -> None:
         """Raise an error if the commit must not send its locks."""
 
@@ -82,7 +90,8 @@ class Ending:
                 check = check_of(backend, self.options, writes.log, writes.buffer, locks, self.own_id)
                 if writes.log.first_expiry is not None:
                     conditions = [*conditions, NotExpired(backend, writes.log)]
-            writes.check_commit(() if check is None else check.stretches, self.read_ts)
+            if writes.retry is not None or writes.nest is not None:
+                writes.check_commit(() if check is None else check.stretches, self.read_ts)
             directly: DirectCommit | None = backend.shared.get(DirectCommit)
             for condition in conditions:
                 if not condition.begin_commit():

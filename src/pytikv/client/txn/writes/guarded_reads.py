@@ -51,7 +51,7 @@ def check_of(
         guard_of = partial(_guard_of_lock, locks, read_ts)
     held = {*buffer.sorted_keys(), *log.owners}
     reads = waves(unguarded(keys, held, guard_of, read_ts), stretches)
-    return ReadCheck(backend, options, reads, read_ts, own_id) if reads else None
+    return ReadCheck(backend, options, reads, stretches, read_ts, own_id) if reads else None
 
 
 def _guard_of_prewrite(buffer: WriteBuffer, owners: Mapping[bytes, bytes], key: bytes, seen: Seen) -> Guard:

@@ -2,6 +2,7 @@
 
     needs        which turns a transaction needs, by what it has read and written. Pure
     queues       the queues of one client, in the order of arrival
+    commits      the running commits, of which the first in a crowd gets the turn
     store_locks  the locks that extend a turn to other clients
     place        one call in these queues: when it stops, waits and leaves
 

@@ -2,9 +2,7 @@
 
 1. An attempt that fails with a conflict joins the queues of what it has used (`needs`), and begins again in its turn.
 2. A newcomer whose commit would make the holder of a turn fail stops before it locks anything, and joins too.
-3. A commit that writes into a range that it has read takes the range's turn if that is free. So even a crowd that
-   arrives all at once puts only one set of locks into the range.
-4. A holder that fails anyway has a rival elsewhere. It keeps its turn, and takes the turn's lock (`store_locks`).
+3. A holder that fails anyway has a rival elsewhere. It keeps its turn, and takes the turn's lock (`store_locks`).
 """
 
 from __future__ import annotations
@@ -13,8 +11,9 @@ from collections.abc import Coroutine, Sequence
 from typing import Any, Final
 
 from pytikv._interrupts import ignore_timeout
-from pytikv.client.txn.backend.interface import TxnBackend, recorded_work
+from pytikv.client.txn.backend.interface import TxnBackend, recorded_work, shared_service
 from pytikv.client.txn.operations.writes import TransactionWrites
+from pytikv.client.txn.retries.turns.commits import Commit, Commits
 from pytikv.client.txn.retries.turns.needs import (
     MAX_RANGES,
     Needs,
@@ -40,8 +39,9 @@ _QUICK_RETRIES: Final = 3
 class Turns:
     """What the calls of one client share."""
 
-    def __init__(self) -> None:
+    def __init__(self, backend: TxnBackend) -> None:
         self.queues = Queues()
+        self.commits = Commits(self.queues, backend.rt.now)
         self.rivals = Rivals()
 
 
@@ -50,7 +50,7 @@ class Place:
 
     def __init__(self, backend: TxnBackend) -> None:
         self._backend = backend
-        turns = backend.shared.get(Turns) or backend.shared.setdefault(Turns, Turns())
+        turns = shared_service(backend, Turns, Turns)
         self._queues, self._rivals = turns.queues, turns.rivals
         self._ticket: Ticket | None = None
         self._needs = Needs()
@@ -64,7 +64,7 @@ class Place:
 
     # --- before a commit ----------------------------------------------------------------------------------------------
 
-    def admit(self, writes: TransactionWrites, stretches: Sequence[Stretch]) -> Turn | None:
+    def admit(self, writes: TransactionWrites, stretches: Sequence[Stretch], commit: Commit | None) -> Turn | None:
         """Return the turn that a commit should wait for, or None if it may go on."""
         if self._ticket is not None:
             return None
@@ -74,8 +74,8 @@ class Place:
         if busy is None and self._rivals.until:
             busy = next(iter(self._rivals.among([*ranges.alone, *map(Turn, written)], now)), None)
         if busy is None and ranges.alone:
-            self._ticket = Ticket(Needs(ranges.alone[:MAX_RANGES], ranges.shared[:MAX_RANGES]), written)
-            busy = self._queues.claim(self._ticket, now)
+            needs = Needs(ranges.alone[:MAX_RANGES], ranges.shared[:MAX_RANGES])
+            busy = self._queues.busy_range(needs, None if commit is None else commit.ticket)
         return busy
 
     def stop_at(self, turn: Turn, start_ts: int) -> WriteConflict:
@@ -100,14 +100,15 @@ class Place:
         rows = [*_first_lock(writes), *self._failed_rows, *self._busy_rows(written)]
         needs = needs_after(cause, ranges, written, rows)
 
-        # A conflict of reads is costly, so a single one without a rival in this client points to another client.
-        is_unexplained = stopped_at is None and isinstance(error, ReadConflict) and self._was_alone()
-        has_failed_in_turn = self._has_waited() and self._needs.covers(cause)
+        # A rival in this client would usually have stopped the commit. A conflict of rows is too cheap to tell.
+        has_turn = self._ticket is not None
+        is_unexplained = stopped_at is None and isinstance(error, ReadConflict) and not has_turn
+        has_failed_in_turn = has_turn and self._needs.covers(cause)
         if has_failed_in_turn or is_unexplained:
             self._rivals.note(self._turn_of_rivals(cause, needs, writes), self._backend.rt.now())
 
         # A holder keeps its place, unless others queue at a further turn that it needs.
-        may_keep = has_failed_in_turn or (self._has_waited() and not self._queues.is_wanted(cause))
+        may_keep = has_failed_in_turn or (has_turn and not self._queues.is_wanted(cause))
         if may_keep and self._quick_retries:
             self._quick_retries -= 1
             return False
@@ -119,13 +120,6 @@ class Place:
 
     def _busy_rows(self, written: Sequence[bytes]) -> list[Turn]:
         return self._queues.queued_rows(written) + self._rivals.among(map(Turn, written), self._backend.rt.now())
-
-    def _has_waited(self) -> bool:
-        return self._ticket is not None and self._ticket.written is None
-
-    def _was_alone(self) -> bool:
-        """Tell whether the commit had the turn of its range, or no call of this client had any turn."""
-        return not self._has_waited() and (self._ticket is not None or not self._queues.tickets)
 
     def _turn_of_rivals(self, cause: Turn, needs: Needs, writes: TransactionWrites) -> list[Turn]:
         """Return the turn that the rivals at `cause` need alone too, if there is one."""

@@ -33,7 +33,7 @@ class Ticket:
     def __init__(self, needs: Needs, written: Sequence[bytes] | None = None) -> None:
         self.needs = needs
         self.written = written
-        """The sorted keys of a commit that has taken free turns without having failed. None for any other ticket."""
+        """The sorted keys of a running commit that has got a free turn (`commits`). None for any other ticket."""
         self.number = 0
         self.before: dict[Ticket, None] = {}
         self.after: dict[Ticket, None] = {}
@@ -97,7 +97,7 @@ class Queues:
     def is_wanted(self, turn: Turn) -> bool:
         """Tell whether any ticket is at a turn, or at a range that overlaps it."""
         with self._mutex:
-            return any(True for _ in self._in_the_way(Needs(alone=(turn,))))
+            return any(self._in_the_way(Needs(alone=(turn,))))
 
     def busy_row(self, written: Iterable[bytes]) -> Turn | None:
         """Return the turn of a row whose holder a commit of these keys would make fail, or None."""
@@ -107,16 +107,19 @@ class Queues:
                     return Turn(key)
         return None
 
-    def claim(self, ticket: Ticket, now: float) -> Turn | None:
-        """Give a commit the turns of its ranges if they are free. Return a turn that it must wait for, or None."""
+    def busy_range(self, needs: Needs, own: Ticket | None = None) -> Turn | None:
+        """Return the turn of a range at which a commit should wait for other tickets than its `own`, or None."""
         with self._mutex:
-            in_the_way = list(self._in_the_way(ticket.needs))
-            for turn, other in in_the_way:
-                if _would_conflict(turn, ticket, other):
+            for turn, other in self._in_the_way(needs):
+                if other is not own and _would_conflict(turn, needs, other):
                     return turn
-            if not in_the_way and not self._is_full():
-                self._add(ticket, (), now)
         return None
+
+    def claim(self, ticket: Ticket, now: float) -> None:
+        """Give a running commit its turns if they are free."""
+        with self._mutex:
+            if not self._is_full() and not any(self._in_the_way(ticket.needs)):
+                self._add(ticket, (), now)
 
     def leave(self, ticket: Ticket, now: float) -> StoreLocks | None:
         """Take a ticket out, even one that still waits. Return its locks, unless the next call has inherited them.
@@ -236,10 +239,10 @@ def _is_older(ticket: Ticket, time: float) -> bool:
     return ticket.since is not None and ticket.since <= time
 
 
-def _would_conflict(turn: Turn, commit: Ticket, other: Ticket) -> bool:
+def _would_conflict(turn: Turn, needs: Needs, other: Ticket) -> bool:
     """Tell whether a commit that has read the range `turn` should wait for another ticket at an overlapping range."""
     if other.written is not None:
         # The other one is committing too, so its keys are known.
         return bool(turn.keys_in(other.written))
     # A commit that only reads the range cannot make the calls in its queue fail.
-    return turn in commit.needs.alone
+    return turn in needs.alone
