@@ -14,8 +14,8 @@ def as_rival() -> Iterator[None]:
 
     A rival of a retry should use `begin`, because `run` would wait for the turn that the retry holds.
     """
-    token = blocks._innermost.set(None)
+    token = blocks._current.set(None)
     try:
         yield
     finally:
-        blocks._innermost.reset(token)
+        blocks._current.reset(token)
