@@ -283,6 +283,24 @@ def test_a_ledger_forgets_its_oldest_entries(monkeypatch):
     assert kept.is_stale(one, keys[-1], b"", None)
 
 
+def test_tasks_are_told_once_that_the_ledger_has_forgotten_something(monkeypatch, caplog):
+    monkeypatch.setattr(ledger, "MAX_ENTRIES", 4)
+
+    async def change(txn, prefix):
+        for number in range(9):
+            key = b"%s%d" % (prefix, number)
+            await txn.put(key, await txn.get(key) or b"new")
+
+    async def main():
+        async with await pytikv.AsyncTransactionClient.connect("embedded://:memory:") as db, db.begin() as txn:
+            await change(txn, b"alone")
+            assert not caplog.messages
+            await asyncio.gather(change(txn, b"a"), change(txn, b"b"))
+
+    asyncio.run(main())
+    assert ["may go unnoticed" in message for message in caplog.messages] == [True]
+
+
 # --- savepoints ---
 
 

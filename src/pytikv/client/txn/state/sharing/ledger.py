@@ -72,10 +72,11 @@ class Change:
 class Ledger:
     """The reads and writes of one transaction."""
 
-    __slots__ = ("_changes", "_keys", "_only_writer", "_ranges", "now")
+    __slots__ = ("_changes", "_keys", "_only_writer", "_ranges", "has_forgotten", "now")
 
     def __init__(self) -> None:
         self.now = 0
+        self.has_forgotten = False
         self._keys: defaultdict[Caller, dict[bytes, _Read]] = defaultdict(dict)
         self._ranges: dict[Caller, dict[tuple[bytes, bytes], _Read]] = {}
         self._changes: dict[bytes, list[Change]] = {}
@@ -85,7 +86,7 @@ class Ledger:
     def note_keys(self, caller: Caller, keys: Iterable[bytes], moment: int) -> None:
         """Note that a caller has read keys as they were at a moment."""
         read = self._keys[caller]
-        _trim(read)
+        self._trim(read)
         when = moment, caller.calls
         for key in keys:
             read[key] = when
@@ -93,13 +94,13 @@ class Ledger:
     def note_range(self, caller: Caller, start: bytes, end: bytes, moment: int) -> None:
         """Like `note_keys`, for `[start, end)`. An empty end means no limit."""
         read = self._ranges.setdefault(caller, {})
-        _trim(read)
+        self._trim(read)
         read[start, end] = moment, caller.calls
 
     def note_write(self, caller: Caller, writes: Mapping[bytes, bytes | None], fields: Fields) -> list[Change]:
         """Note that a caller has put or deleted (None) keys, and return the changes."""
-        _trim(self._changes)
-        _trim(self._only_writer)
+        self._trim(self._changes)
+        self._trim(self._only_writer)
         self.now += 1
         changes = [Change(caller, self.now, fields, value is None) for value in writes.values()]
         for key, change in zip(writes, changes, strict=True):
@@ -148,8 +149,8 @@ class Ledger:
                 last = max(last, read)
         return last
 
-
-def _trim(entries: dict[Any, Any]) -> None:
-    if len(entries) > MAX_ENTRIES:
-        for old in list(itertools.islice(entries, len(entries) // 2)):
-            del entries[old]
+    def _trim(self, entries: dict[Any, Any]) -> None:
+        if len(entries) > MAX_ENTRIES:
+            self.has_forgotten = True
+            for old in list(itertools.islice(entries, len(entries) // 2)):
+                del entries[old]

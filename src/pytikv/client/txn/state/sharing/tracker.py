@@ -9,6 +9,7 @@ for that never reaches the program, so it does not count as a read.
 
 from __future__ import annotations
 
+import logging
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextvars import ContextVar
 from typing import Final, NamedTuple
@@ -41,6 +42,11 @@ _ADVICE: Final = (
     "hold one asyncio.Lock from the read to the write in each task, or read the key again and compute the write from "
     "its new value"
 )
+_FORGOTTEN: Final = (
+    "tasks share a transaction that has read or written too many keys to remember them all, so a lost update between "
+    "these tasks may go unnoticed"
+)
+logger: Final = logging.getLogger("pytikv")
 _NO_CALL: Final = (None, Caller(), READS)
 table_call: Final[ContextVar[TableCall]] = ContextVar("pytikv_table_call", default=_NO_CALL)
 
@@ -48,13 +54,14 @@ table_call: Final[ContextVar[TableCall]] = ContextVar("pytikv_table_call", defau
 class Tracker:
     """Follows the callers of one transaction."""
 
-    __slots__ = ("_first", "_is_shared", "_strict", "ledger")
+    __slots__ = ("_first", "_has_warned", "_is_shared", "_strict", "ledger")
 
     def __init__(self, strict: bool) -> None:
         self._strict = strict
         self.ledger = Ledger()
         self._first: object = None
         self._is_shared = False
+        self._has_warned = False
 
     def _call(self) -> tuple[Caller, Intent]:
         """Return the caller and the intent of the running operation."""
@@ -94,6 +101,9 @@ class Tracker:
         """Report the first of the writes that is stale."""
         if not self._is_shared:
             return
+        if self.ledger.has_forgotten and not self._has_warned:
+            self._has_warned = True
+            logger.warning(_FORGOTTEN)
         caller, intent = self._call()
         for key, value in writes.items():
             if self.ledger.is_stale(caller, key, value, intent.fields) and not intent.is_derived(key):
