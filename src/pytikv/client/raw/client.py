@@ -12,6 +12,7 @@ from collections.abc import Awaitable, Callable, Coroutine, Iterable, Mapping
 from functools import partial
 from typing import TYPE_CHECKING, Any, TypeVar, cast
 
+from pytikv.calls.iterators import take_all
 from pytikv.calls.outcome import settle
 from pytikv.client.arguments import (
     check_bytes,
@@ -387,7 +388,7 @@ class AsyncRawClient(AsyncBase[RawBackend], AsyncScans):
 def _ranges(ranges: Iterable[tuple[bytes | None, bytes | None]]) -> list[tuple[bytes | None, bytes | None]]:
     if isinstance(ranges, (bytes, str)) or not isinstance(ranges, Iterable):
         raise WrongType("ranges must be an iterable of (start, end)")
-    found = list(ranges)
+    found = take_all(ranges)
     if any(not isinstance(one, (tuple, list)) or len(one) != 2 for one in found):
         raise WrongType("a range must be (start, end)")
     return found

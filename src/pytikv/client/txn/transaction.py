@@ -55,7 +55,7 @@ from pytikv.client.txn.state.nesting import Clash, Nest, explain_clash, runner_o
 from pytikv.client.txn.state.savepoint import Savepoint
 from pytikv.client.txn.state.sharing.tracker import Tracker
 from pytikv.client.txn.state.task_order import wait_for_token
-from pytikv.errors import ClientClosed, InvalidArgument, Outcome, WriteConflict, format_key
+from pytikv.errors import ClientClosed, InvalidArgument, KeyExists, Outcome, WriteConflict, format_key
 from pytikv.types import Timestamp
 
 logger: Final = logging.getLogger("pytikv")
@@ -266,7 +266,12 @@ class AsyncTransaction(AsyncScans):
     def _clash(self, error: BaseException) -> Clash | None:
         """Return the write of an inner transaction that has caused a conflict of this one, or None."""
         nest = self._writes.nest
-        if nest is None or not isinstance(error, WriteConflict) or error.start_ts not in (self._start_ts, self._id):
+        if nest is None:
+            return None
+        # A pessimistic transaction meets a newer row in this form.
+        if isinstance(error, KeyExists) and error.retryable:
+            return nest.clash(error, ())
+        if not isinstance(error, WriteConflict) or error.start_ts not in (self._start_ts, self._id):
             return None
         return nest.clash(error, () if self._options.pessimistic else self._buffer.sorted_keys())
 

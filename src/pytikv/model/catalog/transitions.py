@@ -9,7 +9,7 @@ from collections.abc import Awaitable, Callable, Mapping, Sequence
 from typing import Final, TypeVar
 
 from pytikv.client.txn.backend.interface import TxnBackend
-from pytikv.client.txn.for_tables.access import Reader, snapshot_at
+from pytikv.client.txn.for_tables.access import OwnTransaction, Reader, snapshot_at
 from pytikv.client.txn.options import TxnOptions
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import CommitUndetermined, TransactionAborted, WriteConflict
@@ -60,7 +60,7 @@ class Transitions:
             is_written = False
             try:
                 # A build writes the row with each step, so an optimistic transaction could lose for ever.
-                async with AsyncTransaction(self._backend, TxnOptions(pessimistic=attempt > 2)) as txn:
+                async with OwnTransaction(self._backend, TxnOptions(pessimistic=attempt > 2)) as txn:
                     value = await (txn.get_for_update(self._key) if txn.is_pessimistic else txn.get(self._key))
                     row = CatalogRow.decode(value)
                     before = row.encode()

@@ -9,6 +9,7 @@ import logging
 from collections.abc import Callable, Coroutine, Iterable
 from typing import Any, Final, overload
 
+from pytikv.calls.iterators import take_all
 from pytikv.client.arguments import check_count
 from pytikv.client.txn.blocking.client import TransactionClient
 from pytikv.client.txn.client import AsyncTransactionClient
@@ -120,7 +121,7 @@ def accept(db: Any, tables: Tables, names: Iterable[str], *, sample: int | None 
     Raises InvalidArgument and stores nothing if a name is not that of such a step, or of stored rows that do not fit.
     Raises SchemaError for a table that strict clients refuse in any case, such as one with `upgrade=`.
     """
-    listed: list[Any] = list(names) if isinstance(names, Iterable) and not isinstance(names, str) else [None]
+    listed: list[Any] = take_all(names) if isinstance(names, Iterable) and not isinstance(names, str) else [None]
     if not all(isinstance(name, str) for name in listed):
         raise WrongType(f"names must be a list of subjects, such as ['user.status'], not {shown(names)}")
     return in_client(db, accept_steps, _checked(tables, sample), listed, sample)
@@ -134,7 +135,7 @@ def _checked(tables: Any, sample: int | None) -> list[Table[Any]]:
 
 def checked_tables(tables: Any) -> list[Table[Any]]:
     """Return the argument `tables` as a list without repetitions. Raises WrongType."""
-    listed: list[Any] = list(tables) if isinstance(tables, Iterable) else [None]
+    listed: list[Any] = take_all(tables) if isinstance(tables, Iterable) else [None]
     if not all(isinstance(table, Table) for table in listed):
         raise WrongType(f"tables must be a list of tables, such as [users, orders], not {shown(tables)}")
     for table in listed:

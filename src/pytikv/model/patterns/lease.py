@@ -36,6 +36,7 @@ from pytikv.client.txn.for_tables.access import (
     is_serializable,
     is_strict,
     now_ts,
+    run_own,
     snapshot_at,
 )
 from pytikv.client.txn.reads.restores import last_restore
@@ -248,7 +249,7 @@ class Lease:
 
         caller = _caller()
         # No code of the program runs in the transaction, so it needs no second timestamp (decision 0019).
-        txn, claim = await db.run(work, causal=True)
+        txn, claim = await run_own(db, work, causal=True)
         self._acquired_by = caller
         if claim is None:
             return 0
@@ -291,7 +292,7 @@ class Lease:
             await self._write(txn, token, end_ms)
             return end_ms
 
-        return await db.run(work, causal=True)
+        return await run_own(db, work, causal=True)
 
     async def _release(self, db: AsyncTransactionClient) -> None:
         mine, claim = self.token, self._claim
@@ -302,7 +303,7 @@ class Lease:
             if mine and (row.token == mine or is_claimed):
                 await self._write(txn, row.token, 0)
 
-        await db.run(work)
+        await run_own(db, work)
         # After an error the token stays, so that the call can be repeated.
         if self.token == mine:
             self.token = 0

@@ -25,6 +25,7 @@ import zlib
 from collections.abc import Awaitable, Callable, Coroutine, Sequence
 from typing import Any, Final, Self, TypeVar, cast, overload
 
+from pytikv.calls.blocks import surrounding_transactions
 from pytikv.calls.current import end_of_call
 from pytikv.client.arguments import check_count
 from pytikv.client.txn.backend.interface import TxnBackend
@@ -186,7 +187,8 @@ class _Work:
         self._made = 0
         self._range, self._is_pessimistic = ranges.begin(number)
         self._turn = turns.join(() if self._is_pessimistic else keys)
-        self.waits = self._turn.come is not None
+        # The transaction around this one may have the turn, and cannot end before it.
+        self.waits = self._turn.come is not None and not surrounding_transactions()
 
     async def wait(self, backend: TxnBackend) -> None:
         """Wait for the transaction's turn as long as the queue moves, up to the time for a call."""

@@ -24,6 +24,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, Final, Generic, TypeVar
 
 from pytikv._dates import datetime
+from pytikv.calls.iterators import take_all
 from pytikv.errors import ConfigError
 from pytikv.model.errors import RowError, shown
 from pytikv.model.records.fields import ClassView, Field, is_flat, property_of
@@ -277,7 +278,7 @@ class Records(ABC, Generic[R]):
         for name, value in changes.items():
             is_iterator = isinstance(value, Iterator) and name in self.fields
             if is_iterator and any(class_of(arm) in _CONTAINERS for arm in arms(self.fields[name].hint)):
-                found[name] = list(value)
+                found[name] = take_all(value)
         return found
 
     def typed_changes(self, changes: Mapping[str, Any]) -> Mapping[str, Any]:

@@ -10,6 +10,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import TYPE_CHECKING
 
+from pytikv.calls.iterators import take_all
 from pytikv.client.arguments import (
     MAX_BARRIER_TTL_S,
     check_barrier_name,
@@ -168,7 +169,7 @@ class AsyncAdministration(AsyncBase[TxnBackend]):
         """
         from pytikv.client.txn.admin import split
 
-        wanted = [check_count("region_ids", region_id) for region_id in region_ids]
+        wanted = [check_count("region_ids", region_id) for region_id in take_all(region_ids)]
         await split.scatter(self._backend, wanted, wait=wait)
 
     @recorded

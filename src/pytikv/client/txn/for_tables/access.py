@@ -111,10 +111,25 @@ def snapshot_at(backend: TxnBackend, ts: int | None) -> AsyncSnapshot:
     return AsyncSnapshot(backend, ts, _READ_OPTIONS)
 
 
+class OwnTransaction(AsyncTransaction):
+    """A transaction of the library that is safe to repeat, and so is no inner transaction of the program's block."""
+
+    __slots__ = ()
+
+    def _begin_inside(self, outer: list[AsyncTransaction]) -> None:
+        pass
+
+
+async def run_own(db: AsyncTransactionClient, work: Callable[[AsyncTransaction], Awaitable[T]], **given: object) -> T:
+    """Like `db.run`, for work that the retry of a surrounding transaction may repeat without a warning."""
+    options = db._txn_options(False, given)
+    return await db._run(work, (), Attempts(db._backend, None, is_own=True), lambda: options)
+
+
 async def run_alone(
     backend: TxnBackend, work: Callable[[AsyncTransaction], Awaitable[T]], *, causal: bool = False
 ) -> T:
-    """Like `db.run`, for code that has no client. The transaction is independent of the caller's."""
+    """Like `run_own`, for code that has no client. The transaction is independent of the caller's."""
     factories = PLAIN
     if Telemetry in backend.shared:
         # The import is here because most programs never record their calls.

@@ -21,7 +21,7 @@ from typing import Any, Final, NamedTuple, Protocol
 from pytikv.client.txn.backend.interface import TxnBackend
 from pytikv.client.txn.state.buffer import LOCKED, LOCKED_SHARED, WriteBuffer
 from pytikv.client.txn.state.conditions import OWN_STORE
-from pytikv.errors import KeyLocked, LockTimeout, TikvError, WriteConflict, format_key
+from pytikv.errors import KeyExists, KeyLocked, LockTimeout, TikvError, WriteConflict, format_key
 from pytikv.introspection.tasks import is_waiting_for
 from pytikv.rt.interface import Runtime
 from pytikv.rt.running_task import running_task
@@ -157,7 +157,7 @@ class Nest:
                 for key in keys[: max(0, MAX_KEYS - len(nest._written))]:
                     nest._written[key] = is_certain or nest._written.get(key, False)
 
-    def clash(self, error: WriteConflict, prewritten: Collection[bytes]) -> Clash | None:
+    def clash(self, error: WriteConflict | KeyExists, prewritten: Collection[bytes]) -> Clash | None:
         """Return the inner write that explains a conflict of this transaction, or None.
 
         `prewritten`: the keys of an optimistic transaction. An error names only one cause, but each of them is one.

@@ -1,0 +1,439 @@
+"""A retry never takes an iterator that an earlier attempt has used up for an empty one."""
+
+from __future__ import annotations
+
+import contextlib
+import dataclasses
+import functools
+import inspect
+import itertools
+import logging
+import pkgutil
+import re
+import sqlite3
+import typing
+import warnings
+
+import pytest
+
+import pytikv
+from pytikv import model
+from pytikv.model import Table
+from pytikv.model.batch import multi_get
+from pytikv.model.bulk import load
+from pytikv.model.regions import arrow_part, regions
+from tests.project.test_signatures import COMMAND, is_ours, public_names
+from tests.support.cases import each_pair, each_value
+from tests.support.every_call import done, inside
+from tests.support.retrying import LEVELS, MODES, STORES, STRICTNESS, TWINS, WAYS, places, play
+
+__all__ = ["places"]
+
+USED_UP = r"its earlier attempt has used up a \w+, so the items would be missing.*make a list of it"
+DOUBT = "with the same .* may not come again"
+
+
+@dataclasses.dataclass
+class Item:
+    id: int
+    tags: list[str] = dataclasses.field(default_factory=list)
+
+
+@dataclasses.dataclass
+class Scene:
+    """What the calls use. The table has the row with id 0."""
+
+    program: typing.Any
+    items: Table
+    kv: typing.Any = None
+    txn: typing.Any = None
+
+    @property
+    def db(self):
+        return self.program.db
+
+    @property
+    def keys(self):
+        return [self.program.prefix + b"a", self.program.prefix + b"b"]
+
+    @property
+    def pairs(self):
+        return [(key, b"1") for key in self.keys]
+
+    @property
+    def ranges(self):
+        return [self.keys]
+
+
+async def scene_of(program):
+    items = Table("item", Item, key="id", prefix=program.prefix)
+    await done(items.put(program.db, Item(0)))
+    return Scene(program, items)
+
+
+async def arrow_of_a_part(s, given):
+    arrow_part(s.db, s.items, (await done(regions(s.db, s.items)))[0], fields=given(["id"]))
+
+
+async def reflected(s, method, *args, **keywords):
+    table = await done(Table.reflect(s.db, "item", prefix=s.program.prefix))
+    await done(getattr(table, method)(s.txn, *args, **keywords))
+
+
+async def refused(kind, call):
+    """Make a call that has read its argument when this store refuses it."""
+    with contextlib.suppress(kind):
+        await done(call())
+
+
+async def refused_name(s, names):
+    with pytest.raises(pytikv.InvalidArgument) as caught:
+        await done(model.accept(s.db, [s.items], names))
+    if "item.tags" not in str(caught.value):
+        raise caught.value
+
+
+ROWS = [Item(1), Item(2)]
+CALLS = {
+    "Transaction.batch_get keys": lambda s, given: s.txn.batch_get(given(s.keys)),
+    "Transaction.batch_put pairs": lambda s, given: s.txn.batch_put(given(s.pairs)),
+    "Transaction.batch_delete keys": lambda s, given: s.txn.batch_delete(given(s.keys)),
+    "Transaction.lock_keys keys": lambda s, given: s.txn.lock_keys(given(s.keys)),
+    "Transaction.batch_get_for_update keys": lambda s, given: s.txn.batch_get_for_update(given(s.keys)),
+    "Snapshot.batch_get keys": lambda s, given: s.db.snapshot().batch_get(given(s.keys)),
+    "TransactionClient.split keys": lambda s, given: s.db.split(given(s.keys)),
+    "TransactionClient.scatter region_ids": lambda s, given: refused(
+        pytikv.ServerError, lambda: s.db.scatter(given([10**6]))
+    ),
+    "RawClient.batch_get keys": lambda s, given: s.kv.batch_get(given(s.keys)),
+    "RawClient.batch_get_ttl keys": lambda s, given: s.kv.batch_get_ttl(given(s.keys)),
+    "RawClient.batch_put pairs": lambda s, given: s.kv.batch_put(given(s.pairs)),
+    "RawClient.batch_delete keys": lambda s, given: s.kv.batch_delete(given(s.keys)),
+    "RawClient.batch_scan ranges": lambda s, given: s.kv.batch_scan(given(s.ranges), each_limit=1),
+    "RawClient.split keys": lambda s, given: s.kv.split(given(s.keys)),
+    "RawClient.coprocessor ranges": lambda s, given: refused(
+        (pytikv.ServerError, pytikv.UnsupportedByServer),
+        lambda: s.kv.coprocessor("none", "1.0.0", given(s.ranges), b""),
+    ),
+    "Table.get fields": lambda s, given: s.items.get(s.txn, 0, fields=given(["id"])),
+    "Table.get_many keys": lambda s, given: s.items.get_many(s.txn, given([0, 1])),
+    "Table.get_many fields": lambda s, given: s.items.get_many(s.txn, [0], fields=given(["id"])),
+    "Table.get_many_for_update keys": lambda s, given: s.items.get_many_for_update(s.txn, given([0, 1])),
+    "Table.put_many records": lambda s, given: s.items.put_many(s.txn, given(ROWS)),
+    "Table.insert_many records": lambda s, given: s.items.insert_many(s.txn, given(ROWS)),
+    "Table.delete_many keys": lambda s, given: s.items.delete_many(s.txn, given([0, 1])),
+    "Table.query fields": lambda s, given: s.items.query(s.txn, fields=given(["id"])),
+    "Table.first fields": lambda s, given: s.items.first(s.txn, fields=given(["id"])),
+    "Table.page fields": lambda s, given: s.items.page(s.txn, limit=1, fields=given(["id"])),
+    "Table.update changes": lambda s, given: s.items.update(s.txn, 0, tags=given(["new"])),
+    "Select.update changes": lambda s, given: s.items.select(id=0).update(s.txn, tags=given(["new"])),
+    "Column.in_ values": lambda s, given: s.items.select(s.items.c.id.in_(given([0, 1]))).all(s.txn),
+    "ReflectedTable.get fields": lambda s, given: reflected(s, "get", 0, fields=given(["id"])),
+    "ReflectedTable.get_many keys": lambda s, given: reflected(s, "get_many", given([0])),
+    "ReflectedTable.get_many fields": lambda s, given: reflected(s, "get_many", [0], fields=given(["id"])),
+    "ReflectedTable.query fields": lambda s, given: reflected(s, "query", fields=given(["id"])),
+    "ReflectedTable.first fields": lambda s, given: reflected(s, "first", fields=given(["id"])),
+    "ReflectedTable.page fields": lambda s, given: reflected(s, "page", limit=1, fields=given(["id"])),
+    "multi_get wanted": lambda s, given: multi_get(s.txn, {s.items: given([0, 1])}),
+    "multi_get fields": lambda s, given: multi_get(s.txn, {s.items: [0]}, fields={s.items: given(["id"])}),
+    "arrow_part fields": arrow_of_a_part,
+    "load rows": lambda s, given: load(s.db, s.items, given(ROWS)),
+    "load drop_columns": lambda s, given: load(s.db, s.items, [], drop_columns=given(["note"])),
+    "load reset_fields": lambda s, given: load(s.db, s.items, [], reset_fields=given(["tags"])),
+    "plan tables": lambda s, given: model.plan(s.db, given([s.items])),
+    "apply tables": lambda s, given: model.apply(s.db, given([s.items])),
+    "accept names": lambda s, given: refused_name(s, given(["item.tags"])),
+    "accept tables": lambda s, given: model.accept(s.db, given([s.items]), []),
+}
+"""By the names of a call and a parameter. `given(items)` returns the argument."""
+
+LEFT_OUT = {
+    # These refuse an iterator, or do not pass its items to a transaction.
+    *("Adaptive.run keys", "Adaptive.is_pessimistic keys", "Condition.of_chain terms", "context.from_headers headers"),
+}
+_OF_OTHER_JOBS = re.compile(r"pytikv\.(backup|cluster|k8s|logging|metrics|testing|tracing)\b")
+_MANY = re.compile(r"\b(Iterable|Iterator|Sequence|Collection|PairsArgument|Tables)\b")
+
+
+def iterable_parameters():
+    """Yield the parameters of public calls that take several items, in the form of `CALLS`."""
+    for name in public_names():
+        if name.startswith(COMMAND) or _OF_OTHER_JOBS.match(name) or not is_ours(call := pkgutil.resolve_name(name)):
+            continue
+        for form in (call, *typing.get_overloads(call)):
+            for parameter in inspect.signature(form).parameters.values():
+                if _MANY.search(str(parameter.annotation)) and "Callable" not in str(parameter.annotation):
+                    yield f"{name.partition(':')[2].removeprefix('Async')} {parameter.name}"
+
+
+def test_every_call_that_takes_an_iterable_is_tested():
+    found = set(iterable_parameters())
+    assert found - set(CALLS) == LEFT_OUT
+    assert len(found) > 35
+
+
+def generator(items):
+    yield from items
+
+
+def made_once():
+    """Return a function that gives the same generator to each attempt, like one from outside the retried function."""
+    made = []
+
+    def given(items):
+        made.append(generator(items))
+        return made[0]
+
+    return given
+
+
+@TWINS
+@pytest.mark.parametrize("call", CALLS)
+def test_a_retry_refuses_a_used_up_generator_and_takes_a_fresh_one(places, call, twin):
+    async def script(program):
+        scene = await scene_of(program)
+        scene.kv = await program.connect(is_raw=True)
+
+        async def work(txn, given):
+            scene.txn = txn
+            await done(CALLS[call](scene, given))
+            await program.lose(txn)
+
+        options = {"pessimistic": "for_update" in call}
+        with pytest.raises(pytikv.InvalidArgument, match=USED_UP):
+            await program.retried(work, made_once(), **options)
+        program.attempts = 0
+        repeats = pytest.warns(UserWarning, match="repeats") if call == "load rows" else contextlib.nullcontext()
+        with repeats:
+            await program.retried(work, generator, **options)
+        assert program.attempts == 2
+
+    play(script, places["embedded"], twin)
+
+
+SOURCES = {
+    "generator": generator,
+    "iter": iter,
+    "map": lambda rows: map(dataclasses.replace, rows),
+    "chain": itertools.chain,
+}
+
+
+@each_pair(pytest.mark.parametrize("source", SOURCES), TWINS, WAYS, STORES, MODES, LEVELS, STRICTNESS)
+def test_the_rows_of_an_iterator_are_stored_or_the_call_raises(
+    places, source, twin, way, kind, pessimistic, isolation, strict
+):
+    async def script(program):
+        items, outside = (await scene_of(program)).items, SOURCES[source](ROWS)
+
+        async def work(txn, rows):
+            await done(items.insert_many(txn, rows()))
+            await program.lose(txn)
+
+        with pytest.raises(pytikv.InvalidArgument, match=USED_UP):
+            await program.retried(work, lambda: outside, pessimistic=pessimistic, isolation=isolation)
+        assert await done(items.get_many(program.db, [1, 2])) == [None, None]
+        program.attempts = 0
+        await program.retried(work, lambda: SOURCES[source](ROWS), pessimistic=pessimistic, isolation=isolation)
+        assert (program.attempts, await done(items.get_many(program.db, [1, 2]))) == (2, ROWS)
+
+    play(script, places[kind], twin, way, strict=strict)
+
+
+NO_ITERATORS = {
+    "query": lambda s, ids: s.items.query(s.txn, id=ids),
+    "count": lambda s, ids: s.items.count(s.txn, id=model.Not(ids)),
+    "select": lambda s, ids: s.items.select(id=ids).all(s.txn),
+    "delete_where": lambda s, ids: s.items.delete_where(s.txn, id=ids),
+    "comparison": lambda s, ids: s.items.select(s.items.c.tags == ids).all(s.txn),
+    "record": lambda s, ids: s.items.put(s.txn, Item(1, ids)),
+    "batch": lambda s, ids: s.db.batch().put(s.items, Item(1, ids)),
+}
+
+
+@pytest.mark.parametrize("call", NO_ITERATORS)
+def test_conditions_by_keyword_and_records_take_no_iterator_at_all(places, call):
+    async def script(program):
+        scene = await scene_of(program)
+        async with inside(program.db.begin()) as scene.txn:
+            with pytest.raises((model.RowError, pytikv.WrongType), match="generator"):
+                await done(NO_ITERATORS[call](scene, generator([0])))
+
+    play(script, places["embedded"])
+
+
+@each_value(TWINS, WAYS)
+def test_an_iterator_that_an_inner_transaction_has_read_is_refused_by_the_outer_retry(places, twin, way):
+    async def script(program):
+        keys = generator([program.prefix])
+
+        async def work(txn):
+            await done(program.db.run(lambda inner: inner.batch_get(keys)))
+            await program.lose(txn)
+
+        with pytest.raises(pytikv.InvalidArgument, match=USED_UP):
+            await program.retried(work)
+
+    play(script, places["embedded"], twin, way)
+
+
+@each_value(TWINS, WAYS)
+def test_the_rest_of_an_iterator_that_has_failed_is_refused(places, twin, way):
+    def pair(key):
+        if key == b"b":
+            raise pytikv.Deadlock("met while the item was made")
+        return key, b""
+
+    async def script(program):
+        pairs = map(pair, [b"a", b"b", b"c"])
+        with pytest.raises(pytikv.InvalidArgument, match=USED_UP):
+            await program.retried(lambda txn: done(txn.batch_put(pairs)))
+
+    play(script, places["embedded"], twin, way)
+
+
+# --- iterators that lose nothing --------------------------------------------------------------------------------------
+
+
+@each_pair(TWINS, WAYS, STRICTNESS)
+def test_a_cursor_that_each_attempt_executes_again_is_stored(places, twin, way, strict):
+    async def script(program):
+        keys = [program.prefix + b"a", program.prefix + b"b"]
+
+        async def copy(txn):
+            await done(txn.batch_put(cursor.execute("VALUES (?, x'31'), (?, x'32')", keys)))
+            await done(txn.batch_put(cursor.execute("SELECT 1, 2 WHERE 0")))
+            await program.lose(txn, times=2)
+
+        await program.retried(copy)
+        assert (await program.number(b"a"), await program.number(b"b")) == (1, 2)
+
+    with contextlib.closing(sqlite3.connect(":memory:")) as source:
+        cursor = source.cursor()
+        play(script, places["embedded"], twin, way, strict=strict)
+
+
+@each_pair(TWINS, WAYS, STRICTNESS)
+def test_a_generator_that_was_empty_or_is_still_untouched_is_retried(places, twin, way, strict):
+    async def script(program):
+        async def work(txn, empty, late):
+            await done(txn.batch_delete(empty))
+            await program.lose(txn)
+            if program.attempts == 2:
+                await done(txn.batch_put(late))
+
+        await program.retried(work, generator([]), generator([(program.prefix + b"a", b"1")]))
+        assert await program.number(b"a") == 1
+
+    play(script, places["embedded"], twin, way, strict=strict)
+
+
+class Inbox:
+    """An iterator that gives each item once, and may get more."""
+
+    def __init__(self, items):
+        self.items = list(items)
+
+    def __iter__(self):
+        return self
+
+    def __next__(self):
+        if not self.items:
+            raise StopIteration
+        return self.items.pop()
+
+
+def doubt(strict):
+    return pytest.raises(pytikv.InvalidArgument, match=DOUBT) if strict else pytest.warns(UserWarning, match=DOUBT)
+
+
+@each_pair(TWINS, WAYS, STRICTNESS)
+def test_an_iterator_that_gives_a_retry_other_items_is_reported(places, twin, way, strict):
+    async def script(program):
+        inbox = Inbox([b"a", b"b"])
+
+        async def work(txn):
+            await done(txn.batch_get(inbox))
+            inbox.items.append(b"c")
+            await program.lose(txn)
+
+        with doubt(strict):
+            await program.retried(work)
+
+    play(script, places["embedded"], twin, way, strict=strict)
+
+
+# --- iterators that the program reads itself --------------------------------------------------------------------------
+
+
+def putting_each(program):
+    async def work(txn, names):
+        for name in await done(names):
+            await program.add(txn, name, 1)
+        await program.lose(txn, times=2)
+
+    return work
+
+
+async def async_generator(items):
+    for item in items:
+        yield item
+
+
+@pytest.mark.parametrize(
+    ("twin", "source"),
+    [("blocking", generator), ("blocking", iter), ("asyncio", generator), ("asyncio", async_generator)],
+)
+def test_run_does_not_retry_with_an_argument_that_is_used_up(places, twin, source):
+    async def script(program):
+        with pytest.raises(pytikv.InvalidArgument, match=USED_UP) as caught:
+            await program.retried(putting_each(program), source([b"a"]))
+        assert isinstance(caught.value.__context__, pytikv.WriteConflict)
+        assert (program.attempts, await program.number(b"a")) == (1, 0)
+
+    play(script, places["embedded"], twin)
+
+
+def test_the_arguments_of_a_partial_function_count_too(places):
+    async def script(program):
+        work = program.function(putting_each(program))
+        with pytest.raises(pytikv.InvalidArgument, match=USED_UP):
+            program.db.run(functools.partial(lambda txn, names: work(txn, names), names=generator([b"a"])))
+
+    play(script, places["embedded"])
+
+
+@TWINS
+@STRICTNESS
+def test_an_argument_that_may_be_used_up_is_reported_once(places, twin, strict):
+    async def script(program):
+        with doubt(strict) as caught:
+            await program.retried(putting_each(program), map(bytes, [b"a"]))
+        assert program.attempts == 1 if strict else len(caught) == 1
+
+    play(script, places["embedded"], twin, strict=strict)
+
+
+def test_a_file_for_output_is_no_source(places, tmp_path):
+    async def script(program):
+        with (tmp_path / "log").open("w") as log, warnings.catch_warnings(action="error"):
+            await program.retried(lambda txn, _: program.lose(txn), log)
+        assert program.attempts == 2
+
+    play(script, places["embedded"], strict=True)
+
+
+@each_value(TWINS, WAYS)
+def test_a_fresh_generator_around_a_used_up_one_is_logged(places, twin, way, caplog):
+    async def script(program):
+        names = generator([b"a"])
+
+        async def work(txn):
+            await done(txn.batch_put((program.prefix + name, b"1") for name in names))
+            await program.lose(txn, times=2)
+
+        await program.retried(work)
+
+    with caplog.at_level(logging.WARNING, "pytikv"):
+        play(script, places["embedded"], twin, way)
+    assert ["has passed an empty generator" in line for line in caplog.messages] == [True]
