@@ -113,7 +113,7 @@ def test_phases_and_hedges_have_no_share() -> None:
 
 times = st.integers(0, 40).map(lambda tick: tick / 8)
 spans = st.tuples(times, times).map(lambda pair: (min(pair), max(pair)))
-kinds = st.sampled_from(["rpc", "backoff", "tso", "lock_wait", "region_load", "queue", "connect", "phase"])
+kinds = st.sampled_from(["rpc", "backoff", "tso", "turn", "lock_wait", "region_load", "queue", "connect", "phase"])
 steps = st.builds(
     lambda kind, span, store: Step(kind, "n", *span, "ok", store), kinds, spans, st.sampled_from(["s1", "s2"])
 )
@@ -166,6 +166,7 @@ def test_the_result_equals_a_brute_force_calculation(calls: list[Call]) -> None:
 
 def _of_moment(record: Call, at: float) -> dict[Part, float]:
     ranks = [
+        {"turn": Part.TURN},
         {"lock_wait": Part.LOCK_WAIT},
         {"region_load": Part.REGION_LOAD},
         {"queue": Part.QUEUE, "connect": Part.CONNECT},

@@ -6,8 +6,8 @@ Calls overlap (tasks, threads), and so do the steps of a call (one request for e
 2. Several calls are running: each gets an equal share. A nested call (`run` and its calls) replaces the outer call.
 3. No step of a call is running: the time belongs to the client, which is this library (and an embedded store).
 4. Several steps of a call are running: only those of the first rank count, each with an equal share. First come waits
-   for locks, then region look-ups, then queues and new connections, then RPCs, back-off and timestamps, because the
-   former consist of the latter.
+   for turns, then waits for locks, then region look-ups, then queues and new connections, then RPCs, back-off and
+   timestamps, because the former consist of the latter.
 5. The time of an RPC is divided by what the store reported (`rpc_facts`): its own work, its queues, and waits for
    locks. The rest is the network's; so is everything if the store reported nothing.
 
@@ -48,10 +48,14 @@ class Part(enum.Enum):
     CONNECT = "connect"
     QUEUE = "client queue"
     PROFILE = "this profile"
+    TURN = "turn wait"
 
 
 class Slot(NamedTuple):
-    """A destination of time. `name`: the RPC, or the kind of back-off or lock; `store`: `host:port`, or empty."""
+    """A destination of time.
+
+    `name`: the RPC, the kind of back-off or lock, or the key or range of a turn. `store`: `host:port`, or empty.
+    """
 
     method: str
     part: Part
@@ -86,13 +90,14 @@ Reading = Callable[[float], float]
 """Returns a clock's value at a given time. Only differences matter."""
 
 _RANKS: Final = {
-    "lock_wait": (0, Part.LOCK_WAIT),
-    "region_load": (1, Part.REGION_LOAD),
-    "queue": (2, Part.QUEUE),
-    "connect": (2, Part.CONNECT),
-    "rpc": (3, Part.NETWORK),
-    "backoff": (3, Part.BACKOFF),
-    "tso": (3, Part.TSO),
+    "turn": (0, Part.TURN),
+    "lock_wait": (1, Part.LOCK_WAIT),
+    "region_load": (2, Part.REGION_LOAD),
+    "queue": (3, Part.QUEUE),
+    "connect": (3, Part.CONNECT),
+    "rpc": (4, Part.NETWORK),
+    "backoff": (4, Part.BACKOFF),
+    "tso": (4, Part.TSO),
 }
 
 

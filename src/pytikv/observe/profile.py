@@ -14,7 +14,7 @@ time is not measured and counts as network. The report also has the CPU time of 
 
 After `KEPT_CALLS` calls, their times are added up to save memory, which has its own part in the report. Calls that are
 running then count with the time up to that point. At most `telemetry.MAX_STEPS` steps of a call count; the time of
-others is the client's.
+others is the client's. The report names the first `MAX_TURNS` keys and ranges at which transactions have waited.
 """
 
 from __future__ import annotations
@@ -28,12 +28,14 @@ from typing import Final
 from pytikv._context_vars import reset_variable
 from pytikv.observe import telemetry
 from pytikv.observe.attribution import Call, Part, Slot, attribute, move_cpu
+from pytikv.observe.few_names import FewNames
 from pytikv.observe.report import MethodStats, Report, StoreStats
 from pytikv.observe.telemetry import CallRecord, Sink
 from pytikv.rt.clock import ambient_clock, monotonic
 from pytikv.rt.locks import mutex
 
 KEPT_CALLS: Final = 5_000
+MAX_TURNS: Final = 100
 
 
 class _Cpu:
@@ -83,6 +85,7 @@ class _Collector(Sink):
         self.shares: defaultdict[Slot, float] = defaultdict(float)
         self.methods: defaultdict[str, MethodStats] = defaultdict(MethodStats)
         self.stores: defaultdict[str, StoreStats] = defaultdict(StoreStats)
+        self._turn_names = FewNames(MAX_TURNS, "other keys and ranges")
 
     def on_begin(self, record: CallRecord) -> None:
         """Start tracking a call that belongs to the block."""
@@ -140,7 +143,10 @@ class _Collector(Sink):
     def _add_up(self, until: float) -> None:
         under_way = [Call.of(*entry) for entry in self._open.values()]
         for slot, seconds in attribute([*self._done, *under_way], self._from, until).items():
-            self.shares[slot] += seconds
+            if slot.part is Part.TURN:
+                self.shares[slot._replace(name=self._turn_names.label(slot.name))] += seconds
+            else:
+                self.shares[slot] += seconds
         self._done.clear()
         self._from = until
 

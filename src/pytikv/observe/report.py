@@ -8,15 +8,18 @@ from __future__ import annotations
 
 import dataclasses
 import os
+import textwrap
 from collections import defaultdict
 from collections.abc import Callable, Sequence
 from pathlib import Path
-from typing import Any
+from typing import Any, Final
 
 from pytikv._pickles import loads_older_pickles, state_with_new_fields
 from pytikv.observe import flame as charts
 from pytikv.observe.attribution import Part, Shares, Slot
 from pytikv.observe.text_table import Column, render
+
+_SHOWN_TURNS: Final = 10
 
 
 @dataclasses.dataclass(slots=True)
@@ -79,12 +82,19 @@ class Report:
         return {part: sums[part] for part in Part if part in sums}
 
     @property
+    def turns(self) -> dict[str, float]:
+        """The seconds of the part "turn wait" by key or range, longest first. The tables show the first ten."""
+        sums = self._sums(lambda slot: (slot.part, slot.name))
+        waits = [(name, seconds) for (part, name), seconds in sums.items() if part is Part.TURN]
+        return dict(sorted(waits, key=lambda item: -item[1]))
+
+    @property
     def calls(self) -> int:
         """Calls that ended in the block."""
         return sum(stats.count for stats in self.methods.values())
 
     def table(self, width: int = 100) -> str:
-        """Return text tables of at most `width` columns: parts, methods, stores, and serializable checks."""
+        """Return text tables of at most `width` columns: parts, methods, stores, turns and serializable checks."""
         blocks = [self._headline()]
         blocks += ["\n".join(render(columns, rows, width)) for columns, rows in self._tables(width)]
         return "\n\n".join(blocks)
@@ -112,6 +122,7 @@ class Report:
             "stores": {name: dataclasses.asdict(stats) for name, stats in sorted(self.stores.items())},
             "checks": dataclasses.asdict(self.checks),
             "read_conflicts": self.read_conflicts,
+            "turns": self.turns,
             "shares": [
                 {"method": slot.method, "part": slot.part.value, "name": slot.name, "store": slot.store, "seconds": s}
                 for slot, s in sorted(self.shares.items(), key=lambda item: -item[1])
@@ -147,7 +158,13 @@ class Report:
 
     def _tables(self, width: int) -> list[tuple[Sequence[Column], list[list[str]]]]:
         """Return the tables that have rows."""
-        tables = [self._parts_table(width), self._methods_table(), self._stores_table(), self._checks_table()]
+        tables = [
+            self._parts_table(width),
+            self._methods_table(),
+            self._stores_table(),
+            self._turns_table(width),
+            self._checks_table(),
+        ]
         return [(columns, rows) for columns, rows in tables if rows]
 
     def _parts_table(self, width: int) -> tuple[Sequence[Column], list[list[str]]]:
@@ -179,6 +196,16 @@ class Report:
             server = sums[store, Part.SERVER] + sums[store, Part.SERVER_QUEUE] + sums[store, Part.LOCK_WAIT]
             figures = [charts.duration(sums[store, Part.NETWORK]), charts.duration(server), *_times(stats)]
             rows.append([store, str(stats.count), str(stats.failed), *figures])
+        return columns, rows
+
+    def _turns_table(self, width: int) -> tuple[Sequence[Column], list[list[str]]]:
+        columns = (Column("turn wait"), Column("%"), Column("at", is_text=True))
+        rows = []
+        for name, seconds in list(self.turns.items())[:_SHOWN_TURNS]:
+            # The right margin would cut off the table, which is at the end of the name.
+            first, *further = textwrap.wrap(name, max(20, width - 20))
+            rows.append([charts.duration(seconds), self._percent(seconds), first])
+            rows += [["", "", line] for line in further]
         return columns, rows
 
     def _checks_table(self) -> tuple[Sequence[Column], list[list[str]]]:

@@ -13,6 +13,8 @@ named ``tikv.*``. Keys, values and tokens never become attributes; an error's te
         as above, and db.collection.name; of a query: tikv.index  tikv.rows_read  db.response.returned_rows
     span of an RPC   tikvpb.Tikv/KvGet
         rpc.*  server.address  server.port  tikv.region_id  tikv.server_ms  tikv.server_wait_ms
+    span of a wait for a turn   "turn order" for the table order, or "turn" for keys of no table, within txn_turn
+        db.collection.name  tikv.index  tikv.duration_ms
 
 Limits: `MAX_LISTED` regions or stores, `MAX_TEXT` characters in a text.
 """
@@ -132,6 +134,9 @@ def step_name(step: Step) -> str:
     """Return the name of a step's span or event. There are few different names."""
     if step.kind == "rpc":
         return f"{service_of(step.name)}/{step.name}"
+    if step.kind == "turn":
+        # The step's name contains keys.
+        return "turn" if step.detail is None else f"turn {step.detail[0]}"
     return f"{step.kind} {step.name}" if step.name and step.name != step.kind else step.kind
 
 
@@ -148,6 +153,11 @@ def step_attributes(step: Step) -> dict[str, Value]:
         found["tikv.detail"] = step.detail[:MAX_TEXT]
     elif step.kind == "tso" and isinstance(step.detail, int):
         found["tikv.tso_batch_size"] = step.detail
+    elif step.kind == "turn" and step.detail is not None:
+        table, index = step.detail
+        found["db.collection.name"] = table
+        if index is not None:
+            found["tikv.index"] = index
     return found
 
 

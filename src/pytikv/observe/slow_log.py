@@ -4,8 +4,8 @@ Enabled by the connect option ``slow_log=0.1`` (seconds; off by default) for the
 for people. The JSON form (`pytikv.logging.json`) has the fields of a call and these:
 
     phases       milliseconds by what they were spent on: "client", "network s1:20160", "server s1:20160",
-                 "lock wait read", "back-off regionMiss", "timestamps", ...; the sum is `duration_ms`
-                 (`observe.attribution`)
+                 "lock wait read", "turn wait key b'k'", "back-off regionMiss", "timestamps", ...; the sum is
+                 `duration_ms` (`observe.attribution`)
     txn_phases   milliseconds of prewrite, check, commit and rollback, whose details are in `phases`
     rpcs         number of requests; `retries`: number of waits before a retry
     causes       the distinct problems: failed RPCs as "KvGet s1:20160 UNAVAILABLE", back-offs by kind
@@ -37,6 +37,7 @@ from pytikv.observe.telemetry import MAX_STEPS, CallRecord, Sink
 MAX_PER_SECOND: Final = 10
 MAX_CAUSES: Final = 8
 MAX_PHASES: Final = 12
+_NAMED_PARTS: Final = (Part.TURN, Part.LOCK_WAIT, Part.BACKOFF, Part.QUEUE)
 _STEPS: Final = "slow_log"
 """The name in `CallRecord.extra` of the steps of an operation's calls."""
 logger: Final = logging.getLogger("pytikv.slow")
@@ -172,7 +173,7 @@ def phases(record: CallRecord) -> dict[str, float]:
     """Return the milliseconds of a call by what they were spent on, longest first. The sum is its duration."""
     sums: defaultdict[str, float] = defaultdict(float)
     for slot, seconds in attribute_call(Call.of(record)).items():
-        about = slot.store or (slot.name if slot.part in (Part.LOCK_WAIT, Part.BACKOFF, Part.QUEUE) else "")
+        about = slot.store or (slot.name if slot.part in _NAMED_PARTS else "")
         sums[f"{slot.part.value} {about}".rstrip()] += seconds * 1e3
     longest = sorted(sums.items(), key=lambda item: -item[1])
     found = {name: round(ms, 3) for name, ms in longest[:MAX_PHASES]}

@@ -1,6 +1,6 @@
 """Records of calls: the request path reports each call and its steps, and sinks receive them.
 
-    a public call  ->  CallRecord  ->  steps: rpc, backoff, tso, region_load, queue, lock_wait, phase, ...
+    a public call  ->  CallRecord  ->  steps: rpc, backoff, tso, region_load, queue, lock_wait, turn, phase, ...
                                    ->  sinks: metrics, tracing, logs, profile
 
 Without sinks this costs almost nothing: installing the first one wraps the backends and pools of all clients (see
@@ -51,7 +51,9 @@ class Step(NamedTuple):
     first encounter of the lock until it was released or the wait ended), ``phase`` (of a transaction: prewrite, check
     of its reads, commit of the primary key, rollback; after the call: secondaries, cleanup), ``hedge`` (a second
     request for a read was sent; name: won or lost), ``forward`` (a request went through another store; name: that
-    store's address), ``divert`` (a read avoided the store that its `replica_read` prefers; name: slow or unreachable).
+    store's address), ``divert`` (a read avoided the store that its `replica_read` prefers; name: slow or unreachable),
+    ``turn`` (a transaction waited behind others before its retry; name: the key or range as text, with its table. It
+    follows `redact_keys`, and unlike the other names it has any number of values).
     """
 
     kind: str
@@ -64,7 +66,8 @@ class Step(NamedTuple):
     """``host:port`` of the store or PD, or empty."""
     detail: Any = None
     """Depends on the kind of step. For ``rpc``: a pair (request, response) of bytes, or None. For ``tso``: the number
-    of timestamps in the request. For others: a short text or None."""
+    of timestamps in the request. For ``turn``: a pair (table, index or None), or None for keys of no table. For others:
+    a short text or None."""
 
 
 _new_tuple = tuple.__new__

@@ -3,8 +3,8 @@
     pytikv.tracing.enable()              # or the connect option tracing=True, or PYTIKV_TRACING=1
     pytikv.tracing.enable(provider)      # another provider than the global one
 
-Each call has a span of kind CLIENT. RPCs and waits for timestamps and locks are child spans. Other steps (waits before
-a retry, region look-ups, new connections, phases of a transaction, hedges) are events with a start time and
+Each call has a span of kind CLIENT. RPCs and waits for timestamps, locks and turns are child spans. Other steps (waits
+before a retry, region look-ups, new connections, phases of a transaction, hedges) are events with a start time and
 `tikv.duration_ms`. Names and attributes: `observe.semconv`.
 
 **Parent**: the span of the surrounding call (`run`), otherwise the current span of OpenTelemetry, otherwise the trace
@@ -59,7 +59,12 @@ except ImportError:
 
 
 _SCHEMA_URL: Final = "https://opentelemetry.io/schemas/1.45.0"
-_SPANS: Final = {"rpc": SpanKind.CLIENT, "tso": SpanKind.CLIENT, "lock_wait": SpanKind.INTERNAL}
+_SPANS: Final = {
+    "rpc": SpanKind.CLIENT,
+    "tso": SpanKind.CLIENT,
+    "lock_wait": SpanKind.INTERNAL,
+    "turn": SpanKind.INTERNAL,
+}
 _NOWHERE: Final = Context()
 _TRACE: Final = "trace"
 _STATE: Final = "tracing"

@@ -283,7 +283,7 @@ def test_documented_names(registry: CollectorRegistry) -> None:
         client.get(b"k")
     names = {family.name for family in registry.collect()}
     histograms = "request_duration_seconds rpc_duration_seconds tso_wait_seconds tso_batch_size lock_wait_seconds"
-    histograms += " txn_phase_duration_seconds batch_keys batch_commands_size"
+    histograms += " txn_phase_duration_seconds txn_turn_wait_seconds batch_keys batch_commands_size"
     counters = "retries backoff_seconds region_cache_lookups region_cache_reloads txn txn_conflicts hedges rejected"
     gauges = (
         "requests_in_flight store_in_flight region_cache_regions pool_connections pool_connections_max pool_waiting"

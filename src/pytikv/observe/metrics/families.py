@@ -5,6 +5,9 @@ Names without a unit count things. `store` is the ``host:port`` of a store or PD
 is limited: methods times codes, stores times RPCs times codes. The operations of tables have metrics of their own,
 because they consist of calls. After `MAX_TABLES` names, further tables share the label `OTHER_TABLES`.
 
+A wait for a turn has the labels `table` and `index`. If its keys belong to no table, `range` names the key or the
+range instead, as far as `redact_keys` allows. After `MAX_RANGES` names, further ranges share the label `OTHER_RANGES`.
+
 The metrics belong to no registry: `sink.Metrics` collects them. Those that every call updates use the faster
 `CellHistogram`.
 """
@@ -22,6 +25,8 @@ from pytikv.observe.metrics.histogram import CellHistogram
 
 MAX_TABLES: Final = 100
 OTHER_TABLES: Final = "(other)"
+MAX_RANGES: Final = 50
+OTHER_RANGES: Final = "(other)"
 
 
 class Families:
@@ -65,6 +70,9 @@ class Families:
         self.txns = count("tikv_txn", "Ended transactions, by result and mode.", "result", "mode")
         self.conflicts = count("tikv_txn_conflicts", "Calls of transactions that failed because of a conflict.", "kind")
         self.lock_wait = seconds("tikv_lock_wait_seconds", "Time that calls waited for locks.", "kind")
+        self.turn_wait = seconds(
+            "tikv_txn_turn_wait_seconds", "Time that transactions waited for their turn.", "table", "index", "range"
+        )
         self.batch_keys = sizes("tikv_batch_keys", "Keys per call.", "method")
         self.hedges = count(
             "tikv_hedges", "Second requests for slow reads, by whether their answer came first.", "result"

@@ -20,8 +20,9 @@ from prometheus_client.registry import Collector
 
 from pytikv.errors import ConfigError, WrongType
 from pytikv.observe import state, telemetry
+from pytikv.observe.few_names import FewNames
 from pytikv.observe.metrics.buckets import DEFAULT_BUCKETS, IS_MULTIPROCESS, check_buckets
-from pytikv.observe.metrics.families import MAX_TABLES, OTHER_TABLES, Families
+from pytikv.observe.metrics.families import MAX_RANGES, MAX_TABLES, OTHER_RANGES, OTHER_TABLES, Families
 from pytikv.observe.metrics.gauges import SharedGauges, families_of_state
 from pytikv.observe.metrics.histogram import FULL, Cell, SharedCell
 from pytikv.observe.tables import METHOD_PREFIX
@@ -71,7 +72,8 @@ class Metrics(Sink, Collector):
     def _reset(self) -> None:
         self._families = families = Families(self.buckets)
         self._live: dict[int, CallRecord] = {}
-        self._tables: set[str] = set()
+        self._tables = FewNames(MAX_TABLES, OTHER_TABLES)
+        self._ranges = FewNames(MAX_RANGES, OTHER_RANGES)
         self._requests: dict[tuple[str, ...], Cell | SharedCell] = families.requests.cells
         self._rpcs: dict[tuple[str, ...], Cell | SharedCell] = families.rpcs.cells
         self._on_kind: dict[str, Callable[[Step], None]] = {
@@ -80,6 +82,7 @@ class Metrics(Sink, Collector):
             "region_load": self._on_region_load,
             "phase": lambda step: families.phases.labels(step.name).observe(step.ended - step.began),
             "lock_wait": lambda step: families.lock_wait.labels(step.name).observe(step.ended - step.began),
+            "turn": self._on_turn,
             "hedge": lambda step: families.hedges.labels(step.name).inc(),
             "forward": lambda step: families.forwarded.labels(step.store, step.name).inc(),
             "divert": lambda step: families.diverted.labels(step.store, step.name).inc(),
@@ -142,12 +145,7 @@ class Metrics(Sink, Collector):
 
     def _on_table(self, record: CallRecord, facts: dict[str, Any]) -> None:
         """Count an operation of a table."""
-        table, read, families = facts["table"], facts.get("rows_read"), self._families
-        if table not in self._tables:
-            if len(self._tables) < MAX_TABLES:
-                self._tables.add(table)
-            else:
-                table = OTHER_TABLES
+        table, read, families = self._tables.label(facts["table"]), facts.get("rows_read"), self._families
         operation, seconds = record.method.removeprefix(METHOD_PREFIX), (record.ended or record.began) - record.began
         cell = families.operations.cell(table, operation, record.status)
         cell.append(seconds)
@@ -191,6 +189,17 @@ class Metrics(Sink, Collector):
             self._families.tso_wait.observe(step.ended - step.began)
         elif step.detail:
             self._families.tso_batch.observe(step.detail)
+
+    def _on_turn(self, step: Step) -> None:
+        if step.detail is None:
+            labels = "", "", self._ranges.label(step.name)
+        else:
+            table, index = step.detail
+            table = self._tables.label(table)
+            if index is None or table == OTHER_TABLES:
+                index = ""
+            labels = table, index, ""
+        self._families.turn_wait.labels(*labels).observe(step.ended - step.began)
 
     def _on_region_load(self, step: Step) -> None:
         self._miss()
