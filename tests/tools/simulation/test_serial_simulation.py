@@ -6,11 +6,11 @@ import json
 
 import pytest
 
-from pytikv.client.txn.serializable import check, decisions, logged_scan, stretches
-from pytikv.client.txn.writes import ending
+from pytikv.client.txn.serializable import decisions, logged_scan, stretches
+from pytikv.client.txn.writes import ending, guarded_reads
 from pytikv.errors import Outcome
 from pytikv.tools.simulation.serial_history import Get, Played, Scan, Undone, Write, replay
-from pytikv.tools.simulation.serial_simulation import run_cluster_serial, run_serial
+from pytikv.tools.simulation.serial_simulation import HOLDER_DEATH, run_cluster_serial, run_serial
 from pytikv.tools.simulation.txn_options import TxnRunOptions
 
 SERIALIZABLE = {"isolation": "serializable", "pessimistic": False}
@@ -36,14 +36,27 @@ def test_more_histories_pass_although_reads_conflict(run, seeds):
     assert any("ReadConflict" in outcome.counts() for outcome in outcomes)
 
 
+@pytest.mark.long(after=1)
+@pytest.mark.parametrize(
+    ("run", "seeds", "operations"), [(run_serial, 2, 8), (run_serial, 6, 12), (run_cluster_serial, 2, 12)]
+)
+def test_histories_pass_while_crowds_take_turns_and_their_holders_die(run, seeds, operations):
+    fixed = CROWDED | {"clients": 3, "crowd_share": 0.8, "client_deaths": 2, "operations": operations}
+    outcomes = [run(seed, TxnRunOptions.draw(seed, **fixed)) for seed in range(seeds)]
+    assert [outcome.describe() for outcome in outcomes if not outcome.ok] == []
+    assert sum(outcome.counts()["locks of turns"] for outcome in outcomes) >= 3 * seeds
+    assert sum(outcome.faults.get(HOLDER_DEATH, 0) for outcome in outcomes) >= seeds / 2
+    assert sum(outcome.counts()["serializable commits"] for outcome in outcomes) >= operations * seeds
+
+
 def without_a_check(patch):
     patch.setattr(ending, "check_of", lambda *_: None)
 
 
 def every_lock_guards(patch):
-    guard_of = check._guard_of_lock
+    guard_of = guarded_reads._guard_of_lock
     patch.setattr(
-        check,
+        guarded_reads,
         "_guard_of_lock",
         lambda locks, _, key, seen: guard_of(locks, 1 << 64, key, seen),
     )
@@ -54,7 +67,7 @@ def without_the_end_of_a_scan(patch):
 
 
 def without_single_keys(patch):
-    patch.setattr(check, "waves", lambda _, ranges: decisions.waves([], ranges))
+    patch.setattr(guarded_reads, "waves", lambda _, ranges: decisions.waves([], ranges))
 
 
 def ranges_only_count_their_pairs(patch):
@@ -70,6 +83,12 @@ def test_a_planted_mistake_is_found(plant, monkeypatch):
     plant(monkeypatch)
     fixed = {"pessimistic_share": 1.0} if plant is every_lock_guards else {}
     assert any(crowded_run(seed, **fixed).findings for seed in range(30))
+
+
+@pytest.mark.long
+def test_turns_do_not_hide_a_missing_check_from_the_replay(monkeypatch):
+    without_a_check(monkeypatch)
+    assert any(crowded_run(seed, crowd_share=1.0, operations=8).findings for seed in range(10))
 
 
 def played(start_ts, commit_ts, *steps, **options):

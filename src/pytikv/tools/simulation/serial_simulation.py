@@ -2,6 +2,9 @@
 
 The faults, the garbage collection and the checks of the store are those of `txn_simulation` and `cluster_simulation`.
 The workload is `serial_workload`, and its history must pass the replay of `serial_history`.
+
+There is one further fault: a client dies while it has the lock of a turn. In the end, the keys of these locks are
+locked and read like all others, so they must neither stay locked nor have data.
 """
 
 from __future__ import annotations
@@ -11,6 +14,8 @@ import json
 import random
 from collections import Counter
 from collections.abc import Iterator
+from functools import partial
+from typing import Final
 
 from pytikv import errors
 from pytikv.testing.sim import SimRuntime
@@ -20,8 +25,14 @@ from pytikv.tools.simulation.serial_history import Played, replay
 from pytikv.tools.simulation.serial_workload import KEYS, SerialProcess
 from pytikv.tools.simulation.simulated import Outcome, attempt
 from pytikv.tools.simulation.store_records import commit_records
+from pytikv.tools.simulation.turn_holders import TurnLocks
 from pytikv.tools.simulation.txn_options import TxnRunOptions
 from pytikv.tools.simulation.txn_simulation import TxnRun
+
+HOLDER_DEATH: Final = "death of a turn's holder"
+_MOST_HOLDER_DEATHS: Final = 2
+_HOLDER_DEATH_CHANCE: Final = 0.3
+_TRIPS_OF_A_TURN: Final = 6
 
 
 @dataclasses.dataclass(frozen=True, slots=True)
@@ -30,12 +41,15 @@ class SerialOutcome(Outcome):
 
     history: list[Played]
     findings: list[str]
+    turn_locks: int = 0
+    """How often a client got the lock of a turn."""
 
     def counts(self) -> dict[str, int]:
         checked = [txn for txn in self.history if txn.is_serializable]
         return {
             "serializable commits": sum(txn.outcome is errors.Outcome.APPLIED for txn in checked),
             "of other levels": len(self.history) - len(checked),
+            "locks of turns": self.turn_locks,
             **Counter(txn.error for txn in checked if txn.error),
         }
 
@@ -52,19 +66,44 @@ class SerialRun(TxnRun):
         super().__init__(seed, options)
         self.played: list[Played] = []
         self.last: dict[bytes, bytes] = {}
+        self.turn_locks = 0
+        self._watchers: list[TurnLocks] = []
+        self._holder_deaths = min(options.client_deaths, _MOST_HOLDER_DEATHS)
         # So these keys are split, and locked and read at the end.
         self.workload.names += KEYS
 
     async def client(self, rt: SimRuntime, number: int, rng: random.Random) -> None:
         late = LateRequests(rt, self.world.rng.child(f"late {number}"), self.options.late_share)
-        client = await self.connect(rt, interceptors=(late.intercept,) if self.options.late_share else ())
+        # Without interceptors, requests take a shorter path.
+        interceptors = [late.intercept] if self.options.late_share else []
+        if self.options.crowd_share:
+            self._watchers.append(TurnLocks(partial(self._on_turn_lock, rt.name, number)))
+            interceptors.insert(0, self._watchers[-1].intercept)
+        client = await self.connect(rt, interceptors=tuple(interceptors))
         await SerialProcess(client, rt, self.played, self.options, rng).run()
         await attempt(client.close())
 
+    def _on_turn_lock(self, name: str, number: int, locks: TurnLocks) -> None:
+        """Count a lock, and perhaps choose a moment of this turn for the death of its client."""
+        self.turn_locks += 1
+        here, rng = self.world.process("main"), self.nemesis.rng
+        if self._holder_deaths and rng.random() < _HOLDER_DEATH_CHANCE:
+            delay_s = rng.uniform(0, _TRIPS_OF_A_TURN * self.options.max_delay_seconds)
+            here.call_at(here.now() + delay_s, partial(self._kill_holder, name, number, locks))
+
+    def _kill_holder(self, name: str, number: int, locks: TurnLocks) -> None:
+        if self._holder_deaths and locks.held and self.running.get(name) == number:
+            self._holder_deaths -= 1
+            self.nemesis.count(HOLDER_DEATH)
+            # This restarts the client as a new process.
+            self.start_client(name)
+
     async def finish(self, here: SimRuntime) -> None:
+        turn_keys = sorted({self.codec.decode_key(key) for locks in self._watchers for key in locks.keys})
+        self.workload.names += turn_keys
         await super().finish(here)
         client = await self.connect(here, timeout=25.0)
-        self.last = await client.snapshot().batch_get(KEYS)
+        self.last = await client.snapshot().batch_get([*KEYS, *turn_keys])
         await client.close()
 
     def outcome(self) -> SerialOutcome:
@@ -78,7 +117,7 @@ class SerialRun(TxnRun):
                     txn.settle(max(commits.get(txn.start_ts, {}).values(), default=None))
             findings = replay(self.played, self.last)
         fields = self.seed, self.options, self.world.digest, self.world.now, self.nemesis.faults, error
-        return SerialOutcome(*fields, self.played, findings)
+        return SerialOutcome(*fields, self.played, findings, self.turn_locks)
 
 
 class ClusterSerialRun(SerialRun, ClusterTxnRun):

@@ -2,12 +2,17 @@
 
 Most are serializable. They get keys, scan in both directions with limits or stop early, lock, put, insert, delete and
 roll back savepoints. The others commit in every way, so that the checks meet all kinds of locks.
+
+Some operations are crowds: several calls of `run` at once, which read and change the same range or row as the crowds of
+all other clients. So they conflict, take turns and are retried. Each attempt is a transaction of the history.
 """
 
 from __future__ import annotations
 
+import contextlib
 import dataclasses
 import random
+from collections.abc import Awaitable, Callable
 from typing import Any, Final
 
 from pytikv.calls.current import deadline
@@ -24,11 +29,18 @@ END: Final = b"s."
 _LEVELS: Final = ("serializable", "serializable", "serializable", "SI", "RC")
 _LONG_VALUE: Final = b"|" + b"." * 300
 _MAX_AGE_S: Final = 6.0
+_CROWDED_KEYS: Final = KEYS[:6]
+_CROWDED_RANGE: Final = KEYS[0], KEYS[6]
+_CROWDED_ROW: Final = KEYS[-1]
+
+
+class _TooOld(Exception):
+    """Ends a call of `run` whose attempt has taken so long that garbage collection may have removed its data."""
 
 
 @dataclasses.dataclass
 class SerialProcess:
-    """One client, which runs one transaction after the other."""
+    """One client, which runs one transaction or crowd after the other."""
 
     client: AsyncTransactionClient
     rt: Runtime
@@ -38,8 +50,15 @@ class SerialProcess:
 
     async def run(self) -> None:
         """Run all transactions. Errors with a known meaning are recorded, others are raised."""
-        for _ in range(self.options.operations):
-            await attempt(self._transact())
+        left = self.options.operations
+        while left > 0:
+            if self.rng.random() < self.options.crowd_share:
+                calls = self.rng.randint(1, 3)
+                await self._crowd(calls)
+                left -= calls
+            else:
+                await attempt(self._transact())
+                left -= 1
             await self.rt.sleep(self.rng.expovariate(1 / self.options.pause_seconds))
 
     def _draw_options(self) -> dict[str, Any]:
@@ -86,6 +105,48 @@ class SerialProcess:
                 raise AssertionError(f"the error reports {error.outcome}, the transaction {txn.outcome}") from error
             played.error = error.code
         played.outcome, played.commit_ts = txn.outcome, txn.commit_ts
+
+    async def _crowd(self, calls: int) -> None:
+        rule = SerialProcess._change_range if self.rng.random() < 0.7 else SerialProcess._change_row
+        await self.rt.gather(*(self._run_retried(rule) for _ in range(calls)))
+
+    async def _run_retried(self, rule: _Rule) -> None:
+        """Call `run` with a rule and perhaps a further step, and record each attempt."""
+        options, seed = self._draw_options() | {"isolation": "serializable"}, self.rng.random()
+        attempts: list[tuple[AsyncTransaction, Played]] = []
+
+        async def work(txn: AsyncTransaction) -> None:
+            _note_outcomes(attempts)
+            began, played = self.rt.now(), Played(options, int(txn.start_ts))
+            self.history.append(played)
+            attempts.append((txn, played))
+            # Each attempt takes the same steps, as that of a real program does.
+            process = dataclasses.replace(self, rng=random.Random(seed))
+            await rule(process, txn, played.steps)
+            if process.rng.random() < 0.4:
+                await process._step(txn, played.steps)
+            if self.rt.now() - began >= _MAX_AGE_S:
+                raise _TooOld
+            played.outcome = Outcome.UNDETERMINED
+
+        with contextlib.suppress(TikvError, _TooOld):
+            await self.client.run(work, **options)
+        _note_outcomes(attempts)
+
+    async def _change_range(self, txn: AsyncTransaction, steps: list[Step]) -> None:
+        """Read a range, and add a key to it or remove one."""
+        found = [pair async for pair in txn.scan(*_CROWDED_RANGE)]
+        steps.append(Scan(*_CROWDED_RANGE, reverse=False, keys_only=False, wanted=None, found=found))
+        key = self.rng.choice(_CROWDED_KEYS)
+        value = None if key in dict(found) else self._value()
+        await (txn.delete(key) if value is None else txn.put(key, value))
+        steps.append(Write(key, value))
+
+    async def _change_row(self, txn: AsyncTransaction, steps: list[Step]) -> None:
+        found, value = await txn.batch_get([_CROWDED_ROW]), self._value()
+        steps.append(Get([_CROWDED_ROW], found))
+        await txn.put(_CROWDED_ROW, value)
+        steps.append(Write(_CROWDED_ROW, value))
 
     async def _step(self, txn: AsyncTransaction, steps: list[Step]) -> None:
         kinds = (self._get, self._scan, self._lock, self._write, self._insert, self._savepoint)
@@ -148,3 +209,13 @@ class SerialProcess:
                 await kind(txn, inner)
             savepoint.rollback()
         steps.append(Undone(inner))
+
+
+_Rule = Callable[[SerialProcess, AsyncTransaction, list[Step]], Awaitable[None]]
+
+
+def _note_outcomes(attempts: list[tuple[AsyncTransaction, Played]]) -> None:
+    """Record how the attempts of a call have ended, and forget them."""
+    for txn, played in attempts:
+        played.outcome, played.commit_ts = txn.outcome, txn.commit_ts
+    attempts.clear()

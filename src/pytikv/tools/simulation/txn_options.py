@@ -31,6 +31,8 @@ class TxnRunOptions(SimulationOptions):
     weights: tuple[int, int, int] = (4, 4, 3)
     gc: bool = True
     fresh_share: float = 0.1
+    crowd_share: float = 0.0
+    """Share of the operations of `serial_workload` in which several calls of `run` race on one rule."""
 
     @classmethod
     def draw(cls, seed: int, **fixed: Any) -> TxnRunOptions:
@@ -51,6 +53,7 @@ class TxnRunOptions(SimulationOptions):
             "late_share": rng.choice([0.0, 0.0, 0.1, 0.3]),
             "weights": rng.choice([(4, 4, 3), (1, 0, 0), (0, 1, 0), (0, 0, 1)]),
             "fresh_share": rng.choice([0.0, 0.1, 0.4]),
+            "crowd_share": rng.choice([0.0, 0.2, 0.5]),
         }
         return cls(**(drawn | fixed))
 
