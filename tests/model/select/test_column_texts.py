@@ -85,6 +85,8 @@ def test_an_attribute_that_hides_a_nested_value_is_refused(db, posts, hidden, ad
         lambda c: {"text": c.text + str(c.id)},
         lambda c: {"text": "post-" + str(c.id)},
         lambda c: {"text": "old-%s" % c.text},  # noqa: UP031 (this form is the case)
+        lambda c: {"text": str(c.text).lower()},
+        lambda c: {"text": f"{c.text}".replace("old", "new").strip()[:50]},
         lambda c: {"text": f"{2 * c.id}"},
         lambda c: {"tags": [{"deep": (f"{c.id}!",)}]},
         lambda c: {"text": "%s!" % (c.id + 1)},

@@ -22,6 +22,8 @@ from pytikv.model.records.values import ValueType
 
 # ruff: noqa: SLF001 (the methods of `Subquery` are hidden only from the users of `Select`)
 
+AS_LIST: Final = "in_(subquery.all(db)), but first take None out of the list, or it selects the rows that have None"
+"""The advice for a place that cannot take a subquery."""
 MAX_LEVELS: Final = 100
 """How deeply subqueries may be nested in each other."""
 
@@ -83,7 +85,7 @@ def in_query(kind: ValueType, source: Subquery) -> InQuery:
     if levels > MAX_LEVELS:
         raise InvalidArgument(
             f"subqueries can be nested at most {MAX_LEVELS} deep: read the values of the inner one, and pass them as a "
-            "list, as in in_(subquery.all(db))"
+            f"list: {AS_LIST}"
         )
     return InQuery(kind.subject, kind, source, levels)
 

@@ -43,8 +43,13 @@ class ColumnText(str):
 def _on_plain_text(name: str) -> Callable[..., object]:
     method = getattr(str, name)
 
-    def call(*args: object, **options: object) -> object:
-        return method(*[one.plain if isinstance(one, ColumnText) else one for one in args], **options)
+    def call(text: ColumnText, *args: object, **options: object) -> object:
+        others = [one.plain if isinstance(one, ColumnText) else one for one in args]
+        result = method(text.plain, *others, **options)
+        # A program that calls `lower` or `replace` may mean the column's value, so the result keeps the mark.
+        if name != "__repr__" and isinstance(result, str) and text.plain in result:
+            return ColumnText(result)
+        return result
 
     return call
 

@@ -12,7 +12,7 @@ from pytikv.model.errors import read_only, shown
 from pytikv.model.queries.formulas import Assignments
 from pytikv.model.queries.per_table import Queries
 from pytikv.model.queries.query import Query
-from pytikv.model.queries.subqueries import subqueries_of
+from pytikv.model.queries.subqueries import AS_LIST, subqueries_of
 from pytikv.model.queries.writing.atomic import AtomicChange
 from pytikv.model.queries.writing.stepwise import StepwiseChange
 from pytikv.model.storage.dispatch import on_whole_table, writing
@@ -77,7 +77,7 @@ class Writes:
             raise InvalidArgument(
                 f"{name} cannot take a subquery, whose result may change between the steps. Call limit(1000).{ending} "
                 "in a loop until it returns 0, with conditions that exclude finished rows. If the result cannot "
-                "change, pass it as a list: in_(subquery.all(db))"
+                f"change, pass it as a list: {AS_LIST}"
             )
         if report is not None and not callable(report):
             raise WrongType(f"on_progress must be a function, not {type(report).__name__}")
