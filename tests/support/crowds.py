@@ -97,10 +97,10 @@ class Simulation:
 
 
 def tickets_of(db):
-    """Return the places that the calls of a client have in its queues for turns."""
+    """Return a live view of the places that the calls of a client have in its queues for turns."""
     backend = getattr(db, "_core", db)._connection.backend
     turns = None if backend is None else backend.shared.get(Turns)
-    return [] if turns is None else list(turns.queues.tickets)
+    return [] if turns is None else turns.queues.tickets.keys()
 
 
 @pytest.fixture

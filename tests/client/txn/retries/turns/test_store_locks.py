@@ -70,6 +70,17 @@ async def test_a_call_that_is_cancelled_while_it_waits_at_the_store_leaves_no_lo
 
 
 @in_simulation
+async def test_a_client_that_is_closed_while_it_waits_at_the_store_leaves_no_lock(sim):
+    here, there = await sim.connect(), await sim.connect()
+    holder = await hold_turn(sim, there, take_seat, 0.3)
+    waiter = await hold_turn(sim, here, take_seat, 0)
+    assert waiter.ended is None
+    await here.close()
+    await until_async(lambda: holder.ended and waiter.ended, rt=sim.rt)
+    await sim.assert_nothing_is_left()
+
+
+@in_simulation
 async def test_closing_a_client_releases_the_lock_of_its_last_turn(sim):
     db = await sim.connect()
     holder = await hold_turn(sim, db, take_seat, 0.1)

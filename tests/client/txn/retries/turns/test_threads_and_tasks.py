@@ -129,6 +129,6 @@ def test_a_cancelled_asyncio_task_leaves_its_queue(new_place, monkeypatch):
             await may_go_on.put(None)
             await holder
             assert await waiters[1] == 2
-            assert tickets_of(db) == []
+            assert not tickets_of(db)
 
     asyncio.run(main(new_place("served").url))
