@@ -9,7 +9,7 @@ The caller has checked the arguments, and holds the transaction's token (`state.
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Container, Mapping, Sequence
+from collections.abc import Awaitable, Container, Mapping, Sequence
 from typing import Protocol
 
 from pytikv.calls.current import end_of_call
@@ -31,8 +31,8 @@ class Retry(Protocol):
     is_own: bool
     likely_keys: Sequence[bytes]
 
-    def admit(self, writes: TransactionWrites, stretches: Sequence[Stretch], start_ts: int) -> None:
-        """Raise WriteConflict if the attempt should wait for its turn instead of committing."""
+    def admit(self, writes: TransactionWrites, stretches: Sequence[Stretch], start_ts: int) -> Awaitable[None] | None:
+        """Raise WriteConflict if the attempt should wait for its turn. Return what its commit must await first."""
 
     def used_iterators(self) -> UsedIterators:
         """Return the iterators that the attempts have used."""
@@ -216,14 +216,13 @@ class TransactionWrites:
                 pairs[key] = entry.found
         return pairs
 
-    def check_commit(self, stretches: Sequence[Stretch], start_ts: int) -> None:
-        """Raise an error if a commit that has read these ranges must not send its locks."""
+    def check_commit(self, stretches: Sequence[Stretch], start_ts: int) -> Awaitable[None] | None:
+        """Raise an error if a commit that has read these ranges must not go on. Return what it must await first."""
         if self.nest is not None:
             if self.locks is None:
                 self.nest.refuse_commit(self.backend, self.buffer.sorted_keys())
             self.nest.warn_of_repetition()
-        if self.retry is not None:
-            self.retry.admit(self, stretches, start_ts)
+        return None if self.retry is None else self.retry.admit(self, stretches, start_ts)
 
     async def roll_back(self, *, waits: bool) -> None:
         """Remove what the stores hold of the transaction. Without `waits`, locks are released in the background."""

@@ -15,7 +15,7 @@ their transactions: the inner transactions that they committed (`state.nesting`)
 from __future__ import annotations
 
 import math
-from collections.abc import Callable, Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
 from typing import Any, Final
 
@@ -26,7 +26,7 @@ from pytikv.calls.outcome import may_retry
 from pytikv.client.txn.backend.interface import TxnBackend, shared_service
 from pytikv.client.txn.operations.writes import TransactionWrites
 from pytikv.client.txn.retries import wording
-from pytikv.client.txn.retries.policy import Policy
+from pytikv.client.txn.retries.policy import Policy, last_start
 from pytikv.client.txn.retries.turns.commits import Commit
 from pytikv.client.txn.retries.turns.place import Place, Turns
 from pytikv.client.txn.serializable.stretches import Stretch
@@ -101,19 +101,20 @@ class Attempts:
 
     # --- before the commit --------------------------------------------------------------------------------------------
 
-    def admit(self, writes: TransactionWrites, stretches: Sequence[Stretch], start_ts: int) -> None:
-        """Raise WriteConflict if the attempt should wait for its turn instead of committing."""
+    def admit(self, writes: TransactionWrites, stretches: Sequence[Stretch], start_ts: int) -> Awaitable[None] | None:
+        """Raise WriteConflict if the attempt should wait for its turn. Return what its commit must await first."""
         turns = self._backend.shared.get(Turns)
         if stretches:
             turns = turns or shared_service(self._backend, Turns, Turns)
             self._commit = turns.commits.begin(writes.buffer.sorted_keys(), stretches)
         if turns is not None and (turns.queues.tickets or turns.rivals.until):
             self._stop_if_busy(writes, stretches, start_ts)
+        if self._place is not None and self._place.fence is not None:
+            return self._place.open_fence()
+        return None
 
     def _stop_if_busy(self, writes: TransactionWrites, stretches: Sequence[Stretch], start_ts: int) -> None:
-        # A transaction that has locked all that it has read gains nothing from a turn: it has waited at the stores.
-        is_safe = writes.locks is not None and (writes.log is None or writes.log.is_empty)
-        if is_safe or not self._takes_turns(writes):
+        if not self._takes_turns(writes):
             return
         self._place = place = self._place or Place(self._backend)
         turn = place.admit(writes, stretches, self._commit)
@@ -200,18 +201,27 @@ class Attempts:
         rt = self._backend.rt
         if self._pause_s:
             await rt.sleep(self._pause_s)
-        if self._place is not None:
-            began = rt.now()
-            until = min(self._policy().until, end_of_call(began, self._backend.config))
-            if not await self._place.wait(until, self._attempt_s):
-                self._place.give_up_turn()
-                if not self._policy().allows_another(self.made, rt.now()):
-                    self._give_up(error, wording.turn_advice(str(self._place), rt.now() - began))
-                    return False
+        if self._place is not None and not await self._wait_for_turn(self._place, error):
+            return False
         if self._place is None or not self._place.has_queued or len(self.likely_keys) < 2:
             self.likely_keys = ()
         self._attempt_began = rt.now()
         return True
+
+    async def _wait_for_turn(self, place: Place, error: BaseException) -> bool:
+        now, policy, deadline = self._backend.rt.now, self._policy(), current_deadline()
+        began = now()
+        until = min(policy.until, end_of_call(began, self._backend.config))
+        is_cut_short = until == deadline
+        if is_cut_short:
+            until = last_start(until, began, self._attempt_s)
+        if await place.wait(until, self._attempt_s):
+            return True
+        place.give_up_turn()
+        if not is_cut_short and policy.allows_another(self.made, now()):
+            return True
+        self._give_up(error, wording.turn_advice(str(place), now() - began))
+        return False
 
 
 def _lock_advice(error: BaseException, txn: AsyncTransaction) -> str:

@@ -12,6 +12,7 @@ from typing import Final, NamedTuple
 BASE_S: Final = 0.004
 CAP_S: Final = 0.5
 _MOST_DOUBLINGS: Final = 20
+_RESERVED_ATTEMPTS: Final = 3
 
 
 class Policy(NamedTuple):
@@ -31,3 +32,12 @@ class Policy(NamedTuple):
         longest = min(CAP_S, BASE_S * 2 ** min(made - 1, _MOST_DOUBLINGS))
         # The attempt needs some time too.
         return min(float(chance * longest), (self.until - now) / 2)
+
+
+def last_start(deadline: float, now: float, attempt_s: float) -> float:
+    """Return how long a call may wait for a turn if a deadline would interrupt its attempt.
+
+    In an overloaded queue each call gets its turn at the last moment, so without a reserve none would commit.
+    `attempt_s` is the length of the attempt before, which may have ended without its commit.
+    """
+    return deadline - min(_RESERVED_ATTEMPTS * attempt_s, (deadline - now) / 2)

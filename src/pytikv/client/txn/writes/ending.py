@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import dataclasses
-from collections.abc import Collection, Sequence
+from collections.abc import Awaitable, Collection, Sequence
 from typing import Final, Protocol
 
 from pytikv.client.requests.call import Call
@@ -58,8 +58,8 @@ class Writes(Protocol):
     def nest(self) -> object:
         """None unless the transaction has an outer or an inner one."""
 
-    def check_commit(self, stretches: Sequence[Stretch], start_ts: int) -> None:
-        """Raise an error if the commit must not send its locks."""
+    def check_commit(self, stretches: Sequence[Stretch], start_ts: int) -> Awaitable[None] | None:
+        """Raise an error if the commit must not go on. Return what it must await first."""
 
 
 @dataclasses.dataclass(slots=True, eq=False, repr=False)
@@ -91,7 +91,9 @@ class Ending:
                 if writes.log.first_expiry is not None:
                     conditions = [*conditions, NotExpired(backend, writes.log)]
             if writes.retry is not None or writes.nest is not None:
-                writes.check_commit(() if check is None else check.stretches, self.read_ts)
+                first = writes.check_commit(() if check is None else check.stretches, self.read_ts)
+                if first is not None:
+                    await first
             directly: DirectCommit | None = backend.shared.get(DirectCommit)
             for condition in conditions:
                 if not condition.begin_commit():

@@ -14,7 +14,8 @@ from collections.abc import Callable, Iterable, Sequence
 from typing import Final, NamedTuple
 
 from pytikv.client.txn.serializable.conflicts import shown_range
-from pytikv.client.txn.serializable.stretches import Stretch
+from pytikv.client.txn.serializable.parts import is_same_part
+from pytikv.client.txn.serializable.stretches import Kind, Stretch
 from pytikv.errors import format_key
 
 MAX_ROWS: Final = 64
@@ -73,13 +74,13 @@ class Needs(NamedTuple):
 
 
 def needs_of_ranges(
-    stretches: Iterable[Stretch], written: Sequence[bytes], is_present: Callable[[bytes], bool]
+    stretches: Iterable[Stretch], written: Sequence[bytes], value_of: Callable[[bytes], bytes | None]
 ) -> Needs:
-    """Return the turns for the ranges that were read. `written` is sorted; `is_present`: a write is no deletion."""
+    """Return the turns for the ranges that were read. `written` is sorted; `value_of` is None for a deletion."""
     ranges: list[tuple[Turn, bool]] = []
     for stretch in sorted(stretches, key=operator.attrgetter("start")):
         turn = Turn(stretch.start, stretch.end)
-        is_changed = _is_changed(stretch, turn.keys_in(written), is_present)
+        is_changed = _is_changed(stretch, turn.keys_in(written), value_of)
         # A long range was read in pieces, whose borders differ between transactions.
         if ranges and (ranges[-1][0].has(turn.start) or ranges[-1][0].end == turn.start):
             before, was_changed = ranges.pop()
@@ -90,17 +91,26 @@ def needs_of_ranges(
     return Needs(alone, tuple([turn for turn, is_changed in ranges if not is_changed]))
 
 
-def _is_changed(stretch: Stretch, keys: Sequence[bytes], is_present: Callable[[bytes], bool]) -> bool:
+def _is_changed(stretch: Stretch, keys: Sequence[bytes], value_of: Callable[[bytes], bytes | None]) -> bool:
     """Tell whether the writes of some keys in a stretch change what another transaction would read there."""
-    if not keys or not stretch.kind.keys_only or not isinstance(stretch.pairs, list):
+    if not isinstance(stretch.pairs, list):
         return bool(keys)
-    # A count does not depend on values.
     for key in keys:
         at = bisect_left(stretch.pairs, (key,))
         was_present = at < len(stretch.pairs) and stretch.pairs[at][0] == key
-        if was_present != is_present(key):
+        old = stretch.pairs[at][1] if was_present else None
+        if not _is_alike(stretch.kind, old, value_of(key)):
             return True
     return False
+
+
+def _is_alike(kind: Kind, old: bytes | None, new: bytes | None) -> bool:
+    if old is None or new is None:
+        return old is new
+    if kind.part is not None:
+        return is_same_part(kind.part, old, new)
+    # A count does not depend on values.
+    return kind.keys_only or old == new
 
 
 def cause_of(key: bytes, is_range: bool, ranges: Needs) -> Turn:

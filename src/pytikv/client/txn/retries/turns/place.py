@@ -3,10 +3,14 @@
 1. An attempt that fails with a conflict joins the queues of what it has used (`needs`), and begins again in its turn.
 2. A newcomer whose commit would make the holder of a turn fail stops before it locks anything, and joins too.
 3. A holder that fails anyway has a rival elsewhere. It keeps its turn, and takes the turn's lock (`store_locks`).
+4. If it still fails at a row, the rival does not look at that lock: it takes no turns, or has never lost. The holder
+then
+   *fences* the row: it locks the row itself in the same way, until just before its commit.
 """
 
 from __future__ import annotations
 
+import operator
 from collections.abc import Coroutine, Sequence
 from typing import Any, Final
 
@@ -56,6 +60,9 @@ class Place:
         self._needs = Needs()
         self._failed_rows: dict[Turn, None] = {}
         self._stopped_at: Turn | None = None
+        self._fenced_row: Turn | None = None
+        self.fence: StoreLocks | None = None
+        """The lock on that row. The commit must wait for its release."""
         self._quick_retries = _QUICK_RETRIES
         self.cause: Turn | None = None
         """The turn at which the last attempt has failed or stopped."""
@@ -70,9 +77,10 @@ class Place:
             return None
         now, written = self._backend.rt.now(), writes.buffer.sorted_keys()
         ranges = _ranges_of(writes, stretches)
-        busy = self._queues.busy_row(written)
+        rows = _rows_to_stop_at(writes, written)
+        busy = self._queues.busy_row(rows)
         if busy is None and self._rivals.until:
-            busy = next(iter(self._rivals.among([*ranges.alone, *map(Turn, written)], now)), None)
+            busy = next(iter(self._rivals.among([*ranges.alone, *map(Turn, rows)], now)), None)
         if busy is None and ranges.alone:
             needs = Needs(ranges.alone[:MAX_RANGES], ranges.shared[:MAX_RANGES])
             busy = self._queues.busy_range(needs, None if commit is None else commit.ticket)
@@ -106,6 +114,10 @@ class Place:
         has_failed_in_turn = has_turn and self._needs.covers(cause)
         if has_failed_in_turn or is_unexplained:
             self._rivals.note(self._turn_of_rivals(cause, needs, writes), self._backend.rt.now())
+        had_locks = self._ticket is not None and self._ticket.locks is not None
+        # A pessimistic transaction would wait for its own fence.
+        if has_failed_in_turn and had_locks and cause.end is None and cause in needs.alone and writes.locks is None:
+            self._fenced_row = cause
 
         # A holder keeps its place, unless others queue at a further turn that it needs.
         may_keep = has_failed_in_turn or (has_turn and not self._queues.is_wanted(cause))
@@ -165,6 +177,8 @@ class Place:
                 await rt.wait(ticket.come, min(rt.now() + patience_s / 2, until))
             self._queues.pass_stalled(ticket, rt.now(), patience_s)
         await self._lock(ticket, until, patience_s)
+        if self._fenced_row is not None:
+            await self._take_fence(self._fenced_row, until, patience_s)
         self.has_queued = ticket.come is not None or ticket.locks is not None
         ticket.since = rt.now()
         return True
@@ -199,6 +213,17 @@ class Place:
             # Nobody else has asked for the locks during a whole cohort.
             locks.turns, locks.uses_left = [], 0
 
+    async def _take_fence(self, row: Turn, until: float, patience_s: float) -> None:
+        await self.open_fence()
+        self.fence = StoreLocks(self._backend, [row], operator.attrgetter("start"))
+        await self.fence.take(until, patience_s, lambda: None)
+
+    async def open_fence(self) -> None:
+        """Release the lock on the fenced row now."""
+        if self.fence is not None:
+            await self.fence.release()
+            self.fence = None
+
     def give_up_turn(self) -> None:
         """Leave the queues after a failure that has nothing to do with turns, and wait for none before the retry."""
         self._needs = Needs()
@@ -206,6 +231,9 @@ class Place:
 
     def leave(self) -> None:
         """Leave the queues, and pass the locks on to the next call or release them. May be called again."""
+        if self.fence is not None:
+            self.fence.release_later()
+            self.fence = None
         if self._ticket is None:
             return
         locks = self._queues.leave(self._ticket, self._backend.rt.now())
@@ -219,7 +247,15 @@ def _ranges_of(writes: TransactionWrites, stretches: Sequence[Stretch]) -> Needs
         return Needs()
     buffer = writes.buffer
     written = [key for key in buffer.sorted_keys() if buffer.written(key) is not None]
-    return needs_of_ranges(stretches, written, lambda key: buffer.get(key).found is not None)
+    return needs_of_ranges(stretches, written, lambda key: buffer.get(key).found)
+
+
+def _rows_to_stop_at(writes: TransactionWrites, written: Sequence[bytes]) -> Sequence[bytes]:
+    """Return the keys of a commit, without those for which a pessimistic transaction has already waited at a store."""
+    if writes.locks is None:
+        return written
+    # A plain read before the lock may be outdated, so the lock has not settled the order.
+    return [] if writes.log is None else list(filter(writes.log.has_key, written))
 
 
 def _first_lock(writes: TransactionWrites) -> list[Turn]:

@@ -1,7 +1,8 @@
 """The queues for turns within one client. Any number of threads and tasks may share them. No I/O and no clock.
 
 A call joins the queues of all its turns at once, with a `Ticket`. It then waits only for earlier tickets, so no two
-calls can wait for each other. A ticket knows only the last ones before it, so joining and leaving take constant time.
+calls can wait for each other. A ticket knows only the last ones before it in each queue, so a long queue does not
+make joining or leaving slower.
 
 Ranges exclude each other only if they overlap. So the small transactions that had to wait for a large one run side by
 side afterwards.

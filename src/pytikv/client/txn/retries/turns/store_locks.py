@@ -82,12 +82,12 @@ class Rivals:
 class StoreLocks:
     """The locks for some turns. One call at a time owns the object, and must `release` it or pass it on."""
 
-    def __init__(self, backend: TxnBackend, turns: Iterable[Turn]) -> None:
+    def __init__(self, backend: TxnBackend, turns: Iterable[Turn], key_of: Callable[[Turn], bytes] = lock_key) -> None:
         self._backend = backend
         self._locks: engine.PessimisticLocks | None = None
         self.turns = list(turns)[:MAX_LOCKS]
         # All clients lock in this order, so that none waits for another in a circle.
-        self.keys = sorted(set(map(lock_key, self.turns)))
+        self.keys = sorted(set(map(key_of, self.turns)))
         self.has_met_rival = False
         self._taken_at = 0.0
         self.uses_left = 0

@@ -1,0 +1,114 @@
+"""Turns never leave a service worse off than plain retries would. Time is virtual."""
+
+from __future__ import annotations
+
+import contextlib
+import dataclasses
+
+import pytest
+
+import pytikv
+from pytikv.model import Table
+from tests.support.crowds import Counted, add_one, in_simulation
+
+
+@dataclasses.dataclass
+class Player:
+    team: int
+    id: int
+    is_banned: bool = False
+    score: int = 0
+
+
+async def add_slowly(txn, rt, seconds):
+    count = int(await txn.get(b"row") or 0)
+    await rt.sleep(seconds)
+    await txn.put(b"row", b"%d" % (count + 1))
+
+
+@pytest.mark.parametrize(("work_s", "deadline_s"), [(0.02, 0.2), (0.0, 0.04)])
+@in_simulation
+async def test_an_overloaded_row_keeps_its_rate_when_calls_have_deadlines(sim, work_s, deadline_s):
+    db, commits = await sim.connect(), []
+    alone_s = await sim.seconds_of(db.run(add_slowly, sim.rt, work_s))
+
+    async def request():
+        with contextlib.suppress(pytikv.TikvError), pytikv.deadline(deadline_s):
+            await db.run(add_slowly, sim.rt, work_s)
+            commits.append(1)
+
+    # Twice as many requests arrive as the row can serve.
+    await sim.rt.gather(*(sim.after(number * alone_s / 2, request()) for number in range(120)))
+    assert len(commits) >= 0.85 * 60
+    await sim.assert_nothing_is_left()
+
+
+@in_simulation
+async def test_writers_of_a_field_that_the_range_was_not_read_for_do_not_queue(sim):
+    players, db = Table("player", Player, key=("team", "id")), await sim.connect(strict=True)
+    await players.insert_many(db, [Player(1, id) for id in range(12)])
+
+    async def play(txn, id):
+        if not any(await players.select(team=1).values("is_banned").all(txn)):
+            await players.update(txn, (1, id), score=1)
+
+    counted = Counted(play)
+    await sim.rt.gather(*(db.run(counted, id) for id in range(12)))
+    assert counted.attempts == 12
+
+
+@pytest.mark.parametrize("rival", ["run", "begin"])
+@in_simulation
+async def test_a_slow_transaction_gets_past_quick_writers_of_another_client(sim, rival):
+    slow, quick, done = await sim.connect(), await sim.connect(), []
+
+    async def once():
+        with contextlib.suppress(pytikv.WriteConflict):
+            async with quick.begin() as txn:
+                await add_one(txn)
+            done.append("quick")
+
+    async def keep_writing():
+        while "slow" not in done:
+            if rival == "run":
+                await quick.run(add_one)
+                done.append("quick")
+            else:
+                await once()
+            await sim.rt.sleep(0.02)
+
+    async def write_slowly():
+        try:
+            await slow.run(add_slowly, sim.rt, 0.1, attempts=6)
+        finally:
+            done.append("slow")
+
+    await sim.rt.gather(keep_writing(), write_slowly())
+    assert int(await slow.snapshot().get(b"row")) == len(done)
+    await sim.assert_nothing_is_left()
+
+
+@in_simulation
+async def test_a_pessimistic_transaction_is_not_stopped_at_a_row_that_it_has_locked(sim):
+    db, done = await sim.connect(), []
+
+    async def costly(txn):
+        await txn.get(b"settings")
+        count = int(await txn.get_for_update(b"row") or 0)
+        await sim.rt.sleep(0.02)
+        await txn.put(b"row", b"%d" % (count + 1))
+
+    async def buy():
+        while not done:
+            await db.run(add_one)
+
+    counted = Counted(costly)
+
+    async def restock():
+        for _ in range(5):
+            await db.run(counted, pessimistic=True)
+            await sim.rt.sleep(0.2)
+        done.append(True)
+
+    await sim.rt.gather(restock(), buy(), buy(), buy())
+    assert counted.attempts == 5
