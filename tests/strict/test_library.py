@@ -158,6 +158,11 @@ def test_the_command_line_follows_the_url(run, url, tmp_path):  # noqa: F811
     assert refused.code
     assert "add --drop-column for each of 'colour'" in refused.err
     assert run("table", "load", "strict_part", str(path), "--drop-column", "colour", env=strict).code == 0
+    field = run(
+        "table", "load", "strict_part", str(path), "--drop-column", "colour", "--drop-column", "code", env=strict
+    )
+    assert "pass --defer-field" in field.err
+    assert "cannot defer 'id'" in run("table", "load", "strict_part", str(path), "--defer-field", "id", env=strict).err
     # The table has a field with the name of an option of queries.
     assert run("table", "query", "strict_part", "id=1", "--json", env=strict).json()["code"] == "a"
     assert run("txn", "get", "k", "put", "k", "v", env=strict).err.count("committed") == 1

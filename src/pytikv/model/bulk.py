@@ -49,6 +49,7 @@ from pytikv.errors import InvalidArgument, TikvError, WrongType  # noqa: F401 (f
 from pytikv.model.errors import read_only
 from pytikv.model.files.releases import Allowed, Release
 from pytikv.model.files.row_source import Reading, row_source
+from pytikv.model.loading.deferred_fields import DeferredFields
 from pytikv.model.loading.loader import Loader, LoadReport, OnLoad, Refused, warn_of
 from pytikv.model.loading.losses import Losses
 from pytikv.model.storage.dispatch import listed
@@ -96,6 +97,7 @@ def load(
     drop_columns: bool | Collection[str] = False,
     reset_fields: bool | Collection[str] = False,
     keep_last: bool = False,
+    defer_fields: Collection[str] = (),
 ) -> LoadReport: ...
 @overload
 def load(
@@ -121,6 +123,7 @@ def load(
     drop_columns: bool | Collection[str] = False,
     reset_fields: bool | Collection[str] = False,
     keep_last: bool = False,
+    defer_fields: Collection[str] = (),
 ) -> Coroutine[Any, Any, LoadReport]: ...
 def load(
     db: Any,
@@ -145,6 +148,7 @@ def load(
     drop_columns: bool | Collection[str] = False,
     reset_fields: bool | Collection[str] = False,
     keep_last: bool = False,
+    defer_fields: Collection[str] = (),
 ) -> Any:
     """Write rows into a table, replacing rows with the same keys. Bad rows are not raised: check `is_complete`.
 
@@ -173,7 +177,10 @@ def load(
         on_progress: Function that is called with the report as it grows.
         drop_columns: Columns that match no field and may be left out, such as "note" or "address.floor", or True.
         reset_fields: Fields that may lose their stored values if the source lacks them, such as "address.zip", or True.
+            Naming the field of `updated=` lets the load move the time of an unchanged row back.
         keep_last: Whether the source may have several rows with one key, of which the last is kept.
+        defer_fields: Fields that get None in this load, also in stored rows, because their parents are not loaded yet.
+            Load the source again without this argument after the parents.
 
     Raises:
         IncompleteWrite: A strict client has stopped, at a bad row or before a loss that was not allowed.
@@ -186,11 +193,15 @@ def load(
     reading = Reading(format, delimiter, columns, null, encoding, decimal, date_format, time_zone, sheet)
     note = functools.partial(warn_of, report, table.name)
     release = _release_of(table, note, drop_columns, reset_fields, strict=is_strict(db))
+    deferred = DeferredFields(table.rows, listed("defer_fields", defer_fields))
+    release.note_undroppable()
     source = row_source(release, rows, reading)
     state = None if checkpoint is None else source.checkpoint(Path(checkpoint), table.name, note)
     core, wave_bytes = core_of(db), check_count("max_bytes", max_bytes)
     losses = Losses(core, table.rows, release, keep_last=keep_last)
-    loader = Loader(core, table, source, losses, concurrency, wave_bytes, max_errors, state, split, on_progress, report)
+    loader = Loader(
+        core, table, source, losses, concurrency, wave_bytes, max_errors, state, split, on_progress, report, deferred
+    )
     return loader.run_blocking(db) if isinstance(db, TransactionClient) else loader.run()
 
 

@@ -179,6 +179,25 @@ def test_a_load_stops_at_the_bad_row_and_not_at_its_descendants(db, max_bytes, f
 
 
 @pytest.mark.parametrize("max_bytes", [1, 10_000])
+@pytest.mark.parametrize(
+    ("rows", "written"),
+    [
+        ([Person(1, 2, badge=7), Person(2, 1, badge=7), Person(3)], [3]),
+        ([Person(1, 3, badge=7), Person(2, 1, badge=7), Person(3, 1)], [1, 3]),
+        ([Person(1, 3, badge=7), Person(2, 4, badge=7), Person(3, 1), Person(4, 2)], [1, 3]),
+    ],
+    ids=["in the cycle", "in a child", "in another cycle"],
+)
+def test_a_unique_value_that_a_row_of_a_cycle_shares_is_named(db, max_bytes, rows, written):
+    people = declare()
+    ((line, reason),) = load(db, people, rows, max_bytes=max_bytes).errors
+    assert (line, "'badge'" in reason, "parent" in reason) == (2, True, False)
+    people.delete_many(db, [1, 2, 3, 4])
+    assert load(db, people, rows, max_bytes=max_bytes, max_errors=2).is_complete
+    assert [row.id for row in people.select().all(db)] == written
+
+
+@pytest.mark.parametrize("max_bytes", [1, 10_000])
 def test_of_the_rows_with_one_key_the_last_good_one_is_kept(db, max_bytes):
     people = declare()
     rows = [Person(1, 9), Person(2, 9), Person(3, 9), Person(1), Person(2, 8), Person(3, 99), Person(8), Person(9)]
@@ -220,6 +239,17 @@ def test_a_bad_row_in_a_large_cycle_stops_the_load_until_it_is_corrected(db):
     report = load(db, people, [*rows[:-1], dataclasses.replace(rows[-1], badge=0)], max_errors=100)
     assert ([line for line, _ in report.errors], report.is_complete) == ([20], False)
     assert "are stored without their parents" in report.notes[0]
+    assert load(db, people, rows).is_complete
+    assert people.select().all(db) == rows
+
+
+@pytest.mark.usefixtures("small_limits")
+def test_a_large_cycle_below_an_orphan_stops_the_load_and_says_what_is_stored(db):
+    people, rows = declare(), [Person(id, id + 1, id - 1 if id else None) for id in range(20)]
+    report = load(db, people, rows, max_errors=100)
+    assert not report.is_complete
+    assert "are stored without their parents: correct any bad rows" in report.notes[0]
+    rows[-1].boss = None
     assert load(db, people, rows).is_complete
     assert people.select().all(db) == rows
 
@@ -269,3 +299,53 @@ def test_orphans_of_another_table_are_refused_together(db, transactions):
     assert (report.rows, [line for line, _ in report.errors]) == (100, list(range(2, 201, 2)))
     assert all(f"cannot store {line - 1} in 'next'" in reason for line, reason in report.errors)
     assert transactions == [200, 100]
+
+
+def declare_mutual(**options):
+    """Return people, whose mentors are links, and the links, which refer to people."""
+    registry._registered.clear()
+    refs = {"boss": Ref("person"), "mentor": Ref("link")}
+    people = Table("person", Person, key="id", index=["boss", "mentor"], refs=refs, **options)
+    return people, Table("link", Link, key="id", index=["next"], refs={"next": Ref(people)})
+
+
+@pytest.mark.parametrize("strict", [False, True])
+def test_tables_that_refer_to_each_other_load_unchanged_with_a_deferred_field(db, strict):
+    people, links = declare_mutual(revision="revision", updated="changed")
+    db, rows = db.with_options(strict=strict), timed([Person(1, 2, 7), Person(2, None, 7, revision=5), Person(3)])
+    report = load(db, people, rows, defer_fields=["mentor"], max_bytes=1)
+    assert report.notes == ["the rows have None in 'mentor' until you load them again without deferring"]
+    assert [(row.boss, row.mentor) for row in people.select().all(db)] == [(2, None), (None, None), (None, None)]
+    assert load(db, links, [Link(7, 1)]).is_complete
+    assert load(db, people, rows).notes == []
+    assert people.select().all(db) == rows
+    assert people.check(db).is_sound
+
+
+def test_a_missing_parent_in_another_table_gets_advice_on_the_order_of_loads(db):
+    (people, links), strict = declare_mutual(), db.with_options(strict=True)
+    with pytest.raises(pytikv.IncompleteWrite, match=r"table 'link' first.*this one with defer_fields=\['mentor'\]"):
+        load(strict, people, [Person(1, mentor=7)])
+    with pytest.raises(pytikv.IncompleteWrite, match="Correct the row"):
+        load(strict, people, [Person(1, mentor=7), Person("two")], max_errors=0)
+    (note,) = load(db, links, [Link(7, 1), Link(8, 2)], max_errors=2).notes
+    assert "load table 'person' first" in note
+    assert "load that one with defer_fields" in note
+
+
+@pytest.mark.parametrize("name", ["id", "revision", "changed", "unknown"])
+def test_only_a_field_that_may_get_none_can_be_deferred(db, name):
+    with pytest.raises(pytikv.InvalidArgument, match=f"cannot defer '{name}'"):
+        load(db, declare(updated="changed"), [], defer_fields=[name])
+
+
+def test_a_row_without_an_id_cannot_be_deferred(db):
+    report = load(db, declare(ids=Sequence("person")), [Person(None, 2)], defer_fields=["boss"])
+    assert (report.rows, "needs its own id" in report.errors[0].reason) == (0, True)
+
+
+def test_a_field_in_drop_columns_is_loaded_and_reported(db):
+    people = declare()
+    report = load(db, people, [{"id": 1, "boss": 1, "x": 1}], drop_columns=["boss", "x", "boss.x"], reset_fields=True)
+    assert [note.split(",")[0] for note in report.notes] == ["'boss' is a field"]
+    assert people.get(db, 1).boss == 1

@@ -11,6 +11,8 @@ import pydantic
 import pytest
 from google.protobuf import descriptor_pb2, descriptor_pool, message_factory, timestamp_pb2
 
+from pytikv.client.txn.batches import record_batches
+from pytikv.errors import CommitUndetermined
 from pytikv.model import Ref, RowError, SchemaError, Sequence, Table, bulk
 from pytikv.model.export import export
 from pytikv.model.rows.expiry import time_at
@@ -139,7 +141,7 @@ def test_an_older_pessimistic_transaction_does_not_take_the_time_back(db):
 def test_a_load_keeps_the_time_that_it_brings_and_does_not_miss_the_column(db):
     table = posts(ids=Sequence("post"), index=["changed"])
     table.insert(db, Post())
-    bulk.load(db, table, [Post(1, changed=PAST), Post(2, changed=PAST)])
+    bulk.load(db, table, [Post(1, "other", PAST), Post(2, changed=PAST)])
     assert [post.id for post in table.select(changed=PAST).all(db)] == [1, 2]
     assert bulk.load(db, table, [{"id": 3, "title": "", "rev": 0, "until": None}]).notes == []
 
@@ -187,6 +189,39 @@ def test_a_load_that_continues_does_not_take_back_the_time_of_an_edit(db, tmp_pa
     edited = table.get(db, 1)
     assert bulk.load(db, table, [Post(1, "new", PAST)], checkpoint=state).rows == 1
     assert (table.get(db, 1), edited.changed > PAST) == (edited, True)
+
+
+@pytest.mark.parametrize("options", OPTIONS, ids=lambda options: "-".join(options))
+@pytest.mark.parametrize("reset_fields", [False, True])
+def test_a_second_load_takes_back_the_time_of_an_edit_only_if_it_is_told_to(db, options, reset_fields):
+    table, rows = posts(**options), [Post(id, "new", PAST) for id in (1, 2, 3)]
+    bulk.load(db, table, [Post(1, "old", PAST), Post(2, "old", PAST)])
+    assert bulk.load(db, table, rows).notes == []
+    times = [post.changed for post in table.select().all(db)]
+    (note,) = bulk.load(db, table, rows, max_bytes=1, reset_fields=reset_fields).notes
+    assert note.endswith("'changed': 2. To backdate them, load them again and pass reset_fields=['changed']")
+    assert [post.changed for post in table.select().all(db)] == times != [PAST] * 3
+    assert bulk.load(db, table, rows, reset_fields=["changed"]).notes == []
+    assert [post.changed for post in table.select().all(db)] == [PAST] * 3
+    assert table.check(db).is_sound
+
+
+@pytest.mark.parametrize("reset_fields", [False, ["changed"]])
+def test_a_load_that_repeats_a_lost_commit_keeps_the_time_of_an_edit(db, monkeypatch, reset_fields):
+    table, run, commits = posts(), record_batches.run_escalating, []
+    bulk.load(db, table, [Post(1, "old", PAST)])
+
+    async def lose_first_response(*arguments, **options):
+        commits.append(await run(*arguments, **options))
+        if len(commits) == 1:
+            raise CommitUndetermined("planted")
+        return commits[-1]
+
+    monkeypatch.setattr(record_batches, "run_escalating", lose_first_response)
+    began = now(db)
+    assert bulk.load(db, table, [Post(1, "new", PAST)], reset_fields=reset_fields).rows == 1
+    assert len(commits) == 2
+    assert table.get(db, 1).changed >= began
 
 
 def test_a_batch_stores_a_record_as_it_was_when_it_was_given(db):

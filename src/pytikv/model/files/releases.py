@@ -9,7 +9,7 @@ from typing import Any
 
 from pytikv.model.records.classes import Records
 from pytikv.model.records.framing import BODY, VERSION
-from pytikv.model.records.hints import member_hints, reachable
+from pytikv.model.records.hints import aliases_of, input_names, is_model, is_pydantic_dataclass, member_hints, reachable
 
 Allowed = bool | Collection[str]
 """All names, none, or some."""
@@ -17,6 +17,11 @@ Allowed = bool | Collection[str]
 
 def _allows(allowed: Allowed, name: str) -> bool:
     return allowed if isinstance(allowed, bool) else name in allowed
+
+
+def other_names(cls: type) -> Mapping[str, str]:
+    """Return the fields of a class by their aliases."""
+    return input_names(cls) if is_model(cls) or is_pydantic_dataclass(cls) else aliases_of(cls)
 
 
 @dataclasses.dataclass
@@ -107,6 +112,24 @@ class Release:
     def may_drop(self, name: str) -> bool:
         """Tell whether the load was told that it may leave out a name of the source."""
         return _allows(self.drop_columns, name)
+
+    def note_undroppable(self) -> None:
+        """Report the names in `drop_columns` that are fields, because it has no effect on these."""
+        for name in () if isinstance(self.drop_columns, bool) else filter(self._is_field, self.drop_columns):
+            self.note(
+                f"{name!r} is a field, so its column is loaded and not dropped. "
+                "To load a reference after its parents, pass defer_fields=[...]"
+            )
+
+    def _is_field(self, path: str) -> bool:
+        first, *inner = path.split(".")
+        names = {**other_names(self.records.cls), **self.renamed}
+        field = self.records.fields.get(first) or self.records.fields.get(names.get(first, ""))
+        hints = [field.hint] if field is not None and field.is_argument else []
+        for name in inner:
+            members = [member_hints(arm) for hint in hints for arm in reachable(hint)]
+            hints = [one[name] for one in members if name in one]
+        return bool(hints)
 
     def note_dropped(self, name: str, note: str) -> None:
         """Report a name of the source that matches no field, unless the load was told to drop it."""

@@ -8,18 +8,19 @@ from __future__ import annotations
 
 import contextlib
 import enum
-from collections.abc import Generator, Iterable, Iterator
+from collections.abc import Generator, Iterable, Iterator, Mapping
 from typing import Any, Final, NamedTuple
 
 from pytikv.client.txn.batches import step_size
 from pytikv.client.txn.batches.record_batches import Operation
 from pytikv.errors import InvalidArgument
-from pytikv.model.errors import RowError
+from pytikv.model.errors import RowError, shown
 from pytikv.model.loading.waiting_rows import Taken, WaitingRows
 from pytikv.model.references.declaration import nullable_fields
 from pytikv.model.rows.by_key import Rows
 from pytikv.model.rows.new_rows import NewRow
 from pytikv.model.rows.parents_first import Group
+from pytikv.model.storage.layout import given_key
 
 _SMALL_BYTES: Final = 2 << 20
 """The largest cycle for which one transaction is preferred, as `step_size` counts."""
@@ -43,20 +44,45 @@ class Wave(NamedTuple):
 def waves_of(waiting: WaitingRows, rows: Rows[Any], wave_bytes: int) -> Generator[Wave, None, None]:
     """Yield all waiting rows. Raises InvalidArgument for a cycle that cannot be written."""
     whole: list[Taken] = []
-    size_bytes = 0
+    claimed: set[bytes] = set()
+    size_bytes, has_cycle = 0, False
     with contextlib.closing(waiting.groups()) as groups:
         for group in groups:
             together = _together(waiting, rows, group)
+            values = {value for row in together or () for value in _unique_values(row.operation.row)}
+            # The search for the second row with a unique value would cut a cycle in two, and refuse both halves.
+            if (has_cycle or len(group) > 1) and not claimed.isdisjoint(values):
+                yield Wave(Form.WHOLE, whole)
+                whole, claimed, size_bytes, has_cycle = [], set(), 0, False
+            claimed |= values
+            has_cycle = has_cycle or len(group) > 1
             for row in together or ():
                 whole.append(row)
                 size_bytes += row.operation.size
             if whole and (together is None or size_bytes >= wave_bytes):
                 yield Wave(Form.WHOLE, whole)
-                whole, size_bytes = [], 0
+                whole, claimed, size_bytes, has_cycle = [], set(), 0, False
             if together is None:
                 yield from _with_drafts(waiting, rows, group, wave_bytes)
     if whole:
         yield Wave(Form.WHOLE, whole)
+
+
+def unique_conflicts(rows: Mapping[int, Taken]) -> dict[int, InvalidArgument]:
+    """Return an error for each row that has a unique value of an earlier one, by the numbers in `rows`.
+
+    A batch cannot find these in a cycle, because each of the rows lacks its parent when it is tried alone.
+    """
+    owners: dict[bytes, Taken] = {}
+    errors = {}
+    for at, row in sorted(rows.items(), key=lambda pair: pair[1].line):
+        for entry in row.operation.row.entries:
+            owner = owners.setdefault(entry.key, row) if entry.is_exclusive else row
+            if owner.operation.row_key != row.operation.row_key:
+                value = shown(given_key(entry.values))
+                text = f"the row in line {owner.line} also has {value} in the unique index {entry.index_name!r}"
+                errors[at] = InvalidArgument(text)
+    return errors
 
 
 def _together(waiting: WaitingRows, rows: Rows[Any], group: Group) -> list[Taken] | None:

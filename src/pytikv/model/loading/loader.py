@@ -18,7 +18,8 @@ from pytikv.client.txn.for_tables.access import backend_of, runtime_of
 from pytikv.errors import IncompleteWrite, InvalidArgument, KeyExists, Outcome, TikvError, TransactionTooLarge
 from pytikv.model.batch import AsyncBatchWriter
 from pytikv.model.files.row_source import Numbered, OpenedRows, RowStream
-from pytikv.model.loading.cycles import Form, Wave, waves_of
+from pytikv.model.loading.cycles import Form, Wave, unique_conflicts, waves_of
+from pytikv.model.loading.deferred_fields import DeferredFields, advice_on_parent
 from pytikv.model.loading.load_keys import LoadKeys
 from pytikv.model.loading.losses import Losses, Reset
 from pytikv.model.loading.presplit import borders_of, sample_of
@@ -37,7 +38,7 @@ _MORE, _ALL, _STOP = object(), object(), object()
 _REFUSALS: Final = (InvalidArgument, KeyExists, TransactionTooLarge)
 _DRAFTS_STAY: Final = (
     "the load has stopped within a large cycle of references, so some rows of that cycle are stored without their "
-    "parents: load the source again"
+    "parents: correct any bad rows, and load the source again"
 )
 
 
@@ -122,12 +123,15 @@ class Loader:
     _split: int
     _on_progress: OnLoad | None
     report: LoadReport
+    _deferred: DeferredFields
     _latest: dict[Any, int] = dataclasses.field(default_factory=dict)
     """For each item of the wave, the position in `_added` of the row that the writer has."""
     _duplicates: Duplicates = dataclasses.field(default_factory=Duplicates)
     _passed: int = 0
     _added: list[Taken] = dataclasses.field(default_factory=list)
     """The rows of the wave with their lines, also those that a later row with the same key has displaced."""
+    _advice: tuple[int, str] | None = None
+    """The last line that lacks a parent in another table, and how to load it."""
     _has_failed: bool = False
     _has_drafts: bool = False
     """Whether drafts were written, which the report does not count as rows."""
@@ -240,6 +244,13 @@ class Loader:
         report.error = report.error or self._unreadable
         if report.duplicates and not self._losses.keep_last:
             self._note(self._duplicates.note)
+        # The times of drafts are not those of the source.
+        if not self._deferred.names:
+            self._losses.note_kept_times()
+        elif report.rows:
+            self._note(self._deferred.note)
+        if self._advice is not None:
+            self._note(f"parents are missing: {self._advice[1]}")
         if self._keys.fills and report.rows and (report.errors or not report.is_complete):
             self._note("the written rows got new ids, so another load would add them again: leave them out of it")
         report.seconds = backend_of(self._db).rt.now() - self._began_s
@@ -255,14 +266,20 @@ class Loader:
 
     def _report_stop(self) -> None:
         done, text = self.report, f"the load into table {self._table.name!r} {_shortfall(self.report)}"
-        advice = "" if done.error is not None else ". Correct the row, or pass max_errors=... to skip bad rows"
         kept = ". The written rows stay" if done.rows else ""
         outcome = None if done.error is None else done.error.outcome
-        error = IncompleteWrite(text + advice + kept, result=done, outcome=outcome)
+        error = IncompleteWrite(text + self._advice_on_stop() + kept, result=done, outcome=outcome)
         error.__cause__ = done.error
         settle(error, done.rows + self._has_drafts)
         strict = self._db.config.strict
         strictness.report(strictness.Hazard.INCOMPLETE_LOAD, error, strict=strict, text=text, log=logger)
+
+    def _advice_on_stop(self) -> str:
+        if self.report.error is not None:
+            return ""
+        if self._advice is not None and self._advice[0] == self.report.errors[-1].line:
+            return f". To store the parent, {self._advice[1]}. To skip such rows, pass max_errors=..."
+        return ". Correct the row, or pass max_errors=... to skip bad rows"
 
     def _fill(self, rows: Iterator[Numbered | BadRow]) -> object:
         """Add rows until the wave is full.
@@ -270,6 +287,8 @@ class Loader:
         Return _MORE if rows may be left, _ALL at the end of the source, and _STOP if the load must end.
         """
         encode, writer = self._table.rows.writer.put_operation, self._writer
+        if self._deferred.names:
+            encode = self._deferred.put_operation
         keys, held, self._held = self._keys, self._held, []
         try:
             for row in itertools.chain(held, rows):
@@ -370,7 +389,8 @@ class Loader:
     def _refusals_of_waiting(self, errors: dict[int, TikvError]) -> list[Refused]:
         """Like `_refusals`. The descendants of a refused row are only listed if that row does not stop the load."""
         causes, descendants = {}, []
-        for at, error in errors.items():
+        orphans = {at: self._added[at] for at, error in errors.items() if self._waiting.lacks_parent(error)}
+        for at, error in {**errors, **unique_conflicts(orphans)}.items():
             if (line := self._waiting.line_of_parent(error)) is None:
                 causes[at] = error
             else:
@@ -387,6 +407,10 @@ class Loader:
         report.rows, report.seconds = self._writer.result.written, backend_of(self._db).rt.now() - self._began_s
         report.errors += refused
         report.errors.sort()
+        self._losses.count_kept_times(self._added[at].operation for at in self._latest.values() if at not in errors)
+        for at, error in errors.items():
+            if advice := advice_on_parent(self._table.rows, error):
+                self._advice = max(self._advice or (0, ""), (self._added[at].line, advice))
         self._added = []
         self._latest.clear()
         for _, error in sorted(errors.items()):

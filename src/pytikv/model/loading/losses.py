@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import collections
 import functools
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from typing import Any
 
 from pytikv.client.txn.batches.record_batches import Operation
@@ -20,6 +20,7 @@ from pytikv.model.files.columns import Numbered
 from pytikv.model.files.releases import Release
 from pytikv.model.loading.resets import Resets
 from pytikv.model.rows.by_key import Rows
+from pytikv.model.rows.updated import Updated
 from pytikv.settings.strictness import Hazard, report
 from pytikv.transfer.csv_rows import BadRow
 
@@ -39,6 +40,11 @@ class Losses:
         self.keep_last = keep_last
         self._strict = db.config.strict
         self._resets = Resets(release)
+        allowed = release.reset_fields
+        self._time_field = next((one.field for one in rows.writer.way.participants if isinstance(one, Updated)), "")
+        # True allows what the source lacks. It does not say that the times of the source are meant.
+        self._may_backdate = not isinstance(allowed, bool) and self._time_field in allowed
+        self._kept_times = 0
         self.given: Mapping[str, Any] | None = None
         """What the source gives for its latest row, if that row may reset a stored value."""
 
@@ -66,9 +72,25 @@ class Losses:
 
     def add(self, operation: Operation, given: Mapping[str, Any] | None) -> None:
         """Note that a row is a part of the wave."""
+        operation.row.may_backdate = self._may_backdate
         if given is not None and not operation.row.has_new_id:
             row = operation.row
             row.check_old = functools.partial(self._check_old, operation.item[1], row.record, given)
+
+    def count_kept_times(self, written: Iterable[Operation]) -> None:
+        """Count the written rows that have not got the time that the source has."""
+        if self._time_field:
+            self._kept_times += sum(operation.row.is_time_kept for operation in written)
+
+    def note_kept_times(self) -> None:
+        """Report these rows, if there are any."""
+        if self._kept_times:
+            allowed = self._release.reset_fields
+            needed = list(dict.fromkeys([*(() if isinstance(allowed, bool) else allowed), self._time_field]))
+            self._release.note(
+                f"unchanged rows that kept their time, although the source has an earlier {self._time_field!r}: "
+                f"{self._kept_times:,}. To backdate them, load them again and pass reset_fields={needed!r}"
+            )
 
     def check_wave(self, duplicates: int) -> None:
         """Report the losses of a wave, before it is written. `duplicates`: the rows so far that repeat a key."""

@@ -18,14 +18,10 @@ from typing import Any
 
 from pytikv.introspection.libraries import is_root_model
 from pytikv.model.files.columns import EXTRAS
-from pytikv.model.files.releases import Release
+from pytikv.model.files.releases import Release, other_names
 from pytikv.model.records.classes import Records
 from pytikv.model.records.equality import is_kept
 from pytikv.model.records.hints import (
-    aliases_of,
-    input_names,
-    is_model,
-    is_pydantic_dataclass,
     is_record,
     member_hints,
     reachable,
@@ -85,7 +81,7 @@ class Resets:
     def _in_record(
         self, records: Records[Any], old: Any, new: Any, given: Mapping[str, Any], path: str, settle: _Settle
     ) -> Iterator[str]:
-        names = _other_names(records.cls)
+        names = other_names(records.cls)
         members = {name if name in records.fields else names.get(name, name): one for name, one in given.items()}
         may_reshape = "" in members or code_gets_record(records.cls)
         reads_others = may_reshape and not members.keys() <= records.fields.keys()
@@ -158,10 +154,6 @@ def _plain(given: Any) -> Any:
     if isinstance(given, list):
         return list(map(_plain, given))
     return None
-
-
-def _other_names(cls: type) -> Mapping[str, str]:
-    return input_names(cls) if is_model(cls) or is_pydantic_dataclass(cls) else aliases_of(cls)
 
 
 def _key_text(key: Any) -> str:

@@ -142,6 +142,6 @@ class WaitingRows:
         return list(filter(self._is_waiting, parents))
 
     def _taken(self, kept: _Kept) -> Taken:
-        operation = self._rows.writer.put_operation(self._rows.codec.decode(kept.values), None, True)
+        operation = self._rows.writer.stamped_operation(self._rows.codec.decode(kept.values))
         operation.row.has_new_id = kept.has_new_id
         return Taken(kept.line, operation, kept.given)

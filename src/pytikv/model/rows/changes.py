@@ -32,6 +32,8 @@ class RowChange(Generic[R]):
     """Whether the old row is expired."""
     was_read = False
     """Whether the transaction has read the row, and its version is not the class's; see `other_versions`."""
+    is_time_kept = False
+    """See `NewRow`."""
     before: Sequence[Entry] = ()
     """The entries that the old row has."""
     deletes: Collection[bytes] = ()

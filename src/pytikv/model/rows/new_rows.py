@@ -46,6 +46,10 @@ class NewRow(Generic[R]):
     is_loaded: bool = False
     may_repeat: bool = False
     """Whether its load may have written it before. If so, it must not count as a change of the row."""
+    may_backdate: bool = False
+    """Whether its load may move the time of a row back without another change; see `updated`."""
+    is_time_kept: bool = False
+    """Whether its latest write has kept the stored time instead of the earlier one that it brings."""
     check_old: Callable[[R], None] | None = None
     """For a strict load: gets the record that this row replaces, in the transaction that writes, and may raise."""
 
@@ -99,7 +103,7 @@ class Encoder(Generic[R]):
     def again(self, row: NewRow[R], record: R, key: tuple[Any, ...] | None = None) -> NewRow[R]:
         """Encode a row anew, with a corrected record or under another key."""
         new = self.new_row(record, key or row.key)
-        new.has_new_id, new.may_repeat = row.has_new_id, row.may_repeat
+        new.has_new_id, new.may_repeat, new.may_backdate = row.has_new_id, row.may_repeat, row.may_backdate
         return new
 
     def with_entries(self, row: NewRow[R], layout: Layout) -> NewRow[R]:

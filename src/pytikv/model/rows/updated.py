@@ -4,7 +4,8 @@ The time is that of the transaction's `start_ts`, which comes from PD, so it cos
 matters. A row that already has a later time keeps it: a pessimistic transaction can replace a row that is newer than
 its start, and a load can bring any time.
 
-A loaded row that brings the stored time and other values is an edited export, so it gets the time of its write.
+A loaded row that brings the stored time and other values is an edited export, so it gets the time of its write. If
+that file is loaded again, the row brings an earlier time and the stored values, so it keeps the stored time.
 """
 
 from __future__ import annotations
@@ -32,7 +33,7 @@ class Updated(Participant):
     def __init__(self, field: str, schema: TableSchema, records: Records[Any], revision: str | None) -> None:
         if fault := _fault(field, schema, records):
             raise SchemaError(f"table {schema.name!r}: updated={shown(field)} {fault}")
-        self._field = self.old_field = field
+        self.field = self.old_field = field
         self._records = records
         self._content = [one for one in records.fields.values() if one.name not in (field, revision)]
         """The fields that the table does not set itself."""
@@ -44,18 +45,18 @@ class Updated(Participant):
         if type(record) is not self._records.cls:
             self._records.check(record)
         if write.source == LOAD:
-            if _lacks_zone(given := self._records.get(record, self._field)):
-                raise self._records.error(f"cannot be {shown(given)}, which has no time zone", self._field)
+            if _lacks_zone(given := self._records.get(record, self.field)):
+                raise self._records.error(f"cannot be {shown(given)}, which has no time zone", self.field)
             return record
         if not write.start_ts:
             # A batch checks its records before it has a transaction. `revise` replaces this time.
             return self._with_time(record, datetime.datetime.now(datetime.UTC))
         # The record of an update is made from the old row, so it has that row's time.
-        earlier = self._records.get(record, self._field) if write.kind == UPDATE else None
+        earlier = self._records.get(record, self.field) if write.kind == UPDATE else None
         return self._with_time(record, _later(write, earlier))
 
     def draft(self, record: Any) -> Any:
-        time = _instant(self._records.get(record, self._field))
+        time = _instant(self._records.get(record, self.field))
         if time is None or time.year == datetime.MINYEAR or self._is_unset(record):
             return record
         return self._with_time(record, time - datetime.timedelta(milliseconds=1))
@@ -70,11 +71,11 @@ class Updated(Participant):
         if write.kind not in (PUT, INSERT) or write.source not in (PROGRAM, LOAD, CONVERT):
             return
         for row, new in write.written():
-            given, earlier = _instant(self._records.get(new.record, self._field)), None
+            given, earlier = _instant(self._records.get(new.record, self.field)), None
             if row.old is not None:
                 # A put can replace a row that is damaged.
                 with contextlib.suppress(RowError):
-                    earlier = _instant(write.encoder.stored.field(row.old, self._field))
+                    earlier = _instant(write.encoder.stored.field(row.old, self.field))
             if write.source == CONVERT:
                 time = earlier
             elif write.source == LOAD and not self._is_unset(new.record):
@@ -85,19 +86,21 @@ class Updated(Participant):
                 row.new = write.encoder.again(new, self._with_time(new.record, time))
 
     def _is_unset(self, record: Any) -> bool:
-        return self._records.get(record, self._field) in (None, *self._records.fields[self._field].constant)
+        return self._records.get(record, self.field) in (None, *self._records.fields[self.field].constant)
 
     def _time_of_loaded(
         self, write: Write[Any], row: RowChange[Any], new: NewRow[Any], earlier: datetime.datetime | None
     ) -> datetime.datetime | None:
         """Return the time for a loaded row that brings one. `earlier` is the stored time."""
-        given = _instant(self._records.get(new.record, self._field))
+        given = _instant(self._records.get(new.record, self.field))
         if given is None or earlier is None or row.is_expired:
             return given
         if given == earlier and self._is_changed(write, row, new):
             return _later(write, earlier)
-        # The first write of the row may have moved its time, and the second must not take that back.
-        if new.may_repeat and given < earlier and not self._is_changed(write, row, new):
+        # An earlier write of the same row may have moved its time, and this one must not take that back.
+        may_backdate = new.may_backdate and not new.may_repeat
+        if given < earlier and not may_backdate and not self._is_changed(write, row, new):
+            row.is_time_kept = True
             return earlier
         return given
 
@@ -118,10 +121,10 @@ class Updated(Participant):
 
     def _with_time(self, record: Any, time: datetime.datetime) -> Any:
         if self._records.kind != "protobuf":
-            return self._records.with_field(record, self._field, time)
-        message = type(getattr(record, self._field))()
+            return self._records.with_field(record, self.field, time)
+        message = type(getattr(record, self.field))()
         message.FromDatetime(time)
-        return self._records.with_field(record, self._field, message)
+        return self._records.with_field(record, self.field, message)
 
 
 def _later(write: Write[Any], earlier: object) -> datetime.datetime:

@@ -265,6 +265,10 @@ class Writer(Generic[R]):
         """Encode a loaded record for a write that its load will replace. Raises RowError."""
         for one in self.way.participants:
             record = one.draft(record)
+        return self.stamped_operation(record)
+
+    def stamped_operation(self, record: R) -> Operation:
+        """Encode a loaded record that already has the fields that the table sets. Raises RowError."""
         new = self.encoder.new_row(record)
         new.is_loaded = True
         return self._operation(new)
@@ -285,6 +289,10 @@ class Writer(Generic[R]):
         """Write the rows of `put_operation` like `put`. Return whether that removed index entries of older rows."""
         write = self._of_rows(PUT, LOAD if rows and rows[0].is_loaded else PROGRAM, rows)
         await self.way.run(txn, write)
+        if write.source == LOAD:
+            kept = {row.row_key for row in write.rows if row.is_time_kept}
+            for new in rows:
+                new.is_time_kept = new.row_key in kept
         if checks := {new.row_key: new.check_old for new in rows if new.check_old is not None}:
             self._check_old_rows(write, checks)
         return any(row.deletes for row in write.rows)

@@ -63,6 +63,8 @@ _IN_PYTHON: tuple[tuple[str, str], ...] = (
     (r"export again for the present", "run the command again for the present"),
     (r"pass keep_last=True", "add --keep-last"),
     (r"pass (drop|reset)_(column|field)s=\[(.*)\]", r"add --\1-\2 for each of \3"),
+    (r"(pass|with) defer_fields=\[\.\.\.\]", r"\1 --defer-field"),
+    (r"with defer_fields=\[([^]]*)\]", r"with --defer-field for each of \1"),
     (r"with db\.with_options\(strict=False\)", "with ?strict=false in the URL"),
     (r"pass null=''", "add --null ''"),
     (r"as in encoding='(\w+)'", r"as in --encoding \1"),

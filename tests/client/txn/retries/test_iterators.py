@@ -86,6 +86,13 @@ async def refused(kind, call):
         await done(call())
 
 
+async def deferred_name(s, names):
+    with pytest.raises(pytikv.InvalidArgument) as caught:
+        await done(load(s.db, s.items, [], defer_fields=names))
+    if "cannot defer 'tags'" not in str(caught.value):
+        raise caught.value
+
+
 async def refused_name(s, names):
     with pytest.raises(pytikv.InvalidArgument) as caught:
         await done(model.accept(s.db, [s.items], names))
@@ -140,6 +147,7 @@ CALLS = {
     "load rows": lambda s, given: load(s.db, s.items, given(ROWS)),
     "load drop_columns": lambda s, given: load(s.db, s.items, [], drop_columns=given(["note"])),
     "load reset_fields": lambda s, given: load(s.db, s.items, [], reset_fields=given(["tags"])),
+    "load defer_fields": lambda s, given: deferred_name(s, given(["tags"])),
     "plan tables": lambda s, given: model.plan(s.db, given([s.items])),
     "apply tables": lambda s, given: model.apply(s.db, given([s.items])),
     "accept names": lambda s, given: refused_name(s, given(["item.tags"])),

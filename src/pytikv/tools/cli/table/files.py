@@ -69,6 +69,10 @@ class LossFlags:
         typer.Option(metavar="NAME", help="A field without a column, which may get its default in stored rows."),
     ] = None
     keep_last: Annotated[bool, typer.Option("--keep-last", help="Of the rows with one key, keep the last.")] = False
+    defer_field: Annotated[
+        list[str] | None,
+        typer.Option(metavar="NAME", help="A reference that gets None, until a load after its parents fills it."),
+    ] = None
 
 
 @command("pytikv table load flight flights.csv.zip --null NA --max-errors 100 --resume state")
@@ -132,6 +136,7 @@ def load(
                 drop_columns=losses.drop_column or False,
                 reset_fields=losses.reset_field or False,
                 keep_last=losses.keep_last,
+                defer_fields=losses.defer_field or (),
             )
         except IncompleteWrite as error:
             report = error.result
