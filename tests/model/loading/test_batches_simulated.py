@@ -107,9 +107,12 @@ def test_the_result_tells_the_truth(seed: int, expect_new: bool) -> None:
 def test_the_result_of_a_writer_with_few_retries_tells_the_truth(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(batches, "_LOST_COMMITS", 1)
     kinds: dict[str, int] = {}
-    for seed in range(4):
+    for seed in range(20):
         work = Batches(expect_new=False, timeout=0.1)
         run(seed, work, fault_every_seconds=0.3, break_chance=0.01)
         for kind, count in work.kinds.items():
             kinds[kind] = kinds.get(kind, 0) + count
+        # Few seeds lose the response to a commit, and each change of the client's timing picks others.
+        if seed >= 3 and min(kinds.values()) > 0:
+            break
     assert min(kinds.values()) > 0, kinds
