@@ -16,6 +16,7 @@ from pytikv import IncompleteWrite, InvalidArgument, Outcome
 from pytikv.model import Table
 from pytikv.model.bulk import load
 from pytikv.model.rows.writer import Writer
+from tests.support.rivals import as_rival
 
 
 @dataclass
@@ -288,7 +289,8 @@ def test_a_write_that_commits_beside_the_load(db, monkeypatch):
     async def with_a_delivery(self, txn, rows):
         monkeypatch.undo()
         released = await put_rows(self, txn, rows)
-        await db._core.run(lambda other: items.update(other, 1, stock=40))
+        with as_rival():
+            await db._core.run(lambda other: items.update(other, 1, stock=40))
         return released
 
     monkeypatch.setattr(Writer, "put_rows", with_a_delivery)
