@@ -54,6 +54,7 @@ nav:
       - Use tables and indexes: howto/tables.md
       - Query a table: howto/queries.md
       - Look at your data: howto/look-at-data.md
+      - Upserts and bulk updates: howto/upserts.md
       - Ids and safe saves: howto/ids-and-revisions.md
       - Rows that expire: howto/table-expiry.md
       - Types of fields: howto/field-types.md

@@ -290,6 +290,8 @@ WRITES: dict[str, list[Write]] = {
     "Sequence.next_many": [Write(lambda db: Sequence("ids").next_many(db, 3))],
     "Sequence.advance": [Write(lambda db: Sequence("ids").advance(db, 500))],
     "Table.update": [Write(lambda db: ROWS.update(db, 1, age=99), rows_of(ROWS))],
+    "Table.upsert": [Write(lambda db: ROWS.upsert(db, Row(1, 1), update={"age": ROWS.c.age + 1}), rows_of(ROWS))],
+    "Table.update_many": [Write(lambda db: ROWS.update_many(db, {1: {"age": 98}, 2: {"age": 99}}), rows_of(ROWS))],
     "Lease.acquire": [Write(lambda db: Lease("leader").acquire(db))],
     "Lease.renew": [leased("renew")],
     "Lease.release": [leased("release")],
@@ -358,7 +360,7 @@ WRITES_NOTHING = {
     "get_many get_many_for_update index_report index_states insert insert_many name needs_migration page put put_many "
     "query reflect select update watch",
     "Select": "all allow_scan allow_sort arrow count count_by exists explain first iter limit offset one only "
-    "order_by page using values where with_children with_related",
+    "order_by page returning using values where with_children with_related",
     "Counter": "add value",
     "Sequence": "",
     "Lease": "guard",

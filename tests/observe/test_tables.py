@@ -59,6 +59,8 @@ IN_TRANSACTION = {
     "insert": ([Sale(-1, 0, "")], {}),
     "insert_many": ([[Sale(-2, 0, "")]], {}),
     "update": ([1], {"state": "x"}),
+    "update_many": ([{1: {"state": "y"}}], {}),
+    "upsert": ([SALES[0]], {}),
     "delete": ([1], {}),
     "delete_many": ([[2]], {}),
 }

@@ -29,6 +29,7 @@ from pytikv.model.queries.conditions import Condition
 from pytikv.model.queries.explaining import Explanation
 from pytikv.model.queries.formulas import Formula
 from pytikv.model.queries.query import QueryWarning
+from pytikv.model.queries.writing.returning import Returning
 from pytikv.model.references.declaration import Ref
 from pytikv.model.select import Select
 from pytikv.model.storage.table_schema import Index
@@ -68,6 +69,7 @@ __all__ = [
     "Ref",
     "ReferenceViolation",
     "ReflectedTable",
+    "Returning",
     "RowError",
     "RowExists",
     "RowMissing",

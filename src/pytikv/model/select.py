@@ -32,6 +32,7 @@ from pytikv.model.queries.related import Relative, Source, with_relatives
 from pytikv.model.queries.relating import Via, check_relative, children_of, parent_of, spelled_call
 from pytikv.model.queries.spelling import pieces_of_query
 from pytikv.model.queries.subqueries import Subquery
+from pytikv.model.queries.writing.returning import Returning
 from pytikv.model.records.values import ValueType
 from pytikv.model.references.relations import Relations
 from pytikv.model.storage.dispatch import AsyncReadable, AsyncWritable, Readable, Work, Writable, reading
@@ -362,6 +363,10 @@ class Select(Subquery, Generic[T]):
     def delete(self, txn: object) -> object:
         """Delete all rows or none, by the rules of `update`. Return their number."""
         return self._writes("delete").delete(txn)
+
+    def returning(self) -> Returning[T]:
+        """Let `update` return the new rows and `delete` the old ones, instead of their number. It comes last."""
+        return Returning(self._writes("returning"), self._queries.rows.records, self._query.fields, self._value)
 
     @overload  # generated
     def backfill(

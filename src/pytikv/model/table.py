@@ -43,6 +43,7 @@ from pytikv.model.queries.conditions import Condition
 from pytikv.model.queries.formulas import Assignments
 from pytikv.model.queries.per_table import Page, Queries
 from pytikv.model.queries.unique import row_by, row_by_for_update
+from pytikv.model.queries.writing.table_updates import TableUpdates
 from pytikv.model.records.classes import require_msgspec
 from pytikv.model.records.codecs import RowCodec
 from pytikv.model.records.hints import forget_decoders
@@ -94,7 +95,7 @@ def _also_by_name(update: F) -> F:
     return update
 
 
-class Table(EarlierQueries[R], TableUpkeep[R], TakesFields):
+class Table(EarlierQueries[R], TableUpdates[R], TableUpkeep[R], TakesFields):
     """A table of records of one class. It is immutable, and any number of threads and tasks may share it.
 
     A table can be pickled for other processes if its class and functions can. The pickle contains `secret`.

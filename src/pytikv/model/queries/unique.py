@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import itertools
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from typing import TypeVar
 
 from pytikv.client.txn.for_tables.access import Reader, reads_newest
@@ -26,7 +26,7 @@ async def row_by(txn: Reader, rows: Rows[R], types: FieldTypes[R], fields: Mappi
         return await rows.get(txn, _key(rows, fields))
 
     index = await _unique_index(txn, rows, fields)
-    entry_keys = _entry_keys(rows, types, index, fields)
+    entry_keys = unique_keys(rows, types, index, fields)
     if len(entry_keys) > 1 and not reads_newest(txn):
         # Usually only one of them exists.
         entry_keys = list(await txn.batch_get(entry_keys))
@@ -53,7 +53,7 @@ async def row_by_for_update(
 
     index = await _unique_index(txn, rows, fields)
     # Every writer of a value locks its entry, so this lock also keeps the value free.
-    entries = await txn.batch_get_for_update(_entry_keys(rows, types, index, fields))
+    entries = await txn.batch_get_for_update(unique_keys(rows, types, index, fields))
     for entry_key, value in entries.items():
         key, _ = rows.layout.read_entry(index, entry_key, value)
         (row,) = await rows.get_for_update(txn, [EncodedKey(rows.layout.encoded_key(key))])
@@ -66,7 +66,7 @@ def _key(rows: Rows[R], fields: Mapping[str, object]) -> object:
     return given_key(tuple([fields[name] for name in rows.schema.key_fields]))
 
 
-def _entry_keys(rows: Rows[R], types: FieldTypes[R], index: IndexSchema, fields: Mapping[str, object]) -> list[bytes]:
+def unique_keys(rows: Rows[R], types: FieldTypes[R], index: IndexSchema, fields: Mapping[str, object]) -> list[bytes]:
     """Return the stored keys that the entry may have. A number of a loose type has one for each class."""
     choices = []
     for name in index.fields:
@@ -87,14 +87,23 @@ def _keys(kind: ValueType, value: object, *, is_text: bool) -> Sequence[object]:
 
 
 async def _unique_index(txn: Reader, rows: Rows[R], fields: Mapping[str, object]) -> IndexSchema:
-    """Return a unique index with exactly these fields that is built, and a full one if there is a choice."""
+    return await built_index(txn, rows, unique_indexes(rows, fields))
+
+
+def unique_indexes(rows: Rows[R], fields: Collection[str]) -> list[IndexSchema]:
+    """Return the unique indexes with exactly these fields. Raises RowError if there is none."""
     unique = [one for one in rows.schema.indexes.values() if one.is_unique]
-    found = [one for one in unique if fields.keys() == set(one.fields)]
+    found = [one for one in unique if set(fields) == set(one.fields)]
     if not found:
         names = "; ".join(" and ".join(one.fields) for one in unique)
         known = f"its unique indexes are: {names}" if unique else "it has no unique index"
         raise rows.records.error(f"has no unique index over {', '.join(fields) or 'no fields'}; {known}")
-    found.sort(key=lambda index: index.where is not None)
+    return found
+
+
+async def built_index(txn: Reader, rows: Rows[R], indexes: Sequence[IndexSchema]) -> IndexSchema:
+    """Return one of some indexes that is built, and a full one if there is a choice. Raises SchemaError."""
+    found = sorted(indexes, key=lambda index: index.where is not None)
     for index in found[:-1]:
         with contextlib.suppress(SchemaError):
             await rows.catalog.require(txn, index.name)

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import collections
 import contextlib
-from collections.abc import Collection, Iterable, Iterator, Sequence
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from typing import Any
 
 from pytikv.model.catalog.duties import Duty
@@ -70,7 +70,9 @@ class References(Participant):
         if write.kind == DELETE:
             return [mark_key(self._place, row.row_key) for row in write.rows] if write.duty.children else ()
         if write.kind == UPDATE:
-            return keys_to_read(filter(None, [self._parent_in(link, write) for link in write.duty.links]))
+            given = write.given_changes()
+            named = [self._parent_in(link, write, fields) for link in write.duty.links for fields in given]
+            return keys_to_read(filter(None, named))
         return keys_to_read(self._new_parents(write))
 
     async def follow(self, write: Write[Any], pending: Pending) -> None:
@@ -102,13 +104,13 @@ class References(Participant):
                 if parent is not None:
                     yield parent.row_key
 
-    def _parent_in(self, link: Link, write: Write[Any]) -> Parent | None:
+    def _parent_in(self, link: Link, write: Write[Any], fields: Mapping[str, Any]) -> Parent | None:
         """Return the parent that the changes of an update name by themselves."""
-        if all(write.fields.get(field) is not None for field in link.fields):
+        if all(fields.get(field) is not None for field in link.fields):
             # The check of the changed record reports a value that does not fit.
             with contextlib.suppress(ValueError, OverflowError):
                 convert = write.encoder.records.key_converter
-                return parent_at(link, tuple(convert(field)(write.fields[field]) for field in link.fields))
+                return parent_at(link, tuple(convert(field)(fields[field]) for field in link.fields))
         return None
 
     def _new_parents(self, write: Write[Any]) -> list[Parent]:

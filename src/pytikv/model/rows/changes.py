@@ -27,6 +27,9 @@ class RowChange(Generic[R]):
 
     given: Any = None
     """The key as the caller of an update or delete has passed it."""
+    fields: Mapping[str, Any] | None = None
+    """The changes of an update for this row alone. They and its `compute` then replace those of the write."""
+    compute: Callable[[R], Mapping[str, Any] | None] | None = None
     old: StoredRow | None = None
     is_expired = False
     """Whether the old row is expired."""
@@ -73,6 +76,8 @@ class Write(Generic[R]):
     judges_expiry = True
     if_expired: bool | None = None
     """Limits an update or delete to the rows that are expired (True), or are not (False)."""
+    reads_groups = False
+    """Whether a delete reads the whole rows, because its caller returns them."""
     keeps_unknown = False
     """Whether a put keeps the stored fields that the class lacks; see `kept_fields`."""
     other_fields: Mapping[str, set[str]] | None = None
@@ -127,6 +132,10 @@ class Write(Generic[R]):
                 key = encoder.layout.key_of_row(row.row_key)
             row.old = encoder.old_row(key, row.encoded_key, row.row_key, self.seen, decodes)
 
+    def given_changes(self) -> list[Mapping[str, Any]]:
+        """Return the changes of an update that are known before its read: those of each row, or those for all."""
+        return [row.fields for row in self.rows if row.fields is not None] or [self.fields]
+
     def written(self) -> list[tuple[RowChange[R], NewRow[R]]]:
         """Return the rows that are not deleted, each with its new form."""
         return [(row, row.new) for row in self.rows if row.new is not None]
@@ -156,10 +165,12 @@ def apply_updates(write: Write[R]) -> None:
     encoder, changed = write.encoder, []
     for row in write.rows:
         assert row.old is not None
-        changes = write.fields
-        if write.compute is not None:
+        changes, compute = write.fields, write.compute
+        if row.fields is not None:
+            changes, compute = row.fields, row.compute
+        if compute is not None:
             # The function gets a record of its own, because it may change it.
-            computed = write.compute(encoder.stored.record(row.row_key, row.old.values))
+            computed = compute(encoder.stored.record(row.row_key, row.old.values))
             if computed is None or not (computed or changes):
                 continue
             changes = {**changes, **computed}

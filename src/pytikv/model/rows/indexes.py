@@ -15,7 +15,7 @@ other rows do not touch it.
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from typing import Any
 
 from pytikv.client.txn.for_tables.access import guard_read
@@ -54,7 +54,7 @@ class Indexes(Participant):
         if write.is_pessimistic or write.kind == DELETE:
             return []
         if write.kind == UPDATE:
-            return list(_probable_claims(write))
+            return [key for fields in write.given_changes() for key in _probable_claims(write, fields)]
         return [entry.key for row in write.rows if row.new for entry in row.new.entries if entry.is_exclusive]
 
     async def read_more(self, write: Write[Any], pending: Pending) -> None:
@@ -82,9 +82,9 @@ def _guard_kept_entries(write: Write[Any], pending: Pending) -> None:
                 guard_read(pending.txn, entry.key, row.row_key)
 
 
-def _probable_claims(write: Write[Any]) -> Iterator[bytes]:
+def _probable_claims(write: Write[Any], fields: Mapping[str, Any]) -> Iterator[bytes]:
     """Yield the keys of the unique entries that the changes of an update alone determine."""
-    encoder, fields = write.encoder, write.fields
+    encoder = write.encoder
     for index in encoder.schema.indexes.values():
         if not index.is_unique or index.each is not None or index.parts[0].field not in fields:
             continue

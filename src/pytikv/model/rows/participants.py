@@ -98,7 +98,7 @@ class Steps:
         return keys
 
     def _reads_groups(self, write: Write[Any]) -> bool:
-        if write.kind == UPDATE:
+        if write.kind == UPDATE or write.reads_groups:
             return True
         if write.kind == DELETE or write.is_pessimistic:
             return False

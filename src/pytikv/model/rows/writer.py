@@ -22,6 +22,7 @@ from pytikv.model.rows.pending import Pending, read_to_write
 from pytikv.model.rows.revisions import Revisions
 from pytikv.model.rows.writes import Way
 from pytikv.model.storage.layout import given_key
+from pytikv.model.storage.stored_rows import StoredRow
 
 R = TypeVar("R")
 Compute = Callable[[Any], Mapping[str, Any] | None]
@@ -98,6 +99,21 @@ class Writer(Generic[R]):
             return None
         return updated[0].record
 
+    async def update_each(
+        self, txn: AsyncTransaction, updates: Sequence[tuple[Any, Mapping[str, Any], Compute | None]]
+    ) -> list[R | None]:
+        """Like `update`, for several keys in one write. The caller has checked the names of all changed fields."""
+        write = self._changing(self._of_keys(UPDATE, [key for key, _, _ in updates]), {}, None)
+        rows = list(write.rows)
+        taken: set[bytes] = set()
+        for row, (key, changes, compute) in zip(rows, updates, strict=True):
+            if row.row_key in taken:
+                raise self.encoder.records.error(f"got the key {shown(key)} twice: give each row one dict of changes")
+            taken.add(row.row_key)
+            row.fields, row.compute = changes, compute
+        updated = {new.row_key: new.record for new in await self.way.run(txn, write)}
+        return [updated.get(row.row_key) for row in rows]
+
     async def update_rows(
         self,
         txn: AsyncTransaction,
@@ -143,6 +159,16 @@ class Writer(Generic[R]):
     ) -> int:
         """Like `delete`, by the stored keys of the rows. Expired ones count too."""
         return len(await self._delete_at(txn, row_keys, False, within))
+
+    async def delete_whole(
+        self, txn: AsyncTransaction, encoded_keys: Sequence[bytes], within: Pending
+    ) -> list[StoredRow]:
+        """Like `delete_at`, by encoded keys. Return the deleted rows with all their groups."""
+        write = self.request(DELETE)
+        write.rows = list(map(RowChange, encoded_keys, self._layout.row_keys(encoded_keys)))
+        write.judges_expiry, write.reads_groups = False, True
+        await self.way.run(txn, write, within)
+        return [row.old for row in write.rows if row.old is not None]
 
     async def delete_expired(
         self, txn: AsyncTransaction, row_keys: Collection[bytes], *, within: Pending | None = None

@@ -6,6 +6,7 @@ except for locks of a pessimistic one.
 
 from __future__ import annotations
 
+import copy
 from typing import Any, TypeVar
 
 from pytikv.client.txn.for_tables.access import backend_of, has_written, is_serializable, snapshot_at
@@ -95,6 +96,16 @@ class Way:
         if within is None:
             await pending.apply()
         return new_rows
+
+    def first_keys(self, txn: AsyncTransaction, write: Write[R]) -> list[bytes]:
+        """Return the keys that a write will probably read first, so that a caller can read them with its own."""
+        write.is_pessimistic, write.is_serializable = txn.is_pessimistic, is_serializable(txn)
+        if write.duty.layout is not write.encoder.layout:
+            # The participants expect the entries of the duty. The write keeps its rows, since the duty may change.
+            write = copy.copy(write)
+            write.rows = list(map(copy.copy, write.rows))
+            follow_duty(write)
+        return self._steps_for(write.duty).first_keys(write)
 
     async def _read(self, write: Write[R], steps: Steps, pending: Pending) -> None:
         """Read the old rows and all keys that the participants name, in one request. An update gets its new rows."""

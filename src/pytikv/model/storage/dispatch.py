@@ -190,7 +190,7 @@ def writing(
 
     # The transaction begins within the call, so its start_ts already orders it after all calls that have returned.
     options: TransactionOptions = {"causal": True}
-    may_extend = table.expires is not None and operation.startswith(("put", "update"))
+    may_extend = table.expires is not None and operation.startswith(("put", "update", "upsert"))
     if not is_query and not may_extend:
         # A write by key locks all that it relies on, so a check of its reads would only cost time. But no lock keeps a
         # row from expiring.

@@ -21,8 +21,10 @@ from pytikv.model.queries.query import Query
 from pytikv.model.queries.settling import with_subqueries
 from pytikv.model.queries.writing.judging import Judge
 from pytikv.model.rows.by_key import Rows
+from pytikv.model.rows.pending import Pending
 
 R = TypeVar("R")
+T = TypeVar("T")
 
 _NextKeys = Callable[[], Awaitable[Sequence[bytes]]]
 
@@ -38,26 +40,49 @@ class AtomicChange(Generic[R]):
 
     async def run(self, txn: AsyncTransaction) -> int:
         """Change the rows, and return their number. Raises TransactionTooLarge, and the errors of an update."""
-        rows = self._rows
+        return await self._run(txn, self._count, 0)
+
+    async def run_returning(self, txn: AsyncTransaction) -> list[R]:
+        """Like `run`, but return the new records of an update, or the old ones of a delete."""
+        nothing: list[R] = []
+        return await self._run(txn, self._records, nothing)
+
+    async def _run(
+        self, txn: AsyncTransaction, write: Callable[[AsyncTransaction, list[bytes]], Awaitable[T]], nothing: T
+    ) -> T:
         keys = await self._chosen(txn)
         if not keys:
-            return 0
+            return nothing
         if self._plan.has_subqueries and txn.is_pessimistic and reads_newest(txn):
             await self._judge_again(txn, keys)
         try:
-            if self._assignments is None:
-                return await rows.writer.delete_at(txn, rows.layout.row_keys(keys))
-            given, compute = self._assignments.given, self._assignments.compute
-            return len(await rows.writer.update_rows(txn, keys, given, compute=compute))
+            return await write(txn, keys)
         except TransactionTooLarge as error:
             if len(keys) == 1:
                 raise
             raise self._too_large(str(error)) from None
 
+    async def _count(self, txn: AsyncTransaction, keys: list[bytes]) -> int:
+        if self._assignments is None:
+            return await self._rows.writer.delete_at(txn, self._rows.layout.row_keys(keys))
+        return len(await self._records(txn, keys))
+
+    async def _records(self, txn: AsyncTransaction, keys: list[bytes]) -> list[R]:
+        rows = self._rows
+        if self._assignments is not None:
+            given, compute = self._assignments.given, self._assignments.compute
+            return [new.record for new in await rows.writer.update_rows(txn, keys, given, compute=compute)]
+        pending = Pending(txn)
+        deleted = await rows.writer.delete_whole(txn, keys, pending)
+        # The records are decoded first, so a row that does not fit its class leaves all rows in place.
+        records = [rows.record(txn, old.row_key, old.values) for old in deleted]
+        await pending.apply()
+        return records
+
     async def _chosen(self, txn: AsyncTransaction) -> list[bytes]:
         """Return the encoded keys of the rows to change."""
         plan, query = await with_subqueries(txn, self._plan), self._query
-        named = None if query.is_sliced else self._named_keys(plan)
+        named = None if query.is_sliced or query.order else self._named_keys(plan)
         if named is not None:
             # These rows need no search, so a pessimistic transaction judges only their newest versions.
             await self._rows.catalog.require_table(txn)

@@ -8,15 +8,18 @@ from typing import Any
 from pytikv.client.txn.blocking.client import Transaction
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import InvalidArgument, WrongType
-from pytikv.model.errors import read_only, shown
+from pytikv.model.errors import RowError, read_only, shown
 from pytikv.model.queries.formulas import Assignments
 from pytikv.model.queries.per_table import Queries
+from pytikv.model.queries.plans import Plan
 from pytikv.model.queries.query import Query
 from pytikv.model.queries.subqueries import AS_LIST, subqueries_of
 from pytikv.model.queries.writing.atomic import AtomicChange
 from pytikv.model.queries.writing.stepwise import StepwiseChange
-from pytikv.model.storage.dispatch import on_whole_table, writing
+from pytikv.model.storage.dispatch import Work, on_whole_table, writing
 from pytikv.model.storage.walk import OnProgress, Pace
+
+Result = Callable[[Any], object]
 
 
 class Writes:
@@ -27,27 +30,50 @@ class Writes:
             raise read_only(queries.rows.schema.name)
         self._rows = queries.rows
         self._planner = queries.planner
-        self._query = query.in_any_order()._replace(changes_rows=True)
+        self._given = query._replace(changes_rows=True)
+        self._query = self._given.in_any_order()
 
-    def update(self, txn: object, changes: Mapping[str, object]) -> object:
-        """See `Select.update`."""
-        rows, query = self._rows, self._query
+    def update(self, txn: object, changes: Mapping[str, object], result: Result | None = None) -> object:
+        """See `Select.update`. With `result`, return a list of what it makes of each new record."""
+        rows = self._rows
         if not changes:
             raise rows.records.error("needs at least one change for update, as in update(txn, field=value)")
         assignments = Assignments(rows.records, changes, is_select=True)
         rows.writer.check_changes(assignments.given)
         rows.records.report_impossible(assignments.given, strict=True)
         self._require_condition("update")
-        run = AtomicChange(rows, self._planner.plan(query), query, assignments).run
+        run = self._atomic(assignments, result)
         return writing(
             rows.schema, "update", txn, run, fields=assignments.given, computed=assignments.formulas, is_query=True
         )
 
-    def delete(self, txn: object) -> object:
-        """See `Select.delete`."""
+    def delete(self, txn: object, result: Result | None = None) -> object:
+        """See `Select.delete`. With `result`, return a list of what it makes of each old record."""
         self._require_condition("delete")
-        run = AtomicChange(self._rows, self._planner.plan(self._query), self._query, None).run
-        return writing(self._rows.schema, "delete", txn, run, is_query=True)
+        return writing(self._rows.schema, "delete", txn, self._atomic(None, result), is_query=True)
+
+    def _atomic(self, assignments: Assignments[Any] | None, result: Result | None) -> Work[object]:
+        # Records are returned in the order that the query asks for.
+        query = self._given if result is not None and self._given.order else self._query
+        plan, query = self._planned(query)
+        change = AtomicChange(self._rows, plan, query, assignments)
+        if result is None:
+            return change.run
+
+        async def run(txn: AsyncTransaction) -> list[object]:
+            return [result(record) for record in await change.run_returning(txn)]
+
+        return run
+
+    def _planned(self, query: Query) -> tuple[Plan, Query]:
+        """Return a plan and its query. A limit without an order takes any rows if no path has the key's order."""
+        try:
+            return self._planner.plan(query), query
+        except RowError:
+            if query.limit is None or query.order or query.offset:
+                raise
+        query = query._replace(takes_any_rows=True)
+        return self._planner.plan(query), query
 
     def backfill(self, db: object, function: Callable[[Any], object], pace: Pace, report: OnProgress | None) -> object:
         """See `Select.backfill`."""
@@ -74,8 +100,12 @@ class Writes:
         if subqueries_of(self._query.conditions):
             # Reading it once would change rows that no longer match, and reading it in each step takes quadratic time.
             ending = "delete(db)" if function is None else "update(db, ...)"
+            # The steps ignore an order, but a limit would have to follow it.
+            is_sorted = bool(self._given.order) or self._given.max_sorted is not None
+            call = "Leave out order_by() and allow_sort(), and call" if is_sorted else "Call"
             raise InvalidArgument(
-                f"{name} cannot take a subquery, whose result may change between the steps. Call limit(1000).{ending} "
+                f"{name} cannot take a subquery, whose result may change between the steps. "
+                f"{call} limit(1000).{ending} "
                 "in a loop until it returns 0, with conditions that exclude finished rows. If the result cannot "
                 f"change, pass it as a list: {AS_LIST}"
             )

@@ -1,0 +1,119 @@
+# `make generate` writes the blocking overloads in this file, each from the asyncio overload below it.
+"""The methods `upsert` and `update_many` of `Table`. They check their arguments before anything is read."""
+
+from __future__ import annotations
+
+from collections.abc import Coroutine, Iterable, Mapping
+from typing import Any, Generic, TypeVar, cast, overload
+
+from pytikv.client.txn.for_tables.access import is_strict
+from pytikv.errors import WrongType
+from pytikv.model.errors import shown
+from pytikv.model.queries.formulas import Assignments
+from pytikv.model.queries.per_table import Queries
+from pytikv.model.rows.by_key import Rows
+from pytikv.model.storage.dispatch import AsyncWritable, Writable, listed, writing
+
+R = TypeVar("R")
+
+
+class TableUpdates(Generic[R]):
+    """The part of `Table` that changes a row or else inserts it, and changes several rows in different ways."""
+
+    rows: Rows[R]
+    queries: Queries[R]
+
+    @overload  # generated
+    def upsert(
+        self,
+        txn: Writable,
+        record: R,
+        *,
+        by: str | Iterable[str] | None = None,
+        update: Mapping[str, object] | Iterable[str] | None = None,
+    ) -> R: ...
+    @overload
+    def upsert(
+        self,
+        txn: AsyncWritable,
+        record: R,
+        *,
+        by: str | Iterable[str] | None = None,
+        update: Mapping[str, object] | Iterable[str] | None = None,
+    ) -> Coroutine[Any, Any, R]: ...
+    def upsert(
+        self,
+        txn: object,
+        record: R,
+        *,
+        by: str | Iterable[str] | None = None,
+        update: Mapping[str, object] | Iterable[str] | None = None,
+    ) -> object:
+        """Insert a record, or else update the row that it would collide with. Return the record as it is stored.
+
+        Racing calls give one row and lose no increment, at any isolation level. An expired row counts as missing. As
+        in `update`, the revision of the row is raised, and not compared with that of the record.
+
+        Args:
+            txn: A transaction, or a client.
+            record: The row to insert. It gets an id only if it is inserted.
+            by: The field or fields of a unique index that finds the row. Default: the key.
+            update: The changes for a row that exists. A dict has values or formulas, as for `update`. A list names
+                fields that take the record's values. An empty one leaves the row as it is. Default: all fields except
+                the key, `revision` and `updated`.
+
+        Raises:
+            RowError: The record or a change does not fit, or the index of `by` would have no entry for the record.
+            RowExists: `by` finds no row, but another row has the key of the record.
+            UniqueViolation: Another row has one of the values in a unique index.
+            SchemaError: The index of `by` is not built.
+        """
+        # The import is here because many programs make no such call.
+        from pytikv.model.queries.writing.upserts import Upsert, check_record, values_of
+
+        rows = self.rows
+        if isinstance(by, str):
+            by = (by,)
+        fields = rows.schema.key_fields if by is None else listed("by", by)
+        rows.writer.check_class(record, is_strict(txn))
+        if isinstance(update, Mapping):
+            new = self._assignments(cast("Mapping[str, object]", update))
+            check_record(rows, record, new.given)
+        else:
+            names = None if update is None else listed("update", update)
+            new = Assignments(rows.records, values_of(rows, record, names), is_select=True)
+            rows.writer.check_changes(new.given)
+        run = Upsert(rows, self.queries.types, record, fields, new).run
+        # With the key among the fields, even an insert without changes makes the put of another task stale.
+        computed = (*new.formulas, *rows.schema.key_fields)
+        return writing(rows.schema, "upsert", txn, run, fields=new.given, computed=computed)
+
+    @overload  # generated
+    def update_many(self, txn: Writable, changes: Mapping[Any, Mapping[str, object]]) -> list[R | None]: ...
+    @overload
+    def update_many(
+        self, txn: AsyncWritable, changes: Mapping[Any, Mapping[str, object]]
+    ) -> Coroutine[Any, Any, list[R | None]]: ...
+    def update_many(self, txn: object, changes: Mapping[Any, Mapping[str, object]]) -> object:
+        """Change rows like `update`, each in its own way: `{1: {"left": 7}, 2: {"left": stock.c.left - 1}}`.
+
+        Return the new records in the order of the keys, with None for missing rows. All rows are read together, and can
+        exchange their unique values. If one is refused, none of them is written.
+        """
+        if not isinstance(changes, Mapping) or not all(isinstance(one, Mapping) for one in changes.values()):
+            raise WrongType(f"update_many takes a dict that maps each key to a dict of changes, not {shown(changes)}")
+        each = [(key, self._assignments(one)) for key, one in changes.items()]
+        updates = [(key, new.given, new.compute) for key, new in each]
+        given = {name for _, new in each for name in new.given}
+        computed = {name for _, new in each for name in new.formulas}
+        write = self.rows.writer.update_each
+        return writing(self.rows.schema, "update_many", txn, write, updates, fields=given, computed=computed)
+
+    def _assignments(self, changes: Mapping[str, object]) -> Assignments[R]:
+        """Return changes after the checks that need no row."""
+        rows = self.rows
+        rows.records.check_fields([name for name in changes if not isinstance(name, str)])
+        new = Assignments(rows.records, changes, is_select=True)
+        rows.writer.check_changes({**new.given, **dict.fromkeys(new.formulas)})
+        rows.records.report_impossible(new.given, strict=True)
+        return new

@@ -1,0 +1,206 @@
+"""Update a row or else insert it, for `Table.upsert`. Both are ordinary writes, and they share their first read.
+
+Two racing calls write the same key: that of the row, or that of the unique entry. A pessimistic transaction locks that
+key with its first read, whether it exists or not, so the second call waits and then finds the row. An optimistic one
+gets a WriteConflict, and its retry finds the row.
+"""
+
+from __future__ import annotations
+
+import functools
+from collections.abc import Mapping, Sequence
+from typing import Any, Generic, NoReturn, TypeVar
+
+from pytikv.client.txn.for_tables.access import backend_of, has_written, is_serializable, reads_newest, snapshot_at
+from pytikv.client.txn.transaction import AsyncTransaction
+from pytikv.errors import WriteConflict, WrongType
+from pytikv.model.errors import RowExists, UniqueViolation, shown
+from pytikv.model.queries.columns import FieldTypes
+from pytikv.model.queries.formulas import Assignments
+from pytikv.model.queries.unique import built_index, unique_indexes, unique_keys
+from pytikv.model.rows.by_key import Rows
+from pytikv.model.rows.changes import INSERT, PROGRAM, UPDATE, RowChange, Write
+from pytikv.model.rows.pending import Pending
+from pytikv.model.rows.unset_keys import numbering_fields, replacement_refused
+from pytikv.model.storage.layout import given_key
+from pytikv.model.storage.table_schema import IndexSchema
+
+R = TypeVar("R")
+
+
+def check_record(rows: Rows[R], record: R, changes: Mapping[str, object] | None = None) -> None:
+    """Raise RowError if a record, which may still lack its id, or the values of `changes` do not fit the class."""
+    records, ids = rows.records, rows.writer.ids
+    if ids is not None and ids.is_needed(record):
+        record = ids.filled(record, 1)
+    records.check(record)
+    # The code of a class may accept the changes in one row and refuse them in another.
+    if changes and not records.runs_code:
+        records.check(records.replace(record, records.typed_changes(changes)))
+
+
+def values_of(rows: Rows[R], record: R, names: Sequence[str] | None) -> dict[str, object]:
+    """Return some fields of a record. None stands for all that an update can change. Raises RowError."""
+    records = rows.records
+    check_record(rows, record)
+    values = {**records.extras(record), **{name: records.get(record, name) for name in records.fields}}
+    if names is None:
+        owned = [one.owns[0] for one in rows.writer.way.participants if one.owns is not None]
+        names = [name for name in values if name not in (*rows.schema.key_fields, *owned)]
+    records.check_fields([name for name in names if not isinstance(name, str) or name not in values])
+    return {name: values[name] for name in names}
+
+
+class Upsert(Generic[R]):
+    """One call, which finds its row by the fields `by`. It may run several times. Raises RowError."""
+
+    def __init__(
+        self, rows: Rows[R], types: FieldTypes[R], record: R, by: Sequence[str], changes: Assignments[R]
+    ) -> None:
+        if not all(isinstance(name, str) for name in by):
+            raise WrongType(f"by takes the names of the fields of a unique index, not {shown(list(by))}")
+        self._rows = rows
+        self._types = types
+        self._record = record
+        self._changes = changes
+        self._indexes = [] if set(by) == set(rows.schema.key_fields) else self._indexes_over(by)
+
+    def _indexes_over(self, by: Sequence[str]) -> list[IndexSchema]:
+        """Return the unique indexes in which the record has exactly one entry. Only that stops a racing call."""
+        rows, error = self._rows, self._rows.records.error
+        found = unique_indexes(rows, by)
+        name = found[0].name
+        found = [index for index in found if index.each is None]
+        if not found:
+            raise error(f"cannot upsert by index {name!r}, in which each element could find another row")
+        for field in by:
+            if rows.records.get(self._record, field) is None:
+                raise error(f"is None, which any number of rows may have in index {name!r}: use insert", field)
+        found = [index for index in found if rows.layout.is_wanted(index, self._record)]
+        if not found:
+            raise error(f"cannot upsert by the partial index {name!r}, which leaves out this record: use insert")
+        return found
+
+    async def run(self, txn: AsyncTransaction) -> R:
+        """Write the row, and return its record. Raises the errors of an insert and of an update."""
+        writer = self._rows.writer
+        insert = writer.request(INSERT, PROGRAM, (self._record,))
+        insert.start_ts = txn.start_ts
+        # An id is taken only when the insert runs, so such a record cannot be encoded yet.
+        if not writer.needs_id(self._record):
+            insert.rows = [insert.encoded(self._record)]
+
+        if self._indexes:
+            stored = await self._by_index(txn, insert)
+        else:
+            stored = await self._by_key(txn, insert)
+        if stored is not None:
+            return stored
+        try:
+            return (await writer.way.run(txn, insert))[0].record
+        except (RowExists, UniqueViolation) as error:
+            await self._refuse_late_row(txn, insert, error.key)
+            raise
+
+    async def _by_key(self, txn: AsyncTransaction, insert: Write[R]) -> R | None:
+        if not insert.rows:
+            # No row has an id that is still to be taken.
+            return None
+        rows = self._rows
+        update = self._update_of(insert.rows[0].encoded_key, insert)
+        update.rows[0].given = given_key(rows.records.picker(rows.schema.key_fields)(self._record))
+        if unset := self._unset_key_fields():
+            update.compute = functools.partial(self._refuse_replacement, unset[0])
+        await self._read_first(txn, insert, rows.writer.way.first_keys(txn, update))
+        return await self._updated(txn, update)
+
+    def _unset_key_fields(self) -> list[str]:
+        """Return the fields that would number the rows, and still have their default None; see `unset_keys`."""
+        schema, records = self._rows.schema, self._rows.records
+        missing = [name for name in schema.key_fields if records.get(self._record, name) is None]
+        return [name for name in missing if name in numbering_fields(schema, records)]
+
+    def _refuse_replacement(self, field: str, stored: R) -> NoReturn:
+        raise replacement_refused(self._rows.records, field)
+
+    async def _by_index(self, txn: AsyncTransaction, insert: Write[R]) -> R | None:
+        rows = self._rows
+        index = await built_index(txn, rows, self._indexes)
+        values = {field: rows.records.get(self._record, field) for field in index.fields}
+        entry_keys = unique_keys(rows, self._types, index, values)
+        await self._read_first(txn, insert, entry_keys)
+        for entry_key in entry_keys:
+            value = insert.seen[entry_key]
+            if value is not None and (stored := await self._by_entry(txn, insert, index, entry_key, value)) is not None:
+                return stored
+        return None
+
+    async def _by_entry(
+        self, txn: AsyncTransaction, insert: Write[R], index: IndexSchema, entry_key: bytes, value: bytes
+    ) -> R | None:
+        """Update the row of a unique entry, unless that row is gone or has lost the entry."""
+        layout = self._rows.layout
+        key, _ = layout.read_entry(index, entry_key, value)
+        encoded = layout.encoded_key(key)
+        update = self._update_of(encoded, insert)
+        compute = update.compute
+        is_outdated = False
+
+        def if_it_has_the_entry(record: R) -> Mapping[str, Any] | None:
+            nonlocal is_outdated
+            held = layout.entry_keys(index.name, record, encoded, key) if layout.is_wanted(index, record) else []
+            if entry_key not in held:
+                is_outdated = True
+                return None
+            return {} if compute is None else compute(record)
+
+        update.compute = if_it_has_the_entry
+        stored = await self._updated(txn, update)
+        if is_outdated:
+            await self._rows.catalog.doubt(txn, index.name)
+        elif stored is not None:
+            return stored
+        # With read committed, the entry may have changed since the first read.
+        del insert.seen[entry_key]
+        return None
+
+    async def _read_first(self, txn: AsyncTransaction, insert: Write[R], keys: Sequence[bytes]) -> None:
+        """Read the keys that find the row. Those of the insert come with them, if that can do no harm."""
+        # A pessimistic transaction would lock the further keys, and a serializable one would depend on them.
+        if insert.rows and not txn.is_pessimistic and not is_serializable(txn):
+            keys = [*keys, *self._rows.writer.way.first_keys(txn, insert)]
+        await Pending(txn).fetch(insert, dict.fromkeys(keys))
+
+    def _update_of(self, encoded_key: bytes, insert: Write[R]) -> Write[R]:
+        """Return the update of a row, which shares its reads with the insert."""
+        changes = self._changes
+        update = self._rows.writer.request(UPDATE)
+        update.rows = [RowChange(encoded_key, self._rows.layout.row_key(encoded_key))]
+        update.fields, update.compute = changes.given, changes.compute
+        update.seen, update.if_expired = insert.seen, False
+        if not changes.given and not changes.formulas:
+            update.compute = lambda record: None
+        return update
+
+    async def _updated(self, txn: AsyncTransaction, update: Write[R]) -> R | None:
+        """Run an update. Return the record of its row, changed or not, or None if there is no such row."""
+        (row,) = update.rows
+        if new := await self._rows.writer.way.run(txn, update):
+            return new[0].record
+        if row.old is None or row.is_expired:
+            return None
+        return self._rows.record(txn, row.row_key, row.old.values)
+
+    async def _refuse_late_row(self, txn: AsyncTransaction, insert: Write[R], key: bytes | None) -> None:
+        """Raise WriteConflict if the insert was refused for a row that the search may have missed.
+
+        Only an optimistic transaction with read committed meets such a row: it reads newer data, and has no locks.
+        """
+        if key is None or txn.is_pessimistic or not reads_newest(txn) or has_written(txn, key):
+            return
+        if insert.seen.get(key) != await snapshot_at(backend_of(txn), txn.start_ts).get(key):
+            raise WriteConflict(
+                f"upsert has changed no row of table {self._rows.schema.name!r}, because another transaction has "
+                "written its key or one of its unique values meanwhile: run the transaction again",
+                key=key,
+            )
