@@ -38,7 +38,7 @@ from __future__ import annotations
 import functools
 from collections.abc import Callable, Collection, Coroutine, Iterable, Iterator, Mapping
 from pathlib import Path
-from typing import Any, Final, Protocol, TypeVar, overload
+from typing import Any, Final, NamedTuple, Protocol, TypeVar, overload
 
 from pytikv.client.arguments import check_count
 from pytikv.client.txn.blocking.client import TransactionClient
@@ -189,20 +189,47 @@ def load(
         OSError: The file cannot be read.
     """
     _check_arguments(db, table, rows, max_errors, split)
-    report = LoadReport()
     reading = Reading(format, delimiter, columns, null, encoding, decimal, date_format, time_zone, sheet)
+    allowed = _Allowed(drop_columns, reset_fields, keep_last, defer_fields)
+    course = _Course(max_errors, checkpoint, split, max_bytes, concurrency, on_progress)
+    loader = _loader_of(db, table, rows, reading, allowed, course)
+    return loader.run_blocking(db) if isinstance(db, TransactionClient) else loader.run()
+
+
+class _Allowed(NamedTuple):
+    """The arguments of `load` that let it leave something out."""
+
+    drop_columns: bool | Collection[str]
+    reset_fields: bool | Collection[str]
+    keep_last: bool
+    defer_fields: Collection[str]
+
+
+class _Course(NamedTuple):
+    """The arguments of `load` that say how it proceeds."""
+
+    max_errors: int
+    checkpoint: str | Path | None
+    split: int
+    max_bytes: int
+    concurrency: int
+    on_progress: OnLoad | None
+
+
+def _loader_of(db: Any, table: Table[Any], rows: Any, reading: Reading, allowed: _Allowed, course: _Course) -> Loader:
+    max_errors, checkpoint, split, max_bytes, concurrency, on_progress = course
+    report = LoadReport()
     note = functools.partial(warn_of, report, table.name)
-    release = _release_of(table, note, drop_columns, reset_fields, strict=is_strict(db))
-    deferred = DeferredFields(table.rows, listed("defer_fields", defer_fields))
+    release = _release_of(table, note, allowed.drop_columns, allowed.reset_fields, strict=is_strict(db))
+    deferred = DeferredFields(table.rows, listed("defer_fields", allowed.defer_fields))
     release.note_undroppable()
     source = row_source(release, rows, reading)
     state = None if checkpoint is None else source.checkpoint(Path(checkpoint), table.name, note)
     core, wave_bytes = core_of(db), check_count("max_bytes", max_bytes)
-    losses = Losses(core, table.rows, release, keep_last=keep_last)
-    loader = Loader(
+    losses = Losses(core, table.rows, release, keep_last=allowed.keep_last)
+    return Loader(
         core, table, source, losses, concurrency, wave_bytes, max_errors, state, split, on_progress, report, deferred
     )
-    return loader.run_blocking(db) if isinstance(db, TransactionClient) else loader.run()
 
 
 def _check_arguments(db: object, table: Table[Any], rows: object, max_errors: int, split: int) -> None:
