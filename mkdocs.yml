@@ -53,6 +53,7 @@ nav:
       - Use transactions: howto/transactions.md
       - Use tables and indexes: howto/tables.md
       - Query a table: howto/queries.md
+      - Totals and groups: howto/totals.md
       - Look at your data: howto/look-at-data.md
       - Upserts and bulk updates: howto/upserts.md
       - Ids and safe saves: howto/ids-and-revisions.md

@@ -12,7 +12,7 @@ from pytikv import AsyncTransaction, AsyncTransactionClient
 from pytikv.model import Sweeper
 from pytikv.model.patterns import Adaptive
 
-from . import accounts, sales, web
+from . import accounts, reports, sales, web
 from .jobs import confirming_orders
 from .tables import Product, logins, products
 
@@ -47,6 +47,7 @@ def make_app(connect: Callable[[], AbstractAsyncContextManager[AsyncTransactionC
     app.exception_handler(pytikv.TikvError)(web.error_response)
     app.include_router(accounts.router)
     app.include_router(sales.router)
+    app.include_router(reports.router)
     app.get("/health", status_code=204)(web.health)
     app.mount("/metrics", pytikv.metrics.asgi_app())
     return app

@@ -5,7 +5,7 @@ from uuid import UUID
 
 from pydantic import AwareDatetime, BaseModel, NonNegativeInt
 
-from pytikv.model import Desc, Ref, Table
+from pytikv.model import Desc, Index, Ref, Table
 
 
 class Customer(BaseModel):
@@ -58,6 +58,6 @@ orders = Table(
     "order",
     Order,
     key=("customer", "id"),
-    index=[("customer", Desc("placed")), "status"],
+    index=[("customer", Desc("placed")), "status", Index("placed", covering=["sku", "quantity", "total_cents"])],
     refs={"customer": Ref(customers)},
 )

@@ -87,6 +87,22 @@ def test_a_closed_account_loses_its_logins_and_one_with_orders_stays(shop):
     assert len(shop.get("/orders").json()["rows"]) == 1
 
 
+def test_the_staff_gets_the_sales_of_each_product(shop, monkeypatch):
+    buy(shop, "lamp", 7)
+    since = {"since": buy(shop, "lamp", 2).json()["placed"]}
+    buy(shop, "lamp", 1)
+    buy(shop, "desk", 1)
+    monkeypatch.delenv("SHOP_STAFF_TOKEN", raising=False)
+    assert shop.get("/reports/sales", params=since).status_code == 403
+    monkeypatch.setenv("SHOP_STAFF_TOKEN", "for the staff")
+    assert shop.get("/reports/sales", params=since).status_code == 403
+    shop.headers["Authorization"] = "Bearer for the staff"
+    assert shop.get("/reports/sales", params=since).json() == [
+        {"sku": "desk", "orders": 1, "units": 1, "revenue_cents": 24900, "largest_cents": 24900},
+        {"sku": "lamp", "orders": 2, "units": 3, "revenue_cents": 11700, "largest_cents": 7800},
+    ]
+
+
 def test_passwords_and_tokens_are_not_stored(shop):
     async def everything():
         return b"".join([key + value async for key, value in shop.app_state["db"].snapshot().scan()])

@@ -359,8 +359,8 @@ WRITES_NOTHING = {
     "Table": "arrow by by_for_update c count delete delete_many description exists explain first get get_for_update "
     "get_many get_many_for_update index_report index_states insert insert_many name needs_migration page put put_many "
     "query reflect select update watch",
-    "Select": "all allow_scan allow_sort arrow count count_by exists explain first iter limit offset one only "
-    "order_by page returning using values where with_children with_related",
+    "Select": "aggregate all allow_scan allow_sort arrow count count_by distinct exists explain first group_by iter "
+    "limit offset one only order_by page returning using values where with_children with_related",
     "Counter": "add value",
     "Sequence": "",
     "Lease": "guard",

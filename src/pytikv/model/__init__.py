@@ -41,24 +41,32 @@ from pytikv.model.table import Page, ReflectedTable, Table
 if TYPE_CHECKING:
     from pytikv.model.arrow.rows import ArrowRows, AsyncArrowRows
     from pytikv.model.changes.deployment import Step, accept, apply, plan
+    from pytikv.model.grouped import Grouped
     from pytikv.model.patterns.sequence import Sequence
     from pytikv.model.patterns.sweeper import Sweeper
+    from pytikv.model.queries.aggregates import Aggregate, Avg, Count, Max, Min, Sum
     from pytikv.model.upkeep.checks import CheckReport, Problem
     from pytikv.model.watch.changes import RecordChange
 
 __all__ = [
+    "Aggregate",
     "ArrowRows",
     "AsyncArrowRows",
+    "Avg",
     "CheckReport",
     "Column",
     "Columns",
     "Condition",
+    "Count",
     "CursorError",
     "Desc",
     "Explanation",
     "Formula",
+    "Grouped",
     "Index",
     "IndexStatus",
+    "Max",
+    "Min",
     "Not",
     "Page",
     "Prefix",
@@ -78,6 +86,7 @@ __all__ = [
     "Sequence",
     "StaleRow",
     "Step",
+    "Sum",
     "Sweeper",
     "Table",
     "UniqueViolation",
@@ -88,13 +97,20 @@ __all__ = [
 ]
 
 _LAZY = {
+    "Aggregate": "pytikv.model.queries.aggregates",
     "ArrowRows": "pytikv.model.arrow.rows",
     "AsyncArrowRows": "pytikv.model.arrow.rows",
+    "Avg": "pytikv.model.queries.aggregates",
     "CheckReport": "pytikv.model.upkeep.checks",
+    "Count": "pytikv.model.queries.aggregates",
+    "Grouped": "pytikv.model.grouped",
+    "Max": "pytikv.model.queries.aggregates",
+    "Min": "pytikv.model.queries.aggregates",
     "Problem": "pytikv.model.upkeep.checks",
     "RecordChange": "pytikv.model.watch.changes",
     "Sequence": "pytikv.model.patterns.sequence",
     "Step": "pytikv.model.changes.deployment",
+    "Sum": "pytikv.model.queries.aggregates",
     "Sweeper": "pytikv.model.patterns.sweeper",
     "accept": "pytikv.model.changes.deployment",
     "apply": "pytikv.model.changes.deployment",

@@ -41,6 +41,8 @@ from pytikv.model.storage.walk import BATCH, OnProgress, Pace, Progress
 
 if TYPE_CHECKING:
     from pytikv.model.arrow.rows import ArrowRows, AsyncArrowRows
+    from pytikv.model.grouped import Grouped
+    from pytikv.model.queries.aggregates import Aggregate
     from pytikv.model.queries.writing.calls import Writes
 
 __all__ = ["Select"]
@@ -167,6 +169,29 @@ class Select(Subquery, Generic[T]):
         names = checked_fields(self._queries.rows.records, (field,))
         return self._with(self._query._replace(fields=names), _value=name_of(field))
 
+    def distinct(self, max_rows: int = 100_000) -> Select[T]:
+        """Return equal rows of `values` or `only` once, sorted by their fields.
+
+        `order_by`, `offset` and `limit` apply to the distinct rows, and the order can use only their fields. More than
+        `max_rows` of them raise RowError, whatever the limit is.
+        """
+        return self._with(self._query._replace(max_distinct=check_count("max_rows", max_rows)))
+
+    def group_by(self, *fields: str | Column | Desc, max_groups: int = 100_000) -> Grouped:
+        """Divide the rows by the values of some fields or properties, for `Grouped.aggregate`.
+
+        The groups are sorted by these fields, and `Desc(field)` sorts downward. The query's own order, offset and limit
+        choose rows, and not groups. More than `max_groups` groups raise RowError.
+        """
+        from pytikv.model.grouped import Grouped
+
+        self._refuse_distinct("group_by")
+        return Grouped(self, fields, max_groups)
+
+    def _refuse_distinct(self, method: str) -> None:
+        if self._query.max_distinct is not None:
+            raise InvalidArgument(f"{method} cannot use a query with distinct")
+
     # --- related rows -------------------------------------------------------------------------------------------------
 
     @overload
@@ -209,6 +234,7 @@ class Select(Subquery, Generic[T]):
         return getattr(self._table, "references", None)
 
     def _as_source(self, method: str, via: Via) -> Source:
+        self._refuse_distinct(method)
         return Source(self._queries, self._query, self._finish, spelled_call(method, self, via))
 
     def _with_relative(self, relative: Relative) -> Select[Any]:
@@ -279,8 +305,25 @@ class Select(Subquery, Generic[T]):
         If the field is a collection, a row counts once for each distinct element. A tuple of fixed length is one value.
         """
         check_choice(self._queries.rows.records, "count_by", (field,), takes_properties=True)
+        self._refuse_distinct("count_by")
         name = name_of(self._queries.columns[name_of(field)])
-        return self._read("count_by", txn, self._queries.count_by, self._query.in_any_order(), name)
+        return self._read("count_by", txn, self._queries.grouping.count_by, self._query.in_any_order(), name)
+
+    @overload  # generated
+    def aggregate(self, txn: Readable, /, **aggregates: Aggregate) -> dict[str, Any]: ...
+    @overload
+    def aggregate(self, txn: AsyncReadable, /, **aggregates: Aggregate) -> Coroutine[Any, Any, dict[str, Any]]: ...
+    def aggregate(self, txn: object, /, **aggregates: Aggregate) -> object:
+        """Return totals of the rows that `all` would return: `aggregate(db, n=Count(), total=Sum("price"))`.
+
+        The result has the same keys. None is skipped, and without values a `Count` is 0 and the others are None.
+        """
+        from pytikv.model.queries.accumulation import Totals
+        from pytikv.model.queries.aggregates import checked_aggregates
+
+        self._refuse_distinct("aggregate")
+        totals = Totals("aggregate", checked_aggregates(self._queries.types, aggregates))
+        return self._read("aggregate", txn, self._queries.grouping.aggregate, self._query.in_any_order(), totals)
 
     @overload  # generated
     def page(self, txn: Readable, cursor: str | None = None) -> Page[T]: ...
@@ -293,6 +336,7 @@ class Select(Subquery, Generic[T]):
         that can be sent to a browser. If it was changed, or belongs to other conditions or another order, it raises
         CursorError. Functions are not compared. Each page may be read in another transaction or process.
         """
+        self._refuse_distinct("page")
         if not self._query.limit:
             raise InvalidArgument("page needs a size of at least 1: call limit(rows) first")
         return self._read("page", txn, self._queries.page, self._query, self._query.limit, cursor, self._finish)
@@ -328,6 +372,7 @@ class Select(Subquery, Generic[T]):
         from pytikv.model.arrow.rows import arrow_rows
 
         self._refuse_relatives("arrow")
+        self._refuse_distinct("arrow")
         return arrow_rows(snapshot, self._queries.rows, self._queries.planner.plan(self._query), self._query, types)
 
     def _read(self, operation: str, txn: object, work: Work[object], *args: object) -> object:
@@ -448,6 +493,7 @@ class Select(Subquery, Generic[T]):
         from pytikv.model.queries.writing.calls import Writes
 
         self._refuse_relatives(method)
+        self._refuse_distinct(method)
         return Writes(self._queries, self._query)
 
     # --- as the argument of `in_` -------------------------------------------------------------------------------------
@@ -458,7 +504,7 @@ class Select(Subquery, Generic[T]):
         return self._query.in_any_order()
 
     def _check_plan(self, query: Query) -> None:
-        self._queries.planner.plan(query)
+        self._queries.plan(query)
 
     def _value_type(self) -> ValueType:
         return self._queries.types.of(self._value or "")

@@ -5,7 +5,23 @@ from dataclasses import dataclass
 from typing import Any, assert_type
 
 import pytikv
-from pytikv.model import ArrowRows, AsyncArrowRows, Desc, Explanation, Formula, Page, Progress, Select, Table
+from pytikv.model import (
+    ArrowRows,
+    AsyncArrowRows,
+    Avg,
+    Count,
+    Desc,
+    Explanation,
+    Formula,
+    Grouped,
+    Max,
+    Min,
+    Page,
+    Progress,
+    Select,
+    Sum,
+    Table,
+)
 
 
 @dataclass
@@ -23,6 +39,8 @@ assert_type(query, Select[Post])
 assert_type(query.only("id", c.title), Select[dict[str, Any]])
 assert_type(query.values("id"), Select[Any])
 assert_type(posts.select(c.id.in_(query.values("id"))), Select[Post])
+assert_type(query.only("title").distinct(max_rows=9), Select[dict[str, Any]])
+assert_type(query.group_by("title", Desc(c.views), max_groups=9), Grouped)
 assert_type(query.explain(), Explanation)
 assert_type(1 + c.views * 2, Formula)
 
@@ -36,6 +54,8 @@ def blocking(db: pytikv.TransactionClient, txn: pytikv.Transaction, snapshot: py
     assert_type(query.exists(snapshot), bool)
     assert_type(query.count(txn), int)
     assert_type(query.count_by(db, "title"), dict[Any, int])
+    assert_type(query.aggregate(db, n=Count(), total=Sum(c.views * 2), mean=Avg("views")), dict[str, Any])
+    assert_type(query.group_by(c.title).aggregate(txn, low=Min(c.views)), list[dict[str, Any]])
     assert_type(query.page(db, cursor=None), Page[Post])
     assert_type(query.explain(txn), Explanation)
     assert_type(query.arrow(snapshot), ArrowRows)
@@ -61,6 +81,8 @@ async def asynchronous(
     assert_type(await query.exists(snapshot), bool)
     assert_type(await query.count(txn), int)
     assert_type(await query.count_by(db, c.title), dict[Any, int])
+    assert_type(await query.aggregate(snapshot, n=Count("title")), dict[str, Any])
+    assert_type(await query.group_by("title").aggregate(db, top=Max("views")), list[dict[str, Any]])
     assert_type(await query.page(db), Page[Post])
     assert_type(await query.explain(txn), Explanation)
     assert_type(query.arrow(db), AsyncArrowRows)

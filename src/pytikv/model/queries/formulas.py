@@ -102,7 +102,8 @@ class Operand:
 class Formula(Operand):
     """A value for `update` that is computed from the row that is replaced: `c.stock - 1` or `c.price * c.count`.
 
-    The operators are `+`, `-`, `*`, `/`, `//` and `%`, and they mean what they mean in Python.
+    The operators are `+`, `-`, `*`, `/`, `//` and `%`, and they mean what they mean in Python. An aggregate such
+    as `Sum` takes a formula too, and skips the rows in which an operand is None.
     """
 
     __slots__ = ("_sides", "_symbol", "depth")
@@ -121,11 +122,11 @@ class Formula(Operand):
 
     def _value(self, read: Read) -> object:
         left, right = self._sides
-        return _OPERATORS[self._symbol](_value_of(left, read), _value_of(right, read))
+        return _OPERATORS[self._symbol](value_of(left, read), value_of(right, read))
 
     def _subjects(self) -> Iterator[Subject]:
         for side in self._sides:
-            yield from _subjects_of(side)
+            yield from subjects_of(side)
 
     def __repr__(self) -> str:
         left, right = map(_spelled, self._sides)
@@ -165,13 +166,21 @@ def _constants(value: object) -> Iterator[object]:
         yield value
 
 
-def _value_of(side: object, read: Read) -> Any:
+def parts_of(formula: Formula) -> tuple[object, str, Callable[[Any, Any], object], object]:
+    """Return the left side of a formula, the symbol and the function of its operator, and the right side."""
+    (left, right), symbol = formula._sides, formula._symbol  # noqa: SLF001 (they are hidden only from users)
+    return left, symbol, _OPERATORS[symbol], right
+
+
+def value_of(side: object, read: Read) -> Any:
+    """Return the value of a column, a formula or a constant in one row."""
     if isinstance(side, Operand):
         return side._value(read)  # noqa: SLF001 (it is hidden only from users)
     return side
 
 
-def _subjects_of(side: object) -> Iterable[Subject]:
+def subjects_of(side: object) -> Iterable[Subject]:
+    """Return the fields that a column or a formula reads. A constant reads none."""
     if isinstance(side, Operand):
         return side._subjects()  # noqa: SLF001 (as above)
     return ()
@@ -203,7 +212,7 @@ class Assignments(Generic[R]):
         self.formulas: dict[str, Operand] = {}
         for name, value in changes.items():
             if isinstance(value, Operand):
-                check_subjects(records, _subjects_of(value), "a value from")
+                check_subjects(records, subjects_of(value), "a value from")
                 self.formulas[name] = value
                 del self.given[name]
         for name, value in self.given.items():
@@ -237,9 +246,9 @@ class Assignments(Generic[R]):
 
     def _computed(self, name: str, formula: Operand, read: Read) -> object:
         try:
-            return _value_of(formula, read)
+            return value_of(formula, read)
         except (TypeError, ArithmeticError) as error:
-            fields = dict.fromkeys(subject.field for subject in _subjects_of(formula))
+            fields = dict.fromkeys(subject.field for subject in subjects_of(formula))
             row = " and ".join(f"{field}={shown(read(field))}" for field in fields)
             raise self._records.error(f"cannot be {shown(formula)} in a row with {row}: {error}", name) from error
 

@@ -1,130 +1,169 @@
-"""Count the rows of a query by the values of a field, for `Select.count_by`.
+"""Read the rows of a query into an `Accumulation`, for `aggregate`, `group_by`, `distinct` and `count_by`.
 
-If an index has the field and can search the conditions, its entries are counted, and no row is read.
+`sources` chooses what to read. All reads go through `RowPages`, so a serializable transaction depends on the ranges and
+fields that were used, as it does for any query.
 """
 
 from __future__ import annotations
 
-import collections
-import dataclasses
-import enum
 import typing
-from collections.abc import Iterable, Iterator, Sequence
-from typing import Any, Generic, TypeVar, cast
+from collections.abc import Sequence
+from typing import Any, Generic, TypeVar
 
 from pytikv.client.txn.for_tables.access import Reader
-from pytikv.model.errors import RowError, SchemaError
+from pytikv.model.errors import SchemaError
+from pytikv.model.queries.accumulation import Accumulation, ColumnPage, Totals, elements_of, elements_or_values
+from pytikv.model.queries.aggregates import refuse_collection
 from pytikv.model.queries.columns import FieldTypes, has_elements
 from pytikv.model.queries.observing import noted
-from pytikv.model.queries.pages import RowPages, pairs_are_rows
-from pytikv.model.queries.planner import KEPT_BY_KEYS, Planner
+from pytikv.model.queries.pages import RowPages, trusts_entries
+from pytikv.model.queries.planner import Planner
 from pytikv.model.queries.plans import Plan
 from pytikv.model.queries.query import Query
 from pytikv.model.queries.settling import settled, with_subqueries
+from pytikv.model.queries.sources import Sources
 from pytikv.model.records.fields import Field
 from pytikv.model.records.hints import arms_but_none, is_a
 from pytikv.model.rows.by_key import Rows
 from pytikv.model.storage.entry_pages import EntryPage
-from pytikv.model.storage.table_schema import IndexSchema
+from pytikv.model.storage.table_schema import Part
 
 R = TypeVar("R")
 
 
 class Grouping(Generic[R]):
-    """The counts of one field or property. A row with a collection counts once for each distinct element."""
+    """Runs the queries of one table whose results are computed from many rows."""
 
-    def __init__(self, rows: Rows[R], types: FieldTypes[R], planner: Planner[R], field: str) -> None:
+    def __init__(self, rows: Rows[R], types: FieldTypes[R], planner: Planner[R]) -> None:
         self._rows = rows
         self._types = types
         self._planner = planner
-        self._field = field
-        self._is_by_element = has_elements(types.of(field)) and not _is_fixed_tuple(rows.records.part(field))
-        self._kind = types.of_element(field) if self._is_by_element else types.of(field)
 
-    async def count(self, txn: Reader, query: Query) -> dict[Any, int]:
-        """Return the number of rows for each value."""
+    async def aggregate(self, txn: Reader, query: Query, totals: Totals) -> dict[str, Any]:
+        """Return the aggregates of all rows."""
         plan = await with_subqueries(txn, self._planner.plan(query))
-        query = query._replace(conditions=tuple(plan.conditions), fields=())
-        if by_entries := await self._plan_for_entries(txn, query):
-            pages = RowPages(txn, self._rows, by_entries, query, reads_all=True)
-            return await noted(pages, self._of_entries(pages))
-        is_property = self._field not in self._rows.records.fields
-        query = query._replace(fields=None if is_property else (self._field,))
-        pages = RowPages(txn, self._rows, plan, query, reads_all=True)
-        return await noted(pages, self._of_rows(pages, are_records=is_property))
+        sources = self._sources(plan, query, totals)
+        ends = await self._settled_ends(txn, sources, totals)
+        if ends is None:
+            return (await self._accumulated(txn, plan, sources, totals)).result()[0]
+        found: dict[str, Any] = {}
+        for (name, aggregate), end in zip(totals.aggregates.items(), ends, strict=True):
+            single = totals._replace(aggregates={name: aggregate})
+            found |= (await self._of_rows(txn, *end, single)).result()[0]
+        return found
 
-    # --- from rows ----------------------------------------------------------------------------------------------------
+    async def groups(self, txn: Reader, query: Query, totals: Totals) -> list[dict[str, Any]]:
+        """Return the fields and aggregates of each group."""
+        plan = await with_subqueries(txn, self._planner.plan(query))
+        return (await self._accumulated(txn, plan, self._sources(plan, query, totals), totals)).result()
 
-    async def _of_rows(self, pages: RowPages[R], *, are_records: bool) -> dict[Any, int]:
-        read: Any = self._rows.records.get if are_records else dict.__getitem__
-        counts = collections.Counter[object]()
-        while page := await pages.next_page():
-            values = [read(row, self._field) for row in page]
-            try:
-                counts.update(self._counted(values))
-            except TypeError as error:
-                raise self._kind.subject.error(f"has values that count_by cannot use as keys: {error}") from error
-        return dict(counts)
+    async def distinct(self, txn: Reader, query: Query) -> list[dict[str, Any]]:
+        """Return the rows of a query with `distinct`. They are groups without aggregates."""
+        rows = await self.groups(txn, query.before_distinct(), self._totals_of_distinct(query))
+        fields = query.fields or ()
+        return [{field: row[field] for field in fields} for row in rows[query.offset :][: query.limit]]
 
-    def _counted(self, values: Sequence[object]) -> Iterable[object]:
-        if self._is_by_element:
-            return _elements(values)
-        if self._kind.classes is None:
-            # Without a type, each row's value decides whether it has elements.
-            return _elements([one if isinstance(one, (list, set, frozenset, dict)) else [one] for one in values])
-        return values
+    def plan_of_distinct(self, query: Query) -> Plan:
+        """Return the plan by which `distinct` reads. Raises the errors that do not depend on the rows."""
+        totals, query = self._totals_of_distinct(query), query.before_distinct()
+        plan = self._planner.plan(query)
+        if plan.pending is not None:
+            return plan
+        return self._sources(plan, query, totals).best()
 
-    # --- from entries -------------------------------------------------------------------------------------------------
+    def _totals_of_distinct(self, query: Query) -> Totals:
+        fields = query.fields or ()
+        order = {part.field: part for part in query.order}
+        for field in order:
+            if field not in fields:
+                text = "is not returned by this distinct query, so it cannot be its order"
+                raise self._rows.records.error(text, field)
+        for field in fields:
+            refuse_collection(self._types.of(field), "distinct")
+            order.setdefault(field, Part(field))
+        return Totals("distinct", {}, tuple(order.values()), query.max_distinct)
 
-    async def _plan_for_entries(self, txn: Reader, query: Query) -> Plan | None:
-        """Return a plan in which each entry counts once for the value in its key, if there is one."""
-        if query.is_sliced or not self._is_kept_by_keys():
+    async def count_by(self, txn: Reader, query: Query, field: str) -> dict[Any, int]:
+        """Return the number of rows for each value. A row with a collection counts once for each distinct element."""
+        kind, each = self._types.of(field), None
+        totals = Totals("count_by", {}, (Part(field),), keys_of=iter)
+        if has_elements(kind) and not _is_fixed_tuple(self._rows.records.part(field)):
+            totals, each = totals._replace(keys_of=elements_of), field
+        elif kind.classes is None:
+            totals = totals._replace(keys_of=elements_or_values)
+        plan = await with_subqueries(txn, self._planner.plan(query))
+        return dict((await self._accumulated(txn, plan, self._sources(plan, query, totals, each), totals)).sizes)
+
+    # --- reading ------------------------------------------------------------------------------------------------------
+
+    def _sources(self, plan: Plan, query: Query, totals: Totals, each: str | None = None) -> Sources[R]:
+        return Sources(self._rows, self._types, self._planner, plan, query, totals.fields(), each)
+
+    async def _settled_ends(self, txn: Reader, sources: Sources[R], totals: Totals) -> list[tuple[Plan, Query]] | None:
+        """Like `Sources.ends`, but None if an index that they need is not built."""
+        ends = sources.ends(list(totals.aggregates.values()))
+        if ends is None:
             return None
-        for index in self._rows.schema.indexes.values():
-            if not self._may_count(index, query):
-                continue
-            try:
-                plan = self._planner.plan(query._replace(named=index.name))
-                if self._is_by_element:
-                    plan = dataclasses.replace(plan, has_repeats=False)
-                if pairs_are_rows(txn, self._rows, plan, query):
-                    return await settled(txn, self._rows, plan, is_resumed=False)
-            except (RowError, SchemaError):
-                # The index cannot search these values or is not built, but the rows can still be read.
-                continue
-        return None
+        try:
+            ends = [(await settled(txn, self._rows, plan, is_resumed=False), query) for plan, query in ends]
+        except SchemaError:
+            return None
+        return ends if all(sources.is_as_narrow(plan) for plan, _ in ends) else None
 
-    def _is_kept_by_keys(self) -> bool:
-        classes = set(self._kind.classes or (object,)) - {type(None)}
-        if len(classes) != 1 or self._kind.is_loose:
-            return False
-        (cls,) = classes
-        if issubclass(cls, enum.Enum):
-            return KEPT_BY_KEYS.issuperset(self._kind.key_classes or (object,))
-        return cls in KEPT_BY_KEYS
+    async def _accumulated(self, txn: Reader, plan: Plan, sources: Sources[R], totals: Totals) -> Accumulation:
+        """Read all rows of a query, whose own plan is `plan`."""
+        if totals.fields() and not sources.query.is_sliced and trusts_entries(txn):
+            plan = await settled(txn, self._rows, sources.best(), is_resumed=False)
+            if sources.is_direct(plan):
+                return await self._of_entries(txn, plan, sources, totals)
+        return await self._of_rows(txn, plan, sources.query, totals)
 
-    def _may_count(self, index: IndexSchema, query: Query) -> bool:
-        """Tell whether an index has the field, and an entry for everything that is to be counted."""
-        if self._field not in index.fields or (index.each == self._field) != self._is_by_element:
-            return False
-        if query.named != index.name and (query.named is not None or index.where is not None):
-            return False
-        # With text keys, None has no entry, and the type of an element is lost.
-        if self._rows.schema.is_text:
-            return index.each is None and not any(self._types.of(field).allows_none for field in index.fields)
-        # A condition on one element would hide the other elements of its rows.
-        searched = {subject.field for condition in query.conditions for subject in condition.subjects()}
-        return not self._is_by_element or self._field not in searched
+    async def _of_rows(self, txn: Reader, plan: Plan, query: Query, totals: Totals) -> Accumulation:
+        pages = RowPages(txn, self._rows, plan, query, reads_all=True)
+        step, fields = Accumulation(self._rows.records, totals), totals.fields()
+        get: Any = self._rows.records.get if query.fields is None else dict.__getitem__
 
-    async def _of_entries(self, pages: RowPages[R]) -> dict[Any, int]:
-        plan, counts = pages.plan, collections.Counter[object]()
-        assert plan.index is not None
-        while pairs := await pages.next_stored():
-            entries = EntryPage(self._rows.layout, plan.index, pairs, plan.head_size)
-            counts.update(entries.columns((self._field,))[self._field])
-            pages.accept(len(pairs))
-        # Keys hold the values of an enum's members.
-        return {self._kind.typed(value): count for value, count in counts.items()}
+        async def read() -> None:
+            while rows := await pages.next_page():
+                step.add(ColumnPage(len(rows), {field: [get(row, field) for row in rows] for field in fields}))
+
+        if fields:
+            await noted(pages, read())
+        else:
+            step.add(ColumnPage(await noted(pages, pages.count()), {}))
+        return step
+
+    async def _of_entries(self, txn: Reader, plan: Plan, sources: Sources[R], totals: Totals) -> Accumulation:
+        pages = RowPages(txn, self._rows, plan, sources.query._replace(fields=()), reads_all=True)
+        index = plan.index
+        assert index is not None
+        # An entry has a single element already.
+        if totals.keys_of is elements_of:
+            totals = totals._replace(keys_of=iter)
+        step = Accumulation(self._rows.records, totals)
+
+        async def read() -> None:
+            while pairs := await pages.next_stored():
+                entries = EntryPage(self._rows.layout, index, pairs, plan.head_size)
+                step.add(ColumnPage(len(pairs), self._columns(entries, sources, totals.fields())))
+                pages.accept(len(pairs))
+
+        await noted(pages, read())
+        return step
+
+    def _columns(self, entries: EntryPage, sources: Sources[R], fields: Sequence[str]) -> dict[str, Sequence[Any]]:
+        keyed = tuple(field for field in fields if sources.is_in_key(entries.index, field))
+        columns: dict[str, Sequence[Any]] = dict(entries.columns(keyed))
+        for field in keyed:
+            kind = sources.kind_of(field)
+            # Keys hold the values of an enum's members.
+            if not kind.exact.issuperset(map(type, columns[field])):
+                typed = {value: kind.typed(value) for value in set(columns[field])}
+                columns[field] = [typed[value] for value in columns[field]]
+        if others := tuple(field for field in fields if field not in keyed):
+            rows = self._rows.fields_of_entries(entries, others)
+            columns |= {field: [row[field] for row in rows] for field in others}
+        return columns
 
 
 def _is_fixed_tuple(field: Field | None) -> bool:
@@ -136,9 +175,3 @@ def _is_fixed_tuple(field: Field | None) -> bool:
 def _has_fixed_length(arm: object) -> bool:
     members = typing.get_args(arm)
     return hasattr(arm, "_fields") or (bool(members) and ... not in members)
-
-
-def _elements(values: Sequence[object]) -> Iterator[object]:
-    for value in values:
-        if value is not None:
-            yield from dict.fromkeys(cast("Iterable[object]", value))

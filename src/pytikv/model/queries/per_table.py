@@ -3,30 +3,33 @@
 from __future__ import annotations
 
 import functools
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable, Coroutine, Sequence
 from typing import TYPE_CHECKING, Any, Generic, NamedTuple, TypeVar
 
 from pytikv.client.txn.blocking.client import Snapshot, Transaction
-from pytikv.client.txn.for_tables.access import Reader, core_of
+from pytikv.client.txn.for_tables.access import Reader, core_of, is_observed
 from pytikv.model.errors import RowMissing, shown
 from pytikv.model.queries.columns import Columns, FieldTypes
 from pytikv.model.queries.explaining import explain_plan, explain_run
 from pytikv.model.queries.observing import noted, page_source
 from pytikv.model.queries.pages import RowPages
 from pytikv.model.queries.planner import Planner
+from pytikv.model.queries.plans import Plan
 from pytikv.model.queries.query import Query
 from pytikv.model.queries.ranges import Reads
 from pytikv.model.queries.settling import with_subqueries
 from pytikv.model.rows.by_key import Rows
-from pytikv.model.storage.dispatch import iterate_async, iterate_blocking, reader_of, reading
+from pytikv.model.storage.dispatch import iterate_async, iterate_blocking, reader_of, reading, recorded
 
 if TYPE_CHECKING:
     from pytikv.model.queries.cursors import Cursors
+    from pytikv.model.queries.grouping import Grouping
 
 R = TypeVar("R")
 
 Finish = Callable[[Reads, Sequence[Any]], Awaitable[Sequence[Any]]]
 """Turns some rows into as many results. It may read more, and then sees what their query has seen."""
+_NextPage = Callable[[], Coroutine[object, None, Sequence[object]]]
 
 
 async def as_they_are(_: Reads, rows: Sequence[Any]) -> Sequence[Any]:
@@ -59,25 +62,60 @@ class Queries(Generic[R]):
 
         return Cursors(self.rows.schema, self._secret)
 
+    @property
+    def grouping(self) -> Grouping[R]:
+        """Runs the queries whose results are computed from many rows."""
+        # The import is here because many programs ask for no totals.
+        from pytikv.model.queries.grouping import Grouping
+
+        return Grouping(self.rows, self.types, self.planner)
+
     # --- for a client, snapshot or transaction of either kind ---------------------------------------------------------
 
     def iterate(self, txn: object, query: Query, finish: Finish = as_they_are) -> object:
         """Return an iterator or an asynchronous iterator over the results."""
-        plan, reader = self.planner.plan(query), reader_of(txn)
-        pages = RowPages(core_of(reader), self.rows, plan, query)
-
-        async def next_results() -> Sequence[object]:
-            rows = await pages.next_page()
-            return rows and pages.one_by_one(await finish(pages.reads, rows))
-
-        source = page_source(pages, "query", next_results)
+        plan, reader = self.plan(query), reader_of(txn)
+        if query.is_distinct:
+            source = self._as_one_page(core_of(reader), query, finish)
+        else:
+            source = self._in_pages(RowPages(core_of(reader), self.rows, plan, query), finish)
         if isinstance(reader, (Transaction, Snapshot)):
             return iterate_blocking(reader, source)
         return iterate_async(reader, source)
 
+    def _in_pages(self, pages: RowPages[R], finish: Finish) -> _NextPage:
+        async def next_results() -> Sequence[object]:
+            rows = await pages.next_page()
+            return rows and pages.one_by_one(await finish(pages.reads, rows))
+
+        return page_source(pages, "query", next_results)
+
+    def _as_one_page(self, txn: Reader, query: Query, finish: Finish) -> _NextPage:
+        is_read = False
+
+        async def next_results() -> Sequence[object]:
+            nonlocal is_read
+            if is_read:
+                return []
+            results: Sequence[object]
+            if is_observed(txn):
+                results = await recorded(self.rows.schema, "query", txn, self.all, query, finish)
+            else:
+                results = await self.all(txn, query, finish)
+            is_read = True
+            return results
+
+        return next_results
+
+    def plan(self, query: Query) -> Plan:
+        """Return the plan by which a query reads its rows. Raises RowError if it cannot run."""
+        if query.is_distinct:
+            return self.grouping.plan_of_distinct(query)
+        return self.planner.plan(query)
+
     def explain(self, txn: object, query: Query) -> object:
         """Describe a query, and run it unless `txn` is None."""
-        plan = self.planner.plan(query)
+        plan, query = self.plan(query), query.before_distinct()
         if txn is None:
             return explain_plan(self.rows, plan, query)
         return reading(self.rows.schema, "explain", txn, explain_run, self.rows, plan, query)
@@ -86,6 +124,8 @@ class Queries(Generic[R]):
 
     async def all(self, txn: Reader, query: Query, finish: Finish = as_they_are) -> list[object]:
         """Return all results."""
+        if query.is_distinct:
+            return list(await finish(Reads(txn), await self.grouping.distinct(txn, query)))
         pages = RowPages(txn, self.rows, self.planner.plan(query), query, reads_all=True)
         rows = await noted(pages, pages.rest())
         return rows and list(await finish(pages.reads, rows))
@@ -107,18 +147,17 @@ class Queries(Generic[R]):
 
     async def count(self, txn: Reader, query: Query) -> int:
         """Return the number of rows."""
+        if query.is_distinct:
+            return len(await self.grouping.distinct(txn, query))
         pages = RowPages(txn, self.rows, self.planner.plan(query), query._replace(fields=()))
         return await noted(pages, pages.count())
 
     async def exists(self, txn: Reader, query: Query) -> bool:
         """Tell whether there is a row."""
+        # Without an offset, any row shows that there is a distinct one.
+        if query.is_distinct and not query.offset:
+            query = query._replace(max_distinct=None).for_counting()
         return await self.count(txn, query.at_most(1)) > 0
-
-    async def count_by(self, txn: Reader, query: Query, field: str) -> dict[Any, int]:
-        """Return the number of rows for each value of a field."""
-        from pytikv.model.queries.grouping import Grouping
-
-        return await Grouping(self.rows, self.types, self.planner, field).count(txn, query)
 
     async def page(
         self, txn: Reader, query: Query, limit: int, cursor: str | None, finish: Finish = as_they_are

@@ -44,6 +44,13 @@ class Query(NamedTuple):
     """Whether it chooses rows to update or delete, or is a subquery of such a query."""
     is_negated: bool = False
     """Whether it is a subquery under an odd number of negations."""
+    max_distinct: int | None = None
+    """With `distinct`: the most different rows. None without it."""
+
+    @property
+    def is_distinct(self) -> bool:
+        """Whether equal rows are returned once. Whole records differ in their keys anyway."""
+        return self.max_distinct is not None and bool(self.fields)
 
     @property
     def is_sliced(self) -> bool:
@@ -79,4 +86,12 @@ class Query(NamedTuple):
 
     def for_counting(self) -> Query:
         """Return a query for the same number of rows, which wants nothing of them."""
+        if self.is_distinct:
+            return self._replace(order=())
         return self._replace(order=(), fields=(), takes_any_rows=True)
+
+    def before_distinct(self) -> Query:
+        """Return the query for the rows that `distinct` takes. The order, offset and limit apply to its result."""
+        if not self.is_distinct:
+            return self
+        return self._replace(order=(), offset=0, limit=None, max_distinct=None, takes_any_rows=True)

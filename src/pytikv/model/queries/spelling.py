@@ -36,4 +36,6 @@ def pieces_of_query(
     if query.fields is not None:
         method = "values" if gives_values else "only"
         calls.append(f"{method}({', '.join(map(repr, query.fields))})")
+    if query.max_distinct is not None:
+        calls.append("distinct()")
     return ["select(", *arguments, ")", *(f".{call}" for call in calls)]
