@@ -62,6 +62,6 @@ def _form(value: Any) -> object:
     if is_record(kind):
         members = [_form(getattr(value, name, _MISSING)) for name in member_hints(kind)]
         return kind, members, _form(getattr(value, PYDANTIC_EXTRAS, None))
-    if hasattr(value, "SerializePartialToString"):
-        return kind, value.SerializePartialToString(deterministic=True)
+    if (serialize := getattr(value, "SerializePartialToString", None)) is not None:
+        return kind, serialize(deterministic=True)
     return kind, value

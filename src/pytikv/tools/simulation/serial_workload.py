@@ -112,7 +112,8 @@ class SerialProcess:
 
     async def _run_retried(self, rule: _Rule) -> None:
         """Call `run` with a rule and perhaps a further step, and record each attempt."""
-        options, seed = self._draw_options() | {"isolation": "serializable"}, self.rng.random()
+        options, seed = self._draw_options(), self.rng.random()
+        options["isolation"] = "serializable"
         attempts: list[tuple[AsyncTransaction, Played]] = []
 
         async def work(txn: AsyncTransaction) -> None:
