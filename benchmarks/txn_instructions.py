@@ -15,8 +15,14 @@ import instructions
 import report
 from report import Line
 
-_BEFORE: Final = "0f4b2f3a"
-_TITLES: Final = {"get": "begin and one get", "1pc": "1PC", "2pc": "2PC over two regions"}
+_BEFORE: Final = "f4ee9b90"
+_TITLES: Final = {
+    "get": "begin and one get",
+    "1pc": "1PC",
+    "2pc": "2PC over two regions",
+    "run": "run that reads and writes a key",
+    "rule": "serializable run that scans and writes",
+}
 _TRANSACTIONS: Final = 100
 
 

@@ -10,6 +10,7 @@ from pytikv.client.txn.locks.decisions import (
     TxnStatus,
     expires_in_ms,
     group_locks,
+    longest_pause_s,
     read_verdict,
     status_of,
 )
@@ -180,3 +181,16 @@ def test_only_the_store_s_own_response_shows_that_the_primary_is_unlocked(respon
     status = status_of(kvrpcpb.CheckTxnStatusResponse(**response))
     assert group.left(status) == [b"k"]
     assert group.left(TxnStatus.final(status.commit_ts)) == [b"p", b"k"]
+
+
+@pytest.mark.parametrize(
+    ("lock", "pauses_s"),
+    [
+        (kvrpcpb.LockInfo(), [0.001, 0.002, 0.004, 3.0]),
+        (kvrpcpb.LockInfo(min_commit_ts=1), [3.0] * 4),
+        (kvrpcpb.LockInfo(lock_type=kvrpcpb.PessimisticLock), [3.0] * 4),
+    ],
+    ids=["check", "plain commit", "pessimistic"],
+)
+def test_the_first_pauses_are_short_only_at_the_lock_of_a_check(lock, pauses_s):
+    assert [longest_pause_s(lock, 3.0, made) for made in (0, 1, 2, 50)] == pauses_s

@@ -43,6 +43,7 @@ __all__ = ["Snapshot", "Transaction", "TransactionAttempts", "TransactionClient"
 T = TypeVar("T")
 Ts = TypeVarTuple("Ts")
 _Self = TypeVar("_Self", bound="TransactionClient")
+_NOT_ASYNC = "run needs a plain function here; an async one is for AsyncTransactionClient"
 
 
 class TransactionClient(Administration[AsyncTransactionClient]):
@@ -67,7 +68,11 @@ class TransactionClient(Administration[AsyncTransactionClient]):
                 try:
                     rt.run(core._begin())
                     with Transaction(core, rt) as txn:
-                        return _plain(fn(txn, *args))
+                        result = fn(txn, *args)
+                        if isinstance(result, Coroutine):
+                            result.close()
+                            raise WrongType(_NOT_ASYNC)
+                        return result
                 except Exception as error:
                     if not tries.failed(error, core, fn, args) or not rt.run(tries.wait(error)):
                         raise
@@ -241,13 +246,6 @@ class TransactionClient(Administration[AsyncTransactionClient]):
         responds, and DeadlineExceeded if none has a safe timestamp yet.
         """
         return self._rt.run(self._core.safe_timestamp())
-
-
-def _plain(result: T) -> T:
-    if isinstance(result, Coroutine):
-        result.close()
-        raise WrongType("run needs a plain function here; an async one is for AsyncTransactionClient")
-    return result
 
 
 class _Attempt(Transaction):

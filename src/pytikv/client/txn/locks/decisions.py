@@ -41,6 +41,9 @@ LITE_BELOW_KEYS: Final = 512
 _PESSIMISTIC: Final = frozenset({kvrpcpb.PessimisticLock, kvrpcpb.SharedPessimisticLock})
 _ROLLED_BACK: Final = frozenset({kvrpcpb.NoAction, kvrpcpb.LockNotExistRollback, kvrpcpb.TTLExpireRollback})
 
+_FIRST_LOOK_S: Final = 0.001
+_MOST_DOUBLINGS: Final = 12
+
 
 class Fate(enum.Enum):
     """State of a transaction, as its primary key shows it."""
@@ -109,6 +112,14 @@ def read_verdict(status: TxnStatus, read_ts: int) -> ReadVerdict:
     if status.fate is Fate.ROLLED_BACK or status.fate is Fate.PUSHED:
         return ReadVerdict.IGNORE
     return ReadVerdict.WAIT
+
+
+def longest_pause_s(lock: kvrpcpb.LockInfo, left_s: float, pauses: int) -> float:
+    """Return how long a call may sleep at a lock that expires in `left_s`, after it has made some `pauses`."""
+    # A prewritten lock without `min_commit_ts` usually belongs to a check, which ends within a few round trips.
+    if lock.min_commit_ts or lock.lock_type in _PESSIMISTIC:
+        return left_s
+    return min(left_s, _FIRST_LOOK_S * (1 << min(pauses, _MOST_DOUBLINGS)))
 
 
 def expires_in_ms(start_ts: int, ttl_ms: int, now_ts: int) -> int:

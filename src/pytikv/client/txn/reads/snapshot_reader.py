@@ -30,6 +30,7 @@ from pytikv.client.requests.call import Call
 from pytikv.client.txn.backend.interface import RequestContext, TxnBackend, shared_service
 from pytikv.client.txn.backend.key_errors import key_error
 from pytikv.client.txn.gc.visibility import Visibility
+from pytikv.client.txn.locks.decisions import longest_pause_s
 from pytikv.client.txn.locks.resolver import LockResolver
 from pytikv.client.txn.locks.status_cache import TxnStatusCache
 from pytikv.client.txn.options import ReadOptions
@@ -42,7 +43,6 @@ CACHE_BYTES: Final = 64 << 20
 """Size of the keys and values that one reader caches."""
 KEYS_PER_REQUEST: Final = 5120  # as client-go, txnkv/txnsnapshot/snapshot.go
 _MAX_IDS: Final = 1024
-_FIRST_LOOK_S: Final = 0.001
 _ENTRY_BYTES: Final = 100  # approximate overhead of a dict entry
 _SINGLE_KEYS_ONLY: Final = "the timestamp 2**64 - 1 reads single keys only: read several at a timestamp from PD"
 
@@ -231,9 +231,7 @@ class SnapshotReader:
             if found.wait_ms or not is_news:
                 cause = f"locked by transaction {locks[0].lock_version}"
                 most_s = found.wait_ms / 1000 if found.wait_ms else 0.002
-                # Such a lock usually belongs to a check of reads, which ends within a few round trips.
-                if not locks[0].min_commit_ts:
-                    most_s = min(most_s, _FIRST_LOOK_S * 2 ** min(call.backoffer.uses(backoff.TXN_LOCK_FAST), 12))
+                most_s = longest_pause_s(locks[0], most_s, call.backoffer.uses(backoff.TXN_LOCK_FAST))
                 await call.backoffer.backoff(backoff.TXN_LOCK_FAST, cause, at_most_s=most_s)
         except TikvError as error:
             error.outcome = Outcome.NOT_APPLIED

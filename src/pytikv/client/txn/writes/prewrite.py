@@ -34,7 +34,7 @@ from pytikv.client.txn.backend.interface import RequestContext, TxnBackend
 from pytikv.client.txn.backend.key_batches import COMMITTER_CONCURRENCY
 from pytikv.client.txn.backend.key_errors import key_error, locks_met, refused_entry
 from pytikv.client.txn.backend.sizes import batches
-from pytikv.client.txn.locks.decisions import group_locks
+from pytikv.client.txn.locks.decisions import group_locks, longest_pause_s
 from pytikv.client.txn.locks.resolver import LockResolver
 from pytikv.client.txn.writes.plan import (
     UNKNOWN_TXN_SIZE,
@@ -249,4 +249,5 @@ async def _settle(
         cause = f"a write met {met} on {key} of transaction {locks[0].lock_version}"
         if may_withdraw and any(group.is_pessimistic for group in group_locks(locks)):
             raise MustWithdraw(cause, start_ts=start_ts)
-        await call.backoffer.backoff(kind, cause, at_most_s=wait_ms / 1000)
+        most_s = longest_pause_s(locks[0], wait_ms / 1000, call.backoffer.uses(kind))
+        await call.backoffer.backoff(kind, cause, at_most_s=most_s)
