@@ -79,6 +79,9 @@ class Attempts:
             self._began = self._backend.rt.now()
         self.made += 1
         txn._writes.retry = self
+        # A call may turn pessimistic between attempts, and would then wait for its own fence.
+        if self._place is not None and txn.is_pessimistic:
+            self._place.drop_fence()
         if self._inner_applied and not self._is_warned:
             txn._nest().was_applied_before = True
 

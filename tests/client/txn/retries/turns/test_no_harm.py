@@ -8,8 +8,10 @@ import dataclasses
 import pytest
 
 import pytikv
+from pytikv.client.txn.retries.escalation import ask_for_locks, run_escalating
 from pytikv.model import Table
 from tests.support.crowds import Counted, add_one, in_simulation
+from tests.support.rivals import as_rival
 
 
 @dataclasses.dataclass
@@ -85,6 +87,24 @@ async def test_a_slow_transaction_gets_past_quick_writers_of_another_client(sim,
 
     await sim.rt.gather(keep_writing(), write_slowly())
     assert int(await slow.snapshot().get(b"row")) == len(done)
+    await sim.assert_nothing_is_left()
+
+
+@in_simulation
+async def test_a_call_that_turns_pessimistic_does_not_wait_for_its_own_fence(sim):
+    db, other = await sim.connect(), await sim.connect()
+
+    async def overtaken(txn):
+        await add_one(txn)
+        if not txn.is_pessimistic:
+            with as_rival():
+                await other.run(add_one)
+        if counted.attempts == 3:
+            ask_for_locks(txn)
+
+    counted = Counted(overtaken)
+    assert await sim.seconds_of(run_escalating(db, counted)) < 0.5
+    assert counted.attempts == 4
     await sim.assert_nothing_is_left()
 
 

@@ -4,8 +4,7 @@
 2. A newcomer whose commit would make the holder of a turn fail stops before it locks anything, and joins too.
 3. A holder that fails anyway has a rival elsewhere. It keeps its turn, and takes the turn's lock (`store_locks`).
 4. If it still fails at a row, the rival does not look at that lock: it takes no turns, or has never lost. The holder
-then
-   *fences* the row: it locks the row itself in the same way, until just before its commit.
+   then *fences* the row: it locks the row itself in the same way, until just before its commit.
 """
 
 from __future__ import annotations
@@ -115,7 +114,7 @@ class Place:
         if has_failed_in_turn or is_unexplained:
             self._rivals.note(self._turn_of_rivals(cause, needs, writes), self._backend.rt.now())
         had_locks = self._ticket is not None and self._ticket.locks is not None
-        # A pessimistic transaction would wait for its own fence.
+        # A pessimistic transaction needs no fence, because it can lock the row itself.
         if has_failed_in_turn and had_locks and cause.end is None and cause in needs.alone and writes.locks is None:
             self._fenced_row = cause
 
@@ -224,6 +223,12 @@ class Place:
             await self.fence.release()
             self.fence = None
 
+    def drop_fence(self) -> None:
+        """Release the lock on the fenced row in the background."""
+        if self.fence is not None:
+            self.fence.release_later()
+            self.fence = None
+
     def give_up_turn(self) -> None:
         """Leave the queues after a failure that has nothing to do with turns, and wait for none before the retry."""
         self._needs = Needs()
@@ -231,9 +236,7 @@ class Place:
 
     def leave(self) -> None:
         """Leave the queues, and pass the locks on to the next call or release them. May be called again."""
-        if self.fence is not None:
-            self.fence.release_later()
-            self.fence = None
+        self.drop_fence()
         if self._ticket is None:
             return
         locks = self._queues.leave(self._ticket, self._backend.rt.now())
