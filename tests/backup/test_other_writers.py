@@ -13,6 +13,7 @@ from pytikv.backup import RangeChanged, TakenOver, backup, copy, restore, unfini
 from pytikv.backup.store import marking, writer
 from pytikv.backup.store.marking import Markers
 from tests.support.older_tikv import OWN_REGIONS
+from tests.support.rivals import as_rival
 
 pytestmark = pytest.mark.usefixtures("small_parts")
 
@@ -100,8 +101,9 @@ def test_a_transaction_that_was_suspended_before_its_commit_writes_nothing(data,
 
     def suspend(txn, keys):
         if next(calls) == 1:
-            run(target, "txn", prefix=b"key_0037", start_over=True)
-            data.put(target, {b"later": b"1"})
+            with as_rival():
+                run(target, "txn", prefix=b"key_0037", start_over=True)
+                data.put(target, {b"later": b"1"})
         lock_keys(txn, keys)
 
     monkeypatch.setattr(pytikv.Transaction, "lock_keys", suspend)

@@ -69,7 +69,10 @@ def clients(request, new_place):
 
 
 def settings():
-    return {variable.name: value for variable, value in contextvars.copy_context().items() if value is not None}
+    found = {variable.name: value for variable, value in contextvars.copy_context().items() if value is not None}
+    # This variable stays set by design: a block in it stops counting when its transaction ends or is dropped.
+    found.pop("pytikv_block", None)
+    return found
 
 
 def problems_of(clients, use, kinds, first, step, monkeypatch, is_sent, reconnects):

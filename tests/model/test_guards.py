@@ -32,6 +32,7 @@ from pytikv.model import (
 from pytikv.model.batch import multi_get
 from pytikv.model.queries.conditions import MAX_DEPTH
 from tests.support.cases import each_pair, each_value
+from tests.support.rivals import as_rival
 
 
 @dataclasses.dataclass
@@ -115,7 +116,8 @@ def test_run_starts_again_after_a_row_that_is_newer_than_its_snapshot(place, oth
     def get_or_insert(txn):
         found = users.get(txn, 1) or users.by(txn, email="ada")
         if found is None:
-            users.put(db, other)
+            with as_rival():
+                users.put(db, other)
         return found or users.insert(txn, User(1, "ada"))
 
     with place.connect() as db:

@@ -559,7 +559,7 @@ class AsyncTransaction(AsyncScans):
                 explain_clash(error, clash, self._nest().applied)
             raise
         finally:
-            self._outcome, self._commit_ts = ending.outcome, ending.commit_ts
+            self._outcome, self._commit_ts, self._id = ending.outcome, ending.commit_ts, ending.own_id
 
     async def rollback(self) -> None:
         """Discard the writes and release the locks. Does nothing if the transaction has ended or never began.

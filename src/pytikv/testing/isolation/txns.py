@@ -112,6 +112,7 @@ class Txn:
         causal: Committed with causal consistency, which promises nothing to later transactions.
         stale: Reads at a timestamp that the caller chose, so real time does not determine what it must see.
         note: Further information for people, such as options or the final error.
+        id_ts: The start_ts in the store's records of the transaction, if that is not the one of its snapshot.
     """
 
     number: int
@@ -126,6 +127,7 @@ class Txn:
     status: TxnStatus = TxnStatus.ABORTED
     note: str = ""
     ops: list[Op] = dataclasses.field(default_factory=list)
+    id_ts: int | None = None
 
     def append(self, key: bytes, element: Value) -> None:
         """Record an append."""

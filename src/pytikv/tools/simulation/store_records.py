@@ -84,7 +84,8 @@ def settle(history: TxnHistory, commits: Commits) -> list[Finding]:
 
 def _settle(txn: Txn, commits: Commits) -> Iterator[Finding]:
     written = txn.writes()
-    found = commits.get(txn.start_ts, {}) if txn.start_ts is not None else {}
+    id_ts = txn.id_ts or txn.start_ts
+    found = commits.get(id_ts, {}) if id_ts is not None else {}
     # A key that was deleted, or inserted and deleted in the same transaction, may have no record.
     needed = {key for key, values in written.items() if values[-1] is not None}
     stamps = set(found.values())
