@@ -89,12 +89,11 @@ class Savepoints:
             warning = f"{cause}, and the commit goes on without them: {advice}"
             report(Hazard.UNDONE_WRITE, error, strict=self._strict, text=warning, category=RuntimeWarning)
 
-    def enter(self) -> _Block:
+    def enter(self, block: _Block) -> None:
         """Begin a block around the running code."""
-        block, outer = _Block(), _scope.get()
+        outer = _scope.get()
         self._push(block, outer)
         _scope.set((*outer, block))
-        return block
 
     def leave(self, block: _Block, *, has_failed: bool) -> None:
         """End a block."""
@@ -158,7 +157,13 @@ class Savepoint:
     def __enter__(self) -> Savepoint:
         if self._block is not None:
             raise InvalidArgument("a savepoint can be used for one block only: make a new one")
-        self._block = self._all.enter()
+        block = self._block = _Block()
+        try:
+            self._all.enter(block)
+        except BaseException:
+            # Python does not call `__exit__` if an interrupt arrives here.
+            self._all.leave(block, has_failed=False)
+            raise
         return self
 
     def __exit__(
