@@ -130,14 +130,14 @@ def in_simulation(test):
 
 
 async def add_one(txn, key=b"row"):
-    """Count in a row, and return the count before."""
+    """Add one to the counter in `key`, and return its previous value."""
     count = int(await txn.get(key) or 0)
     await txn.put(key, b"%d" % (count + 1))
     return count
 
 
 async def take_seat(txn, guest):
-    """Count the keys in a range and add one. Return the count before."""
+    """Count the taken seats, take another, and return the previous count."""
     count = len([pair async for pair in txn.scan(b"seat/", b"seat0")])
     await txn.put(b"seat/%03d" % guest, b"%d" % count)
     return count

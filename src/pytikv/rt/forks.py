@@ -138,6 +138,7 @@ def _before_fork() -> None:
     """Wait a few seconds at most until no other thread imports."""
     deadline = monotonic() + _LONGEST_WAIT_S
     while unfinished_imports.of_other_threads() and monotonic() < deadline:
+        # Python has no public event for the end of another thread's import, so this polls.
         time.sleep(_POLL_S)
 
 

@@ -59,7 +59,7 @@ SHAPES = {
 
 @pytest.fixture
 def small_limits(monkeypatch):
-    """Rows wait in files, and a cycle of more than a few rows needs drafts."""
+    """Lower the limits, so that a few rows already spill to files and a small cycle is written as drafts."""
     monkeypatch.setattr("pytikv.transfer.large.MEMORY_BYTES", 1000)
     monkeypatch.setattr("pytikv.model.loading.cycles._SMALL_BYTES", 5000)
 

@@ -78,12 +78,12 @@ class Losses:
             row.check_old = functools.partial(self._check_old, operation.item[1], row.record, given)
 
     def count_kept_times(self, written: Iterable[Operation]) -> None:
-        """Count the written rows that have not got the time that the source has."""
+        """Count the written rows whose update time differs from the one in the source."""
         if self._time_field:
             self._kept_times += sum(operation.row.is_time_kept for operation in written)
 
     def note_kept_times(self) -> None:
-        """Report these rows, if there are any."""
+        """Report the rows that `count_kept_times` has counted, if there are any."""
         if self._kept_times:
             allowed = self._release.reset_fields
             needed = list(dict.fromkeys([*(() if isinstance(allowed, bool) else allowed), self._time_field]))

@@ -35,7 +35,7 @@ _CROWDED_ROW: Final = KEYS[-1]
 
 
 class _TooOld(Exception):
-    """Ends a call of `run` whose attempt has taken so long that garbage collection may have removed its data."""
+    """Raised to end `run` when an attempt is so old that garbage collection may have removed its data."""
 
 
 @dataclasses.dataclass

@@ -119,7 +119,9 @@ async def test_a_commit_that_has_withdrawn_misses_no_conflict(store, node, kind,
     txn = await optimistic(node, kind)
     if is_early:
         # The commit gets no timestamp from its first prewrite until the holder has ended.
-        is_late = lambda _: node.requests("KvPrewrite") and holder.outcome is None  # noqa: E731
+        def is_late(_):
+            return node.requests("KvPrewrite") and holder.outcome is None
+
         node.faults.append(Fault("timestamp", "drop request", when=is_late))
     commit = await waiting_commit(node, txn)
 

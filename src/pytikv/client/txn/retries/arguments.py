@@ -19,6 +19,7 @@ class TakesFields:
     """A table: its methods with `**keywords` take the names of its fields."""
 
     def _field_names(self) -> Collection[str]:
+        """Return the names of the fields. Tables override this method, because the client cannot import them."""
         raise NotImplementedError
 
 

@@ -200,7 +200,10 @@ class Reads:
             self._note_repeat(key)
 
     def note_keys(self, keys: Sequence[bytes], found: Mapping[bytes, bytes], part: Part | None = None) -> None:
-        """Note that these keys were read, and which of them exist. `part`: what was used of each value, if not all."""
+        """Record that these keys were read, and which of them exist.
+
+        Pass `part` if the reader used only a part of each value.
+        """
         if part is not None:
             self._note_parts(keys, found, part)
             return

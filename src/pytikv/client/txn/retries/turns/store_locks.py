@@ -135,7 +135,7 @@ class StoreLocks:
             on_progress()
 
     def serves(self, turns: Iterable[Turn], now: float) -> bool:
-        """Tell whether a call that needs these turns alone may use the locks that it has inherited."""
+        """Return whether a call that needs these turns exclusively may reuse the inherited locks."""
         is_fresh = self.uses_left > 0 and now < self._taken_at + COHORT_S
         return is_fresh and not set(self.keys).isdisjoint(map(lock_key, turns))
 
