@@ -25,8 +25,17 @@ MOVED: Final = {
     "pytikv.model.maintain": "pytikv.model.upkeep.checks",
     "pytikv.model.planner": "pytikv.model.earlier_queries.keywords",
     "pytikv.model.planning": "pytikv.model.changes.planning",
+    "pytikv.model.queries.arguments": "pytikv.model.queries.language.arguments",
     "pytikv.model.queries.changing": "pytikv.model.earlier_queries.changing",
+    "pytikv.model.queries.columns": "pytikv.model.queries.language.columns",
+    "pytikv.model.queries.conditions": "pytikv.model.queries.language.conditions",
+    "pytikv.model.queries.formulas": "pytikv.model.queries.language.formulas",
     "pytikv.model.queries.keywords": "pytikv.model.earlier_queries.keywords",
+    "pytikv.model.queries.leaves": "pytikv.model.queries.language.leaves",
+    "pytikv.model.queries.nested": "pytikv.model.queries.language.nested",
+    "pytikv.model.queries.query": "pytikv.model.queries.language.query",
+    "pytikv.model.queries.subqueries": "pytikv.model.queries.language.subqueries",
+    "pytikv.model.queries.values": "pytikv.model.queries.language.values",
     "pytikv.model.schema": "pytikv.model.storage.table_schema",
     "pytikv.model.schema.checks": "pytikv.model.upkeep.checks",
     "pytikv.model.sweeper": "pytikv.model.patterns.sweeper",
@@ -48,17 +57,17 @@ MOVED_NAMES: Final = {
     },
     "pytikv.model.patterns.versions": {"StaleRow": "pytikv.model.errors"},
     "pytikv.model.queries.conditions": {
-        "Between": "pytikv.model.queries.leaves",
-        "Contains": "pytikv.model.queries.leaves",
-        "HasElement": "pytikv.model.queries.leaves",
+        "Between": "pytikv.model.queries.language.leaves",
+        "Contains": "pytikv.model.queries.language.leaves",
+        "HasElement": "pytikv.model.queries.language.leaves",
         "Not": "pytikv.model.earlier_queries.keywords",
-        "OneOf": "pytikv.model.queries.leaves",
+        "OneOf": "pytikv.model.queries.language.leaves",
         "Prefix": "pytikv.model.earlier_queries.keywords",
-        "StartsWith": "pytikv.model.queries.leaves",
+        "StartsWith": "pytikv.model.queries.language.leaves",
     },
     "pytikv.model.queries.values": {"Subject": "pytikv.model.records.values"},
 }
-"""Modules that still exist, and where their former classes are now. See `keep_former_names`."""
+"""Classes that have left a module, and where they are now. If the module still exists, see `keep_former_names`."""
 
 
 class _FormerPaths:
@@ -80,7 +89,9 @@ class _FormerPaths:
             # Tools that ask every module for its `__file__` must not cause imports.
             if name.startswith("__") and name != "__all__":
                 raise AttributeError(f"module {module.__name__!r} has no attribute {name!r}")
-            return getattr(importlib.import_module(MOVED[module.__name__]), name)
+            elsewhere = MOVED_NAMES.get(module.__name__, {})
+            present = elsewhere.get(name, MOVED[module.__name__])
+            return getattr(importlib.import_module(present), name)
 
         vars(module)["__getattr__"] = forward
 

@@ -30,7 +30,7 @@ from pytikv.model import (
     UniqueViolation,
 )
 from pytikv.model.batch import multi_get
-from pytikv.model.queries.conditions import MAX_DEPTH
+from pytikv.model.queries.language.conditions import MAX_DEPTH
 from tests.support.cases import each_pair, each_value
 from tests.support.rivals import as_rival
 

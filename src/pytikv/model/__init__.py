@@ -11,7 +11,6 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from pytikv._lazy import LazyNames
-from pytikv._moved import keep_former_names
 from pytikv.model.catalog.duties import IndexStatus
 from pytikv.model.earlier_queries.keywords import Not, Prefix
 from pytikv.model.errors import (
@@ -24,11 +23,11 @@ from pytikv.model.errors import (
     StaleRow,
     UniqueViolation,
 )
-from pytikv.model.queries.columns import Column, Columns
-from pytikv.model.queries.conditions import Condition
 from pytikv.model.queries.explaining import Explanation
-from pytikv.model.queries.formulas import Formula
-from pytikv.model.queries.query import QueryWarning
+from pytikv.model.queries.language.columns import Column, Columns
+from pytikv.model.queries.language.conditions import Condition
+from pytikv.model.queries.language.formulas import Formula
+from pytikv.model.queries.language.query import QueryWarning
 from pytikv.model.queries.writing.returning import Returning
 from pytikv.model.references.declaration import Ref
 from pytikv.model.select import Select
@@ -44,7 +43,7 @@ if TYPE_CHECKING:
     from pytikv.model.grouped import Grouped
     from pytikv.model.patterns.sequence import Sequence
     from pytikv.model.patterns.sweeper import Sweeper
-    from pytikv.model.queries.aggregates import Aggregate, Avg, Count, Max, Min, Sum
+    from pytikv.model.queries.language.aggregates import Aggregate, Avg, Count, Max, Min, Sum
     from pytikv.model.upkeep.checks import CheckReport, Problem
     from pytikv.model.watch.changes import RecordChange
 
@@ -97,20 +96,20 @@ __all__ = [
 ]
 
 _LAZY = {
-    "Aggregate": "pytikv.model.queries.aggregates",
+    "Aggregate": "pytikv.model.queries.language.aggregates",
     "ArrowRows": "pytikv.model.arrow.rows",
     "AsyncArrowRows": "pytikv.model.arrow.rows",
-    "Avg": "pytikv.model.queries.aggregates",
+    "Avg": "pytikv.model.queries.language.aggregates",
     "CheckReport": "pytikv.model.upkeep.checks",
-    "Count": "pytikv.model.queries.aggregates",
+    "Count": "pytikv.model.queries.language.aggregates",
     "Grouped": "pytikv.model.grouped",
-    "Max": "pytikv.model.queries.aggregates",
-    "Min": "pytikv.model.queries.aggregates",
+    "Max": "pytikv.model.queries.language.aggregates",
+    "Min": "pytikv.model.queries.language.aggregates",
     "Problem": "pytikv.model.upkeep.checks",
     "RecordChange": "pytikv.model.watch.changes",
     "Sequence": "pytikv.model.patterns.sequence",
     "Step": "pytikv.model.changes.deployment",
-    "Sum": "pytikv.model.queries.aggregates",
+    "Sum": "pytikv.model.queries.language.aggregates",
     "Sweeper": "pytikv.model.patterns.sweeper",
     "accept": "pytikv.model.changes.deployment",
     "apply": "pytikv.model.changes.deployment",
@@ -120,8 +119,6 @@ _LAZY = {
 _MODULES = frozenset({"batch", "bulk", "deployment", "export", "maintain", "patterns", "regions"})
 
 __getattr__ = LazyNames(globals(), _LAZY, _MODULES).get
-
-keep_former_names("pytikv.model.queries.conditions", "pytikv.model.queries.values")
 
 
 def __dir__() -> list[str]:

@@ -7,11 +7,11 @@ from collections.abc import Coroutine, Sequence
 from typing import Any, overload
 
 from pytikv.client.arguments import check_count
-from pytikv.model.queries.accumulation import Totals
-from pytikv.model.queries.aggregates import Aggregate, checked_aggregates, checked_groups
+from pytikv.model.queries.language.aggregates import Aggregate, checked_aggregates, checked_groups
+from pytikv.model.queries.language.query import Query
+from pytikv.model.queries.language.spelling import spelled_part
 from pytikv.model.queries.per_table import Queries
-from pytikv.model.queries.query import Query
-from pytikv.model.queries.spelling import spelled_part
+from pytikv.model.queries.running.accumulation import Totals
 from pytikv.model.storage.dispatch import AsyncReadable, Readable, reading
 
 __all__ = ["Grouped"]

@@ -24,10 +24,10 @@ from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.client.txn.for_tables.access import backend_of, core_of
 from pytikv.errors import InvalidArgument
 from pytikv.model.arrow.rows import ArrowRows, AsyncArrowRows, arrow_rows
-from pytikv.model.queries.arguments import checked_fields, checked_function
-from pytikv.model.queries.pages import RowPages
-from pytikv.model.queries.plans import Plan
-from pytikv.model.queries.query import Query
+from pytikv.model.queries.language.arguments import checked_fields, checked_function
+from pytikv.model.queries.language.query import Query
+from pytikv.model.queries.planning.plans import Plan
+from pytikv.model.queries.running.pages import RowPages
 from pytikv.model.storage.dispatch import in_client, iterate_async, iterate_blocking
 from pytikv.model.storage.layout import Span
 from pytikv.model.table import Table

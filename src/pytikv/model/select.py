@@ -21,17 +21,23 @@ from pytikv.client.txn.for_tables.access import Reader
 from pytikv.client.txn.snapshot import AsyncSnapshot
 from pytikv.errors import InvalidArgument, WrongType
 from pytikv.model.errors import shown
-from pytikv.model.queries.arguments import check_choice, checked_fields, checked_order, functions_of, with_conditions
-from pytikv.model.queries.columns import Column, name_of
-from pytikv.model.queries.conditions import Condition, spelled
 from pytikv.model.queries.explaining import Explanation
+from pytikv.model.queries.language.arguments import (
+    check_choice,
+    checked_fields,
+    checked_order,
+    functions_of,
+    with_conditions,
+)
+from pytikv.model.queries.language.columns import Column, name_of
+from pytikv.model.queries.language.conditions import Condition, spelled
+from pytikv.model.queries.language.query import Query
+from pytikv.model.queries.language.spelling import pieces_of_query
+from pytikv.model.queries.language.subqueries import Subquery
 from pytikv.model.queries.per_table import Page, Queries
-from pytikv.model.queries.query import Query
-from pytikv.model.queries.ranges import Reads
 from pytikv.model.queries.related import Relative, Source, with_relatives
 from pytikv.model.queries.relating import Via, check_relative, children_of, parent_of, spelled_call
-from pytikv.model.queries.spelling import pieces_of_query
-from pytikv.model.queries.subqueries import Subquery
+from pytikv.model.queries.running.ranges import Reads
 from pytikv.model.queries.writing.returning import Returning
 from pytikv.model.records.values import ValueType
 from pytikv.model.references.relations import Relations
@@ -42,7 +48,7 @@ from pytikv.model.storage.walk import BATCH, OnProgress, Pace, Progress
 if TYPE_CHECKING:
     from pytikv.model.arrow.rows import ArrowRows, AsyncArrowRows
     from pytikv.model.grouped import Grouped
-    from pytikv.model.queries.aggregates import Aggregate
+    from pytikv.model.queries.language.aggregates import Aggregate
     from pytikv.model.queries.writing.calls import Writes
 
 __all__ = ["Select"]
@@ -318,8 +324,8 @@ class Select(Subquery, Generic[T]):
 
         The result has the same keys. None is skipped, and without values a `Count` is 0 and the others are None.
         """
-        from pytikv.model.queries.accumulation import Totals
-        from pytikv.model.queries.aggregates import checked_aggregates
+        from pytikv.model.queries.language.aggregates import checked_aggregates
+        from pytikv.model.queries.running.accumulation import Totals
 
         self._refuse_distinct("aggregate")
         totals = Totals("aggregate", checked_aggregates(self._queries.types, aggregates))

@@ -38,9 +38,9 @@ from pytikv.model.description.declared import describer
 from pytikv.model.description.value import Description
 from pytikv.model.earlier_queries.methods import EarlierQueries
 from pytikv.model.errors import read_only
-from pytikv.model.queries.columns import Columns
-from pytikv.model.queries.conditions import Condition
-from pytikv.model.queries.formulas import Assignments
+from pytikv.model.queries.language.columns import Columns
+from pytikv.model.queries.language.conditions import Condition
+from pytikv.model.queries.language.formulas import Assignments
 from pytikv.model.queries.per_table import Page, Queries
 from pytikv.model.queries.unique import row_by, row_by_for_update
 from pytikv.model.queries.writing.table_updates import TableUpdates

@@ -16,8 +16,8 @@ import pytest
 from pytikv.errors import InvalidArgument, WrongType
 from pytikv.model import Index, Not, QueryWarning, RowError, Table
 from pytikv.model.earlier_queries.keywords import keyword_condition
-from pytikv.model.queries.conditions import MAX_DEPTH, RowValues
-from pytikv.model.queries.values import equal_numbers, wider_bounds
+from pytikv.model.queries.language.conditions import MAX_DEPTH, RowValues
+from pytikv.model.queries.language.values import equal_numbers, wider_bounds
 
 Size = enum.Enum("Size", ["S", "L"])
 NOON = datetime.datetime(2026, 1, 1, 12)

@@ -9,8 +9,8 @@ import pytest
 
 from pytikv.errors import InvalidArgument
 from pytikv.model import Desc, Index, Table
-from pytikv.model.queries import ranges
-from pytikv.model.queries.planner import Planner
+from pytikv.model.queries.planning.planner import Planner
+from pytikv.model.queries.running import ranges
 
 
 @dataclasses.dataclass
@@ -76,7 +76,7 @@ def test_every_way_to_read_gives_the_same_rows(db, items, monkeypatch, is_small)
     if is_small:
         for name in ("FIRST_PAGE", "_FIRST_KEYS", "_MAX_KEYS", "_MAX_SCANS", "_EARLY_PAIRS"):
             monkeypatch.setattr(ranges, name, 3)
-        monkeypatch.setattr("pytikv.model.queries.page_sizes.FIRST_PAGE", 2)
+        monkeypatch.setattr("pytikv.model.queries.running.page_sizes.FIRST_PAGE", 2)
     rng, txn = random.Random(is_small), db.begin()
     added = Item(3, 5, 150, 7)
     items.insert(txn, added)

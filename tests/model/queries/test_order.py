@@ -13,7 +13,7 @@ import pytest
 import pytikv
 from pytikv.errors import WrongType
 from pytikv.model import CursorError, Desc, Index, Not, Prefix, RowError, Table
-from pytikv.model.queries.planner import MAX_SHAPES
+from pytikv.model.queries.planning.planner import MAX_SHAPES
 
 
 @dataclasses.dataclass

@@ -7,7 +7,7 @@ import re
 import pytest
 
 from pytikv.model import Desc, Index, Not, Prefix, RowError, SchemaError, Table
-from pytikv.model.queries import planner
+from pytikv.model.queries.planning import planner
 
 
 @dataclasses.dataclass

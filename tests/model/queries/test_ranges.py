@@ -6,8 +6,8 @@ import pytest
 
 from pytikv.client.txn.for_tables.access import ParallelReads
 from pytikv.model import Table
-from pytikv.model.queries import ranges
-from pytikv.model.queries.pages import RowPages
+from pytikv.model.queries.running import ranges
+from pytikv.model.queries.running.pages import RowPages
 from pytikv.model.storage.dispatch import in_transaction
 
 Row = dataclasses.make_dataclass("Row", [("id", int), ("kind", int)])
@@ -37,7 +37,7 @@ def test_waves_of_keys_begin_with_twice_the_limit_and_grow_fourfold(db, table, m
 @pytest.fixture
 def own_scans(monkeypatch):
     """Give each value a scan of its own, however near the next one is."""
-    monkeypatch.setattr("pytikv.model.queries.bridges._GAP_ENTRIES", 0)
+    monkeypatch.setattr("pytikv.model.queries.planning.density._GAP_ENTRIES", 0)
 
 
 @pytest.mark.usefixtures("own_scans")
@@ -84,7 +84,7 @@ def test_first_pages_are_shared_with_room_for_an_uneven_spread(db, table, monkey
 )
 def test_later_ranges_fetch_along_until_they_hold_enough(db, table, monkeypatch, bounds, together):
     """Each of the three ranges has 50 entries, and a first page of 32."""
-    monkeypatch.setattr("pytikv.model.queries.page_sizes.FIRST_PAGE", 16)
+    monkeypatch.setattr("pytikv.model.queries.running.page_sizes.FIRST_PAGE", 16)
     for name, value in bounds.items():
         monkeypatch.setattr(ranges, name, value)
     requests = sizes_of(monkeypatch, "run")

@@ -128,8 +128,8 @@ def test_a_row_comes_at_its_first_element_in_either_direction(db, cells, monkeyp
     assert ids(paged(db, table, tags=[2, 3])) == [2, 6, 0, 1, 3, 4, 5, 7, 8]
     assert list(table.query(db, tags=[2, 3], reverse=True)) == CELLS[::-1]
     assert ids(table.query(db, table.c.tags.contains(3), table.c.tags.contains(1))) == [1, 5]
-    monkeypatch.setattr("pytikv.model.queries.loading._MAX_FIRSTS", 0)
-    monkeypatch.setattr("pytikv.model.queries.pages.MAX_FETCHED", 2)
+    monkeypatch.setattr("pytikv.model.queries.running.loading._MAX_FIRSTS", 0)
+    monkeypatch.setattr("pytikv.model.queries.running.pages.MAX_FETCHED", 2)
     assert table.count(db, tags=(0, 4)) == len(CELLS)
 
 

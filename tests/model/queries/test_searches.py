@@ -8,8 +8,8 @@ from typing import Any
 import pytest
 
 from pytikv.model import Index, Not, Prefix, RowError, Table
-from pytikv.model.queries.searches import searches_of
-from pytikv.model.queries.shortcuts import Needs, may_drop_rows, needed_groups, needs_of
+from pytikv.model.queries.planning.searches import searches_of
+from pytikv.model.queries.planning.shortcuts import Needs, may_drop_rows, needed_groups, needs_of
 
 
 @dataclasses.dataclass

@@ -7,7 +7,7 @@ import random
 import pytest
 
 from pytikv.model import Desc, Index, Table
-from pytikv.model.queries.subqueries import subqueries_of
+from pytikv.model.queries.language.subqueries import subqueries_of
 from tests.model.select.chains import change_in_steps, change_some, compare_chain, in_order
 
 PAST = datetime.datetime(2001, 1, 1, tzinfo=datetime.UTC)
@@ -169,9 +169,9 @@ class Scene:
     ids=["embedded", "many", "served"],
 )
 def test_no_key_or_index_changes_the_answer(new_place, new_prefix, monkeypatch, kind, seeds):
-    monkeypatch.setattr("pytikv.model.queries.ties._LONG_RUN", 4)
-    monkeypatch.setattr("pytikv.model.queries.page_sizes.FIRST_PAGE", 2)
-    monkeypatch.setattr("pytikv.model.queries.pages.MAX_FETCHED", 5)
+    monkeypatch.setattr("pytikv.model.queries.running.ties._LONG_RUN", 4)
+    monkeypatch.setattr("pytikv.model.queries.running.page_sizes.FIRST_PAGE", 2)
+    monkeypatch.setattr("pytikv.model.queries.running.pages.MAX_FETCHED", 5)
     with new_place(kind).connect() as db:
         for seed in seeds:
             scene = Scene(random.Random(seed), new_prefix())

@@ -21,7 +21,7 @@ def tickets_table(prefix, *index):
 
 @pytest.fixture
 def tickets(db, new_prefix, monkeypatch):
-    monkeypatch.setattr("pytikv.model.queries.narrowing.FEW_ROWS", 5)
+    monkeypatch.setattr("pytikv.model.queries.running.narrowing.FEW_ROWS", 5)
     table = tickets_table(new_prefix(), ("tenant", "status", "created"))
     table.put_many(db, [Ticket(1, id, "open" if 100 <= id < 103 else "closed", -id) for id in range(200)])
     return table

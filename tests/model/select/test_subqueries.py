@@ -6,8 +6,8 @@ import operator
 import pytest
 
 from pytikv import InvalidArgument
-from pytikv.model.queries.conditions import MAX_DEPTH
-from pytikv.model.queries.subqueries import MAX_LEVELS
+from pytikv.model.queries.language.conditions import MAX_DEPTH
+from pytikv.model.queries.language.subqueries import MAX_LEVELS
 from tests.model.rows.test_round_trips import simulate
 from tests.model.select.conftest import Item, items_table
 

@@ -17,8 +17,8 @@ import pytest
 import pytikv
 from pytikv.errors import InvalidArgument, WrongType
 from pytikv.model import Avg, Count, Desc, Index, Max, Min, RowError, Sum, Table
-from pytikv.model.queries.accumulation import Accumulation, ColumnPage, Totals
-from pytikv.model.queries.aggregates import checked_aggregates, checked_groups
+from pytikv.model.queries.language.aggregates import checked_aggregates, checked_groups
+from pytikv.model.queries.running.accumulation import Accumulation, ColumnPage, Totals
 from tests.model.rows.test_round_trips import simulate, trips_of
 from tests.model.select.test_cost import peak_bytes_of
 

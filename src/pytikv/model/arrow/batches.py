@@ -8,10 +8,10 @@ from typing import Any, Final
 from pytikv.codec.columns import values_of
 from pytikv.model.arrow.columns import Columns
 from pytikv.model.arrow.json_pages import json_pages
-from pytikv.model.queries.observing import page_source
-from pytikv.model.queries.pages import RowPages
-from pytikv.model.queries.plans import Plan
-from pytikv.model.queries.query import Query
+from pytikv.model.queries.language.query import Query
+from pytikv.model.queries.planning.plans import Plan
+from pytikv.model.queries.running.observing import page_source
+from pytikv.model.queries.running.pages import RowPages
 from pytikv.model.rows.by_key import Reader, Rows
 from pytikv.model.rows.expiry import time_of
 from pytikv.model.storage.walk import Found

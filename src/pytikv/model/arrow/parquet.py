@@ -17,8 +17,8 @@ from pytikv.model.files.arrow_input import arrow_values
 from pytikv.model.files.read_back import ReadBack
 from pytikv.model.files.text_rows import TextRows
 from pytikv.model.files.typed_cells import typed_reader
-from pytikv.model.queries.plans import Plan
-from pytikv.model.queries.query import Query
+from pytikv.model.queries.language.query import Query
+from pytikv.model.queries.planning.plans import Plan
 from pytikv.model.rows.by_key import Reader, Rows
 
 _GROUP_BYTES: Final = 16 << 20

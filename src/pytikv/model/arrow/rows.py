@@ -13,8 +13,8 @@ from pytikv.client.txn.snapshot import AsyncSnapshot
 from pytikv.errors import InvalidArgument, WrongType
 from pytikv.model.arrow.exported import ExportedBatches
 from pytikv.model.files.arrow_input import require_pyarrow
-from pytikv.model.queries.plans import Plan
-from pytikv.model.queries.query import Query
+from pytikv.model.queries.language.query import Query
+from pytikv.model.queries.planning.plans import Plan
 from pytikv.model.rows.by_key import Rows
 from pytikv.model.storage.dispatch import reader_of
 

@@ -14,11 +14,11 @@ from typing import Generic, NamedTuple, TypeVar
 from pytikv._moved import pickled_in
 from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.client.txn.transaction import AsyncTransaction
-from pytikv.model.queries.loading import keys_of_rows
-from pytikv.model.queries.pages import RowPages
-from pytikv.model.queries.plans import Plan
-from pytikv.model.queries.query import Query
-from pytikv.model.queries.shortcuts import may_drop_rows
+from pytikv.model.queries.language.query import Query
+from pytikv.model.queries.planning.plans import Plan
+from pytikv.model.queries.planning.shortcuts import may_drop_rows
+from pytikv.model.queries.running.loading import keys_of_rows
+from pytikv.model.queries.running.pages import RowPages
 from pytikv.model.queries.writing.judging import Judge, entries_in
 from pytikv.model.rows.by_key import NewRow, Rows
 from pytikv.model.storage.walk import OnProgress, Progress, Steps

@@ -27,11 +27,11 @@ from pytikv._dates import datetime
 from pytikv._moved import pickled_in
 from pytikv.errors import WrongType
 from pytikv.model.errors import RowError, shown
-from pytikv.model.queries.arguments import KeywordForm
-from pytikv.model.queries.columns import FieldTypes, checked_text, converted
-from pytikv.model.queries.conditions import AnyOf, Condition, Read, checked_depth
-from pytikv.model.queries.leaves import HasElement, Leaf, OneOf, StartsWith, between, one_of
-from pytikv.model.queries.query import QueryWarning
+from pytikv.model.queries.language.arguments import KeywordForm
+from pytikv.model.queries.language.columns import FieldTypes, checked_text, converted
+from pytikv.model.queries.language.conditions import AnyOf, Condition, Read, checked_depth
+from pytikv.model.queries.language.leaves import HasElement, Leaf, OneOf, StartsWith, between, one_of
+from pytikv.model.queries.language.query import QueryWarning
 from pytikv.model.records.values import Subject, ValueType, comparable
 from pytikv.settings.strictness import Hazard, report
 

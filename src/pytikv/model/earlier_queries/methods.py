@@ -19,11 +19,11 @@ from pytikv.client.txn.snapshot import AsyncSnapshot
 from pytikv.errors import WrongType
 from pytikv.model.earlier_queries.parser import Parser
 from pytikv.model.errors import shown
-from pytikv.model.queries.conditions import Condition
 from pytikv.model.queries.explaining import Explanation
-from pytikv.model.queries.formulas import Assignments
+from pytikv.model.queries.language.conditions import Condition
+from pytikv.model.queries.language.formulas import Assignments
+from pytikv.model.queries.language.query import Query
 from pytikv.model.queries.per_table import Page, Queries
-from pytikv.model.queries.query import Query
 from pytikv.model.rows.by_key import Rows
 from pytikv.model.storage.dispatch import (
     AsyncReadable,

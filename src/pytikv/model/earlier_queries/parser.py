@@ -19,12 +19,12 @@ from pytikv.model.earlier_queries.keywords import (
     pair_advice,
 )
 from pytikv.model.errors import RowError, shown
-from pytikv.model.queries.arguments import checked_conditions, checked_fields, checked_function, checked_order
-from pytikv.model.queries.columns import Column, FieldTypes
-from pytikv.model.queries.conditions import Condition
-from pytikv.model.queries.doubts import Doubt, about_name, doubt_in
-from pytikv.model.queries.hidden_names import hidden_name
-from pytikv.model.queries.query import Query, QueryWarning
+from pytikv.model.queries.language.arguments import checked_conditions, checked_fields, checked_function, checked_order
+from pytikv.model.queries.language.columns import Column, FieldTypes
+from pytikv.model.queries.language.conditions import Condition
+from pytikv.model.queries.language.doubts import Doubt, about_name, doubt_in
+from pytikv.model.queries.language.hidden_names import hidden_name
+from pytikv.model.queries.language.query import Query, QueryWarning
 from pytikv.model.storage.table_schema import Part, TableSchema
 from pytikv.model.storage.tuples import Desc
 from pytikv.settings.strictness import Hazard, report

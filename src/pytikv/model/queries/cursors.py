@@ -22,7 +22,7 @@ from typing import Final
 
 from pytikv.errors import WrongType
 from pytikv.model.errors import CursorError
-from pytikv.model.queries.plans import Plan
+from pytikv.model.queries.planning.plans import Plan
 from pytikv.model.storage.table_schema import TableSchema
 
 MAX_CURSOR_CHARS: Final = 32_768

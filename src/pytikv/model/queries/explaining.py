@@ -5,10 +5,10 @@ from __future__ import annotations
 from typing import TypeVar
 
 from pytikv.client.txn.for_tables.access import Reader
-from pytikv.model.queries.pages import RowPages
-from pytikv.model.queries.plans import Plan
-from pytikv.model.queries.query import Query
-from pytikv.model.queries.shortcuts import needs_of
+from pytikv.model.queries.language.query import Query
+from pytikv.model.queries.planning.plans import Plan
+from pytikv.model.queries.planning.shortcuts import needs_of
+from pytikv.model.queries.running.pages import RowPages
 from pytikv.model.rows.by_key import Rows
 
 R = TypeVar("R")

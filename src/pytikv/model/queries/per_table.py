@@ -9,21 +9,21 @@ from typing import TYPE_CHECKING, Any, Generic, NamedTuple, TypeVar
 from pytikv.client.txn.blocking.client import Snapshot, Transaction
 from pytikv.client.txn.for_tables.access import Reader, core_of, is_observed
 from pytikv.model.errors import RowMissing, shown
-from pytikv.model.queries.columns import Columns, FieldTypes
 from pytikv.model.queries.explaining import explain_plan, explain_run
-from pytikv.model.queries.observing import noted, page_source
-from pytikv.model.queries.pages import RowPages
-from pytikv.model.queries.planner import Planner
-from pytikv.model.queries.plans import Plan
-from pytikv.model.queries.query import Query
-from pytikv.model.queries.ranges import Reads
-from pytikv.model.queries.settling import with_subqueries
+from pytikv.model.queries.language.columns import Columns, FieldTypes
+from pytikv.model.queries.language.query import Query
+from pytikv.model.queries.planning.planner import Planner
+from pytikv.model.queries.planning.plans import Plan
+from pytikv.model.queries.running.observing import noted, page_source
+from pytikv.model.queries.running.pages import RowPages
+from pytikv.model.queries.running.ranges import Reads
+from pytikv.model.queries.running.settling import with_subqueries
 from pytikv.model.rows.by_key import Rows
 from pytikv.model.storage.dispatch import iterate_async, iterate_blocking, reader_of, reading, recorded
 
 if TYPE_CHECKING:
     from pytikv.model.queries.cursors import Cursors
-    from pytikv.model.queries.grouping import Grouping
+    from pytikv.model.queries.running.grouping import Grouping
 
 R = TypeVar("R")
 
@@ -66,7 +66,7 @@ class Queries(Generic[R]):
     def grouping(self) -> Grouping[R]:
         """Runs the queries whose results are computed from many rows."""
         # The import is here because many programs ask for no totals.
-        from pytikv.model.queries.grouping import Grouping
+        from pytikv.model.queries.running.grouping import Grouping
 
         return Grouping(self.rows, self.types, self.planner)
 

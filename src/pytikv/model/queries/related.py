@@ -12,13 +12,13 @@ from typing import Any, Final, NamedTuple
 
 from pytikv.client.txn.for_tables.access import backend_of, has_written, is_serializable, now_ts, snapshot_at
 from pytikv.client.txn.transaction import AsyncTransaction
-from pytikv.model.queries.leaves import one_of
-from pytikv.model.queries.lockstep import in_lockstep
-from pytikv.model.queries.pages import RowPages
+from pytikv.model.queries.language.leaves import one_of
+from pytikv.model.queries.language.query import Query
 from pytikv.model.queries.per_table import Finish, Queries
-from pytikv.model.queries.query import Query
-from pytikv.model.queries.ranges import Reads
-from pytikv.model.queries.settling import with_results
+from pytikv.model.queries.running.lockstep import in_lockstep
+from pytikv.model.queries.running.pages import RowPages
+from pytikv.model.queries.running.ranges import Reads
+from pytikv.model.queries.running.settling import with_results
 from pytikv.model.storage.layout import given_key
 
 _PARENTS_AT_ONCE: Final = 512

@@ -5,9 +5,9 @@ from __future__ import annotations
 from typing import Any
 
 from pytikv.errors import InvalidArgument
-from pytikv.model.queries.columns import Column, name_of
+from pytikv.model.queries.language.columns import Column, name_of
+from pytikv.model.queries.language.query import Query
 from pytikv.model.queries.per_table import Queries
-from pytikv.model.queries.query import Query
 from pytikv.model.queries.related import Children, Parent, Relative, Source
 from pytikv.model.references.choosing import reference_between
 from pytikv.model.references.relations import Relations

@@ -10,8 +10,8 @@ from typing import TypeVar
 from pytikv.client.txn.for_tables.access import Reader, reads_newest
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.model.errors import SchemaError
-from pytikv.model.queries.columns import FieldTypes, converted
-from pytikv.model.queries.values import equal_numbers, is_nan
+from pytikv.model.queries.language.columns import FieldTypes, converted
+from pytikv.model.queries.language.values import equal_numbers, is_nan
 from pytikv.model.records.values import ValueType
 from pytikv.model.rows.by_key import Rows
 from pytikv.model.storage.layout import EncodedKey, given_key

@@ -12,13 +12,13 @@ from typing import Generic, TypeVar
 from pytikv.client.txn.for_tables.access import max_txn_bytes, reads_newest
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import TransactionTooLarge
-from pytikv.model.queries.formulas import Assignments
-from pytikv.model.queries.observing import noted
-from pytikv.model.queries.page_sizes import MAX_FETCHED
-from pytikv.model.queries.pages import RowPages
-from pytikv.model.queries.plans import Plan
-from pytikv.model.queries.query import Query
-from pytikv.model.queries.settling import with_subqueries
+from pytikv.model.queries.language.formulas import Assignments
+from pytikv.model.queries.language.query import Query
+from pytikv.model.queries.planning.plans import Plan
+from pytikv.model.queries.running.observing import noted
+from pytikv.model.queries.running.page_sizes import MAX_FETCHED
+from pytikv.model.queries.running.pages import RowPages
+from pytikv.model.queries.running.settling import with_subqueries
 from pytikv.model.queries.writing.judging import Judge
 from pytikv.model.rows.by_key import Rows
 from pytikv.model.rows.pending import Pending

@@ -9,11 +9,11 @@ from pytikv.client.txn.blocking.client import Transaction
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import InvalidArgument, WrongType
 from pytikv.model.errors import RowError, read_only, shown
-from pytikv.model.queries.formulas import Assignments
+from pytikv.model.queries.language.formulas import Assignments
+from pytikv.model.queries.language.query import Query
+from pytikv.model.queries.language.subqueries import AS_LIST, subqueries_of
 from pytikv.model.queries.per_table import Queries
-from pytikv.model.queries.plans import Plan
-from pytikv.model.queries.query import Query
-from pytikv.model.queries.subqueries import AS_LIST, subqueries_of
+from pytikv.model.queries.planning.plans import Plan
 from pytikv.model.queries.writing.atomic import AtomicChange
 from pytikv.model.queries.writing.stepwise import StepwiseChange
 from pytikv.model.storage.dispatch import Work, on_whole_table, writing

@@ -16,10 +16,10 @@ from typing import Generic, TypeVar
 from pytikv.client.txn.for_tables.access import is_strict, reads_newest
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import WriteConflict
-from pytikv.model.queries.misfits import watched
-from pytikv.model.queries.plans import Plan
-from pytikv.model.queries.query import Query
-from pytikv.model.queries.shortcuts import may_drop_rows
+from pytikv.model.queries.language.misfits import watched
+from pytikv.model.queries.language.query import Query
+from pytikv.model.queries.planning.plans import Plan
+from pytikv.model.queries.planning.shortcuts import may_drop_rows
 from pytikv.model.rows.by_key import NewRow, Rows
 
 R = TypeVar("R")

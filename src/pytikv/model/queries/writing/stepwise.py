@@ -19,12 +19,12 @@ from pytikv.client.txn.for_tables.access import is_strict
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import WrongType
 from pytikv.model.errors import shown
-from pytikv.model.queries.formulas import Assignments
-from pytikv.model.queries.loading import keys_of_rows
-from pytikv.model.queries.plans import Plan
-from pytikv.model.queries.query import Query
-from pytikv.model.queries.ranges import Reads, StoredPages
-from pytikv.model.queries.settling import settled
+from pytikv.model.queries.language.formulas import Assignments
+from pytikv.model.queries.language.query import Query
+from pytikv.model.queries.planning.plans import Plan
+from pytikv.model.queries.running.loading import keys_of_rows
+from pytikv.model.queries.running.ranges import Reads, StoredPages
+from pytikv.model.queries.running.settling import settled
 from pytikv.model.queries.writing.judging import Judge, entries_in
 from pytikv.model.records.contents import Contents
 from pytikv.model.rows.by_key import Rows

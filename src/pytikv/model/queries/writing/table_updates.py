@@ -9,7 +9,7 @@ from typing import Any, Generic, TypeVar, cast, overload
 from pytikv.client.txn.for_tables.access import is_strict
 from pytikv.errors import WrongType
 from pytikv.model.errors import shown
-from pytikv.model.queries.formulas import Assignments
+from pytikv.model.queries.language.formulas import Assignments
 from pytikv.model.queries.per_table import Queries
 from pytikv.model.rows.by_key import Rows
 from pytikv.model.storage.dispatch import AsyncWritable, Writable, listed, writing

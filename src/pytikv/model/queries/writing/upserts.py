@@ -15,8 +15,8 @@ from pytikv.client.txn.for_tables.access import backend_of, has_written, is_seri
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import WriteConflict, WrongType
 from pytikv.model.errors import RowExists, UniqueViolation, shown
-from pytikv.model.queries.columns import FieldTypes
-from pytikv.model.queries.formulas import Assignments
+from pytikv.model.queries.language.columns import FieldTypes
+from pytikv.model.queries.language.formulas import Assignments
 from pytikv.model.queries.unique import built_index, unique_indexes, unique_keys
 from pytikv.model.rows.by_key import Rows
 from pytikv.model.rows.changes import INSERT, PROGRAM, UPDATE, RowChange, Write

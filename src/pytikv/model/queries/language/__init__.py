@@ -1,0 +1,1 @@
+"""What a program writes: columns, conditions, formulas, aggregates and queries, all as immutable values."""

@@ -1,0 +1,130 @@
+"""The aggregates of a query as immutable values: `Count()`, `Sum(c.price * c.quantity)`. No I/O.
+
+They say what is wanted. `accumulation` computes it, and `grouping` reads the rows for that.
+"""
+
+from __future__ import annotations
+
+import dataclasses
+import decimal
+from collections.abc import Mapping, Sequence
+from typing import Any, Final
+
+from pytikv._dates import datetime
+from pytikv.errors import InvalidArgument, WrongType
+from pytikv.model.errors import shown
+from pytikv.model.queries.language.arguments import check_choice
+from pytikv.model.queries.language.columns import Column, FieldTypes, has_elements, name_of
+from pytikv.model.queries.language.formulas import Formula, check_subjects, refuse_hidden, subjects_of
+from pytikv.model.records.sql_expressions import sql_advice
+from pytikv.model.records.values import ValueType, names_of
+from pytikv.model.storage.table_schema import Part
+from pytikv.model.storage.tuples import Desc
+
+SUMMABLE: Final = (int, float, decimal.Decimal, datetime.timedelta)
+
+
+@dataclasses.dataclass(frozen=True, eq=False, repr=False)
+class Aggregate:
+    """A value that is computed from many rows: `Count`, `Sum`, `Min`, `Max` or `Avg`. It is immutable.
+
+    Each takes the name of a field or property, a column, or a formula. As in SQL, a formula is None if one of its
+    operands is, and None is skipped.
+    """
+
+    of: str | Column | Formula | None
+
+    def __post_init__(self) -> None:
+        given: object = self.of
+        refuse_hidden(given)
+        if isinstance(given, (str, Column, Formula)) or (given is None and isinstance(self, Count)):
+            return
+        raise WrongType(f"{type(self).__name__} takes a field or a formula, not {sql_advice(given) or shown(given)}")
+
+    def __repr__(self) -> str:
+        argument = "" if self.of is None else repr(self.of)
+        return f"{type(self).__name__}({argument})"
+
+
+@dataclasses.dataclass(frozen=True, eq=False, repr=False)
+class Count(Aggregate):
+    """The number of rows, or with an argument the number of its values that are not None."""
+
+    of: str | Column | Formula | None = None
+
+
+class Sum(Aggregate):
+    """The sum of numbers or timedeltas, or None without values. It is exact, and a sum of floats is rounded once."""
+
+
+class Avg(Aggregate):
+    """The mean of numbers or timedeltas, or None without values. The mean of ints is a float."""
+
+
+class Min(Aggregate):
+    """The least value, or None without values. NaN is skipped, and enums go by their values."""
+
+
+class Max(Aggregate):
+    """The greatest value, or None without values. NaN is skipped, and enums go by their values."""
+
+
+def checked_aggregates(
+    types: FieldTypes[Any], given: Mapping[str, object], groups: Sequence[Part] = ()
+) -> dict[str, Aggregate]:
+    """Return the keywords of `aggregate`, with columns in place of names. Raises InvalidArgument and RowError."""
+    if not given:
+        raise InvalidArgument("aggregate needs at least one keyword, as in aggregate(db, n=Count())")
+    for part in groups:
+        if part.field in given:
+            raise InvalidArgument(f"{part.field!r} is a field of group_by: give the aggregate another name")
+    return {name: _checked(types, name, one) for name, one in given.items()}
+
+
+def _checked(types: FieldTypes[Any], name: str, given: object) -> Aggregate:
+    if not isinstance(given, (Count, Sum, Avg, Min, Max)):
+        raise WrongType(f"{name} must be a Count, Sum, Min, Max or Avg of pytikv.model, not {shown(given)}")
+    if isinstance(given.of, str):
+        given = dataclasses.replace(given, of=types.column(given.of))
+    check_subjects(types.records, subjects_of(given.of), "a value from")
+    field = field_of(given)
+    if field is not None and isinstance(given, (Sum, Avg)):
+        kind = types.of(field)
+        if not kind.may_be(*SUMMABLE):
+            raise kind.subject.error(f"contains {names_of(kind.classes or ())}, but {given!r} needs numbers")
+    if field is not None and isinstance(given, (Min, Max)):
+        refuse_collection(types.of(field), type(given).__name__)
+    return given
+
+
+def field_of(aggregate: Aggregate) -> str | None:
+    """Return the field or property of a checked aggregate. None if it has a formula, a nested value or nothing."""
+    if not isinstance(aggregate.of, Column):
+        return None
+    (subject,) = subjects_of(aggregate.of)
+    return subject.field if subject.field == name_of(aggregate.of) else None
+
+
+def checked_groups(types: FieldTypes[Any], fields: Sequence[object]) -> tuple[Part, ...]:
+    """Return the arguments of `group_by` as the order of the groups. Raises InvalidArgument and RowError."""
+    if not fields:
+        raise InvalidArgument("group_by needs at least one field")
+    check_choice(types.records, "group_by", fields, takes_properties=True)
+    parts: dict[str, Part] = {}
+    for one in fields:
+        given = one.value if isinstance(one, Desc) else one
+        field = name_of(given)
+        if not isinstance(field, str):
+            raise WrongType(f"group_by takes fields and properties, not {sql_advice(given) or shown(given)}")
+        check_subjects(types.records, subjects_of(given), "a value from")
+        refuse_collection(types.of(field), "group_by")
+        if field in parts:
+            raise types.records.error("is in group_by twice", field)
+        parts[field] = Part(field, isinstance(one, Desc))
+    return tuple(parts.values())
+
+
+def refuse_collection(kind: ValueType, use: str) -> None:
+    """Raise RowError for a field of lists, sets or dicts, which have no order."""
+    if has_elements(kind) and not kind.may_be(tuple):
+        raise kind.subject.error(f"is a collection, which {use} cannot use. To count its elements, call count_by")

@@ -1,0 +1,169 @@
+"""Check the arguments that become parts of a `Query`. The functions raise WrongType and RowError. No I/O."""
+
+from __future__ import annotations
+
+import functools
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from typing import Any, ClassVar, Final, TypeVar
+
+from pytikv.calls.iterators import take_all
+from pytikv.errors import WrongType
+from pytikv.model.errors import RowError, shown
+from pytikv.model.queries.language.columns import Column, FieldTypes, has_elements, name_of
+from pytikv.model.queries.language.conditions import AllOf, Condition
+from pytikv.model.queries.language.doubts import doubt_in
+from pytikv.model.queries.language.formulas import check_subjects, refuse_hidden
+from pytikv.model.queries.language.query import Query
+from pytikv.model.queries.language.subqueries import Subquery
+from pytikv.model.records.classes import Records
+from pytikv.model.records.sql_expressions import sql_advice
+from pytikv.model.records.values import ValueType
+from pytikv.model.storage.table_schema import Part, verdict
+from pytikv.model.storage.tuples import Desc
+
+R = TypeVar("R")
+
+_METHODS: Final = {"where": "where", "order_by": "order_by", "limit": "limit", "offset": "offset", "fields": "only"}
+"""The methods of `Select` for the options that other calls take as keywords."""
+
+
+class KeywordForm:
+    """A value that gives a keyword of the earlier calls another meaning than `==`."""
+
+    __slots__ = ()
+    instead: ClassVar[str]
+    """What to write in a `Select`, with a place for the field."""
+
+
+def checked_conditions(records: Records[R], given: Condition) -> tuple[Condition, ...]:
+    """Check that an expression is about this table, and return the conditions that it joins with `&`."""
+    given = given.resolved()
+    check_subjects(records, given.subjects(), "a condition on")
+    return given.parts if isinstance(given, AllOf) else (given,)
+
+
+def with_conditions(
+    types: FieldTypes[R], query: Query, conditions: Sequence[object], fields: Mapping[str, object]
+) -> Query:
+    """Return a query with the arguments of `Select.where` added."""
+    found, where = list(query.conditions), query.where
+    for given in conditions:
+        if isinstance(given, Condition):
+            found += checked_conditions(types.records, given)
+            _refuse_doubt(types, given.resolved())
+        elif callable(given):
+            refuse_hidden(given)
+            where = Functions((*functions_of(where), given))
+        elif advice := sql_advice(given):
+            raise WrongType(f"a condition must compare a field of table.c, but this is {advice}")
+        else:
+            raise WrongType(
+                f"a condition must compare a field of table.c, as in table.c.age >= 18, but this is {shown(given)}."
+                " A client or transaction goes to the ending, as in select(...).all(db)"
+            )
+    found += [equality(types, field, value) for field, value in fields.items()]
+    return query._replace(conditions=tuple(found), where=where)
+
+
+def _refuse_doubt(types: FieldTypes[R], condition: Condition) -> None:
+    """Raise RowError for a doubtful value. A `Select` is built without a client, and has the strict rules for all."""
+    if doubt := doubt_in(types, condition):
+        raise types.records.error(doubt.text, doubt.field)
+
+
+class Functions:
+    """The functions of a `Select`, as one filter."""
+
+    def __init__(self, each: tuple[Callable[[Any], object], ...]) -> None:
+        self.each = each
+
+    def __call__(self, record: object) -> bool:
+        """Tell whether a record meets them all."""
+        return all(verdict(function, record) for function in self.each)
+
+
+def functions_of(where: object) -> tuple[Callable[[Any], object], ...]:
+    """Return the functions that the filter of a `Select` was made of."""
+    return where.each if isinstance(where, Functions) else ()
+
+
+def equality(types: FieldTypes[R], field: str, value: object) -> Condition:
+    """Return the condition of a keyword of `select`."""
+    if field in _METHODS and types.records.part(field) is None:
+        raise types.records.error(
+            f"has no field {field!r}. Options are methods: call {_METHODS[field]}(...) on the query"
+        )
+    kind = types.of(field)
+    # An untyped field could equal such an object, so its type would not refuse it.
+    if isinstance(value, KeywordForm):
+        raise kind.subject.error(f"cannot be {shown(value)}. A keyword means ==: {value.instead.format(field)}")
+    if isinstance(value, Subquery):
+        raise kind.subject.error(f"cannot be a query. A keyword means ==: write c.{field}.in_(query)")
+    try:
+        condition = types.column(field) == value
+        _refuse_doubt(types, condition)
+    except RowError as error:
+        if advice := _instead_of_keyword(kind, value):
+            raise RowError(f"{error}. A keyword means ==: {advice}", table=error.table, field=field) from None
+        raise
+    return condition
+
+
+def _instead_of_keyword(kind: ValueType, value: object) -> str:
+    column = f"c.{kind.subject.field}"
+    if has_elements(kind):
+        return f"for an element, write {column}.contains(value)"
+    if isinstance(value, (tuple, list, set, frozenset, range)):
+        return f"write {column}.in_(values) for a choice, or {column}.between(low, high) for a range"
+    return ""
+
+
+def checked_order(types: FieldTypes[R], fields: Sequence[object]) -> tuple[Part, ...]:
+    """Return the parts of an order. Each field is a name or a column, perhaps in `Desc`."""
+    parts: dict[str, Part] = {}
+    for one in fields:
+        field = name_of(one.value if isinstance(one, Desc) else one)
+        if not isinstance(field, str):
+            given = sql_advice(field) or shown(one)
+            raise WrongType(f"order_by must be a field, Desc(field) or several of these, not {given}")
+        types.of(field)
+        if field in parts:
+            raise types.records.error("is in order_by twice", field)
+        parts[field] = Part(field, isinstance(one, Desc))
+    return tuple(parts.values())
+
+
+def checked_fields(records: Records[R], fields: object) -> tuple[str, ...] | None:
+    """Return the names of some fields or columns. None stands for whole records."""
+    if fields is None:
+        return None
+    # Tuples and lists come first, because the check for an abstract class is slow.
+    if isinstance(fields, (str, bytes)) or not isinstance(fields, (tuple, list, Iterable)):
+        raise WrongType(f"fields must be a list of names, not {shown(fields)}")
+    names = tuple(map(name_of, take_all(fields)))
+    records.check_fields(names)
+    return names
+
+
+def check_choice(records: Records[R], method: str, fields: Iterable[object], *, takes_properties: bool) -> None:
+    """Raise RowError if a method of `Select` gets something that a condition could use, but that is no field."""
+    for one in fields:
+        field = one.value if isinstance(one, Desc) else one
+        refuse_hidden(field)
+        name = name_of(field)
+        if not isinstance(name, str) or name in records.fields:
+            continue
+        is_property = records.part(name) is not None
+        if is_property and not takes_properties:
+            raise records.error(f"is a property, which {method} cannot return: read whole records", name)
+        if not is_property and isinstance(field, Column):
+            advice = f"give {records.cls.__name__} a property for it" if takes_properties else "take the whole field"
+            if "." in name or "[" in name:
+                raise records.error(f"is a nested value, which {method} cannot use: {advice}", name)
+
+
+def checked_function(where: object) -> Callable[[object], object] | None:
+    """Return a function of a record as a filter."""
+    if where is not None and not callable(where):
+        raise WrongType(f"where must be a function of a record, not {type(where).__name__}")
+    return None if where is None else functools.partial(verdict, where)

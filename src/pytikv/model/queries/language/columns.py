@@ -1,0 +1,398 @@
+"""The fields of a table as operands of conditions: `users.c.age >= 18`. No I/O."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Set
+from enum import Enum
+from typing import Any, Final, Generic, NoReturn, TypeVar
+
+from pytikv.calls.iterators import take_all
+from pytikv.errors import WrongType
+from pytikv.model.errors import RowError, shown
+from pytikv.model.queries.language.conditions import Condition, Read
+from pytikv.model.queries.language.formulas import Operand, refuse_hidden, refuse_method
+from pytikv.model.queries.language.hidden_names import marked
+from pytikv.model.queries.language.leaves import (
+    Contains,
+    EndsWith,
+    FoldedContains,
+    FoldedStartsWith,
+    HasElement,
+    StartsWith,
+    between,
+    one_of,
+)
+from pytikv.model.queries.language.nested import Nested, Path, hint_of
+from pytikv.model.queries.language.subqueries import Subquery, in_query
+from pytikv.model.records.classes import Records
+from pytikv.model.records.sql_expressions import sql_advice
+from pytikv.model.records.values import Subject, ValueType, names_of
+from pytikv.model.storage.table_schema import TableSchema
+
+R = TypeVar("R")
+
+
+_INSTEAD: Final = {
+    name: advice
+    for names, advice in {
+        "is_ is_null isnull is_none isna": "{0} == None, or {0} == True",
+        "is_not isnot is_not_null notnull notna": "{0} != None",
+        "is_between": "{0}.between(low, high)",
+        "like match regexp_match": (
+            "{0}.startswith(text), endswith or contains. For other patterns, give the class a property and compare that"
+        ),
+        "ilike": "{0}.istartswith(text) or {0}.icontains(text)",
+        "desc": "Desc({0}), as in order_by(Desc({0}))",
+        "asc": "{0} alone, as in order_by({0})",
+        "isin is_in": "{0}.in_(values)",
+        "not_in notin_": "~{0}.in_(values)",
+        "any has": "{0}.contains(element)",
+    }.items()
+    for name in names.split()
+}
+"""What to write for the methods that columns have in SQLAlchemy, pandas and Polars."""
+
+
+class _NoSuchField(RowError, AttributeError):
+    """`hasattr`, `copy` and `pickle` expect an AttributeError."""
+
+
+class Column(Operand):
+    """A field or property of a table. Its operators and methods return a `Condition`.
+
+    They raise RowError at once if a value does not have the field's type. What a value contains is judged by the query
+    that gets the condition. Arithmetic returns a `Formula` for `update`.
+
+    `c.address.city` is a field of a nested record, and `c.settings["theme"]` an item of a dict. Such a value is None in
+    a row that lacks it. Brackets also reach a nested field whose name a column uses itself: `c.author["name"]`.
+    """
+
+    __slots__ = ("_element", "_is_listed", "_path", "_type")
+
+    def __init__(self, of_field: ValueType, of_element: ValueType | None, path: Path | None = None) -> None:
+        """Use `Table.c` instead: this is for the library itself."""
+        self._type = of_field
+        self._element = of_element
+        self._is_listed = False
+        self._path = path or Path(of_field.subject, None)
+
+    def __setstate__(self, state: tuple[None, dict[str, Any]]) -> None:
+        # A pickle of version 0.2 has no path.
+        _, slots = state
+        Column.__init__(self, slots["_type"], slots["_element"], slots.get("_path"))
+
+    @property
+    def name(self) -> str:
+        """The name of the field. If its values have a `name` too, `select` and strict clients refuse it as a value."""
+        field = self._type.subject.field
+        hides_name = self._path.attribute("name") is not None or any(map(_has_name, self._type.classes or ()))
+        if self._is_listed or not hides_name:
+            return field
+        advice = f"{self._advice_for_hidden('name')}. For the name of the field, write {field!r}"
+        return marked(field, self._type.subject.table, f"{self!r}.name is the name of the column itself: {advice}")
+
+    def _advice_for_hidden(self, name: str) -> str:
+        if self._path.attribute(name) is not None:
+            return f"for the nested value, write {self!r}[{name!r}]"
+        if name == "name":
+            return f"for the name of its value, give {self._type.subject.cls.__name__} a property and use that"
+        return super()._advice_for_hidden(name)
+
+    def __repr__(self) -> str:
+        return f"c.{self._type.subject.field}"
+
+    def _value(self, read: Read) -> object:
+        return self._path.value(read)
+
+    def _subjects(self) -> Iterable[Subject]:
+        return (self._path.root,)
+
+    def __eq__(self, value: object) -> Condition:  # type: ignore[override]  # `==` builds a condition
+        return self._on_row(one_of(self._type.subject, self._members(self._type, (value,))))
+
+    def __ne__(self, value: object) -> Condition:  # type: ignore[override]  # `!=` builds a condition
+        return ~(self == value)
+
+    def __hash__(self) -> int:
+        return hash(self._type.subject)
+
+    def __lt__(self, value: object) -> Condition:
+        return self._on_row(between(self._type.subject, None, self._bound(value)))
+
+    def __le__(self, value: object) -> Condition:
+        return self._on_row(between(self._type.subject, None, self._bound(value), includes_high=True))
+
+    def __gt__(self, value: object) -> Condition:
+        return self._on_row(between(self._type.subject, self._bound(value), None, includes_low=False))
+
+    def __ge__(self, value: object) -> Condition:
+        return self._on_row(between(self._type.subject, self._bound(value), None))
+
+    def between(self, low: object, high: object) -> Condition:
+        """Return the condition `low <= field <= high`. As in SQL, it includes both ends."""
+        return (self >= low) & (self <= high)
+
+    def _members(self, kind: ValueType, values: Iterable[object]) -> list[object]:
+        """Like `converted`, for values that the field or an element is to equal."""
+        # Right programs of version 0.2 have the other impossible values, so `doubts` leaves those to the query.
+        is_judged_at_once = kind.choices is not None or bool(self._path.members)
+        found = []
+        for value in values:
+            found.append(converted(kind, value))
+            if is_judged_at_once and (text := kind.objection(value)):
+                raise kind.subject.error(text)
+        return found
+
+    def _bound(self, value: object) -> object:
+        if value is None:
+            raise self._type.subject.error("is neither less nor greater than None: use == None or != None")
+        return converted(self._type, value)
+
+    def in_(self, values: Iterable[object] | Subquery) -> Condition:
+        """Return the condition that the field equals one of some values. No row meets it if there are none.
+
+        The values may be those of another query, `table.select(...).values("field")`. It is read at the same snapshot.
+        A None in its result selects no row. Under `~`, it excludes the rows that have None.
+        """
+        if isinstance(values, Subquery):
+            return self._on_row(in_query(self._type, values))
+        if isinstance(values, (str, bytes)) or not isinstance(values, Iterable):
+            raise WrongType(f"{self!r}.in_ takes a list of values, not {shown(values)}")
+        return self._on_row(one_of(self._type.subject, self._members(self._type, take_all(values))))
+
+    def startswith(self, text: str | bytes) -> Condition:
+        """Return the condition that a str or bytes field begins with `text`."""
+        return self._on_row(StartsWith(self._type.subject, checked_text(self._type, text)))
+
+    def endswith(self, text: str | bytes) -> Condition:
+        """Return the condition that a str or bytes field ends with `text`. No index can search it."""
+        return self._on_row(EndsWith(self._type.subject, checked_text(self._type, text)))
+
+    def istartswith(self, text: str) -> Condition:
+        """Like `startswith` for a str field, but ignore case as `str.casefold` does. No index can search it."""
+        return self._on_row(FoldedStartsWith(self._type.subject, self._folded(text)))
+
+    def icontains(self, text: str) -> Condition:
+        """Like `contains` for a str field, but ignore case as `str.casefold` does. No index can search it."""
+        return self._on_row(FoldedContains(self._type.subject, self._folded(text)))
+
+    def _folded(self, text: object) -> str:
+        refuse_hidden(text)
+        checked = checked_text(self._type, text)
+        if isinstance(checked, bytes):
+            raise self._type.subject.error(f"can ignore case only in a str, not in {shown(text)}")
+        return checked.casefold()
+
+    def contains(self, part: object) -> Condition:
+        """Return the condition `part in field`: an element of a list or set, a key of a dict, or a part of a text."""
+        of_field, subject = self._type, self._type.subject
+        if self._element is not None:
+            (element,) = self._members(self._element, (part,))
+            if _has_hash(part) or not of_field.may_be(Mapping, Set):
+                return self._on_row(HasElement(subject, one_of(subject, (element,))))
+            self._refuse_as_key(part)
+            # Each row's value decides: a list may contain this, and a dict raises an error.
+            return self._on_row(Contains(subject, element))
+        # Without a type, each row's value decides whether this is an element or a part of a text.
+        if of_field.classes is None:
+            return self._on_row(Contains(subject, converted(of_field, part)))
+        return self._on_row(Contains(subject, checked_text(of_field, part)))
+
+    def _refuse_as_key(self, part: object) -> None:
+        """Raise RowError if Python would refuse to look for a value without a hash in every row."""
+        classes = self._type.classes
+        if classes is None or not all(issubclass(cls, (Mapping, Set, type(None))) for cls in classes):
+            return
+        text = f"cannot contain {shown(part)}, because a {type(part).__name__} is no key of a dict or element of a set"
+        if isinstance(part, Mapping) and self._type.may_be(Mapping):
+            raise self._type.subject.error(f"{text}: compare an item, as in {self!r}[key] == value")
+        # Python looks for a set in a set as if it were frozen.
+        if not isinstance(part, set) or not self._type.may_be(Set):
+            raise self._type.subject.error(f"{text}: call contains for each value, and join them with & or |")
+
+    def _on_row(self, of_value: Condition) -> Condition:
+        """Turn a condition on the value of this column into one on a row."""
+        if self._path.members:
+            return Nested(self._path, of_value)
+        return of_value
+
+    def __getattr__(self, name: str) -> Column:
+        if name.startswith("_"):
+            raise AttributeError(name)
+        path = self._path.attribute(name)
+        if path is None:
+            raise self._no_member(name)
+        return _nested_column(path, f"{self._type.subject.field}.{name}")
+
+    def __getitem__(self, name: str) -> Column:
+        if not isinstance(name, str):
+            raise WrongType(f"{self!r} has no items by {type(name).__name__}: {self._advice_for_member()}")
+        path = self._path.attribute(name) or self._path.item(name)
+        if path is None:
+            raise WrongType(f"{self!r} has no item {name!r}: {self._advice_for_member()}")
+        return _nested_column(path, f"{self._type.subject.field}[{name!r}]")
+
+    def _no_member(self, name: str) -> _NoSuchField:
+        if name in _INSTEAD:
+            advice = "write " + _INSTEAD[name].format(repr(self))
+        elif self._path.item(name) is not None:
+            advice = f"for an item of a dict, write {self!r}[{name!r}]"
+        else:
+            advice = self._advice_for_member()
+        table, field = self._type.subject.table, self._type.subject.field
+        return _NoSuchField(f"{self!r} has no attribute {name!r}: {advice}", table=table, field=field)
+
+    def _advice_for_member(self) -> str:
+        if names := self._path.member_names():
+            return f"its fields are {', '.join(names)}"
+        return (
+            "a condition compares a field, or calls a method such as in_, startswith or contains. For a value that is "
+            f"computed from it, give {self._type.subject.cls.__name__} a property and compare that"
+        )
+
+    def _no_condition(self, *_: object) -> NoReturn:
+        raise WrongType(
+            f"{self!r} is a field, not a condition: compare it (== True), use contains() for `in`, and put each "
+            "comparison beside & or | in parentheses"
+        )
+
+    __bool__ = __contains__ = __invert__ = __and__ = __rand__ = __or__ = __ror__ = _no_condition
+
+
+def _has_hash(value: object) -> bool:
+    try:
+        hash(value)
+    except TypeError:
+        return False
+    return True
+
+
+def _has_name(cls: type) -> bool:
+    return issubclass(cls, Enum) or hasattr(cls, "name")
+
+
+def name_of(field: R | Column) -> R | str:
+    """Return the name of a column, and anything else as it is."""
+    if isinstance(field, Column):
+        return field._type.subject.field  # noqa: SLF001 (it is hidden only from users)
+    return field
+
+
+def _nested_column(path: Path, name: str) -> Column:
+    kind = path.value_type(name)
+    if has_elements(kind):
+        return Column(kind, kind.element(is_computed=False), path)
+    return Column(kind, None, path)
+
+
+def has_elements(kind: ValueType) -> bool:
+    """Tell whether a type is a collection."""
+    # Texts and flags are collections too, but `contains` does not mean their elements.
+    return kind.classes is not None and kind.may_be(Collection) and not kind.may_be(str, bytes, Enum)
+
+
+def converted(kind: ValueType, value: object) -> object:
+    """Return an operand as a value of a type. Raises RowError."""
+    if isinstance(value, (Operand, Condition)):
+        raise kind.subject.error(
+            f"must be compared with a value, not with {shown(value)}: pass a function of the record, as in "
+            "select(lambda row: ...)"
+        )
+    refuse_method(value)
+    return kind.convert(value)
+
+
+def checked_text(kind: ValueType, text: object) -> str | bytes:
+    """Return a text that is to be a part of a field. Raises RowError."""
+    refuse_method(text)
+    if isinstance(text, str) and kind.may_be(str):
+        return text
+    if isinstance(text, bytes) and kind.may_be(bytes):
+        return text
+    raise kind.subject.error(f"contains {names_of(kind.classes or (str, bytes))}, so it cannot be {shown(text)}")
+
+
+class FieldTypes(Generic[R]):
+    """The types of the fields and properties of one table. Threads may share it."""
+
+    def __init__(self, schema: TableSchema, records: Records[R]) -> None:
+        self.records = records
+        self.by_element = frozenset(one.each for one in schema.indexes.values() if one.each is not None)
+        """The fields that are indexed by their elements."""
+        whole = [one for one in schema.indexes.values() if one.where is None]
+        self._in_keys = {*schema.key_fields, *(field for index in whole for field in index.fields)}
+        self._types: dict[str, ValueType] = {}
+        self._elements: dict[str, ValueType] = {}
+
+    def of(self, name: str) -> ValueType:
+        """Return the type of a field. Raises RowError if there is no such field."""
+        found = self._types.get(name)
+        if found is None:
+            records, field = self.records, self.records.part(name)
+            if field is None:
+                raise records.error(f"has no field {name!r}; it has {', '.join(records.fields)}")
+            # Keys cannot hold a time without a zone.
+            needs_zone = name in self._in_keys or "AwareDatetime" in repr(field.hint)
+            is_bare_property = name not in records.fields and field.hint is Any
+            is_untyped = is_bare_property or (records.kind == "protobuf" and field.classes is None)
+            subject = Subject(records.table, records.cls, name, is_untyped)
+            found = self._types[name] = ValueType(subject, field.hint, field.classes, needs_zone=needs_zone)
+        return found
+
+    def of_element(self, name: str) -> ValueType:
+        """Return the type of the elements of a field."""
+        if name not in self._elements:
+            self._elements[name] = self.of(name).element(is_computed=name not in self.records.fields)
+        return self._elements[name]
+
+    def searched(self, name: str) -> ValueType:
+        """Return the type of the values that an index has for a field, and that a keyword means."""
+        if name in self.by_element:
+            return self.of_element(name)
+        return self.of(name)
+
+    def column(self, name: str) -> Column:
+        """Return the column of a field. Raises RowError."""
+        kind, field = self.of(name), self.records.part(name)
+        assert field is not None
+        path = Path(kind.subject, hint_of(self.records.cls, field))
+        if has_elements(kind) or name in self.by_element:
+            return Column(kind, self.of_element(name), path)
+        return Column(kind, None, path)
+
+
+class Columns:
+    """The fields and properties of a table, as `c.age` or `c["age"]`. An unknown name raises RowError."""
+
+    def __init__(self, column: Callable[[str], Column], names: Iterable[str]) -> None:
+        """Use `Table.c` instead: this is for the library itself."""
+        # The mangled names cannot hide a field.
+        self.__column = column
+        self.__names = list(names)
+
+    def __getitem__(self, name: str) -> Column:
+        if not isinstance(name, str):
+            raise WrongType(f"the name of a field must be a str, not {sql_advice(name) or type(name).__name__}")
+        return self.__column(name)
+
+    def __getattr__(self, name: str) -> Column:
+        if name.startswith(("__", "_Columns__")):
+            raise AttributeError(name)
+        try:
+            # As an attribute, the column is found without this method from now on.
+            found = vars(self)[name] = self.__column(name)
+        except RowError as error:
+            raise _NoSuchField(str(error), table=error.table) from None
+        return found
+
+    def __iter__(self) -> Iterator[Column]:
+        for column in map(self.__column, self.__names):
+            # A loop over all columns can only mean their own names.
+            column._is_listed = True  # noqa: SLF001 (it is hidden only from users)
+            yield column
+
+    def __dir__(self) -> list[str]:
+        return self.__names
+
+    def __repr__(self) -> str:
+        return f"<Columns {', '.join(self.__names)}>"

@@ -1,0 +1,261 @@
+"""Values that an update computes from the row that it replaces, such as `c.stock - 1`. No I/O.
+
+A formula means what the same Python expression means on the record. So None as an operand is an error, where SQL would
+store NULL and lose the change.
+"""
+
+from __future__ import annotations
+
+import functools
+import operator
+from abc import abstractmethod
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from types import MethodType
+from typing import Any, Final, Generic, NoReturn, TypeVar
+
+from pytikv.errors import InvalidArgument, WrongType
+from pytikv.model.errors import RowError, shown
+from pytikv.model.queries.language.conditions import MAX_DEPTH, Condition, Read
+from pytikv.model.queries.language.hidden_names import hidden_name
+from pytikv.model.records.classes import Records
+from pytikv.model.records.column_marks import ColumnText, has_mark, unmarked
+from pytikv.model.records.values import Subject
+from pytikv.settings.strictness import Hazard, report
+
+R = TypeVar("R")
+
+_ONLY_ITS_NAME: Final = "is only its name: join texts with +, or call backfill. If you mean the name, use its repr"
+
+_OPERATORS: Final[Mapping[str, Callable[[Any, Any], object]]] = {
+    "+": operator.add,
+    "-": operator.sub,
+    "*": operator.mul,
+    "/": operator.truediv,
+    "//": operator.floordiv,
+    "%": operator.mod,
+}
+
+
+class Operand:
+    """A column or a formula. Its members are private, because a column's public names would hide nested fields."""
+
+    __slots__ = ()
+
+    @abstractmethod
+    def _value(self, read: Read) -> object:
+        """Return the value in one row."""
+
+    @abstractmethod
+    def _subjects(self) -> Iterable[Subject]:
+        """Return the fields that the value is computed from."""
+
+    def _advice_for_hidden(self, name: str) -> str:
+        """Say what to write for a nested value that an attribute of this class hides."""
+        return f"call it, as in {self!r}.{name}(...)"
+
+    def __format__(self, spec: str) -> str:
+        return ColumnText(format(repr(self), spec))
+
+    def __str__(self) -> str:
+        return format(self)
+
+    def __add__(self, other: object) -> Formula:
+        return Formula(self, "+", other)
+
+    def __radd__(self, other: object) -> Formula:
+        return Formula(other, "+", self)
+
+    def __sub__(self, other: object) -> Formula:
+        return Formula(self, "-", other)
+
+    def __rsub__(self, other: object) -> Formula:
+        return Formula(other, "-", self)
+
+    def __mul__(self, other: object) -> Formula:
+        return Formula(self, "*", other)
+
+    def __rmul__(self, other: object) -> Formula:
+        return Formula(other, "*", self)
+
+    def __truediv__(self, other: object) -> Formula:
+        return Formula(self, "/", other)
+
+    def __rtruediv__(self, other: object) -> Formula:
+        return Formula(other, "/", self)
+
+    def __floordiv__(self, other: object) -> Formula:
+        return Formula(self, "//", other)
+
+    def __rfloordiv__(self, other: object) -> Formula:
+        return Formula(other, "//", self)
+
+    def __mod__(self, other: object) -> Formula:
+        return Formula(self, "%", other)
+
+    def __rmod__(self, other: object) -> Formula:
+        return Formula(other, "%", self)
+
+    def __neg__(self) -> Formula:
+        return Formula(-1, "*", self)
+
+
+class Formula(Operand):
+    """A value for `update` that is computed from the row that is replaced: `c.stock - 1` or `c.price * c.count`.
+
+    The operators are `+`, `-`, `*`, `/`, `//` and `%`, and they mean what they mean in Python. An aggregate such
+    as `Sum` takes a formula too, and skips the rows in which an operand is None.
+    """
+
+    __slots__ = ("_sides", "_symbol", "depth")
+
+    def __init__(self, left: object, symbol: str, right: object) -> None:
+        """Use the operators of a column instead: this is for the library itself."""
+        self._sides = (left, right)
+        self._symbol = symbol
+        self.depth: int = 1 + max([side.depth for side in self._sides if isinstance(side, Formula)], default=0)
+        if self.depth > MAX_DEPTH:
+            raise InvalidArgument(f"a formula can be nested at most {MAX_DEPTH} deep: use a property of the class")
+        if any(isinstance(side, Condition) for side in self._sides):
+            raise WrongType(f"{symbol} takes fields and values, not a condition")
+        refuse_hidden(left)
+        refuse_hidden(right)
+
+    def _value(self, read: Read) -> object:
+        left, right = self._sides
+        return _OPERATORS[self._symbol](value_of(left, read), value_of(right, read))
+
+    def _subjects(self) -> Iterator[Subject]:
+        for side in self._sides:
+            yield from subjects_of(side)
+
+    def __repr__(self) -> str:
+        left, right = map(_spelled, self._sides)
+        return f"{left} {self._symbol} {right}"
+
+    def _no_condition(self, *_: object) -> NoReturn:
+        raise WrongType(
+            f"{shown(self)} is a value for update, and cannot be compared. For a condition, give the class a property "
+            "and compare that, or pass a function of the record"
+        )
+
+    __bool__ = __lt__ = __le__ = __gt__ = __ge__ = __eq__ = __ne__ = _no_condition
+    __hash__ = object.__hash__
+
+
+def refuse_hidden(value: object) -> None:
+    """Raise RowError for an attribute of a column itself, where the nested value of that name may be meant."""
+    if name := hidden_name(value):
+        raise RowError(name.advice)
+    refuse_method(value)
+
+
+def refuse_method(value: object) -> None:
+    """Like `refuse_hidden`, but accept the `name` of a column."""
+    if type(value) is MethodType and isinstance(value.__self__, Operand):
+        column, name = value.__self__, value.__name__
+        advice = column._advice_for_hidden(name)  # noqa: SLF001 (it is hidden only from users)
+        raise RowError(f"{column!r}.{name} is a method of the column: {advice}")
+
+
+def _constants(value: object) -> Iterator[object]:
+    """Yield the given values in a change."""
+    if isinstance(value, Formula):
+        for side in value._sides:  # noqa: SLF001 (it is hidden only from users)
+            yield from _constants(side)
+    else:
+        yield value
+
+
+def parts_of(formula: Formula) -> tuple[object, str, Callable[[Any, Any], object], object]:
+    """Return the left side of a formula, the symbol and the function of its operator, and the right side."""
+    (left, right), symbol = formula._sides, formula._symbol  # noqa: SLF001 (they are hidden only from users)
+    return left, symbol, _OPERATORS[symbol], right
+
+
+def value_of(side: object, read: Read) -> Any:
+    """Return the value of a column, a formula or a constant in one row."""
+    if isinstance(side, Operand):
+        return side._value(read)  # noqa: SLF001 (it is hidden only from users)
+    return side
+
+
+def subjects_of(side: object) -> Iterable[Subject]:
+    """Return the fields that a column or a formula reads. A constant reads none."""
+    if isinstance(side, Operand):
+        return side._subjects()  # noqa: SLF001 (as above)
+    return ()
+
+
+def _spelled(side: object) -> str:
+    if isinstance(side, Formula):
+        return f"({side!r})"
+    if isinstance(side, Operand):
+        return repr(side)
+    return shown(side)
+
+
+class Assignments(Generic[R]):
+    """The changes of an update, whose values may be columns or formulas.
+
+    Raises RowError for one of another table. The name or text of a column is refused too, except by an earlier call
+    without formulas of a client that is not `strict`: it may be meant as a label, so that warns and stores it.
+    """
+
+    __slots__ = ("_records", "formulas", "given")
+
+    def __init__(
+        self, records: Records[R], changes: Mapping[str, object], *, is_select: bool = False, strict: bool = False
+    ) -> None:
+        self._records = records
+        self.given = records.reusable(changes)
+        """The values that are the same for all rows."""
+        self.formulas: dict[str, Operand] = {}
+        for name, value in changes.items():
+            if isinstance(value, Operand):
+                check_subjects(records, subjects_of(value), "a value from")
+                self.formulas[name] = value
+                del self.given[name]
+        for name, value in self.given.items():
+            try:
+                refuse_hidden(value)
+                self._refuse_text(name, value)
+            except RowError as error:
+                report(Hazard.COLUMN_AS_TEXT, error, strict=strict or is_select or bool(self.formulas))
+                self.given[name] = unmarked(value)
+        if self.formulas:
+            records.refuse_unknown(self.formulas)
+            for name, formula in self.formulas.items():
+                for value in _constants(formula):
+                    self._refuse_text(name, value)
+
+    def _refuse_text(self, name: str, value: object) -> None:
+        if has_mark(value):
+            raise self._records.error(
+                f"is given {shown(unmarked(value))}, but a column in an f-string {_ONLY_ITS_NAME}", name
+            )
+
+    @property
+    def compute(self) -> Callable[[R], Mapping[str, object]] | None:
+        """The function that gives the other values for a row, or None if there are none."""
+        return self.computed_for if self.formulas else None
+
+    def computed_for(self, record: R) -> dict[str, object]:
+        """Return the values of the formulas. They all see the row as it was before the update. Raises RowError."""
+        read = functools.partial(self._records.get, record)
+        return {name: self._computed(name, formula, read) for name, formula in self.formulas.items()}
+
+    def _computed(self, name: str, formula: Operand, read: Read) -> object:
+        try:
+            return value_of(formula, read)
+        except (TypeError, ArithmeticError) as error:
+            fields = dict.fromkeys(subject.field for subject in subjects_of(formula))
+            row = " and ".join(f"{field}={shown(read(field))}" for field in fields)
+            raise self._records.error(f"cannot be {shown(formula)} in a row with {row}: {error}", name) from error
+
+
+def check_subjects(records: Records[R], subjects: Iterable[Subject], use: str) -> None:
+    """Raise RowError if a field belongs to another table. `use` says what it was to serve for."""
+    for table, cls, field, _ in subjects:
+        if table != records.table or cls is not records.cls:
+            text = f"cannot use {use} field {field!r} of table {table!r} ({cls.__name__}): use its own `c`"
+            raise records.error(text)

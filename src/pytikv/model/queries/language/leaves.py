@@ -1,0 +1,347 @@
+"""Conditions on the value of one field, and whether a value meets them. No I/O.
+
+`columns` makes them from expressions, and `keywords` from keyword arguments. Both convert the values first, so all
+values here are `comparable` and have the type of their field.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import dataclasses
+import decimal
+import functools
+import operator
+from abc import abstractmethod
+from collections.abc import Callable, Collection, Container, Iterable, Sequence
+from typing import Final, cast
+
+from pytikv._dates import datetime
+from pytikv.model.errors import shown
+from pytikv.model.queries.language.conditions import Condition, Read, RowValues
+from pytikv.model.queries.language.values import is_nan
+from pytikv.model.records.values import NUMBERS, Subject, comparable
+
+_BELOW: Final = cast("dict[bool, Callable[[object, object], bool]]", {False: operator.lt, True: operator.le})
+"""The comparison with a bound, by whether the range includes the bound."""
+_OR_EQUAL: Final = {False: "", True: "="}
+_ADDRESS_MODULES: Final = ("ipaddress", "pydantic.networks")
+
+
+@dataclasses.dataclass(frozen=True, slots=True, eq=False, repr=False)
+class Leaf(Condition):
+    """A condition on the value of one field."""
+
+    subject: Subject
+
+    @abstractmethod
+    def accepts(self, value: object) -> bool:
+        """Tell whether a `comparable` value meets the condition."""
+
+    def matches(self, read: Read) -> bool:
+        """See `Condition`."""
+        return self.accepts(comparable(read(self.subject.field)))
+
+    def subjects(self) -> Iterable[Subject]:
+        """See `Condition`."""
+        return (self.subject,)
+
+
+@dataclasses.dataclass(frozen=True, slots=True, eq=False, repr=False)
+class Partial(Leaf):
+    """A condition that Python can evaluate only for some classes of values. It accepts no others; see `misfits`."""
+
+    @abstractmethod
+    def is_misfit(self, value: object) -> bool:
+        """Tell whether a value other than None was not accepted because of its class."""
+
+
+@dataclasses.dataclass(frozen=True, slots=True, eq=False, repr=False)
+class OneOf(Leaf):
+    """The value equals one of `values`."""
+
+    values: Collection[object]
+
+    def accepts(self, value: object) -> bool:
+        """See `Leaf`."""
+        try:
+            return value in self.values
+        except TypeError:  # it has no hash
+            return value in tuple(self.values)
+
+    def constant(self) -> bool | None:
+        """See `Condition`."""
+        if self.values:
+            return None
+        return False
+
+    def list_subject(self) -> Subject:
+        """See `Condition`."""
+        return self.subject
+
+    @classmethod
+    def of_chain(cls, terms: Sequence[Condition], depth: int) -> Condition:
+        """See `Condition`."""
+        lists = cast("Sequence[OneOf]", terms)
+        return one_of(lists[0].subject, [value for term in lists for value in term.values])
+
+    def identity(self) -> object:
+        """See `Condition`. It is that of the keyword form, so a program can change the form and keep its cursors."""
+        texts = sorted(map(_text, self.values))
+        if len(texts) == 1:
+            return texts[0]
+        return texts
+
+    def __repr__(self) -> str:
+        texts = sorted(map(_text, self.values))
+        if len(texts) == 1:
+            return f"c.{self.subject.field} == {texts[0]}"
+        return f"c.{self.subject.field}.in_([{', '.join(texts)}])"
+
+
+def one_of(subject: Subject, values: Iterable[object]) -> OneOf:
+    """Return the condition that a field equals one of some values."""
+    # NaN equals nothing, but `in` would find the same object.
+    kept = tuple([value for value in values if not is_nan(value)])
+    # A validator may have turned a URL or an IP address into its text, as `AfterValidator(str)` does.
+    kept += tuple([str(value) for value in kept if type(value).__module__ in _ADDRESS_MODULES])
+    if len(kept) < 2:
+        return OneOf(subject, kept)
+    try:
+        return OneOf(subject, frozenset(kept))
+    except TypeError:
+        return OneOf(subject, kept)
+
+
+def _text(value: object) -> str:
+    # The order of a set differs from process to process.
+    if isinstance(value, (set, frozenset)):
+        return "{" + ", ".join(sorted(map(_text, value))) + "}"
+    return repr(value)
+
+
+@dataclasses.dataclass(frozen=True, slots=True, eq=False, repr=False)
+class Between(Partial):
+    """The value is in a range. None is no bound. Without any bound, all values are in it, and so is None."""
+
+    low: object
+    high: object
+    includes_low: bool = True
+    includes_high: bool = False
+
+    def accepts(self, value: object) -> bool:
+        """See `Leaf`."""
+        low, high = self.low, self.high
+        if value is None:
+            return low is None and high is None
+        try:
+            if low is not None and not _BELOW[self.includes_low](low, value):
+                return False
+            return high is None or _BELOW[self.includes_high](value, high)
+        except decimal.InvalidOperation:  # NaN, for which floats return False
+            return False
+        except TypeError as error:
+            self._refuse_incomparable(value, error)
+            return False
+
+    def _refuse_incomparable(self, value: object, error: TypeError) -> None:
+        """Raise RowError, unless the field may hold several classes and this value has another than the bounds."""
+        bound = self._bound()
+        text = f"has the value {shown(value)}, not comparable with {shown(bound)}"
+        if isinstance(value, datetime.datetime) and isinstance(bound, datetime.datetime):
+            raise self.subject.error(f"{text}: give both a time zone, or neither") from error
+        if type(value) is type(bound) or (self.subject.is_untyped and not _are_texts_or_numbers(value, bound)):
+            raise self.subject.error(text) from error
+
+    def is_misfit(self, value: object) -> bool:
+        """See `Partial`. A text beside a number is none, because the rules of conditions give that a result."""
+        bound = self._bound()
+        if _are_texts_or_numbers(value, bound):
+            return False
+        try:
+            _BELOW[False](bound, value)
+        except TypeError:
+            return True
+        except decimal.InvalidOperation:  # NaN within a list
+            return False
+        return False
+
+    def _bound(self) -> object:
+        if self.low is None:
+            return self.high
+        return self.low
+
+    def constant(self) -> bool | None:
+        """See `Condition`."""
+        if self.low is None and self.high is None:
+            return True
+        return None
+
+    def __repr__(self) -> str:
+        name = f"c.{self.subject.field}"
+        low = f"{name} >{_OR_EQUAL[self.includes_low]} {self.low!r}"
+        high = f"{name} <{_OR_EQUAL[self.includes_high]} {self.high!r}"
+        if self.high is None:
+            return low
+        if self.low is None:
+            return high
+        return f"({low}) & ({high})"
+
+
+def _are_texts_or_numbers(one: object, other: object) -> bool:
+    return isinstance(one, (str, *NUMBERS)) and isinstance(other, (str, *NUMBERS))
+
+
+def between(
+    subject: Subject, low: object, high: object, *, includes_low: bool = True, includes_high: bool = False
+) -> Leaf:
+    """Return the condition that a field is in a range."""
+    if is_nan(low) or is_nan(high):
+        return OneOf(subject, ())
+    return Between(subject, low, high, includes_low, includes_high)
+
+
+def _is_text_like(value: object, text: str | bytes) -> bool:
+    return isinstance(value, str if isinstance(text, str) else bytes)
+
+
+@dataclasses.dataclass(frozen=True, slots=True, eq=False, repr=False)
+class StartsWith(Partial):
+    """The value is a str or bytes that begins with `text`."""
+
+    text: str | bytes
+
+    def accepts(self, value: object) -> bool:
+        """See `Leaf`."""
+        if isinstance(self.text, str):
+            return isinstance(value, str) and value.startswith(self.text)
+        return isinstance(value, bytes) and value.startswith(self.text)
+
+    def is_misfit(self, value: object) -> bool:
+        """See `Partial`."""
+        return not _is_text_like(value, self.text)
+
+    def __repr__(self) -> str:
+        return f"c.{self.subject.field}.startswith({self.text!r})"
+
+
+@dataclasses.dataclass(frozen=True, slots=True, eq=False, repr=False)
+class EndsWith(Partial):
+    """The value is a str or bytes that ends with `text`."""
+
+    text: str | bytes
+
+    def accepts(self, value: object) -> bool:
+        """See `Leaf`."""
+        if isinstance(self.text, str):
+            return isinstance(value, str) and value.endswith(self.text)
+        return isinstance(value, bytes) and value.endswith(self.text)
+
+    def is_misfit(self, value: object) -> bool:
+        """See `Partial`."""
+        return not _is_text_like(value, self.text)
+
+    def __repr__(self) -> str:
+        return f"c.{self.subject.field}.endswith({self.text!r})"
+
+
+@dataclasses.dataclass(frozen=True, slots=True, eq=False, repr=False)
+class FoldedStartsWith(Partial):
+    """The value is a str whose `casefold()` begins with `text`."""
+
+    text: str
+
+    def accepts(self, value: object) -> bool:
+        """See `Leaf`."""
+        return isinstance(value, str) and value.casefold().startswith(self.text)
+
+    def is_misfit(self, value: object) -> bool:
+        """See `Partial`."""
+        return not isinstance(value, str)
+
+    def __repr__(self) -> str:
+        return f"c.{self.subject.field}.istartswith({self.text!r})"
+
+
+@dataclasses.dataclass(frozen=True, slots=True, eq=False, repr=False)
+class FoldedContains(Partial):
+    """The value is a str whose `casefold()` contains `text`."""
+
+    text: str
+
+    def accepts(self, value: object) -> bool:
+        """See `Leaf`."""
+        return isinstance(value, str) and self.text in value.casefold()
+
+    def is_misfit(self, value: object) -> bool:
+        """See `Partial`."""
+        return not isinstance(value, str)
+
+    def __repr__(self) -> str:
+        return f"c.{self.subject.field}.icontains({self.text!r})"
+
+
+@dataclasses.dataclass(frozen=True, slots=True, eq=False, repr=False)
+class Contains(Leaf):
+    """`part in value`, for a text or a field of unknown type."""
+
+    part: object
+
+    def accepts(self, value: object) -> bool:
+        """See `Leaf`."""
+        try:
+            # A dict or set raises TypeError for a part without a hash, which a search of its elements would not.
+            if isinstance(value, (set, frozenset, dict)) and self.part in value:
+                return True
+            # `part` is `comparable`, so the elements must be too: an enum is searched by its value.
+            if isinstance(value, (list, tuple, set, frozenset, dict)):
+                return self.part in map(comparable, cast("Iterable[object]", value))
+            return value is not None and self.part in cast("Container[object]", value)
+        except (TypeError, ValueError) as error:  # bytes raise ValueError for an int that is no byte
+            raise self.subject.error(
+                f"has the value {shown(value)}, which cannot contain {shown(self.part)}"
+            ) from error
+
+    def __repr__(self) -> str:
+        return f"c.{self.subject.field}.contains({self.part!r})"
+
+
+@dataclasses.dataclass(frozen=True, slots=True, eq=False, repr=False)
+class HasElement(Leaf):
+    """The value is a collection, and one of its elements meets `inner`."""
+
+    inner: Condition
+
+    def matches(self, read: Read) -> bool:
+        """See `Condition`."""
+        if isinstance(read, RowValues) and isinstance(self.inner, OneOf):
+            elements = read.elements(self.subject.field)
+            # A value without a hash is searched element by element.
+            with contextlib.suppress(TypeError):
+                if elements is not None:
+                    return not elements.isdisjoint(self.inner.values)
+        return Leaf.matches(self, read)
+
+    def accepts(self, value: object) -> bool:
+        """See `Leaf`."""
+        if value is None:
+            return False
+        if not isinstance(value, Iterable):
+            raise self.subject.error(f"has the value {shown(value)}, which has no elements")
+        return any(self.inner.matches({self.subject.field: element}.__getitem__) for element in value)
+
+    def list_subject(self) -> Subject:
+        """See `Condition`."""
+        return self.subject
+
+    @classmethod
+    def of_chain(cls, terms: Sequence[Condition], depth: int) -> Condition:
+        """See `Condition`."""
+        parts = cast("Sequence[HasElement]", terms)
+        inner = functools.reduce(operator.or_, [part.inner for part in parts])
+        return HasElement(parts[0].subject, inner.resolved())
+
+    def __repr__(self) -> str:
+        name = f"c.{self.subject.field}"
+        if not isinstance(self.inner, OneOf) or not self.inner.values:
+            return f"any({self.inner!r})"
+        return " | ".join(f"{name}.contains({value})" for value in sorted(map(_text, self.inner.values)))

@@ -1,0 +1,78 @@
+"""Notice the rows for which Python could not evaluate a condition, such as `c.value.startswith("a")` for 5. No I/O.
+
+Only a field that may hold several classes has such *misfits*. A misfit does not meet the condition, just as an index
+does not find it. That may be what the program means, so only a strict client raises, and others get a warning. But
+under a negation the row is selected, and no call changes or deletes a row for that reason.
+"""
+
+from __future__ import annotations
+
+import dataclasses
+from collections.abc import Iterable, Sequence
+from typing import Any, NamedTuple
+
+from pytikv.model.errors import shown
+from pytikv.model.queries.language.conditions import AllOf, AnyOf, Condition, Negation, Read
+from pytikv.model.queries.language.leaves import Leaf, Partial
+from pytikv.model.queries.language.nested import Nested
+from pytikv.model.queries.language.query import Query, QueryWarning
+from pytikv.model.records.classes import Records
+from pytikv.model.records.values import Subject, comparable
+from pytikv.settings.strictness import Hazard, report
+
+
+def watched(conditions: Sequence[Condition], records: Records[Any], query: Query, *, strict: bool) -> list[Condition]:
+    """Return conditions with the same results, which report their misfits. They serve for one run of a query."""
+    rules = _Rules(records, strict, query.changes_rows)
+    return [_watched(condition, rules, query.is_negated, is_nested=False) for condition in conditions]
+
+
+class _Rules(NamedTuple):
+    records: Records[Any]
+    strict: bool
+    changes_rows: bool
+
+
+def _watched(condition: Condition, rules: _Rules, is_negated: bool, is_nested: bool) -> Condition:
+    if isinstance(condition, Leaf):
+        if isinstance(condition, Partial) and (is_nested or rules.records.type_of(condition.subject.field).is_loose):
+            return _Watched(condition, raises=rules.strict or (rules.changes_rows and is_negated))
+    elif isinstance(condition, (AllOf, AnyOf)):
+        parts = [_watched(part, rules, is_negated, is_nested) for part in condition.parts]
+        return type(condition)(tuple(parts), condition.depth)
+    elif isinstance(condition, Negation):
+        return Negation(_watched(condition.inner, rules, not is_negated, is_nested), condition.depth)
+    elif isinstance(condition, Nested):
+        return dataclasses.replace(condition, inner=_watched(condition.inner, rules, is_negated, is_nested=True))
+    return condition
+
+
+class _Watched(Condition):
+    """A condition on one value, which raises RowError for a misfit, or warns of the first one."""
+
+    __slots__ = ("_has_warned", "_leaf", "_raises")
+
+    def __init__(self, leaf: Partial, *, raises: bool) -> None:
+        self._leaf = leaf
+        self._raises = raises
+        self._has_warned = False
+
+    def matches(self, read: Read) -> bool:
+        leaf = self._leaf
+        value = comparable(read(leaf.subject.field))
+        if leaf.accepts(value):
+            return True
+        if value is not None and not self._has_warned and leaf.is_misfit(value):
+            self._report(value)
+        return False
+
+    def _report(self, value: object) -> None:
+        error = self._leaf.subject.error(
+            f"has a value of class {type(value).__name__}, for which Python cannot evaluate {shown(self._leaf)}: put a "
+            "condition that excludes such rows before it, or pass a function of the record instead"
+        )
+        report(Hazard.MISFIT_VALUE, error, strict=self._raises, category=QueryWarning)
+        self._has_warned = True
+
+    def subjects(self) -> Iterable[Subject]:
+        return self._leaf.subjects()

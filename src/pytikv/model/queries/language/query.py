@@ -1,0 +1,97 @@
+"""A query as one immutable value. `Select` and the earlier calls make it, and the planner reads it. No I/O."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import NamedTuple
+
+from pytikv.model.queries.language.conditions import Condition
+from pytikv.model.storage.table_schema import Part, TableSchema
+
+
+class QueryWarning(UserWarning):
+    """A condition of a query may not mean what its author thinks. The message says what to write instead."""
+
+
+class Query(NamedTuple):
+    """Which rows a call is about, in which order, and in which form."""
+
+    conditions: tuple[Condition, ...] = ()
+    """A row must meet all of them."""
+    order: tuple[Part, ...] = ()
+    named: str | None = None
+    """The index that must be used."""
+    reverse: bool = False
+    scan: bool = False
+    """Whether the whole table may be read."""
+    limit: int | None = None
+    where: Callable[[object], object] | None = None
+    """A further condition, as a function of a record."""
+    fields: tuple[str, ...] | None = None
+    """The fields to return in a dict. None: whole records."""
+    offset: int = 0
+    max_sorted: int | None = None
+    """The most rows that may be sorted in memory. None: the key or an index must give the order."""
+    is_select: bool = False
+    """Whether the rules of `Select` apply, and not those of the earlier calls."""
+    takes_any_rows: bool = False
+    """Whether it does not matter which rows `limit` and `offset` leave, as in a count."""
+    anchor: tuple[str, ...] = ()
+    """Fields that the key or index must search, because the query runs once for each of many values of them."""
+    is_strict: bool = False
+    """Whether one of the earlier calls was given a strict client."""
+    changes_rows: bool = False
+    """Whether it chooses rows to update or delete, or is a subquery of such a query."""
+    is_negated: bool = False
+    """Whether it is a subquery under an odd number of negations."""
+    max_distinct: int | None = None
+    """With `distinct`: the most different rows. None without it."""
+
+    @property
+    def is_distinct(self) -> bool:
+        """Whether equal rows are returned once. Whole records differ in their keys anyway."""
+        return self.max_distinct is not None and bool(self.fields)
+
+    @property
+    def is_sliced(self) -> bool:
+        """Whether the query has a limit or an offset."""
+        return self.limit is not None or self.offset > 0
+
+    @property
+    def breaks_ties(self) -> bool:
+        """Whether rows that are equal in `order` must come in the order of their keys, whichever index is used."""
+        if not self.is_select or self.takes_any_rows:
+            return False
+        # Whoever names an index has chosen its order.
+        return bool(self.order) or (self.is_sliced and self.named is None)
+
+    def may_exclude_rows(self, schema: TableSchema) -> bool:
+        """Tell whether the query has a condition that is not true by its form. A named partial index is one."""
+        index = None if self.named is None else schema.indexes.get(self.named)
+        if self.where is not None or (index is not None and index.where is not None):
+            return True
+        return not all(condition.constant() for condition in self.conditions)
+
+    def at_most(self, rows: int) -> Query:
+        """Return the query with a limit of `rows`, unless its own is lower."""
+        if self.limit is not None and self.limit <= rows:
+            return self
+        return self._replace(limit=rows)
+
+    def in_any_order(self) -> Query:
+        """Return a query for the same rows, which has an order only if that chooses them."""
+        if self.is_sliced:
+            return self
+        return self._replace(order=(), takes_any_rows=True)
+
+    def for_counting(self) -> Query:
+        """Return a query for the same number of rows, which wants nothing of them."""
+        if self.is_distinct:
+            return self._replace(order=())
+        return self._replace(order=(), fields=(), takes_any_rows=True)
+
+    def before_distinct(self) -> Query:
+        """Return the query for the rows that `distinct` takes. The order, offset and limit apply to its result."""
+        if not self.is_distinct:
+            return self
+        return self._replace(order=(), offset=0, limit=None, max_distinct=None, takes_any_rows=True)

@@ -1,0 +1,152 @@
+"""Decide whether an access path gives the order of a query, and how. No I/O.
+
+A path is sorted by its parts, and then by the table's key. It can be read from either end. A field that has a single
+value does not affect the order. If leading parts have lists of values, their ranges can be merged by the parts that
+follow.
+
+The earlier calls leave ties as the path has them. A `Select` has them in the order of the table's key, so no other
+field may stand between its order and the key. A path that has them the other way round gets `Ties`.
+"""
+
+from __future__ import annotations
+
+import dataclasses
+from collections.abc import Collection, Iterable, Iterator, Sequence
+
+from pytikv.model.queries.planning.searches import SINGLE
+from pytikv.model.queries.planning.shapes import AccessPath, Shape, Ties
+from pytikv.model.storage.layout import Layout
+from pytikv.model.storage.table_schema import Part
+
+
+class Ordering:
+    """The order of one shape. `elements`: the fields that are indexed by their elements."""
+
+    def __init__(self, layout: Layout, shape: Shape, elements: Collection[str]) -> None:
+        self._layout = layout
+        self._schema = layout.schema
+        self._shape = shape
+        self._kinds = dict(shape.kinds)
+        self._fixed = {field for field, kind in shape.kinds if kind in SINGLE and field not in elements}
+        self.parts = [part for part in shape.order if part.field not in self._fixed]
+        """The order without the fields that have a single value."""
+        self.stated = self._without_implied(self.parts)
+        """Likewise, and without last parts that only repeat how ties are broken."""
+
+    def _without_implied(self, parts: list[Part]) -> list[Part]:
+        # Text keys break ties by their texts, which need not sort like their values.
+        if not self._shape.breaks_ties or self._schema.is_text:
+            return parts
+        key = self._schema.key
+        whole = self._until_unique([*parts, *key])
+        while parts and self._until_unique([*parts[:-1], *key]) == whole:
+            parts = parts[:-1]
+        return parts
+
+    def _until_unique(self, parts: Iterable[Part], after: Sequence[Part] = ()) -> list[Part]:
+        """Return those parts of an order that can tell rows apart which are equal in the parts `after`."""
+        known = self._fixed | {part.field for part in after}
+        found = []
+        for part in parts:
+            if part.field not in known and not known.issuperset(self._schema.key_fields):
+                found.append(part)
+                known.add(part.field)
+        return found
+
+    def arrange(self, path: AccessPath) -> AccessPath | None:
+        """Return a path with the direction and the merge that give the query's order, or None."""
+        if not (self.parts or self._shape.breaks_ties) or self._has_one_row(path):
+            return path
+        # A number has a range for each of its classes, so it does not keep the order of the parts that follow.
+        numbers = [at for at, part in enumerate(path.parts[: path.served], 1) if self._kinds[part.field] == "number"]
+        for merged in range(max(numbers, default=0), path.served - path.ends_in_range + 1):
+            is_backward = self._direction(path, merged)
+            if is_backward is None:
+                continue
+            directed = dataclasses.replace(path, is_backward=is_backward, merged=merged)
+            if not self._shape.breaks_ties:
+                return directed
+            if complete := self._with_ties_by_key(directed):
+                return complete
+        return None
+
+    def _has_one_row(self, path: AccessPath) -> bool:
+        return path.finds_single_keys and all(self._kinds[part.field] in ("value", "number") for part in path.parts)
+
+    def may_replace(self, path: AccessPath, other: AccessPath) -> bool:
+        """Tell whether a path that finds single keys may replace another one, whose order earlier calls keep."""
+        if self._shape.is_select or self._has_one_row(path):
+            return True
+        own, others = self.deciding_parts(path), self.deciding_parts(other)
+        return bool(own) and path.is_backward == other.is_backward and own == others[: len(own)]
+
+    def deciding_parts(self, path: AccessPath) -> list[Part]:
+        """Return the parts by which the rows of a path differ in its order."""
+        parts = dict.fromkeys(self._sorted_by(path, path.merged))
+        return [part for part in parts if part.field not in self._fixed]
+
+    def _direction(self, path: AccessPath, merged: int) -> bool | None:
+        """Tell whether a path must be read backward to give the order. None: it does not give the order."""
+        directions: set[bool] = set()
+        known = set(self._fixed)
+        given = self._sorted_by(path, merged)
+        for wanted in self.stated:
+            if known.issuperset(self._schema.key_fields):
+                break  # no two rows are equal so far
+            part = next((one for one in given if one.field not in known), None)
+            if part is None or part.field != wanted.field:
+                return None
+            directions.add(part.is_descending != wanted.is_descending)
+            known.add(part.field)
+        return None if len(directions) > 1 else True in directions
+
+    def _sorted_by(self, path: AccessPath, merged: int) -> Iterator[Part]:
+        """Yield the parts by which the rows of a path are sorted, if the first `merged` parts are ignored."""
+        index = path.index
+        parts = [(index, part) for at, part in enumerate(path.parts) if at >= merged and not self._is_single(path, at)]
+        # Unique entries do not contain the row's key, so it cannot decide between the entries of different ranges.
+        if index is not None and not (index.is_unique and merged):
+            parts += [(None, part) for part in self._schema.key]
+        for owner, part in parts:
+            if part.field not in self._fixed and not self._layout.serves_range(owner, part):
+                return  # its texts do not sort like its values
+            yield part
+
+    def _is_single(self, path: AccessPath, at: int) -> bool:
+        return at < path.served and self._kinds[path.parts[at].field] in SINGLE
+
+    def _with_ties_by_key(self, path: AccessPath) -> AccessPath | None:
+        """Complete a path that gives the stated order. None: something else than the key decides its ties."""
+        index, key = path.index, self._schema.key
+        by_key = self._until_unique(key, self.stated)
+        if not by_key:
+            return path
+        stored = path.parts if index is None else (*path.parts, *key)
+        fields = [part.field for part in stored]
+        ordered = max([path.merged, *(fields.index(part.field, path.merged) + 1 for part in self.stated)])
+        if index is None:
+            if path.merged or path.is_backward:
+                return dataclasses.replace(path, ties=Ties(ordered, reverse=False))
+            return path
+
+        rest = [part for at, part in enumerate(stored) if at >= ordered and not self._is_single(path, at)]
+        deciding = self._until_unique(rest, self.stated)
+        reverse = deciding == [Part(part.field, not part.is_descending) for part in by_key]
+        if (deciding != by_key and not reverse) or not self._has_keys_after(path, ordered):
+            return None
+        if not self.stated or reverse == path.is_backward:
+            return dataclasses.replace(path, is_backward=reverse)
+        return dataclasses.replace(path, ties=Ties(ordered, reverse))
+
+    def _has_keys_after(self, path: AccessPath, ordered: int) -> bool:
+        """Tell whether the bytes after the first parts of an index can stand for the keys of the rows."""
+        assert path.index is not None
+        reaches_key = ordered > len(path.parts)
+        # Unique entries do not contain the row's key.
+        if path.index.is_unique and (path.merged or reaches_key):
+            return False
+        if self._schema.is_text:
+            # A text sorts differently if another part follows it.
+            rest = enumerate(path.parts[ordered:], ordered)
+            return not reaches_key and all(part.field in self._fixed or self._is_single(path, at) for at, part in rest)
+        return True

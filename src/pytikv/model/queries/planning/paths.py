@@ -1,0 +1,274 @@
+"""Choose the key or index for a query. The choice depends on the query's shape, not on its values. No I/O.
+
+The table's key and each index are possible *access paths*. A path can use the conditions on its leading parts: any
+number of values or lists of values, followed by ranges or prefixes of one part. The path that uses most conditions
+wins; `!=` and `~` exclude few rows, so they count half. Among equals, the best is one that does not end in a range,
+then the key, a unique index, and the one with the fewest parts. The remaining conditions are checked for each row.
+A path that needs only single keys replaces the winner if it gives the rows in the same order.
+
+A partial index is used only if it is named, because it lacks rows. The same is true for an index over
+elements, unless there is a condition on them. If no path can use any condition, the query must read the whole table,
+which it must allow. Without conditions, the query uses the key or the named index.
+
+With text keys, a row that has None in an indexed field has no entry. An index that could miss a row for this reason is
+used only if it is named, and the query reads the whole table if it has no other path.
+
+If the query has an order, only the paths that give it take part (`orders`). Rows are sorted in memory only if no path
+does and the query allows it, or if another path searches more conditions and finds few rows (`narrowing`).
+"""
+
+from __future__ import annotations
+
+import dataclasses
+from collections.abc import Iterator, Mapping
+from typing import Final, Generic, NamedTuple, TypeVar
+
+from pytikv.model.errors import RowError, SchemaError
+from pytikv.model.queries.language.spelling import spelled_part
+from pytikv.model.queries.planning.orders import Ordering
+from pytikv.model.queries.planning.searches import EQUAL, Kind
+from pytikv.model.queries.planning.shapes import AccessPath, Shape
+from pytikv.model.records.classes import Records
+from pytikv.model.storage.layout import Layout, path_name
+from pytikv.model.storage.table_schema import Index, IndexSchema, Part, table_schema
+
+R = TypeVar("R")
+
+
+class _Words(NamedTuple):
+    """What errors tell the caller to write."""
+
+    scan: str
+    sort: str
+    with_index: str
+    without_index: str
+    filters: str
+
+
+_SELECT_WORDS: Final = _Words(
+    scan="call allow_scan()",
+    sort="To sort the matching rows in memory, call allow_sort()",
+    with_index="call using({!r})",
+    without_index="leave out using(), or call allow_sort()",
+    filters="functions, parts of texts, nested values, | across fields",
+)
+_EARLIER_WORDS: Final = _Words(
+    scan="pass scan=True",
+    sort="For a small result, use sorted(table.query(...), key=...) instead",
+    with_index="pass index={!r}",
+    without_index="leave out index=",
+    filters="Not, | across fields",
+)
+
+
+class PathChoice(Generic[R]):
+    """The choice of a path for one shape."""
+
+    def __init__(self, layout: Layout, records: Records[R], shape: Shape) -> None:
+        self._layout = layout
+        self._schema = layout.schema
+        self._records = records
+        self._shape = shape
+        self._kinds: Mapping[str, Kind] = dict(shape.kinds)
+        self._elements = {one.each for one in layout.schema.indexes.values() if one.each is not None}
+        self._ordering = Ordering(layout, shape, self._elements)
+        self._words = _SELECT_WORDS if shape.is_select else _EARLIER_WORDS
+
+    def best(self, *, prefers_keys: bool) -> AccessPath:
+        """Return the best path. Raises RowError if there is none, and says what would help."""
+        shape = self._shape
+        for part in shape.order:
+            if part.field in self._elements:
+                raise self._records.error("is indexed by its elements, so order_by cannot use it", part.field)
+        paths = list(filter(self._searches_anchor, map(self._path, self._candidates())))
+        best = self._best_of(list(filter(None, map(self._ordering.arrange, paths))), prefers_keys=prefers_keys)
+        if best is not None and (best.served or self._may_read_all()):
+            return self._with_narrower(best, paths, prefers_keys=prefers_keys)
+        if shape.breaks_ties:
+            unordered = self._best_of(paths, prefers_keys=prefers_keys)
+            if unordered is not None and (unordered.served or self._may_read_all()):
+                if shape.may_sort:
+                    return dataclasses.replace(unordered, needs_sort=True)
+                if not self._ordering.parts:
+                    raise self._no_key_order(unordered)
+            elif shape.may_sort:
+                raise self._no_path()
+        # With text keys, even an order by fields with a single value rules out indexes.
+        is_for_order = self._ordering.parts or (shape.order and self._schema.is_text)
+        raise self._no_order(has_order=best is not None) if is_for_order else self._no_path()
+
+    def _with_narrower(self, best: AccessPath, paths: list[AccessPath], *, prefers_keys: bool) -> AccessPath:
+        # The children of many parents are read in lockstep, where counting first would double the requests.
+        if not self._shape.breaks_ties or self._shape.anchor or self._reads_single_keys(best):
+            return best
+        other = self._best_of(paths, prefers_keys=prefers_keys)
+        if other is None or self._rank(other)[0] < self._rank(best)[0] + 1:
+            return best
+        return dataclasses.replace(best, narrower=dataclasses.replace(other, needs_sort=True))
+
+    def _searches_anchor(self, path: AccessPath) -> bool:
+        searched = {part.field for part in path.parts[: path.served]}
+        return self._shape.named is not None or searched.issuperset(self._shape.anchor)
+
+    def _best_of(self, paths: list[AccessPath], *, prefers_keys: bool) -> AccessPath | None:
+        best = max(paths, key=self._rank, default=None)
+        if best is None or not prefers_keys or self._reads_single_keys(best):
+            return best
+        direct = [path for path in paths if self._reads_single_keys(path) and self._ordering.may_replace(path, best)]
+        return max(direct, key=self._rank, default=best)
+
+    def _may_read_all(self) -> bool:
+        shape = self._shape
+        if shape.scan or shape.named is not None:
+            return True
+        if shape.is_select or not shape.kinds:
+            return not shape.kinds and not shape.has_function
+        # Programs have always run these queries without scan=True, so they get all their rows instead of an error.
+        passed_over = [one for one in self._schema.indexes.values() if shape.may_be_none.intersection(one.fields)]
+        return not shape.order and any(one.where is None and self._path(one).served for one in passed_over)
+
+    def _rank(self, path: AccessPath) -> tuple[float, ...]:
+        is_unique = path.index is not None and path.index.is_unique
+        is_wide = path.ends_in_range and self._kinds[path.parts[path.served - 1].field] == "except"
+        served = path.served - is_wide / 2
+        is_simple = (not path.ends_in_range, not path.merged, path.ties is None)
+        return (served, *is_simple, path.index is None, is_unique, -len(path.parts))
+
+    def _reads_single_keys(self, path: AccessPath) -> bool:
+        # Any number of rows may have None in a unique index.
+        return path.finds_single_keys and all(self._kinds[part.field] != "none" for part in path.parts)
+
+    def _candidates(self) -> Iterator[IndexSchema | None]:
+        name, indexes = self._shape.named, self._schema.indexes
+        if name is not None:
+            if name not in indexes:
+                raise self._records.error(f"has no index {name!r}; it has {', '.join(indexes) or 'none'}")
+            yield indexes[name]
+            return
+        yield None
+        yield from (one for one in indexes.values() if one.name not in self._shape.left_out and self._has_all_rows(one))
+
+    def _has_all_rows(self, index: IndexSchema) -> bool:
+        """Tell whether every row that can meet the conditions has an entry in an index."""
+        if index.where is not None or (index.each is not None and self._kinds.get(index.each, "filter") == "filter"):
+            return False
+        return self._shape.may_be_none.isdisjoint(index.fields)
+
+    def _path(self, index: IndexSchema | None) -> AccessPath:
+        parts, each = (self._schema.key, None) if index is None else (index.parts, index.each)
+        served = 0
+        for part in parts:
+            kind = self._kinds.get(part.field, "filter")
+            if kind == "filter" or (part.field in self._elements and part.field != each):
+                break
+            if kind in ("prefix", "mixed") and not self._layout.serves_prefix(index, part):
+                break  # in descending order, texts with a common prefix are not one range
+            if kind in ("range", "all", "except", "mixed") and not self._layout.serves_range(index, part):
+                break
+            served += 1
+            if kind not in EQUAL:
+                return AccessPath(index, parts, served, True)
+        return AccessPath(index, parts, served, False)
+
+    # --- errors -------------------------------------------------------------------------------------------------------
+
+    def _no_path(self) -> RowError:
+        schema, error, words = self._schema, self._records.error, self._words
+        scan = f"{words.scan} to read the whole table"
+        usable = [field for field, kind in self._shape.kinds if kind != "filter"]
+        partial = [one.name for one in schema.indexes.values() if one.where is not None and self._path(one).served]
+        if partial:
+            return error(
+                f"has only a partial index for {' and '.join(usable)}, which lacks rows: "
+                f"{words.with_index.format(partial[0])} if you want only its rows, or {scan}"
+            )
+        if not usable:
+            return error(
+                f"can only filter by these conditions ({words.filters}, contains without an index over elements): "
+                f"add another condition, or {scan}"
+            )
+        firsts = {schema.key[0].field, *(one.parts[0].field for one in schema.indexes.values())}
+        if schema.is_text and any(self._path(one).served for one in schema.indexes.values()):
+            return error(f"has text keys, so its indexes lack the rows with None: exclude these rows, or {scan}")
+        if schema.is_text and firsts.intersection(usable):
+            return error(
+                f"has text keys, which do not sort like {' and '.join(sorted(firsts.intersection(usable)))}: add "
+                f"conditions that an index can use (equality, startswith), or {scan}"
+            )
+        advice = f"add an index, or {scan}"
+        if not self._records.fields.keys() >= set(usable):
+            advice += ". An indexed property must depend on the record alone, and not on the clock"
+        return error(f"has no key or index that begins with {' or '.join(usable)}: {advice}")
+
+    def _no_key_order(self, path: AccessPath) -> RowError:
+        """Return the error for a limit or offset without an order, if `path` would choose the rows."""
+        parts = [part for part in self._ordering.deciding_parts(path) if part in path.parts]
+        example = ", ".join(spelled_part(part) for part in parts if part.field not in self._elements)
+        return self._records.error(
+            f"needs an order for first, limit and offset, because {path_name(path.index)} would choose the rows: "
+            f"call order_by({example or '...'}), or allow_sort() for the order of the key"
+        )
+
+    def _no_order(self, *, has_order: bool) -> RowError:
+        """Return the error that names the index to declare. `has_order`: a path gives the order, but reads all rows."""
+        error, order = self._records.error, ", ".join(map(spelled_part, self._shape.order))
+        words = self._words
+        for part in self._ordering.parts:
+            if not self._can_index(part.field):
+                return error(f"cannot be a part of an index, so order_by cannot use it. {words.sort}", part.field)
+        if self._shape.named is not None:
+            return error(f"cannot give the order {order} by index {self._shape.named!r}: {words.without_index}")
+        for one in self._schema.indexes.values():
+            path = None if one.where is None else self._ordering.arrange(self._path(one))
+            if path is not None and (path.served or not self._shape.kinds):
+                text = f"has only a partial index with the order {order}, which lacks rows"
+                return error(f"{text}: {words.with_index.format(one.name)} if you want only its rows. {words.sort}")
+        index = self._wanted_index()
+        path = self._ordering.arrange(self._path(index))
+        is_descending = any(part.is_descending for part in index.parts)
+        lacks_rows = self._schema.is_text and not self._has_all_rows(index)
+        if self._schema.is_text and (path is None or lacks_rows or is_descending):
+            return error(f"has text keys, which cannot give the order {order}. {words.sort}")
+        scan = f"{words.scan} to read the whole table in this order"
+        if self._path(index).served or not (self._shape.kinds or self._shape.has_function):
+            advice = f"declare {_declaration(index)}" + (f", or {scan}" if has_order else "")
+        else:
+            advice = f"a condition other than equality on another field is only a filter, so {scan}"
+            advice += "" if has_order else f", and declare {_declaration(index)}"
+        asked = f" by {' and '.join(self._kinds)}" if self._kinds else ""
+        return error(f"has no key or index that finds rows{asked} in the order {order}: {advice}. {words.sort}")
+
+    def _wanted_index(self) -> IndexSchema:
+        """Return an index for the query: first the fields that have given values, then the order."""
+        in_order = {part.field for part in self._ordering.parts}
+        equal = [field for field, kind in self._shape.kinds if kind in EQUAL and field not in in_order]
+        each = next((field for field in equal if field in self._elements), None)
+        leading = [
+            field for field in equal if field == each or (field not in self._elements and self._can_index(field))
+        ]
+        order = self._ordering.stated
+        if all(part.is_descending for part in order):
+            order = [Part(part.field) for part in order]  # it is read backward, and text keys have no Desc
+        parts = (*map(Part, leading), *order) or tuple(self._ordering.parts)
+        name = "_".join(part.field for part in parts).lstrip("_")[:56]
+        while name in self._schema.indexes:
+            name += "2"
+        return IndexSchema(name, parts, each=each)
+
+    def _can_index(self, field: str) -> bool:
+        schema = self._schema
+        try:
+            index = [Index(field, name="trial")]
+            table_schema(schema.name, self._records, key=schema.key_fields, index=index, groups=schema.groups)
+        except SchemaError:
+            return False
+        return True
+
+
+def _declaration(index: IndexSchema) -> str:
+    arguments = [
+        *map(spelled_part, index.parts),
+        *([f"each={index.each!r}"] if index.each else []),
+        *([f"name={index.name!r}"] if index.name != "_".join(index.fields) else []),
+    ]
+    return f"Index({', '.join(arguments)})"

@@ -1,0 +1,210 @@
+"""A plan: the ranges that a query reads, and the conditions that it checks for each row. No I/O."""
+
+from __future__ import annotations
+
+import bisect
+import dataclasses
+import operator
+from collections.abc import Callable, Mapping, Sequence
+from typing import Final, NamedTuple
+
+from pytikv.model.queries.language.conditions import Condition
+from pytikv.model.queries.language.subqueries import Results, Use
+from pytikv.model.queries.planning.density import Density
+from pytikv.model.queries.planning.shapes import Ties
+from pytikv.model.storage.layout import Layout, Range, Span, path_name
+from pytikv.model.storage.table_schema import IndexSchema, Part
+
+_MANY_TERMS: Final = 8
+
+
+class IndexFacts(NamedTuple):
+    """What all plans with one index have in common. The defaults are those of the key."""
+
+    held: frozenset[str] = frozenset()
+    """The fields that can be read from its entries."""
+    identity: str = "None"
+    """Its part of `Plan.identity`."""
+
+
+class Pending(NamedTuple):
+    """The subqueries that a plan waits for, and the function that plans again with their results."""
+
+    subqueries: Sequence[Use]
+    plan_with: Callable[[Results], Plan]
+    changes_rows: bool
+    """As in the `Query` that has the subqueries."""
+
+
+@dataclasses.dataclass(slots=True)
+class Plan:
+    """How to run a query. A *position* is a stored key of its ranges, without the head."""
+
+    layout: Layout
+    index: IndexSchema | None
+    """The index to use, or None for the key."""
+    spans: list[list[Span]]
+    """Groups of ranges, read one after the other. The ranges of a group must be merged by `rank`."""
+    filters: list[Condition]
+    """Conditions to check for each row."""
+    reverse: bool
+    facts: IndexFacts
+    ignored: Mapping[bytes, int]
+    """If lists of values are merged: for the start of each range, the length of the values that the order ignores."""
+    conditions: Sequence[Condition] = ()
+    """All conditions of the query, also those that the ranges meet."""
+    points: frozenset[bytes] = frozenset()
+    """The starts of the ranges that hold no other key than their start. Each has a single span, even with shards."""
+    point_shards: int = 1
+    """How often `identity` has the range of a point. The cursors of earlier versions have it for each shard."""
+    merged: int = 0
+    """The number of leading parts that the order ignores."""
+    ties: Ties | None = None
+    sort: tuple[Part, ...] | None = None
+    """The order in which the rows are sorted in memory. Positions are then those of `sorting`."""
+    has_repeats: bool = False
+    """Whether the ranges may hold several entries of one row."""
+    has_subqueries: bool = False
+    density: Density | None = dataclasses.field(default=None, compare=False)
+    """Set if the ranges are those of single values with small entries, which `bridges` may read together."""
+    pending: Pending | None = None
+    """If this is set, the plan only shows the path. Its ranges and filters lack the values of the subqueries."""
+    fallback: Callable[[], Plan | None] = dataclasses.field(default=lambda: None, compare=False)
+    """Returns the next best plan, for when the index is not built. None if there is no other plan."""
+    narrower: Callable[[], Plan | None] = dataclasses.field(default=lambda: None, compare=False)
+    """Returns a plan that searches more conditions and sorts its rows, for when they are few; see `narrowing`."""
+    is_narrower: bool = False
+    """Whether `narrower` of another plan has made this one. It may then sort without `allow_sort`."""
+    _ranges: list[Range] | None = dataclasses.field(default=None, compare=False)
+    _heads: frozenset[bytes] = dataclasses.field(default=frozenset(), compare=False)
+    _terms: int | None = dataclasses.field(default=None, compare=False)
+
+    @property
+    def head_size(self) -> int:
+        """The number of bytes before the position in a stored key."""
+        return len(self.spans[0][0].head)
+
+    def filtered_fields(self) -> list[str]:
+        """Return the fields that the filters read."""
+        return list(dict.fromkeys([subject.field for one in self.filters for subject in one.subjects()]))
+
+    def has_many_terms(self) -> bool:
+        """Tell whether the filters have so many comparisons that preparing the values of a row pays off."""
+        if self._terms is None:
+            self._terms = sum(1 for one in self.filters for _ in one.subjects())
+        return self._terms > _MANY_TERMS
+
+    def describe(self) -> str:
+        """Describe what is read, for people."""
+        count = sum(map(len, self.spans))
+        merged = ", merged" if self.ignored else ""
+        turned = ", from the end" if self.reverse else ""
+        rest = f", filtered by {' and '.join(self.filtered_fields())}" if self.filters else ""
+        ranges = f"{count} range{'' if count == 1 else 's'}"
+        if self.pending is not None:
+            ranges = "after a subquery, ranges"
+        if self.sort is not None:
+            rest += ", sorted in memory"
+        return f"{ranges} of {path_name(self.index)}{merged}{turned}{rest}"
+
+    def identity(self, *, by_name: bool = False) -> str:
+        """Return a text that identifies the query in every process, for cursors. `by_name`: as version 0.1 did."""
+        if self.has_subqueries:
+            # The ranges change with the results of the subqueries, and a cursor must outlast that.
+            text = repr((self.facts.identity, sorted(map(repr, self.conditions)), self.reverse, self.merged))
+        else:
+            text = self._identity_of_ranges(by_name=by_name)
+        if self.ties is not None:
+            text += f" ties {tuple(self.ties)}"
+        if self.sort is not None:
+            text += f" sorted {[(str(part.field), part.is_descending) for part in self.sort]}"
+        return text
+
+    def _identity_of_ranges(self, *, by_name: bool) -> str:
+        ranges = [
+            [(start, end) for _, start, end in group for _ in range(self.point_shards if start in self.points else 1)]
+            for group in self.spans
+        ]
+        filters = [(next(iter(one.subjects())).field, one.identity()) for one in self.filters] if self.filters else []
+        if len(filters) > 1:
+            filters.sort(key=lambda pair: (pair[0], repr(pair[1])))
+        index = repr(self.index and self.index.name) if by_name else self.facts.identity
+        # The text is the repr of a tuple that begins with the index.
+        return f"({index}, {repr((ranges, filters, self.reverse, *self.ignored.values()))[1:]}"
+
+    def holds(self, key: bytes) -> bool:
+        """Tell whether a stored key is in one of the ranges."""
+        size = self.head_size
+        return self._start_of(key[size:]) is not None and key[:size] in self._heads
+
+    def _start_of(self, position: bytes) -> bytes | None:
+        """Return the start of the range that has a position, or None."""
+        # A row may have as many entries as the plan has ranges, so each is found by bisection.
+        if self._ranges is None:
+            spans = [span for group in self.spans for span in group]
+            self._heads = frozenset(span.head for span in spans)
+            self._ranges = sorted({(span.start, span.end) for span in spans})
+        at = bisect.bisect_right(self._ranges, position, key=operator.itemgetter(0)) - 1
+        if at < 0 or position >= self._ranges[at][1]:
+            return None
+        return self._ranges[at][0]
+
+    def rank(self, position: bytes) -> tuple[bytes, bytes]:
+        """Return the sort key of a position in ascending order: the bytes that the order uses, and the ignored ones."""
+        if not self.ignored:
+            return position, b""
+        cut = self.ignored_at(position)
+        return position[cut:], position[:cut]
+
+    def ignored_at(self, position: bytes) -> int:
+        """Return the number of bytes of a position that the order ignores."""
+        if not self.ignored:
+            return 0
+        start = self._start_of(position)
+        if start is None:
+            # A subquery no longer gives the value at which a cursor stands.
+            return self.layout.leading_size(self.index, position, self.merged)
+        return self.ignored[start]
+
+    def within(self, low: bytes, high: bytes) -> Plan:
+        """Return the plan for those positions in which the bytes that the order uses are in a half-open range."""
+        groups, ignored = [], {}
+        for group in self.spans:
+            kept = []
+            for head, start, end in group:
+                own = start[: self.ignored.get(start, 0)]
+                span = Span(head, max(start, own + low), min(end, own + high))
+                if span.start < span.end:
+                    kept.append(span)
+                    ignored[span.start] = len(own)
+            if kept:
+                groups.append(kept)
+        return dataclasses.replace(self, spans=groups, ignored=ignored if self.ignored else {}, _ranges=None)
+
+    def following(self, position: bytes | None) -> list[list[Span]]:
+        """Return the groups of ranges that follow a position, in the order of the query. None is the beginning."""
+        groups = self.spans if position is None else self._after(position)
+        if self.ignored and groups and all(span.start in self.points for span in groups[0]):
+            # The order of single keys is known before they are read.
+            return [[span] for span in sorted(groups[0], key=lambda span: self.rank(span.start), reverse=self.reverse)]
+        return groups
+
+    def _after(self, position: bytes) -> list[list[Span]]:
+        def is_left(group: list[Span]) -> bool:
+            return group[0].start < position if self.reverse else group[0].end > position
+
+        at = 0 if self.ignored else bisect.bisect_left(self.spans, True, key=is_left)
+        rank = self.rank(position)
+        reached = []
+        for span in self.spans[at] if at < len(self.spans) else ():
+            rest = self._following(span, self.ignored.get(span.start, 0), *rank)
+            if rest.start < rest.end and (rest.start == span.start or span.start not in self.points):
+                reached.append(rest)
+        later = self.spans[at + 1 :]
+        return [reached, *later] if reached else later
+
+    def _following(self, span: Span, cut: int, used: bytes, ignored: bytes) -> Span:
+        own = span.start[:cut]
+        if self.reverse:
+            return Span(span.head, span.start, min(span.end, own + used + (b"\0" if own < ignored else b"")))
+        return Span(span.head, max(span.start, own + used + (b"" if own > ignored else b"\0")), span.end)

@@ -1,0 +1,185 @@
+"""Find plans from which aggregates can be computed with fewer reads than from the query's own plan. No I/O.
+
+The planner goes by the conditions and the order of a query. Aggregates need no order and few fields, so an index that
+has these fields saves reading the rows, and one with the order of `Min` or `Max` saves all entries but one. Such an
+index is taken only if it searches every condition that the query's own plan searches.
+"""
+
+from __future__ import annotations
+
+import dataclasses
+import enum
+from collections.abc import Iterator, Sequence
+from typing import Generic, TypeVar
+
+from pytikv.model.errors import RowError
+from pytikv.model.queries.language.aggregates import Aggregate, Max, Min, field_of
+from pytikv.model.queries.language.columns import FieldTypes
+from pytikv.model.queries.language.query import Query
+from pytikv.model.queries.planning.planner import KEPT_BY_KEYS, Planner
+from pytikv.model.queries.planning.plans import Plan
+from pytikv.model.queries.planning.shortcuts import needs_of
+from pytikv.model.records.values import ValueType
+from pytikv.model.rows.by_key import Rows
+from pytikv.model.storage.table_schema import IndexSchema, Part
+
+R = TypeVar("R")
+
+
+class Sources(Generic[R]):
+    """The ways to read some fields of the rows of a query.
+
+    Args:
+        rows: The table's rows.
+        types: The types of its fields.
+        planner: Its planner.
+        plan: The query's own plan.
+        query: The query.
+        fields: The fields and properties that are needed.
+        each: The field of which the elements are needed, if any.
+    """
+
+    def __init__(
+        self,
+        rows: Rows[R],
+        types: FieldTypes[R],
+        planner: Planner[R],
+        plan: Plan,
+        query: Query,
+        fields: tuple[str, ...],
+        each: str | None = None,
+    ) -> None:
+        self._rows = rows
+        self._types = types
+        self._planner = planner
+        self._plan = plan
+        self._fields = fields
+        self._each = each
+        # The conditions of the plan have the results of the subqueries.
+        self.query = self._reading(query._replace(conditions=tuple(plan.conditions)), fields)
+        """The query, which returns dicts of the fields, or records if one is a property."""
+
+    def _reading(self, query: Query, fields: tuple[str, ...]) -> Query:
+        has_property = not self._rows.records.fields.keys() >= set(fields)
+        return query._replace(fields=None if has_property else fields)
+
+    def kind_of(self, field: str) -> ValueType:
+        """Return the type of the values that are needed of a field."""
+        return self._types.of_element(field) if field == self._each else self._types.of(field)
+
+    def is_as_narrow(self, plan: Plan) -> bool:
+        """Tell whether a plan searches all conditions that the query's own plan searches."""
+        own = self._plan
+        # A condition on a field with several classes may be searched, and yet remain a filter.
+        if any(self._types.searched(field).is_loose for field in own.filtered_fields()):
+            return not plan.filters
+        return set(plan.filters) <= set(own.filters)
+
+    # --- all rows -----------------------------------------------------------------------------------------------------
+
+    def best(self) -> Plan:
+        """Return a plan that reads no rows if there is one. Its last fallback is the query's own plan."""
+        best = self._plan
+        if self.query.is_sliced or not self._fields or self.is_direct(best):
+            return best
+        others = list(self._by_other_indexes())
+        direct = [plan for plan in others if self.is_direct(plan)]
+        covering = []
+        if self._each is None and not self._is_covered(best):
+            covering = [plan for plan in others if self._is_covered(plan)]
+        for plan in reversed(direct or covering):
+            best = _before(plan, best)
+        return best
+
+    def _by_other_indexes(self) -> Iterator[Plan]:
+        for index in self._rows.schema.indexes.values():
+            if not self._has_all_entries(index) or not {*index.fields, *index.covering}.intersection(self._fields):
+                continue
+            try:
+                plan = self._planner.plan(self.query._replace(named=index.name))
+            except RowError:
+                # The index cannot search these values, but the rows can still be read.
+                continue
+            if self._each is not None:
+                plan = dataclasses.replace(plan, has_repeats=False)
+            if self.is_as_narrow(plan):
+                yield plan
+
+    def _has_all_entries(self, index: IndexSchema) -> bool:
+        """Tell whether an index has one entry for each row of the query, or for each element that is needed."""
+        query = self.query
+        if index.each != self._each:
+            return False
+        if query.named != index.name and (query.named is not None or index.where is not None):
+            return False
+        # With text keys, None has no entry, and the type of an element is lost.
+        if self._rows.schema.is_text:
+            return index.each is None and not any(self._types.of(field).allows_none for field in index.fields)
+        # A condition on one element would hide the other elements of its rows.
+        return self._each not in {subject.field for condition in query.conditions for subject in condition.subjects()}
+
+    def _is_covered(self, plan: Plan) -> bool:
+        return needs_of(self._rows, plan, self.query).from_entries
+
+    def is_direct(self, plan: Plan) -> bool:
+        """Tell whether each entry in the ranges of a plan counts once, and has all fields."""
+        index = plan.index
+        if index is None or self.query.is_sliced:
+            return False
+        if self._each is not None and not self._has_all_entries(index):
+            return False
+        if not all(self.is_in_key(index, field) or self._is_held(plan, field) for field in self._fields):
+            return False
+        return needs_of(self._rows, plan, self.query._replace(fields=())).keys_only
+
+    def _is_held(self, plan: Plan, field: str) -> bool:
+        return field != self._each and field in plan.facts.held and field in self._rows.records.fields
+
+    def is_in_key(self, index: IndexSchema, field: str) -> bool:
+        """Tell whether the keys of an index have the values of a field, or for an enum those of its members."""
+        kind = self.kind_of(field)
+        classes = set(kind.classes or (object,)) - {type(None)}
+        if field not in index.fields or (field == index.each) != (field == self._each):
+            return False
+        if len(classes) != 1 or kind.is_loose:
+            return False
+        (cls,) = classes
+        if issubclass(cls, enum.Enum):
+            return KEPT_BY_KEYS.issuperset(kind.key_classes or (object,))
+        return cls in KEPT_BY_KEYS
+
+    # --- one row ------------------------------------------------------------------------------------------------------
+
+    def ends(self, aggregates: Sequence[Aggregate]) -> list[tuple[Plan, Query]] | None:
+        """Return a plan and a query for the one row that decides each aggregate. None unless all have such a row."""
+        found = []
+        for aggregate in aggregates:
+            query = self._query_for_end(aggregate)
+            if query is None:
+                return None
+            try:
+                plan = self._planner.plan(query)
+            except RowError:
+                # No key or index has this order.
+                return None
+            if not self.is_as_narrow(plan):
+                return None
+            found.append((plan, query))
+        return found
+
+    def _query_for_end(self, aggregate: Aggregate) -> Query | None:
+        field, query = field_of(aggregate), self.query
+        if field is None or not isinstance(aggregate, (Min, Max)) or query.is_sliced:
+            return None
+        kind = self._types.of(field)
+        # Keys sort different classes apart, also among the members of tuples.
+        if kind.is_loose or kind.may_be(tuple):
+            return None
+        if kind.allows_none:
+            query = query._replace(conditions=(*query.conditions, ~self._types.column(field).in_([None])))
+        order = (Part(field, isinstance(aggregate, Max)),)
+        return self._reading(query._replace(order=order, limit=1, max_sorted=None, takes_any_rows=True), (field,))
+
+
+def _before(plan: Plan, fallback: Plan) -> Plan:
+    return dataclasses.replace(plan, fallback=lambda: fallback)

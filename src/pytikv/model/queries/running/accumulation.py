@@ -1,0 +1,209 @@
+"""The step of a query that takes pages of rows, and keeps the aggregates of each group. No I/O.
+
+It keeps no row, so its memory grows with the groups alone. A page comes as a list of values for each field, because a
+Python call for each row would cost more than decoding the row.
+"""
+
+from __future__ import annotations
+
+import collections
+import decimal
+import math
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from typing import Any, NamedTuple, cast
+
+from pytikv.model.errors import RowError, shown
+from pytikv.model.queries.language.aggregates import Aggregate, Avg, Count, Max, Sum
+from pytikv.model.queries.language.columns import Column, name_of
+from pytikv.model.queries.language.formulas import Formula, parts_of, subjects_of, value_of
+from pytikv.model.queries.language.values import is_nan
+from pytikv.model.queries.running.arithmetic import EXACT, MAX_DIGITS, Extreme, Tally, Total, rank
+from pytikv.model.records.classes import Records
+from pytikv.model.storage.table_schema import Part
+
+_State = Tally | Extreme | Total
+
+
+class ColumnPage(NamedTuple):
+    """Some rows: their number, and their values in each field that is needed."""
+
+    size: int
+    columns: Mapping[str, Sequence[Any]]
+
+
+def with_one_nan(values: Sequence[object]) -> Iterable[object]:
+    """Return the groups of some values. NaN does not equal itself, so each is replaced by the same object."""
+    if {float, decimal.Decimal}.isdisjoint(map(type, values)):
+        return values
+    return [math.nan if is_nan(value) else value for value in values]
+
+
+def elements_of(values: Sequence[object]) -> Iterator[object]:
+    """Yield the distinct elements of each collection."""
+    for value in values:
+        if value is not None:
+            yield from dict.fromkeys(cast("Iterable[object]", value))
+
+
+def elements_or_values(values: Sequence[object]) -> Iterator[object]:
+    """Like `elements_of`, for a field without a type. Each row's value decides whether it has elements."""
+    return elements_of([one if isinstance(one, (list, set, frozenset, dict)) else [one] for one in values])
+
+
+class Totals(NamedTuple):
+    """What to compute from the rows of a query."""
+
+    method: str
+    """The call that asks for it, for errors."""
+    aggregates: Mapping[str, Aggregate]
+    """As `checked_aggregates` returns them."""
+    groups: tuple[Part, ...] = ()
+    """The fields to group by, which are also the order of the result. Without any, all rows are one group."""
+    max_groups: int | None = None
+    keys_of: Callable[[Sequence[object]], Iterable[object]] = with_one_nan
+    """Gives the groups for the values of a field. Only a count by one field may put a row into several groups."""
+
+    def fields(self) -> tuple[str, ...]:
+        """Return the fields and properties that are needed of each row."""
+        computed = [subject.field for one in self.aggregates.values() for subject in subjects_of(one.of)]
+        return tuple(dict.fromkeys([*(part.field for part in self.groups), *computed]))
+
+
+class Accumulation:
+    """The state of some `Totals` while the rows of a table arrive. The methods raise RowError."""
+
+    def __init__(self, records: Records[Any], totals: Totals) -> None:
+        self.sizes = collections.Counter[Any]()
+        """The number of rows in each group. With several fields to group by, or with none, its key is a tuple."""
+        self._records = records
+        self._totals = totals
+        self._fields = [part.field for part in totals.groups]
+        self._states: dict[str, dict[object, _State]] = {
+            name: {} for name, aggregate in totals.aggregates.items() if aggregate.of is not None
+        }
+
+    def add(self, page: ColumnPage) -> None:
+        """Take a page of rows."""
+        keys = self._counted(page)
+        for name, states in self._states.items():
+            aggregate = self._totals.aggregates[name]
+            try:
+                lots = _by_group(keys, _values(aggregate.of, page))
+                with decimal.localcontext(EXACT):
+                    for key, values in lots.items():
+                        if key not in states:
+                            states[key] = _new_state(aggregate)
+                        states[key].add(values)
+            except (TypeError, ArithmeticError) as error:
+                raise self._failure(aggregate, error) from error
+
+    def _counted(self, page: ColumnPage) -> Sequence[object] | None:
+        """Count the rows of a page, and return the group of each. None if there is only one group."""
+        totals = self._totals
+        if not self._fields:
+            self.sizes[()] += page.size
+            return None
+        try:
+            columns = [totals.keys_of(page.columns[field]) for field in self._fields]
+            keys: list[object] = list(columns[0] if len(columns) == 1 else zip(*columns, strict=True))
+            self.sizes.update(keys)
+        except TypeError as error:
+            raise self._unusable(f"cannot use as keys: {error}") from error
+        if totals.max_groups is not None and len(self.sizes) > totals.max_groups:
+            option = "max_rows" if totals.method == "distinct" else "max_groups"
+            raise self._records.error(
+                f"has more than {totals.max_groups} different values of {' and '.join(self._fields)} for this query: "
+                f"add a condition, or raise {option} of {totals.method}"
+            )
+        return keys
+
+    def result(self) -> list[dict[str, Any]]:
+        """Return a dict of the fields and aggregates for each group, in the order of the groups."""
+        if not self._fields:
+            return [self._aggregates_of(())]
+        rows = []
+        for key in self.sizes:
+            values = (key,) if len(self._fields) == 1 else key
+            rows.append(dict(zip(self._fields, values, strict=True)) | self._aggregates_of(key))
+        # Sorting is stable, so the last field comes first.
+        for part in reversed(self._totals.groups):
+            self._sort(rows, part)
+        return rows
+
+    def _sort(self, rows: list[dict[str, Any]], part: Part) -> None:
+        try:
+            rows.sort(key=lambda row: rank(row[part.field]), reverse=part.is_descending)
+        except TypeError as error:
+            text = f"has values that {self._totals.method} cannot sort: {error}"
+            raise self._records.error(text, part.field) from error
+
+    def _aggregates_of(self, key: object) -> dict[str, Any]:
+        found: dict[str, Any] = {}
+        for name, aggregate in self._totals.aggregates.items():
+            if aggregate.of is None:
+                found[name] = self.sizes[key]
+                continue
+            state = self._states[name].get(key) or _new_state(aggregate)
+            try:
+                found[name] = state.result()
+            except (TypeError, ArithmeticError) as error:
+                raise self._failure(aggregate, error) from error
+        return found
+
+    def _unusable(self, reason: str) -> RowError:
+        if len(self._fields) == 1:
+            return self._records.error(f"has values that {self._totals.method} {reason}", self._fields[0])
+        return self._records.error(f"has values in {' or '.join(self._fields)} that {self._totals.method} {reason}")
+
+    def _failure(self, aggregate: Aggregate, error: Exception) -> RowError:
+        # The errors of Decimals have no text of their own.
+        if isinstance(error, ZeroDivisionError):
+            reason = "a row divides by zero"
+        elif isinstance(error, decimal.Inexact):
+            reason = f"the exact result has more than {MAX_DIGITS} digits"
+        elif isinstance(error, decimal.DecimalException):
+            reason = f"a Decimal signals {type(error).__name__}"
+        else:
+            reason = str(error)
+        return self._records.error(f"cannot compute {shown(aggregate)}: {reason}")
+
+
+def _new_state(aggregate: Aggregate) -> _State:
+    if isinstance(aggregate, Count):
+        return Tally()
+    if isinstance(aggregate, (Sum, Avg)):
+        return Total(is_mean=isinstance(aggregate, Avg))
+    return Extreme(is_greatest=isinstance(aggregate, Max))
+
+
+def _by_group(keys: Sequence[object] | None, values: Sequence[object]) -> Mapping[object, Sequence[object]]:
+    """Return the values of each group, without None."""
+    if keys is None:
+        return {(): [value for value in values if value is not None]}
+    lots = collections.defaultdict[object, list[object]](list)
+    for key, value in zip(keys, values, strict=True):
+        if value is not None:
+            lots[key].append(value)
+    return lots
+
+
+def _values(operand: object, page: ColumnPage) -> Sequence[Any]:
+    """Return the value of a formula, a column or a constant in each row."""
+    if isinstance(operand, Formula):
+        return _computed(operand, page)
+    if not isinstance(operand, Column):
+        return [operand] * page.size
+    (subject,) = subjects_of(operand)
+    values = page.columns[subject.field]
+    if subject.field == name_of(operand):
+        return values
+    # The column is a nested value.
+    return [value_of(operand, {subject.field: value}.__getitem__) for value in values]
+
+
+def _computed(formula: Formula, page: ColumnPage) -> list[object]:
+    left, symbol, apply, right = parts_of(formula)
+    pairs = zip(_values(left, page), _values(right, page), strict=True)
+    # A quotient may have no end, so the caller's context rounds it.
+    with decimal.localcontext(EXACT if symbol in ("+", "-", "*") else None):
+        return [None if one is None or other is None else apply(one, other) for one, other in pairs]

@@ -1,0 +1,177 @@
+"""Read the rows of a query into an `Accumulation`, for `aggregate`, `group_by`, `distinct` and `count_by`.
+
+`sources` chooses what to read. All reads go through `RowPages`, so a serializable transaction depends on the ranges and
+fields that were used, as it does for any query.
+"""
+
+from __future__ import annotations
+
+import typing
+from collections.abc import Sequence
+from typing import Any, Generic, TypeVar
+
+from pytikv.client.txn.for_tables.access import Reader
+from pytikv.model.errors import SchemaError
+from pytikv.model.queries.language.aggregates import refuse_collection
+from pytikv.model.queries.language.columns import FieldTypes, has_elements
+from pytikv.model.queries.language.query import Query
+from pytikv.model.queries.planning.planner import Planner
+from pytikv.model.queries.planning.plans import Plan
+from pytikv.model.queries.planning.sources import Sources
+from pytikv.model.queries.running.accumulation import Accumulation, ColumnPage, Totals, elements_of, elements_or_values
+from pytikv.model.queries.running.observing import noted
+from pytikv.model.queries.running.pages import RowPages, trusts_entries
+from pytikv.model.queries.running.settling import settled, with_subqueries
+from pytikv.model.records.fields import Field
+from pytikv.model.records.hints import arms_but_none, is_a
+from pytikv.model.rows.by_key import Rows
+from pytikv.model.storage.entry_pages import EntryPage
+from pytikv.model.storage.table_schema import Part
+
+R = TypeVar("R")
+
+
+class Grouping(Generic[R]):
+    """Runs the queries of one table whose results are computed from many rows."""
+
+    def __init__(self, rows: Rows[R], types: FieldTypes[R], planner: Planner[R]) -> None:
+        self._rows = rows
+        self._types = types
+        self._planner = planner
+
+    async def aggregate(self, txn: Reader, query: Query, totals: Totals) -> dict[str, Any]:
+        """Return the aggregates of all rows."""
+        plan = await with_subqueries(txn, self._planner.plan(query))
+        sources = self._sources(plan, query, totals)
+        ends = await self._settled_ends(txn, sources, totals)
+        if ends is None:
+            return (await self._accumulated(txn, plan, sources, totals)).result()[0]
+        found: dict[str, Any] = {}
+        for (name, aggregate), end in zip(totals.aggregates.items(), ends, strict=True):
+            single = totals._replace(aggregates={name: aggregate})
+            found |= (await self._of_rows(txn, *end, single)).result()[0]
+        return found
+
+    async def groups(self, txn: Reader, query: Query, totals: Totals) -> list[dict[str, Any]]:
+        """Return the fields and aggregates of each group."""
+        plan = await with_subqueries(txn, self._planner.plan(query))
+        return (await self._accumulated(txn, plan, self._sources(plan, query, totals), totals)).result()
+
+    async def distinct(self, txn: Reader, query: Query) -> list[dict[str, Any]]:
+        """Return the rows of a query with `distinct`. They are groups without aggregates."""
+        rows = await self.groups(txn, query.before_distinct(), self._totals_of_distinct(query))
+        fields = query.fields or ()
+        return [{field: row[field] for field in fields} for row in rows[query.offset :][: query.limit]]
+
+    def plan_of_distinct(self, query: Query) -> Plan:
+        """Return the plan by which `distinct` reads. Raises the errors that do not depend on the rows."""
+        totals, query = self._totals_of_distinct(query), query.before_distinct()
+        plan = self._planner.plan(query)
+        if plan.pending is not None:
+            return plan
+        return self._sources(plan, query, totals).best()
+
+    def _totals_of_distinct(self, query: Query) -> Totals:
+        fields = query.fields or ()
+        order = {part.field: part for part in query.order}
+        for field in order:
+            if field not in fields:
+                text = "is not returned by this distinct query, so it cannot be its order"
+                raise self._rows.records.error(text, field)
+        for field in fields:
+            refuse_collection(self._types.of(field), "distinct")
+            order.setdefault(field, Part(field))
+        return Totals("distinct", {}, tuple(order.values()), query.max_distinct)
+
+    async def count_by(self, txn: Reader, query: Query, field: str) -> dict[Any, int]:
+        """Return the number of rows for each value. A row with a collection counts once for each distinct element."""
+        kind, each = self._types.of(field), None
+        totals = Totals("count_by", {}, (Part(field),), keys_of=iter)
+        if has_elements(kind) and not _is_fixed_tuple(self._rows.records.part(field)):
+            totals, each = totals._replace(keys_of=elements_of), field
+        elif kind.classes is None:
+            totals = totals._replace(keys_of=elements_or_values)
+        plan = await with_subqueries(txn, self._planner.plan(query))
+        return dict((await self._accumulated(txn, plan, self._sources(plan, query, totals, each), totals)).sizes)
+
+    # --- reading ------------------------------------------------------------------------------------------------------
+
+    def _sources(self, plan: Plan, query: Query, totals: Totals, each: str | None = None) -> Sources[R]:
+        return Sources(self._rows, self._types, self._planner, plan, query, totals.fields(), each)
+
+    async def _settled_ends(self, txn: Reader, sources: Sources[R], totals: Totals) -> list[tuple[Plan, Query]] | None:
+        """Like `Sources.ends`, but None if an index that they need is not built."""
+        ends = sources.ends(list(totals.aggregates.values()))
+        if ends is None:
+            return None
+        try:
+            ends = [(await settled(txn, self._rows, plan, is_resumed=False), query) for plan, query in ends]
+        except SchemaError:
+            return None
+        return ends if all(sources.is_as_narrow(plan) for plan, _ in ends) else None
+
+    async def _accumulated(self, txn: Reader, plan: Plan, sources: Sources[R], totals: Totals) -> Accumulation:
+        """Read all rows of a query, whose own plan is `plan`."""
+        if totals.fields() and not sources.query.is_sliced and trusts_entries(txn):
+            plan = await settled(txn, self._rows, sources.best(), is_resumed=False)
+            if sources.is_direct(plan):
+                return await self._of_entries(txn, plan, sources, totals)
+        return await self._of_rows(txn, plan, sources.query, totals)
+
+    async def _of_rows(self, txn: Reader, plan: Plan, query: Query, totals: Totals) -> Accumulation:
+        pages = RowPages(txn, self._rows, plan, query, reads_all=True)
+        step, fields = Accumulation(self._rows.records, totals), totals.fields()
+        get: Any = self._rows.records.get if query.fields is None else dict.__getitem__
+
+        async def read() -> None:
+            while rows := await pages.next_page():
+                step.add(ColumnPage(len(rows), {field: [get(row, field) for row in rows] for field in fields}))
+
+        if fields:
+            await noted(pages, read())
+        else:
+            step.add(ColumnPage(await noted(pages, pages.count()), {}))
+        return step
+
+    async def _of_entries(self, txn: Reader, plan: Plan, sources: Sources[R], totals: Totals) -> Accumulation:
+        pages = RowPages(txn, self._rows, plan, sources.query._replace(fields=()), reads_all=True)
+        index = plan.index
+        assert index is not None
+        # An entry has a single element already.
+        if totals.keys_of is elements_of:
+            totals = totals._replace(keys_of=iter)
+        step = Accumulation(self._rows.records, totals)
+
+        async def read() -> None:
+            while pairs := await pages.next_stored():
+                entries = EntryPage(self._rows.layout, index, pairs, plan.head_size)
+                step.add(ColumnPage(len(pairs), self._columns(entries, sources, totals.fields())))
+                pages.accept(len(pairs))
+
+        await noted(pages, read())
+        return step
+
+    def _columns(self, entries: EntryPage, sources: Sources[R], fields: Sequence[str]) -> dict[str, Sequence[Any]]:
+        keyed = tuple(field for field in fields if sources.is_in_key(entries.index, field))
+        columns: dict[str, Sequence[Any]] = dict(entries.columns(keyed))
+        for field in keyed:
+            kind = sources.kind_of(field)
+            # Keys hold the values of an enum's members.
+            if not kind.exact.issuperset(map(type, columns[field])):
+                typed = {value: kind.typed(value) for value in set(columns[field])}
+                columns[field] = [typed[value] for value in columns[field]]
+        if others := tuple(field for field in fields if field not in keyed):
+            rows = self._rows.fields_of_entries(entries, others)
+            columns |= {field: [row[field] for row in rows] for field in others}
+        return columns
+
+
+def _is_fixed_tuple(field: Field | None) -> bool:
+    """Tell whether a field has tuples of a fixed length, such as points. These are one value each."""
+    assert field is not None
+    return any(is_a(arm, tuple) and _has_fixed_length(arm) for arm in arms_but_none(field.hint))
+
+
+def _has_fixed_length(arm: object) -> bool:
+    members = typing.get_args(arm)
+    return hasattr(arm, "_fields") or (bool(members) and ... not in members)

@@ -1,0 +1,95 @@
+"""Run many queries side by side, so that together they wait for as few round trips as one of them.
+
+Each query runs until it needs the store. Then the scans of all queries leave together, or, if none has a scan, one
+batch get has the keys of all. Twenty queries by an index thus take two trips: their entries, and their rows.
+
+The queries are coroutines that one task resumes in turn. Tasks of their own would not do, because a transaction runs
+one operation at a time.
+"""
+
+from __future__ import annotations
+
+import types
+from collections.abc import Callable, Coroutine, Generator, Mapping, Sequence
+from typing import Any, NamedTuple, TypeVar
+
+from pytikv.model.queries.running.ranges import Job, Reads
+
+T = TypeVar("T")
+
+
+class _Jobs(NamedTuple):
+    jobs: Sequence[Job]
+
+
+class _Keys(NamedTuple):
+    keys: Sequence[bytes]
+
+
+class _Result(NamedTuple):
+    value: Any
+
+
+_Stop = _Jobs | _Keys | _Result
+"""Where a query stands: at a request, or at its end."""
+
+
+async def in_lockstep(reads: Reads, queries: Sequence[Callable[[Reads], Coroutine[Any, Any, T]]]) -> list[T]:
+    """Return the results of some queries. Each must read through the `Reads` that it gets."""
+    if len(queries) == 1:
+        return [await queries[0](reads.through(reads.run, reads.read))]
+    running = [query(reads.through(_run, _read)) for query in queries]
+    try:
+        stops = [await _resume(one, None) for one in running]
+        while answers := await _next_answers(reads, stops):
+            for at, answer in answers.items():
+                stops[at] = await _resume(running[at], answer)
+        return [stop.value for stop in stops if isinstance(stop, _Result)]
+    finally:
+        for one in running:
+            one.close()
+
+
+async def _next_answers(reads: Reads, stops: Sequence[_Stop]) -> Mapping[int, object]:
+    """Send the next requests, and return their answers by the places of their queries."""
+    # Scans go first, because the keys of their rows can then join the keys that are waiting.
+    if scanning := {at: stop.jobs for at, stop in enumerate(stops) if isinstance(stop, _Jobs)}:
+        await reads.run([job for jobs in scanning.values() for job in jobs])
+        return dict.fromkeys(scanning)
+    asking = {at: stop.keys for at, stop in enumerate(stops) if isinstance(stop, _Keys)}
+    if not asking:
+        return {}
+    found = await reads.read([key for keys in asking.values() for key in keys])
+    return {at: {key: found[key] for key in keys if key in found} for at, keys in asking.items()}
+
+
+async def _run(jobs: Sequence[Job]) -> None:
+    await _stop_at(_Jobs(jobs))
+
+
+async def _read(keys: Sequence[bytes]) -> dict[bytes, bytes]:
+    found: dict[bytes, bytes] = await _stop_at(_Keys(keys))
+    return found
+
+
+@types.coroutine
+def _stop_at(request: _Jobs | _Keys) -> Generator[Any, Any, Any]:
+    return (yield request)
+
+
+@types.coroutine
+def _resume(query: Coroutine[Any, Any, object], answer: object) -> Generator[Any, Any, _Stop]:
+    """Run a query up to its next request or its end."""
+    try:
+        awaited = query.send(answer)
+        while not isinstance(awaited, (_Jobs, _Keys)):
+            # The query waits for something else, such as the catalog. That is between it and the runtime.
+            try:
+                reply = yield awaited
+            except BaseException as error:
+                awaited = query.throw(error)
+            else:
+                awaited = query.send(reply)
+    except StopIteration as end:
+        return _Result(end.value)
+    return awaited

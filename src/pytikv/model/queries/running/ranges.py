@@ -1,0 +1,291 @@
+"""Read the stored pairs of a plan's ranges, in the order of the query.
+
+The ranges are opened in *waves*, whose requests leave together. Ranges that are single keys are one batch get, and each
+other range is a scan. The first wave has about as many ranges as the query needs rows, and later waves grow unless
+their pairs are large. When a scan needs another page, the scans that will soon need one fetch theirs too.
+
+All reads see the writes that the transaction had made when the query began. Otherwise a loop that updates its rows
+would meet them again in a later range.
+"""
+
+from __future__ import annotations
+
+import collections
+import copy
+import functools
+import itertools
+from collections.abc import Awaitable, Callable, Coroutine, Sequence
+from typing import Any, Final
+
+from pytikv.client.pages import LARGE_PAGE_BYTES, Paging
+from pytikv.client.txn.for_tables.access import ParallelReads, Part, Reader, Unused, batch_get_as_of, reads_single_keys
+from pytikv.client.txn.transaction import AsyncTransaction
+from pytikv.model.queries.planning.density import MAX_ENTRIES, Density
+from pytikv.model.queries.planning.plans import Plan
+from pytikv.model.queries.running.bridges import Bridge
+from pytikv.model.queries.running.merging import OpenGroup, OpenRange
+from pytikv.model.storage.layout import Span
+from pytikv.model.storage.stored_rows import Read
+from pytikv.model.storage.walk import Found
+
+FIRST_PAGE: Final = 32
+"""The pairs that a query requests first from a range, unless it knows how many it needs."""
+_FIRST_KEYS: Final = 512
+_MAX_KEYS: Final = 4096
+_FIRST_SCANS_OF_ROWS: Final = 64
+"""Rows may be large, unlike entries, so a first wave has fewer scans of them."""
+_MAX_SCANS: Final = 512
+_GROWTH: Final = 4
+_EARLY_PAIRS: Final = 4096
+"""Ranges whose turn has not come fetch no more pages once they hold so many pairs together."""
+_EARLY_PAIRS_OF_RANGE: Final = 256
+
+KeysAlong = Callable[[bytes], Sequence[bytes]]
+"""Returns the other keys that will be needed if a key exists."""
+Job = Callable[[], Coroutine[Any, Any, object]]
+Run = Callable[[Sequence[Job]], Awaitable[None]]
+
+
+class Reads:
+    """What all reads of one query share."""
+
+    __slots__ = ("along", "has_points", "is_direct", "own", "parallel", "read", "run", "txn")
+
+    def __init__(self, txn: Reader) -> None:
+        self.txn = txn
+        self.is_direct = True
+        """False for the reads of `through`."""
+        self.parallel = ParallelReads(txn)
+        self.own = self.parallel.own
+        """The transaction's writes before the query. None for a snapshot."""
+        self.along: dict[bytes, bytes | None] = {}
+        """What the last wave has read for its `KeysAlong`. None: the key does not exist."""
+        # Such a snapshot has no fixed moment, so it refuses the scans of a query, whatever their ranges are.
+        self.has_points = not reads_single_keys(txn)
+        self.run: Run = self.parallel.run
+        """Runs jobs that use `parallel`."""
+        self.read: Read = txn.batch_get
+        """Reads keys, outside of such a job."""
+        if self.own is not None and isinstance(txn, AsyncTransaction):
+            self.read = functools.partial(batch_get_as_of, txn, self.own)
+
+    def apart(self, unused: Callable[[], Unused]) -> Reads:
+        """Return reads that a serializable transaction notes separately, and of which `unused` may take some back."""
+        other = copy.copy(self)
+        other.parallel = self.parallel.apart(unused)
+        # What is read in another way, together with other queries, always counts.
+        if self.is_direct and isinstance(self.txn, AsyncTransaction) and other.parallel.own is not None:
+            other.read = functools.partial(batch_get_as_of, self.txn, other.parallel.own)
+        return other
+
+    def for_part(self, part: Part, *, scans_rows: bool) -> Reads:
+        """Return reads of a serializable transaction that use only a part of each row's values.
+
+        `scans_rows`: whether the query's ranges hold rows. Entries of an index count whole.
+        """
+        other, parallel = copy.copy(self), self.parallel.for_part(part)
+        # Another query must not take values from here, since it may use more of them.
+        other.along = {}
+        if scans_rows:
+            other.parallel = parallel
+        if self.is_direct and isinstance(self.txn, AsyncTransaction) and parallel.own is not None:
+            other.read = functools.partial(batch_get_as_of, self.txn, parallel.own)
+        return other
+
+    def through(self, run: Run, read: Read) -> Reads:
+        """Return the reads for a further query, which sees the same writes and sends its requests in another way."""
+        other = copy.copy(self)
+        other.run, other.read, other.along = run, read, {}
+        other.is_direct = False
+        return other
+
+
+class _Keys:
+    """Single keys as a scan of one page. The values of the keys `along` them are put into `extra`."""
+
+    def __init__(
+        self, reads: ParallelReads, keys: list[bytes], along: KeysAlong | None, extra: dict[bytes, bytes | None]
+    ) -> None:
+        self._reads = reads
+        self._keys = keys
+        self._others = [] if along is None else [other for key in keys for other in along(key)]
+        self._extra = extra
+        self.is_done = False
+
+    async def next_page(self) -> Sequence[Found]:
+        found = await self._reads.get(self._keys + self._others)
+        self._extra.update((key, found.get(key)) for key in self._others)
+        self.is_done = True
+        return [(key, found[key]) for key in self._keys if key in found]
+
+
+class StoredPages:
+    """The rows or index entries of a plan that follow the position `after`, as they are stored."""
+
+    def __init__(
+        self, reads: Reads, plan: Plan, after: bytes | None, paging: Paging, *, keys_only: bool, along: KeysAlong | None
+    ) -> None:
+        self._reads = reads.parallel
+        self._run = reads.run
+        self._read_along = reads.along
+        self._plan = plan
+        self._paging = paging
+        self._keys_only = keys_only
+        self._along = along
+        self._points = plan.points if reads.has_points else frozenset[bytes]()
+        self._waiting = plan.following(after)[::-1]
+        self._open: collections.deque[OpenGroup] = collections.deque()
+        self._density = plan.density if reads.own is None else None
+        self._bridges: dict[OpenGroup, Bridge] = {}
+        """The open groups whose scans may leave a rest."""
+
+        first = paging.first
+        self._most_keys = _FIRST_KEYS if paging.wanted is None else first + min(first, FIRST_PAGE)
+        are_small = keys_only or plan.index is not None
+        shards = len(self._waiting[-1]) if self._waiting else 1
+        self._most_scans = min(first * shards, _MAX_SCANS if are_small else _FIRST_SCANS_OF_ROWS)
+
+    @property
+    def is_done(self) -> bool:
+        """Whether it is known without a request that no pair is left."""
+        return not self._waiting and not self._bridges and all(group.is_done for group in self._open)
+
+    async def next_page(self, most: int | None) -> Sequence[Found]:
+        """Return up to `most` pairs (None: all that are there). There are none only at the end."""
+        while not (found := self._take(most)):
+            if self._open:
+                await self._fetch_more(most)
+            elif self._waiting:
+                await self._open_wave()
+            else:
+                break
+        # A merge stops at the end of the shortest page, and each result may cost a request for its rows.
+        while self._open and self._open[0].is_merged and most is not None and len(found) < most:
+            await self._fetch_more(most - len(found))
+            found = [*found, *self._take(most - len(found))]
+        return found
+
+    def _take(self, most: int | None) -> Sequence[Found]:
+        """Remove and return up to `most` pairs that need no request."""
+        if self._bridges:
+            self._open_rests()
+        parts = []
+        while self._open and most != 0:
+            group = self._open[0]
+            if taken := group.take(most):
+                parts.append(taken)
+                most = None if most is None else most - len(taken)
+            if not group.is_done:
+                break
+            self._open.popleft()
+        return parts[0] if len(parts) == 1 else list(itertools.chain(*parts))
+
+    # --- waves --------------------------------------------------------------------------------------------------------
+
+    async def _open_wave(self) -> None:
+        """Open the next ranges, and fetch their first pages."""
+        self._read_along.clear()
+        wave = self._next_wave()
+        for are_keys, run in itertools.groupby(wave, self._is_key):
+            if are_keys:
+                keys = [span.head + span.start for (span,) in run]
+                self._open.append(OpenGroup([OpenRange(_Keys(self._reads, keys, self._along, self._read_along))]))
+            elif self._density is None:
+                self._open += [self._scans(group, len(wave), is_first=group is wave[0]) for group in run]
+            else:
+                self._open_values(self._density, [span for group in run for span in group], wave)
+
+        ranges = [one for group in self._open for one in group.ranges]
+        await self._run([one.fetch for one in ranges])
+        if self._density is not None:
+            self._density.learn(self._entries_per_value())
+        if self._waiting:
+            size = sum(one.held_bytes() for one in ranges) + sum(map(len, filter(None, self._read_along.values())))
+            growth = min(_GROWTH, LARGE_PAGE_BYTES / max(1, size))
+            self._most_keys = max(1, min(_MAX_KEYS, int(self._most_keys * growth)))
+            self._most_scans = max(1, min(_MAX_SCANS, int(self._most_scans * growth)))
+
+    def _is_key(self, group: Sequence[Span]) -> bool:
+        return len(group) == 1 and group[0].start in self._points
+
+    def _next_wave(self) -> list[list[Span]]:
+        """Remove and return the next groups of ranges, at least one."""
+        wave = []
+        keys = scans = 0
+        while self._waiting and keys < self._most_keys and scans < self._most_scans:
+            wave.append(group := self._waiting.pop())
+            if self._is_key(group):
+                keys += 1
+            else:
+                scans += len(group)
+        return wave
+
+    def _scans(self, group: Sequence[Span], groups: int, *, is_first: bool) -> OpenGroup:
+        """Return the scans of one of so many groups in a wave."""
+        plan, paging = self._plan, self._paging
+        # The first group may have all rows that a query with a limit needs.
+        if groups > 1 and not (is_first and paging.wanted is not None):
+            paging = _share(paging, groups)
+        if len(group) > 1:
+            paging = _share(paging, len(group)).shared_by(len(group))
+        ranges = []
+        for span in group:
+            start, end = span.head + span.start, span.head + span.end
+            pages = self._reads.scan(start, end, reverse=plan.reverse, keys_only=self._keys_only, paging=paging)
+            ranges.append(OpenRange(pages, len(span.head), plan.ignored_at(span.start)))
+        return OpenGroup(ranges, reverse=plan.reverse)
+
+    # --- values that lie close together ------------------------------------------------------------------------------
+
+    def _open_values(self, density: Density, spans: list[Span], wave: list[list[Span]]) -> None:
+        for run in density.runs(spans):
+            if len(run) == 1:
+                self._open.append(self._scans(run, len(wave), is_first=run == wave[0]))
+                continue
+            start, end = run[0].head + run[0].start, run[-1].head + run[-1].end
+            paging = Paging(density.page_size(run), reads_ahead=False)
+            bridge = Bridge(self._reads.scan(start, end, reverse=False, keys_only=self._keys_only, paging=paging), run)
+            self._open.append(OpenGroup([OpenRange(bridge)]))
+            self._bridges[self._open[-1]] = bridge
+
+    def _entries_per_value(self) -> float:
+        """Return what the first pages of a wave show. If one is not complete, nothing is known."""
+        found = [bridge.entries for bridge in self._bridges.values()]
+        ranges = [group.ranges[0] for group in self._open if group not in self._bridges]
+        if any(one.can_fetch for one in ranges):
+            return MAX_ENTRIES
+        return max([*found, sum([one.held for one in ranges]) / max(1, len(ranges))])
+
+    def _open_rests(self) -> None:
+        """Open the ranges that a finished bridge has not reached, directly behind it."""
+        for group, bridge in list(self._bridges.items()):
+            if bridge.is_done:
+                del self._bridges[group]
+                for at, span in enumerate(bridge.rest, self._open.index(group) + 1):
+                    self._open.insert(at, self._scans([span], len(bridge.rest), is_first=False))
+
+    # --- further pages ------------------------------------------------------------------------------------------------
+
+    async def _fetch_more(self, most: int | None) -> None:
+        """Fetch the pages that the first open group needs, together with those that will be needed soon."""
+        due = self._open[0].running_low()
+        if len(self._open) > 1:
+            due += self._early(_EARLY_PAIRS if most is None or self._paging.wanted is None else most)
+        await self._run([one.fetch for one in due])
+
+    def _early(self, pairs: int) -> list[OpenRange]:
+        """Return the ranges of later groups that fetch a page now, as far as the next `pairs` pairs may reach."""
+        due = []
+        size = 0
+        for group in itertools.islice(self._open, 1, None):
+            pairs -= sum(one.held for one in group.ranges)
+            size += sum(one.held_bytes() for one in group.ranges)
+            if pairs <= 0 or size >= LARGE_PAGE_BYTES:
+                break
+            due += [one for one in group.ranges if one.can_fetch and one.held < _EARLY_PAIRS_OF_RANGE]
+        return due
+
+
+def _share(paging: Paging, parts: int) -> Paging:
+    """Return the paging for each of some scans that fetch a first page together. Their pairs are not spread evenly."""
+    return paging._replace(first=max(min(paging.first, FIRST_PAGE), 2 * paging.first // parts))

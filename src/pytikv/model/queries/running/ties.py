@@ -1,0 +1,141 @@
+"""Put the ties of an order in the order of their keys, when the index has them the other way round.
+
+    index on `day`, read from its end     tue 9   tue 4   mon 7   mon 2
+    order_by(Desc("day"))                 tue 4   tue 9   mon 2   mon 7
+
+The pairs that are equal in the order are a *run*. A short run is sorted once the first pair after it has arrived. A
+long one is read again from its other end, so neither the memory nor the cost of a first page grows with its length.
+"""
+
+from __future__ import annotations
+
+import dataclasses
+import itertools
+from collections.abc import Callable, Sequence
+from typing import Final
+
+from pytikv.client.pages import Paging
+from pytikv.model.queries.planning.plans import Plan
+from pytikv.model.queries.planning.shapes import Ties
+from pytikv.model.queries.running.ranges import FIRST_PAGE, StoredPages
+from pytikv.model.storage.layout import Range, Span
+from pytikv.model.storage.walk import Found
+
+_LONG_RUN: Final = 512
+_END: Final = b"\xff"
+
+Open = Callable[[Plan, bytes | None, Paging], StoredPages]
+
+
+class TiesByKey:
+    """Like `StoredPages`, for a plan with `ties`. `open_pages` reads a plan as it is stored."""
+
+    def __init__(self, open_pages: Open, plan: Plan, ties: Ties, after: bytes | None, paging: Paging) -> None:
+        self._open_pages = open_pages
+        self._plan = plan
+        self._ties = ties
+        # A few more pairs usually reach the end of the last run that is needed. Entries are small, unlike rows.
+        more = FIRST_PAGE if plan.index is not None else min(paging.first, FIRST_PAGE)
+        self._paging = paging._replace(first=paging.first + more)
+        self._run_paging = paging
+        self._long_run = _LONG_RUN if paging.wanted is None else min(_LONG_RUN, self._paging.first)
+        self._ready: list[Found] = []
+        self._run: list[tuple[bytes, Found]] = []
+        """The pairs of the current run so far, each with the bytes that sort like its row's key."""
+        self._bounds: Range = (b"", b"")
+        """The range of the current run, for `Plan.within`."""
+        self._after = after
+        """The position up to which an earlier page has returned the current run."""
+        self._turned: StoredPages | None = None
+        """A long run that is being read from its other end."""
+        if after is not None:
+            self._bounds, _ = _split(plan, ties, after)
+            plan = _from_run(plan, self._bounds, includes_run=True)
+        self._pages = open_pages(plan, None, self._paging)
+
+    @property
+    def is_done(self) -> bool:
+        """See `StoredPages`."""
+        return not self._ready and self._has_read_all()
+
+    def _has_read_all(self) -> bool:
+        return not self._run and self._turned is None and self._pages.is_done
+
+    async def next_page(self, most: int | None) -> Sequence[Found]:
+        """See `StoredPages`."""
+        while len(self._ready) < (most or 1) and not self._has_read_all():
+            await self._read((most or _LONG_RUN) - len(self._ready))
+        found = self._ready[:most]
+        del self._ready[:most]
+        return found
+
+    async def _read(self, missing: int) -> None:
+        if self._turned is not None:
+            self._ready += await self._turned.next_page(missing)
+            if self._turned.is_done:
+                self._turned = None
+        elif len(self._run) >= self._long_run:
+            self._turn()
+        else:
+            self._add(await self._pages.next_page(missing + 1))
+            if self._pages.is_done:
+                self._end_run()
+
+    def _add(self, pairs: Sequence[Found]) -> None:
+        head_size = self._plan.head_size
+        for pair in pairs:
+            bounds, by_key = _split(self._plan, self._ties, pair[0][head_size:])
+            if bounds != self._bounds:
+                self._end_run()
+                self._bounds = bounds
+            self._run.append((by_key, pair))
+
+    def _end_run(self) -> None:
+        run, reverse = self._run, self._ties.reverse
+        if self._after is not None:
+            _, reached = _split(self._plan, self._ties, self._after)
+            is_ahead = reached.__gt__ if reverse else reached.__lt__
+            run = [one for one in run if is_ahead(one[0])]
+        run.sort(reverse=reverse)
+        self._ready += [pair for _, pair in run]
+        self._run, self._after = [], None
+
+    def _turn(self) -> None:
+        """Begin to read the current run in the order of the keys, and let the other pages go on behind it."""
+        self._turned = self._open_pages(_turned(self._plan, self._ties, self._bounds), self._after, self._run_paging)
+        self._pages = self._open_pages(_from_run(self._plan, self._bounds, includes_run=False), None, self._paging)
+        self._run, self._after = [], None
+
+
+def following_with_ties(plan: Plan, ties: Ties, position: bytes) -> list[list[Span]]:
+    """Like `Plan.following`, for a plan with ties: the rest of the position's run, and all later runs."""
+    bounds, _ = _split(plan, ties, position)
+    return _turned(plan, ties, bounds).following(position) + _from_run(plan, bounds, includes_run=False).spans
+
+
+def _split(plan: Plan, ties: Ties, position: bytes) -> tuple[Range, bytes]:
+    """Return the range of a position's run, and the bytes that sort like its row's key."""
+    size = plan.layout.leading_size(plan.index, position, ties.parts)
+    shared, rest = position[plan.ignored_at(position) : size], position[size:]
+    # The last part of a text key has no terminator, so its extensions are other values.
+    end = shared + (_END if rest else b"\0")
+    return (shared, end), position if plan.index is None else rest
+
+
+def _turned(plan: Plan, ties: Ties, bounds: Range) -> Plan:
+    """Return the plan that reads a run in the order of the keys."""
+    run = plan.within(*bounds)
+    spans = list(itertools.chain(*run.spans))
+    turned = dataclasses.replace(run, spans=[spans], reverse=ties.reverse)
+    if run.index is None or not run.ignored:
+        # Here the whole position sorts like the key, so the merge ignores nothing.
+        turned.ignored, turned.merged = {span.start: 0 for span in spans}, 0
+    return turned
+
+
+def _from_run(plan: Plan, bounds: Range, *, includes_run: bool) -> Plan:
+    """Return the plan for what follows a run."""
+    low, high = bounds
+    if plan.reverse:
+        return plan.within(b"", high if includes_run else low)
+    return plan.within(low if includes_run else high, _END)

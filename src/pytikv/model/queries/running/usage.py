@@ -1,0 +1,98 @@
+"""How much of its ranges a query has used, for the check of a serializable transaction. No I/O.
+
+A query fetches more than it hands out: whole pages, a page of each shard or merged range, the end of a run of ties, and
+the rows of all entries of a page. But its result depends only on what comes up to its last row, in the order of the
+query. So everything behind that row is taken out of the transaction's reads, unless the caller has learned that no row
+is left.
+
+A query that decodes only some fields has not used the others, so these are taken out too.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Any, TypeVar
+
+from pytikv.client.txn.for_tables.access import CountedPage, Progress, Unused, existence
+from pytikv.model.queries.planning.plans import Plan
+from pytikv.model.queries.planning.shortcuts import Needs
+from pytikv.model.queries.running.ranges import Reads
+from pytikv.model.queries.running.ties import following_with_ties
+from pytikv.model.rows.by_key import Rows
+from pytikv.model.storage.entry_pages import EntryPage
+from pytikv.model.storage.walk import Found
+
+T = TypeVar("T")
+
+
+def followed(reads: Reads, plan: Plan) -> tuple[Reads, Usage | None]:
+    """Return the `Reads` for a query's own rows, and its `Usage`. The usage is None if no read can be left out."""
+    if reads.own is None or reads.own.reads is None or plan.sort is not None:
+        return reads, None
+    # Related rows are read through `reads` too, and may lie in the same ranges.
+    usage = Usage(plan)
+    return reads.apart(usage.unused), usage
+
+
+def for_needs(reads: Reads, rows: Rows[Any], plan: Plan, needs: Needs, *, counts_keys: bool) -> Reads:
+    """Return `Reads` of which a serializable transaction checks only the needed fields."""
+    if needs.fields is None or needs.from_entries or reads.own is None or reads.own.reads is None:
+        return reads
+    part = existence if counts_keys else rows.part_with(needs.fields)
+    return reads if part is None else reads.for_part(part, scans_rows=plan.index is None)
+
+
+class Usage:
+    """Follows one query. The transaction keeps this object until its end, so it must not refer to the transaction."""
+
+    __slots__ = ("_page", "_plan", "_progress", "_returned")
+
+    def __init__(self, plan: Plan) -> None:
+        self._plan = plan
+        self._page: Sequence[Found] = ()
+        """The last stored pairs that were taken. Empty if all reads count."""
+        self._returned: Sequence[bytes] = ()
+        """The keys of those that became rows of the result."""
+        self._progress: Progress | None = None
+
+    def took(self, pairs: Sequence[Found]) -> None:
+        """Note the stored pairs that the query works on next. An empty page is the end of its ranges."""
+        # The values of rows may be large, and only those of entries are needed.
+        self._page = [(key, b"") for key, _ in pairs] if self._plan.index is None else pairs
+        self._returned, self._progress = (), None
+
+    def returned(self, pairs: Sequence[Found]) -> None:
+        """Note which of the pairs that were taken last are the next rows of the result."""
+        self._returned = [key for key, _ in pairs]
+
+    def counted(self, rows: Sequence[T]) -> Sequence[T]:
+        """Return the rows of `returned` for a caller that gets them one by one, and may stop."""
+        page = CountedPage(list(rows))
+        self._progress = page.progress
+        return page
+
+    def unused(self) -> Unused:
+        """Return what lies behind the last row that the caller got."""
+        plan, page = self._plan, self._page
+        if not page:
+            return Unused()
+        count = len(self._returned) if self._progress is None else self._progress.used
+        last_key = self._returned[count - 1] if count else page[-1][0]
+        position = last_key[plan.head_size :]
+        groups = plan.following(position) if plan.ties is None else following_with_ties(plan, plan.ties, position)
+        ranges = [(span.head + span.start, span.head + span.end) for group in groups for span in group]
+        return Unused(ranges, self._keys_of_rows_from([key for key, _ in page].index(last_key) + 1))
+
+    def _keys_of_rows_from(self, start: int) -> set[bytes]:
+        """Return the stored keys of the rows that only the pairs of the page from `start` on stand for."""
+        plan, layout, page = self._plan, self._plan.layout, self._page
+        # With several entries of a row, an earlier page may have used the row.
+        if start == len(page) or plan.has_repeats:
+            return set()
+        if plan.index is None:
+            encoded_keys: Sequence[bytes] = [layout.encoded_of_row(key) for key, _ in page]
+        else:
+            encoded_keys = EntryPage(layout, plan.index, page, plan.head_size).encoded_keys
+        unused = set(encoded_keys[start:]).difference(encoded_keys[:start])
+        keys = {layout.group_key(encoded, group) for encoded in unused for group in layout.schema.groups}
+        return keys | set(map(layout.row_key, unused))
