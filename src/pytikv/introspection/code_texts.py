@@ -16,7 +16,7 @@ import inspect
 import re
 import sys
 import types
-from collections.abc import Callable, Container, Iterator
+from collections.abc import Callable, Container, Iterable, Iterator
 from typing import Any, Final, NamedTuple
 
 from pytikv.introspection.functions import (
@@ -30,6 +30,7 @@ from pytikv.introspection.functions import (
 from pytikv.introspection.homes import ModuleFile
 from pytikv.introspection.imports import imported_constant, inner_imports
 from pytikv.introspection.libraries import is_model
+from pytikv.introspection.sources import keep_sources
 
 _LIBRARIES: Final = frozenset(
     "annotated_types google msgspec pydantic pydantic_core pytikv sqlalchemy sqlmodel typing_extensions".split()  # noqa: SIM905 (shorter)
@@ -93,6 +94,11 @@ def _namespace(value: Any) -> dict[str, Any]:
     if isinstance(value, types.FunctionType):
         return value.__globals__
     return getattr(sys.modules.get(str(getattr(value, "__module__", ""))), "__dict__", {})
+
+
+def keep_sources_of(values: Iterable[Any]) -> None:
+    """Keep the source of the program that some classes and functions belong to; see `sources`."""
+    keep_sources(_namespace(one) for one in map(_innermost, values) if not is_library(one))
 
 
 def _innermost(value: Any) -> Any:

@@ -13,6 +13,8 @@ import types
 from collections.abc import Iterator, Mapping
 from typing import Any, Final
 
+from pytikv.introspection.sources import is_from_file, kept_source
+
 UNKNOWN: Final = object()
 """The value of a reference that is known only when the function runs."""
 
@@ -106,8 +108,11 @@ def _cells(function: types.FunctionType) -> dict[str, Any]:
 
 
 def syntax_of(function: types.FunctionType) -> _Function | None:
-    """Return the syntax tree of a function, or None if it has no source."""
+    """Return the syntax tree of a function, or None if there is no source of the code that it runs."""
     code, module = function.__code__, _module_of(function)
+    # The file may have been replaced before its source was kept.
+    if _is_in_own_file(function) and is_from_file(function.__globals__) and code not in module.codes:
+        return None
     nodes = [node for node in module.functions.get(code.co_firstlineno, ()) if _is_source_of(node, code)]
     # If lambdas are nested, the last one that contains the code is the innermost.
     return nodes[-1] if nodes else None
@@ -183,6 +188,13 @@ class _Module:
                     self.assigned.setdefault(name, []).append(statement.value)
 
     @functools.cached_property
+    def codes(self) -> set[types.CodeType]:
+        try:
+            return set(codes_of(compile(self.tree, "<source>", "exec", dont_inherit=True)))
+        except (SyntaxError, ValueError, RecursionError):
+            return set()
+
+    @functools.cached_property
     def changed(self) -> set[str]:
         nodes = (node for found in self.functions.values() for function in found for node in ast.walk(function))
         return {name for node in nodes for name in _changed_by(node)}
@@ -194,8 +206,15 @@ def _module_of(function: types.FunctionType) -> _Module:
     # Python 3.13 keeps the text of `python -c` under this name, which all generated functions have too.
     if path == "<string>":
         return parsed("")
+    if _is_in_own_file(function) and (kept := kept_source(function.__globals__)) is not None:
+        return parsed(kept)
     linecache.checkcache(path)
     return parsed("".join(linecache.getlines(path, function.__globals__)))
+
+
+def _is_in_own_file(function: types.FunctionType) -> bool:
+    """Tell whether a function is from the file of its module, unlike one that `exec` has made there."""
+    return function.__code__.co_filename == function.__globals__.get("__file__")
 
 
 @functools.lru_cache(maxsize=32)

@@ -10,8 +10,11 @@ from __future__ import annotations
 import functools
 import importlib.machinery
 import os
+import sys
 from collections.abc import Mapping
 from typing import Any, NamedTuple
+
+from pytikv.introspection.sources import kept_source
 
 
 class Home(NamedTuple):
@@ -83,7 +86,10 @@ class ModuleFile(NamedTuple):
         return None
 
     def source(self) -> str:
-        """Return its source. It is empty if there is none."""
+        """Return its source, as it was loaded if it is loaded. It is empty if there is none."""
+        loaded = getattr(sys.modules.get(self.name), "__dict__", {})
+        if ModuleFile.of(loaded) == self and (kept := kept_source(loaded)) is not None:
+            return kept
         spec = self._spec()
         loader: Any = spec and spec.loader
         try:

@@ -3,6 +3,7 @@
 import importlib
 import itertools
 import os
+import pathlib
 import subprocess
 import sys
 
@@ -12,6 +13,7 @@ import sqlmodel
 
 from pytikv import TransactionClient
 from pytikv.model import apply, plan
+from pytikv.model.description.fingerprints import fingerprint
 from pytikv.model.description.stored_form import digest_of
 from pytikv.tools.cli.table.modules import find_table
 from tests.strict.changed_tables import assert_refused, db, running
@@ -67,7 +69,7 @@ def release(tmp_path, monkeypatch):
     """Write modules into a new folder, and return the table of the first. Each of `wheels` lists installed modules."""
     numbers, path = itertools.count(), list(sys.path)
 
-    def load(modules, wheels=()):
+    def load(modules, wheels=(), describes=True):
         root = tmp_path / str(next(numbers))
         for name, source in modules.items():
             file = root / f"{name.replace('.', '/')}.py"
@@ -83,7 +85,7 @@ def release(tmp_path, monkeypatch):
         monkeypatch.chdir(root)
         monkeypatch.setattr(sys, "path", [str(root), *path])
         one = importlib.import_module(next(iter(modules))).t
-        assert one.description
+        assert not describes or one.description
         return one
 
     yield load
@@ -102,6 +104,37 @@ def test_a_changed_helper_needs_a_review(db, release, layout):
         assert_refused(db, release(sources(layout, UTILS.replace(*edit))), "t.name", "validators")
     harmless = UTILS.replace("return 1", "return 5").replace("= 2", "= 3").replace("text", "word")
     running(db, release(sources(layout, harmless)))
+
+
+def pull():
+    """Replace the files of the release that was loaded last."""
+    for file in pathlib.Path().rglob("*.py"):
+        file.write_text("# The next release.\n" + file.read_text().replace("strip", "title").replace("10", "3"))
+
+
+@pytest.mark.parametrize("layout", [layout for layout in LAYOUTS if not layout[3]])
+def test_a_release_stays_the_same_when_its_files_change_before_its_first_use(release, layout):
+    expected = release(sources(layout)).description
+    idle = release(sources(layout), describes=False)
+    pull()
+    assert idle.description == expected
+
+
+def test_a_loaded_module_that_code_imports_from_counts_as_it_was_loaded(release):
+    layout = ("app.models", "app.utils", "import app.utils", "from app.utils import clean", "clean")
+    modules = sources(layout, UTILS.replace("WIDTH = 10", "from config import WIDTH")) | {"config": "WIDTH = 10"}
+    expected = release(modules).description
+    idle = release(modules, describes=False)
+    pull()
+    assert idle.description == expected
+
+
+def test_a_file_that_has_changed_before_the_declaration_is_not_taken_for_the_code(release):
+    source = "def clean(text): return text.strip()\nt = clean"
+    pulled = fingerprint(release({"utils": source.replace("strip", "title")}, describes=False))
+    loaded = release({"utils": source}, describes=False)
+    pathlib.Path("utils.py").write_text(source.replace("strip", "title"))
+    assert fingerprint(loaded) != pulled
 
 
 @pytest.mark.parametrize("layout", LAYOUTS)

@@ -11,7 +11,7 @@ import sys
 from typing import Any, Final
 
 from pytikv._interrupts import pass_interrupt
-from pytikv.introspection.code_texts import Reader, Rules, Types, ValueReader
+from pytikv.introspection.code_texts import Reader, Rules, Types, ValueReader, keep_sources_of
 from pytikv.model.description.fingerprint_parts import NOTHING, Parts
 from pytikv.model.description.stored_form import checksum
 from pytikv.model.records.fields import kind_of
@@ -31,6 +31,11 @@ def _classes_within(owner: type) -> list[type]:
 
 
 TYPES: Final = Types(BY_CLASS, _is_record, _classes_within)
+
+
+def keep_code(owner: type, functions: list[Any]) -> None:
+    """Let later fingerprints of a class and some functions come from today's source, even if the files change."""
+    keep_sources_of([*_classes_within(owner), *functions])
 
 
 def fingerprint(value: Any, owner: type | None = None) -> str:
