@@ -38,6 +38,11 @@ def redact_keys(on: bool) -> None:
     _redact = on
 
 
+def are_keys_redacted() -> bool:
+    """Return what `redact_keys` has set. For the library itself."""
+    return _redact
+
+
 def format_key(key: bytes, limit: int = 64) -> str:
     """Return `key` readable for a message: escaped and cut after `limit` bytes, or ``?`` when keys are redacted.
 

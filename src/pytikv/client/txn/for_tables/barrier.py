@@ -67,6 +67,11 @@ class AsyncHeldBarrier:
             with contextlib.suppress(TikvError):
                 await self._db.delete_gc_barrier(self._name)
 
+    async def check(self) -> None:
+        """Raise SnapshotTooOld if the reads so far may have missed data."""
+        assert self._ts is not None
+        await self._check(self._ts)
+
     async def _set_now(self) -> Timestamp:
         # A collection with a very short life time can pass a new timestamp before the barrier is set.
         for _ in range(_ATTEMPTS - 1):

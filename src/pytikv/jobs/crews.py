@@ -1,0 +1,206 @@
+"""Where the turns of a job run: in the caller, in threads, or in the other processes of an executor.
+
+The threads of a `ThreadPoolExecutor` share the work and the clients with the caller. Any other executor is taken to
+have other processes. These get the work as a pickle, and connect with the options of the clients (`worker`).
+"""
+
+from __future__ import annotations
+
+import concurrent.futures
+import contextlib
+import contextvars
+import inspect
+from collections.abc import AsyncIterator, Callable, Sequence
+from concurrent.futures import BrokenExecutor, Executor, Future, ThreadPoolExecutor
+from typing import Any, Final, Protocol, TypeVar
+
+from pytikv.calls.current import current_deadline
+from pytikv.calls.outcome import count_writes
+from pytikv.client.handover import blocking_client
+from pytikv.errors import DeadlineExceeded, WrongType
+from pytikv.jobs import worker
+from pytikv.jobs.errors import WorkerFailed
+from pytikv.jobs.parts import Part
+from pytikv.jobs.turns import Ended, Order, Turn, Work
+from pytikv.rt.interface import Runtime
+from pytikv.rt.shared import SharedFuture
+
+T = TypeVar("T")
+
+Report = Callable[[Part, Sequence[Any]], bool]
+
+SILENCE_S: Final = 900.0
+"""How long an executor may go without ending any task, beyond the time of a turn. It may have to start its machines."""
+_STOP_S: Final = 30.0
+_LANES: Final = 1024
+_FIRST_WIDTH: Final = 32
+
+
+class Crew(Protocol):
+    """Runs turns."""
+
+    @property
+    def lanes(self) -> int:
+        """The most turns that may ever be under way at once."""
+        ...
+
+    @property
+    def width(self) -> int:
+        """How many may be now."""
+        ...
+
+    async def run(self, order: Order, report: Report) -> int:
+        """Run a turn, and report its progress, also if it fails. Return its units, or raise its error."""
+        ...
+
+    def stop(self) -> None:
+        """Withdraw the turns that have not begun."""
+        ...
+
+
+class _Caller:
+    """Runs turns in the caller: several coroutines at once, or one blocking function."""
+
+    def __init__(self, rt: Runtime, clients: Sequence[Any], work: Work, jobs: int) -> None:
+        self._rt = rt
+        self._clients = clients
+        self._work = work
+        self.lanes = self.width = jobs
+
+    async def run(self, order: Order, report: Report) -> int:
+        turn = Turn(order, self._clients, self._rt.now, report)
+        if (running := self._work(turn)) is not None:
+            await running
+        return turn.ended().units
+
+    def stop(self) -> None:
+        pass
+
+
+class _Pool:
+    """Submits each turn to an executor, by calling `task`."""
+
+    lanes = _LANES
+
+    def __init__(self, rt: Runtime, task: Callable[[Order], Future[Ended]], writes: bool) -> None:
+        self._rt = rt
+        self._task = task
+        self._writes = writes
+        self._futures: set[Future[Any]] = set()
+        self._workers: set[str] = set()
+        self._heard_at = rt.now()
+
+    @property
+    def width(self) -> int:
+        # An executor does not tell its size. Each worker gets a turn in reserve, and the rest finds new workers.
+        return _FIRST_WIDTH + 2 * len(self._workers)
+
+    async def run(self, order: Order, report: Report) -> int:
+        if self._writes:
+            count_writes()
+        ended = await self.result(lambda: self._task(order), order.seconds)
+        self._workers.add(ended.worker)
+        report(ended.part, ended.results)
+        if ended.error is not None:
+            raise ended.error
+        return ended.units
+
+    async def result(self, submit: Callable[[], Future[T]], seconds: float) -> T:
+        """Submit a task that takes about `seconds`, and return its result. Raises WorkerFailed, DeadlineExceeded."""
+        try:
+            if not self._futures:
+                self._heard_at = self._rt.now()
+            future = submit()
+            self._futures.add(future)
+            await self._wait(future, seconds)
+            self._futures.discard(future)
+            if future.cancelled():
+                raise WorkerFailed("the executor has cancelled a task of the job: call again to continue")
+            return future.result()
+        except BrokenExecutor as error:
+            raise WorkerFailed(f"a worker has died ({error}): call again with a new executor to continue") from error
+
+    async def _wait(self, future: Future[Any], seconds: float) -> None:
+        done = SharedFuture[None]()
+        future.add_done_callback(lambda _: done.set_result(None))
+        deadline = current_deadline()
+        while not done.done():
+            now, silent_at = self._rt.now(), self._heard_at + seconds + SILENCE_S
+            if deadline is not None and now >= deadline:
+                raise DeadlineExceeded("the deadline has passed while the job waited for its workers")
+            if now >= silent_at:
+                raise WorkerFailed(
+                    f"no worker has ended a task for {now - self._heard_at:.0f} s: has the executor any?"
+                )
+            with contextlib.suppress(TimeoutError):
+                await self._rt.wait(done, min(silent_at, now + SILENCE_S, deadline or silent_at))
+        self._heard_at = self._rt.now()
+
+    def stop(self) -> None:
+        for future in list(self._futures):
+            future.cancel()
+
+    async def end(self) -> None:
+        """Withdraw the turns that have not begun, and wait for the others."""
+        self.stop()
+        if running := [future for future in self._futures if not future.done()]:
+            await self._rt.run_blocking(concurrent.futures.wait, running, _STOP_S)
+
+
+def check_executor(executor: object) -> Executor | None:
+    """Return the argument `executor`. Raises WrongType."""
+    if executor is None or isinstance(executor, Executor):
+        return executor
+    advice = ": pass client.get_executor()" if hasattr(executor, "get_executor") else ""
+    raise WrongType(f"executor must be a concurrent.futures.Executor, not {type(executor).__name__}{advice}")
+
+
+def shares_memory(executor: Executor | None) -> bool:
+    """Tell whether the turns run in this process, so that nothing is pickled."""
+    # The pool of interpreters in Python 3.14 is a subclass of the pool of threads.
+    interpreters: Any = getattr(concurrent.futures, "InterpreterPoolExecutor", ())
+    return executor is None or (isinstance(executor, ThreadPoolExecutor) and not isinstance(executor, interpreters))
+
+
+@contextlib.asynccontextmanager
+async def hired(
+    rt: Runtime, clients: Sequence[Any], work: Work, executor: Executor | None, jobs: int, *, writes: bool
+) -> AsyncIterator[Crew]:
+    """Provide a crew. No turn runs after the block. Raises InvalidArgument if the workers cannot do the work."""
+    if executor is None and (jobs == 1 or inspect.iscoroutinefunction(work)):
+        yield _Caller(rt, clients, work, jobs)
+        return
+    async with contextlib.AsyncExitStack() as stack:
+        if executor is None:
+            executor = stack.enter_context(ThreadPoolExecutor(jobs, "pytikv-job"))
+        if shares_memory(executor):
+            shared = [await rt.run_blocking(stack.enter_context, blocking_client(one)) for one in clients]
+            pool = _Pool(rt, _in_thread(executor, shared, work), writes)
+            stack.push_async_callback(pool.end)
+        else:
+            parcel = worker.pack(executor, clients, work)
+            stack.callback(worker.release, parcel)
+            pool = _Pool(rt, _in_process(executor, parcel), writes)
+            stack.push_async_callback(pool.end)
+            submit = executor.submit
+            await pool.result(lambda: submit(worker.try_parcel, parcel), 0)
+        yield pool
+
+
+def _in_thread(executor: Executor, clients: Sequence[Any], work: Work) -> Callable[[Order], Future[Ended]]:
+    # The copied context carries the caller's deadline into the threads.
+    return lambda order: executor.submit(contextvars.copy_context().run, worker.run_turn, clients, work, order)
+
+
+def _in_process(executor: Executor, parcel: worker.Parcel) -> Callable[[Order], Future[Ended]]:
+    return lambda order: executor.submit(worker.pytikv_turn, parcel, worker.Sealed(order))
+
+
+async def check_workers(rt: Runtime, clients: Sequence[Any], executor: Executor | None, needed: Any) -> None:
+    """Raise InvalidArgument unless the workers can connect, and can get what the work will need.
+
+    A job does this itself. Call it earlier if something must be written before the job begins.
+    """
+    if executor is not None:
+        async with hired(rt, clients, needed, executor, 1, writes=False):
+            pass

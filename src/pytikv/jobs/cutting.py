@@ -1,0 +1,117 @@
+"""Cut key ranges into the parts of a job.
+
+The cuts are at the borders of regions, which have about the same size. If that gives too few parts for several
+workers, the data is small enough to scan its keys, and the parts are cut again at every so many keys.
+"""
+
+from __future__ import annotations
+
+import bisect
+import functools
+import operator
+from collections.abc import Iterator, Sequence
+from typing import Final
+
+from pytikv.client.txn.client import AsyncTransactionClient
+from pytikv.client.txn.for_tables.access import backend_of
+from pytikv.client.txn.snapshot import AsyncSnapshot
+from pytikv.jobs.parts import Part
+
+Spans = Sequence[tuple[bytes, bytes]]
+"""Half-open ranges of keys in ascending order, which do not overlap. An empty end means no limit."""
+
+MAX_PARTS: Final = 4096
+"""One transaction writes all parts, so larger jobs have several regions in a part."""
+ENOUGH_PARTS: Final = 32
+_FINE_PARTS: Final = 256
+"""The most parts that a scan of the keys gives."""
+_KEYS_IN_PAGE: Final = 4096
+_FEW_SPANS: Final = 1024
+
+
+class Within:
+    """The pieces of some spans within `[start, end)`. Iterating does not pass over the spans outside."""
+
+    def __init__(self, spans: Spans, start: bytes, end: bytes) -> None:
+        self._spans = spans
+        self._start = start
+        self._end = end
+
+    def __iter__(self) -> Iterator[tuple[bytes, bytes]]:
+        spans, start, end = self._spans, self._start, self._end
+        first = max(bisect.bisect_right(spans, start, key=operator.itemgetter(0)) - 1, 0)
+        for at in range(first, len(spans)):
+            low, high = spans[at]
+            if end and low >= end:
+                return
+            low = max(low, start)
+            if end and (not high or end < high):
+                high = end
+            if not high or low < high:
+                yield low, high
+
+
+def parts_between(borders: Sequence[bytes]) -> list[Part]:
+    """Return the parts between ascending borders, of which the last is the end. Beyond `MAX_PARTS`, they are joined."""
+    starts = borders[:-1]
+    starts = starts[:: -(-len(starts) // MAX_PARTS) or 1]
+    ends = [*starts[1:], *borders[-1:]]
+    return [Part(number, start, end) for number, (start, end) in enumerate(zip(starts, ends, strict=False))]
+
+
+async def cut(db: AsyncTransactionClient, spans: Spans) -> list[Part]:
+    """Return parts that cover some spans, one for each region. `Within` gives the spans of a part."""
+    if not spans:
+        return []
+    start, end = spans[0][0], spans[-1][1]
+    # Each span costs a look at the cache of regions, so a long list is cut as a whole.
+    asked = spans if len(spans) <= _FEW_SPANS else [(start, end)]
+    borders = [start]
+    for low, high in asked:
+        regions = await db.region_ranges(low, high)
+        borders += [region[0] for region in regions[1:]]
+    return parts_between([*borders, end])
+
+
+async def refine(
+    db: AsyncTransactionClient, spans: Spans, parts: Sequence[Part], least_keys: int, unit: str = "rows"
+) -> list[Part]:
+    """Return the parts with the unfinished ones cut smaller, if there are too few of them for several workers.
+
+    A new part has at least `least_keys` keys, unless it is the last one of its region. The parts keep their numbers
+    and their progress, and the new ones follow them in the list. `unit` names the count of keys in the parts.
+    """
+    unfinished = [part for part in parts if not part.is_done]
+    if not 0 < len(unfinished) < ENOUGH_PARTS:
+        return list(parts)
+    snapshot = await db.snapshot(cache=False)
+    sample = functools.partial(_sample, snapshot, spans, least_keys, _FINE_PARTS // len(unfinished))
+    samples = await backend_of(db).rt.gather(*map(sample, unfinished))
+
+    refined = list(parts)
+    for part, (borders, stride, count) in zip(unfinished, samples, strict=True):
+        ends = [*borders, part.end]
+        sizes = [*[stride] * len(borders), count - stride * len(borders)]
+        refined[part.number] = part._replace(end=ends[0], size=part.counts.get(unit, 0) + sizes[0])
+        for start, end, size in zip(borders, ends[1:], sizes[1:], strict=True):
+            refined.append(Part(len(refined), start, end, size=size))
+    return refined
+
+
+async def _sample(
+    snapshot: AsyncSnapshot, spans: Spans, stride: int, most: int, part: Part
+) -> tuple[list[bytes], int, int]:
+    """Return fewer than `most` borders within the rest of a part, the keys between two of them, and all its keys."""
+    borders: list[bytes] = []
+    count = 0
+    last = b""
+    for low, high in Within(spans, *part.rest):
+        async for key, _ in snapshot.scan(low, high, keys_only=True, batch_size=_KEYS_IN_PAGE):
+            if count == stride * (len(borders) + 1):
+                # A step that has taken the last key can then tell that its part is done.
+                borders.append(last + b"\0")
+                if len(borders) >= most:
+                    borders, stride = borders[1::2], 2 * stride
+            count += 1
+            last = key
+    return borders, stride, count

@@ -1,0 +1,196 @@
+"""Hand out the turns of a job: the first unfinished part comes next, as soon as the crew and the rate allow.
+
+Each *lane* is a coroutine that waits for one turn at a time. After an error, the running turns end their steps, so that
+no commit is cut off.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import heapq
+from collections import Counter
+from collections.abc import Callable, Sequence
+from typing import Any, Final
+
+from pytikv.client.resilience.admission import gather_parts
+from pytikv.jobs.crews import Crew
+from pytikv.jobs.ledgers import Ledger, State
+from pytikv.jobs.parts import Part
+from pytikv.jobs.turns import Order
+from pytikv.rt.interface import Runtime
+from pytikv.rt.shared import SharedFuture
+
+POLL_EVERY_S: Final = 1.0
+_TURNS_PER_SECOND: Final = 8
+"""With a rate, a turn gets this fraction of a second's units, so that the load is even."""
+
+
+class Budget:
+    """The rate of a whole job. A turn pays for its allowance before it begins, and for the difference afterwards."""
+
+    def __init__(self, rate: float | None, now: float) -> None:
+        self._rate = rate
+        self.free_at = now
+        """When the next turn may begin."""
+
+    def limit(self, rate: float | None, now: float) -> None:
+        """Change the rate. The units that are owed are then paid at the new one."""
+        owed = max(self.free_at - now, 0) * (self._rate or 0)
+        self._rate = rate
+        self.free_at = now + (owed / rate if rate else 0)
+
+    def grant(self, now: float) -> int | None:
+        """Return the allowance of a turn that begins now."""
+        if self._rate is None:
+            return None
+        allowance = max(1, int(self._rate / _TURNS_PER_SECOND))
+        self.free_at = max(self.free_at, now) + allowance / self._rate
+        return allowance
+
+    def settle(self, allowance: int | None, units: int) -> None:
+        """Pay for the units that a turn has taken beyond its allowance, or get the others back."""
+        if self._rate is not None and allowance is not None:
+            self.free_at += (units - allowance) / self._rate
+
+
+class Tally:
+    """The progress of one call.
+
+    Attributes:
+        parts: All parts, as far as they are.
+        counts: What the steps of this call have counted.
+    """
+
+    def __init__(self) -> None:
+        self.parts: list[Part] = []
+        self.counts = Counter[str]()
+        self._unfinished: list[tuple[bytes, int]] = []
+
+    def begin(self, parts: list[Part]) -> None:
+        """Take the parts that a ledger has."""
+        self.parts = list(parts)
+        self._unfinished = sorted(((part.start, part.number) for part in parts), reverse=True)
+
+    def update(self, part: Part) -> None:
+        """Take a part after some steps."""
+        self.counts.update(part.counts)
+        self.counts.subtract(self.parts[part.number].counts)
+        self.parts[part.number] = part
+
+    @property
+    def first_unfinished(self) -> Part | None:
+        """The unfinished part with the lowest keys. All keys before its `rest` are done."""
+        unfinished = self._unfinished
+        while unfinished and self.parts[unfinished[-1][1]].is_done:
+            unfinished.pop()
+        return self.parts[unfinished[-1][1]] if unfinished else None
+
+
+class Dispatch:
+    """Has the unfinished parts of a state done. `on_step` gets the results of each report, after the tally."""
+
+    def __init__(
+        self,
+        rt: Runtime,
+        crew: Crew,
+        ledger: Ledger,
+        state: State,
+        tally: Tally,
+        turn_s: float,
+        on_step: Callable[[Sequence[Any]], None],
+    ) -> None:
+        self._rt = rt
+        self._crew = crew
+        self._ledger = ledger
+        self._record = state.record
+        self._tally = tally
+        self._turn_s = turn_s
+        self._on_step = on_step
+        self._waiting = sorted((part.start, part.number) for part in state.parts if not part.is_done)
+        self._running = 0
+        self._budget = Budget(state.record.rate, rt.now())
+        self._poll_at = rt.now() + POLL_EVERY_S
+        self._failure: BaseException | None = None
+        self._last_in_line: SharedFuture[None] | None = None
+        self._changed = SharedFuture[None]()
+        tally.begin(state.parts)
+
+    async def run(self) -> None:
+        """Return when all parts are done, or raise the first error."""
+        lanes = min(self._crew.lanes, len(self._waiting))
+        if lanes <= 1:
+            await self._work()
+            return
+        await gather_parts(self._rt, *(self._work_or_fail() for _ in range(lanes)))
+        failure, self._failure = self._failure, None
+        if failure is not None:
+            try:
+                raise failure
+            finally:
+                del failure  # the error references this frame, so the name would form a reference cycle
+
+    async def _work_or_fail(self) -> None:
+        try:
+            await self._work()
+        except (Exception, KeyboardInterrupt, SystemExit) as error:
+            self._failure = self._failure or error
+            self._crew.stop()
+            self._wake()
+
+    async def _work(self) -> None:
+        while (order := await self._next_order()) is not None:
+            units = await self._crew.run(order, self._report)
+            self._running -= 1
+            self._budget.settle(order.allowance, units)
+            part = self._tally.parts[order.part.number]
+            if not part.is_done:
+                heapq.heappush(self._waiting, (part.start, part.number))
+            self._wake()
+
+    def _report(self, part: Part, results: Sequence[Any]) -> bool:
+        """Take the progress of a turn. Return whether the turn may go on."""
+        self._tally.update(part)
+        self._ledger.note(part)
+        if self._failure is None:
+            self._on_step(results)
+        return self._failure is None
+
+    def _wake(self) -> None:
+        changed, self._changed = self._changed, SharedFuture[None]()
+        changed.set_result(None)
+
+    async def _next_order(self) -> Order | None:
+        """Wait behind the lanes that came earlier, so that an event wakes only one of them."""
+        ahead = self._last_in_line
+        self._last_in_line = own = SharedFuture[None]()
+        try:
+            if ahead is not None:
+                await self._rt.wait(ahead, None)  # the first lane has a deadline
+            return await self._admit()
+        finally:
+            own.set_result(None)
+
+    async def _admit(self) -> Order | None:
+        """Return the next turn when it may begin. None ends the lane: each part that is left has a lane of its own."""
+        while self._failure is None and self._waiting:
+            now = self._rt.now()
+            has_room = self._running < self._crew.width
+            if now >= self._poll_at:
+                await self._poll()
+            elif has_room and now >= self._budget.free_at:
+                _, number = heapq.heappop(self._waiting)
+                self._running += 1
+                part, slot = self._tally.parts[number], self._ledger.slot(number)
+                return Order(part, slot, self._record.ts, self._budget.grant(now), self._turn_s)
+            else:
+                wake_at = min(self._budget.free_at, self._poll_at) if has_room else self._poll_at
+                with contextlib.suppress(TimeoutError):
+                    await self._rt.wait(self._changed, wake_at)
+        return None
+
+    async def _poll(self) -> None:
+        record = await self._ledger.poll(self._record)
+        if record.rate != self._record.rate:
+            self._budget.limit(record.rate, self._rt.now())
+        self._record = record
+        self._poll_at = self._rt.now() + POLL_EVERY_S

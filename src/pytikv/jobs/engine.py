@@ -1,0 +1,147 @@
+"""Run a job: open its ledger, have all its parts done, and finish it."""
+
+from __future__ import annotations
+
+import contextlib
+import dataclasses
+from collections.abc import Awaitable, Callable, Mapping, Sequence
+from concurrent.futures import Executor
+from typing import Any, Final
+
+from pytikv.client.arguments import check_count
+from pytikv.client.handover import runtime_of_client
+from pytikv.client.txn.client import AsyncTransactionClient
+from pytikv.client.txn.for_tables.barrier import AsyncHeldBarrier
+from pytikv.jobs.crews import Crew, check_executor, hired
+from pytikv.jobs.dispatch import Dispatch, Tally
+from pytikv.jobs.errors import JobFinished
+from pytikv.jobs.ledgers import Ledger, MemoryLedger, State
+from pytikv.jobs.parts import Part, Record
+from pytikv.jobs.turns import Work, check_rate
+from pytikv.rt.caller import CallerRuntime
+from pytikv.rt.interface import Runtime
+
+TURN_S: Final = 1.0
+MAX_JOBS: Final = 64
+
+
+@dataclasses.dataclass
+class Job:
+    """One call of a job. Raises WrongType and InvalidArgument for `executor`, `jobs` and `rate`.
+
+    Attributes:
+        clients: The clients that the work uses, of any class. A coroutine function needs a transaction client first.
+        ledger: Keeps the parts. If it has an unfinished job, this call continues it.
+        work: Advances a part; see `Turn`.
+        plan: Returns the parts of a new job, numbered from 0; see `cutting.cut` and `parts.file_parts`.
+        refine: Gets the parts of a new or continued job, and may cut them smaller, as `cutting.refine` does. Only a job
+            with an executor or several `jobs` calls it.
+        finish: Gets the parts when all are done, and does what must happen once. The ledger forgets the job afterwards,
+            so after a kill in between, the next call runs only this. It must be safe to repeat.
+        executor: Runs the turns. None: the caller does.
+        jobs: How many turns the caller runs at once: coroutines, or threads for a blocking work.
+        rate: The most units per second of all parts together.
+        reads_from: The client in whose store all parts read at one timestamp, `Turn.ts`. The caller renews a GC barrier
+            there. After an interruption it stays for ten minutes, unless the ledger is in memory.
+        ts: That timestamp. None: the one of the continued job, or else now.
+        notes: What a new job remembers in its record.
+        writes: Whether the work writes to the store, so that an error of a worker leaves the outcome undetermined.
+        turn_s: The length of a turn. A work that is costly to take up again, such as in the middle of a compressed
+            file, may have longer ones. The workers then also take that long to stop.
+        on_progress: Is called in the caller with the tally: after each of its own steps, and each turn of a worker.
+        on_result: Is called before that with each result that the steps have passed to `Turn.advance`.
+        tally: The progress of this call.
+        record: The record of the job, once it has begun. `plan` can already read `ts` and `notes` there.
+        is_continued: Whether the ledger had the job.
+    """
+
+    clients: Sequence[Any]
+    ledger: Ledger
+    work: Work
+    plan: Callable[[], Awaitable[list[Part]]]
+    _: dataclasses.KW_ONLY
+    refine: Callable[[list[Part]], Awaitable[list[Part]]] | None = None
+    finish: Callable[[list[Part]], Awaitable[object]] | None = None
+    executor: Executor | None = None
+    jobs: int = 1
+    rate: float | None = None
+    reads_from: AsyncTransactionClient | None = None
+    ts: int | None = None
+    notes: Mapping[str, Any] = dataclasses.field(default_factory=dict)
+    writes: bool = True
+    turn_s: float = TURN_S
+    on_progress: Callable[[Tally], object] | None = None
+    on_result: Callable[[Any], object] | None = None
+    tally: Tally = dataclasses.field(default_factory=Tally, init=False)
+    record: Record = dataclasses.field(init=False)
+    is_continued: bool = dataclasses.field(default=False, init=False)
+
+    def __post_init__(self) -> None:
+        check_executor(self.executor)
+        check_count("jobs", self.jobs, low=1, high=MAX_JOBS)
+        check_rate(self.rate, self.ledger.label.unit)
+        self.record = Record(self.ledger.label, self.ledger.identity, ts=self.ts, notes=self.notes)
+
+    async def run(self) -> list[Part] | None:
+        """Do the job with the runtime of its first client. Return its parts, or None if another caller has finished it.
+
+        After an error or a cancellation, the finished steps stay, and no turn is still running. Raises the first error
+        of a part, JobCancelled, WorkerFailed, and InvalidArgument before anything is written if the workers cannot do
+        the work.
+        """
+        return await self._run(runtime_of_client(self.clients[0]))
+
+    def run_blocking(self) -> list[Part] | None:
+        """Like `run`, for a blocking work on blocking clients.
+
+        The job gets a runtime of its own. So the work, the ledger, `plan`, `finish` and the callbacks may all make
+        blocking calls of the clients, and must not await their cores. For the same reason, hold a `HeldBarrier` and
+        pass `ts`, in place of `reads_from`, and use `BlockingLedger` in place of `StoreLedger`.
+        """
+        with contextlib.closing(CallerRuntime()) as rt:
+            return rt.run(self._run(rt))
+
+    async def _run(self, rt: Runtime) -> list[Part] | None:
+        async with contextlib.AsyncExitStack() as stack:
+            crew = hired(rt, self.clients, self.work, self.executor, self.jobs, writes=self.writes)
+            found = await self.ledger.load()
+            if found is not None:
+                self.record, self.is_continued = found.record, True
+            if self.reads_from is not None:
+                is_kept = type(self.ledger) is not MemoryLedger
+                barrier = AsyncHeldBarrier(self.reads_from, self.record.label.kind, self.record.ts, resumable=is_kept)
+                self.record = self.record._replace(ts=int(await stack.enter_async_context(barrier)))
+            try:
+                async with crew as hands:
+                    parts = await self._do_parts(rt, hands, await self._begin(found))
+            except JobFinished:
+                return None
+            if self.reads_from is not None:
+                await barrier.check()
+            if self.finish is not None:
+                await self.finish(parts)
+            await self.ledger.close()
+        return parts
+
+    async def _begin(self, found: State | None) -> State:
+        parts = await self.plan() if found is None else found.parts
+        if self.refine is not None and (self.executor is not None or self.jobs > 1):
+            parts = await self.refine(parts)
+        state = await self.ledger.begin(State(self.record._replace(rate=self.rate), parts), found)
+        self.record = state.record
+        return state
+
+    async def _do_parts(self, rt: Runtime, crew: Crew, state: State) -> list[Part]:
+        while True:
+            await Dispatch(rt, crew, self.ledger, state, self.tally, self.turn_s, self._report).run()
+            parts = await self.ledger.confirm(self.tally.parts)
+            if all(part.is_done for part in parts):
+                return parts
+            state = State(await self.ledger.poll(state.record), parts)
+
+    def _report(self, results: Sequence[Any]) -> None:
+        if self.on_result is not None:
+            for result in results:
+                self.on_result(result)
+        if self.on_progress is not None:
+            self.on_progress(self.tally)

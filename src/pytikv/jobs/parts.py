@@ -1,0 +1,144 @@
+"""The parts of a job and its record, as data and as JSON. No I/O."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterable, Mapping, Sequence
+from typing import Any, NamedTuple
+
+
+class Part(NamedTuple):
+    """A piece of a job that one worker does at a time, with its progress.
+
+    Attributes:
+        number: The place in the job's list.
+        start: The first key of a range.
+        end: The end of that range, which is excluded. Empty: no limit.
+        name: The name of a file, or whatever else tells the work what to do.
+        size: An estimate of the part's units, or 0 if there is none.
+        position: The key up to which the part is done, or any other bytes of the work. None before the first step.
+        is_done: Whether nothing is left.
+        counts: What the steps have counted so far. The count that `Label.unit` names measures the progress.
+        notes: Whatever else the work must remember, as values of JSON.
+        updated_ts: A timestamp of the last step. Only the ledger in the store sets it.
+    """
+
+    number: int
+    start: bytes = b""
+    end: bytes = b""
+    name: str = ""
+    size: int = 0
+    position: bytes | None = None
+    is_done: bool = False
+    counts: Mapping[str, int] = {}
+    notes: Mapping[str, Any] = {}
+    updated_ts: int = 0
+
+    def moved(self, position: bytes | None, *, is_done: bool = False, **counts: int) -> Part:
+        """Return the part after a step, with the step's `counts` added."""
+        sums = {**self.counts, **{name: self.counts.get(name, 0) + count for name, count in counts.items()}}
+        return self._replace(position=position, is_done=is_done, counts=sums)
+
+    @property
+    def rest(self) -> tuple[bytes, bytes]:
+        """The keys of a range that lie behind its position."""
+        return (self.start if self.position is None else self.position + b"\0"), self.end
+
+    def to_json(self) -> dict[str, Any]:
+        """Return the part as values of JSON."""
+        position = None if self.position is None else self.position.hex()
+        return {**self._asdict(), "start": self.start.hex(), "end": self.end.hex(), "position": position}
+
+    @staticmethod
+    def from_json(held: Mapping[str, Any]) -> Part:
+        """Undo `to_json`. Members of later versions are ignored."""
+        known = {name: held[name] for name in Part._fields if name in held}
+        for name in ("start", "end", "position"):
+            if known.get(name) is not None:
+                known[name] = bytes.fromhex(known[name])
+        return Part(**known)
+
+
+class Label(NamedTuple):
+    """What a job is called.
+
+    Attributes:
+        name: Identifies the job in its store, and is what users type, such as "build:user.age".
+        kind: The operation, such as "build".
+        subject: What it works on, in words.
+        unit: The count of the parts that measures progress and rate.
+        table: The name of its table, if it has one.
+    """
+
+    name: str
+    kind: str
+    subject: str = ""
+    unit: str = "rows"
+    table: str = ""
+
+
+class Record(NamedTuple):
+    """What a ledger keeps besides the parts.
+
+    Attributes:
+        label: What the job is called.
+        identity: Everything that must be equal for a call to continue the job.
+        run: A number that tells this job from earlier ones with its name. In the store, the timestamp of its start.
+        ts: The timestamp at which all parts read, or None.
+        rate: The limit in units per second, or None.
+        notes: Whatever else the job must remember, as values of JSON.
+        is_cancelled: Whether the job was cancelled. It then has no parts.
+        resumed_ts: In the store, the timestamp at which the latest call began.
+        resumed_units: The units that were done by then.
+    """
+
+    label: Label
+    identity: str = ""
+    run: int = 0
+    ts: int | None = None
+    rate: float | None = None
+    notes: Mapping[str, Any] = {}
+    is_cancelled: bool = False
+    resumed_ts: int = 0
+    resumed_units: int = 0
+
+    def to_json(self) -> dict[str, Any]:
+        """Return the record as values of JSON."""
+        return {**self._asdict(), "label": self.label._asdict()}
+
+    @staticmethod
+    def from_json(held: Mapping[str, Any]) -> Record:
+        """Undo `to_json`. Members of later versions are ignored."""
+        known = {name: held[name] for name in Record._fields if name in held}
+        known["label"] = Label(**{name: held["label"][name] for name in Label._fields})
+        return Record(**known)
+
+
+def file_parts(names: Iterable[str], sizes: Iterable[int] | None = None) -> list[Part]:
+    """Return a part for each file."""
+    parts = [Part(number, name=name) for number, name in enumerate(names)]
+    if sizes is None:
+        return parts
+    return [part._replace(size=size) for part, size in zip(parts, sizes, strict=True)]
+
+
+def totals(parts: Iterable[Part]) -> Counter[str]:
+    """Return the sums of the parts' counts."""
+    sums = Counter[str]()
+    for part in parts:
+        sums.update(part.counts)
+    return sums
+
+
+def units_left(parts: Sequence[Part], unit: str) -> int | None:
+    """Estimate the units that remain, or return None. A part without a size is taken to be like the finished ones."""
+    finished = [part.counts.get(unit, 0) for part in parts if part.is_done]
+    usual = sum(finished) // max(len(finished), 1)
+    left = 0
+    for part in parts:
+        if part.is_done:
+            continue
+        if not part.size and not usual:
+            return None
+        left += max((part.size or usual) - part.counts.get(unit, 0), 0)
+    return left

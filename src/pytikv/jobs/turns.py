@@ -1,0 +1,109 @@
+"""What the work of a job sees: a part, and how long it may go on."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Awaitable, Callable, Sequence
+from typing import Any, NamedTuple
+
+from pytikv.client.txn.client import AsyncTransactionClient
+from pytikv.client.txn.for_tables.access import core_of
+from pytikv.errors import InvalidArgument, WrongType
+from pytikv.jobs.parts import Part
+from pytikv.jobs.slots import Slot
+
+
+class Order(NamedTuple):
+    """What the caller asks of a turn. `Turn` describes the fields."""
+
+    part: Part
+    slot: Slot | None
+    ts: int | None
+    allowance: int | None
+    seconds: float
+
+
+class Ended(NamedTuple):
+    """How a turn has ended. `worker` tells the workers of an executor apart."""
+
+    part: Part
+    units: int
+    results: list[Any]
+    error: BaseException | None = None
+    worker: str = ""
+
+
+class Turn:
+    """A while of work on one part. The work makes steps until `is_over`, and calls `advance` after each.
+
+    Attributes:
+        clients: The job's clients. A worker has blocking ones, with the same stores and options.
+        part: The part as of the last step. An executor may run a turn twice, so with a `slot`, read the part there.
+        slot: Where each step stores the part, or None if the ledger is not in the store.
+        ts: The timestamp at which all parts read, or None.
+        allowance: The units that the rate allows for this turn, or None. No step should take many more.
+    """
+
+    def __init__(
+        self,
+        order: Order,
+        clients: Sequence[Any],
+        now: Callable[[], float],
+        on_step: Callable[[Part, Sequence[Any]], bool] | None = None,
+    ) -> None:
+        self.clients = clients
+        self.part = order.part
+        self.slot = order.slot
+        self.ts = order.ts
+        self.allowance = order.allowance
+        self._now = now
+        self._ends_at = now() + order.seconds
+        self._on_step = on_step
+        self._is_over = False
+        self._units = 0
+        self._results: list[Any] = []
+
+    @property
+    def db(self) -> AsyncTransactionClient:
+        """The first client, for a work that is a coroutine function."""
+        db: AsyncTransactionClient = core_of(self.clients[0])
+        return db
+
+    @property
+    def is_over(self) -> bool:
+        """Whether the work must return. It may also return earlier, after at least one step."""
+        return self._is_over or self.part.is_done
+
+    def advance(self, part: Part, units: int, *results: Any) -> None:
+        """Report a step that is committed or written: the part after it, and the units that count for the rate.
+
+        The caller's `on_result` gets each of `results`. They must be picklable, and no ledger keeps them.
+        """
+        self.part = part
+        self._units += units
+        is_spent = self.allowance is not None and self._units >= self.allowance
+        self._is_over = is_spent or self._now() >= self._ends_at
+        if self._on_step is None:
+            self._results += results
+        elif not self._on_step(part, results):
+            self._is_over = True
+
+    def ended(self, error: BaseException | None = None, worker: str = "") -> Ended:
+        """Return what the caller must learn. For the engine."""
+        return Ended(self.part, self._units, self._results, error, worker)
+
+
+Work = Callable[[Turn], Awaitable[None] | None]
+"""A coroutine function or a blocking one, such as a bound method. For other processes it must be picklable, and must
+not hold a client. A worker unpickles it once, and its threads may share it."""
+
+
+def check_rate(rate: object, unit: str) -> float | None:
+    """Return a limit in units per second, or None. Raises WrongType, InvalidArgument."""
+    if rate is None:
+        return None
+    if isinstance(rate, bool) or not isinstance(rate, int | float):
+        raise WrongType(f"rate must be a number of {unit} per second, not {type(rate).__name__}")
+    if not 1 <= rate < math.inf:
+        raise InvalidArgument(f"rate must be at least 1 {unit.removesuffix('s')} per second, not {rate}")
+    return rate

@@ -1,0 +1,209 @@
+"""What a task of a job carries to another process, and what runs there.
+
+Executors show the arguments of tasks in their logs, so these have a text that tells nothing. The work travels as bytes
+of a pickle. A worker thus unpickles it once, and a work that it cannot load is an error of the job, not of the worker.
+A worker keeps the work and its clients between turns, and closes them when no turn has come for a while.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import contextvars
+import os
+import pickle
+import threading
+import traceback
+import uuid
+from collections.abc import Callable, Iterator, Sequence
+from concurrent.futures import Executor, ProcessPoolExecutor
+from typing import Any, Final, Generic, TypeVar
+
+from pytikv.client.handover import Address, address_of
+from pytikv.client.txn.for_tables.access import runtime_of
+from pytikv.errors import InvalidArgument, TikvError
+from pytikv.jobs.errors import WorkerFailed
+from pytikv.jobs.turns import Ended, Order, Turn, Work
+from pytikv.rt.clock import monotonic
+
+T = TypeVar("T")
+
+IDLE_S: Final = 10.0
+
+_PROCESS: Final = uuid.uuid4().hex
+
+
+class Sealed(Generic[T]):
+    """An argument of a task. Its text does not show the content, and an executor does not look inside."""
+
+    def __init__(self, content: T) -> None:
+        self.content = content
+        # Dask takes tasks with equal arguments for one, but a turn may be ordered again.
+        self._serial = uuid.uuid4().hex
+
+    def __repr__(self) -> str:
+        return "<pytikv job>"
+
+
+Parcel = Sealed[tuple[str, bytes]]
+"""A name for one call of a job, and the pickle of its addresses and its work."""
+
+
+def pack(executor: Executor, clients: Sequence[Any], work: object) -> Parcel:
+    """Return the parcel for the workers of an executor. Raises InvalidArgument for what cannot reach them."""
+    addresses = [address_of(client) for client in clients]
+    dumps = _pickler(executor)
+    try:
+        dumps(addresses)
+    except Exception as error:
+        raise InvalidArgument(
+            f"the options of the client cannot be sent to the workers ({error}): define token_provider and "
+            "interceptors at the top level of a module"
+        ) from error
+    try:
+        return Sealed((uuid.uuid4().hex, dumps((addresses, work))))
+    except Exception as error:
+        raise InvalidArgument(
+            f"the job cannot be sent to the workers ({error}): define its functions and classes at the top level of a "
+            "module, or use a ThreadPoolExecutor"
+        ) from error
+
+
+def _pickler(executor: Executor) -> Callable[[Any], bytes]:
+    if not isinstance(executor, ProcessPoolExecutor):
+        # Dask and its like bring cloudpickle, which also sends the functions and classes of a script.
+        with contextlib.suppress(ImportError):
+            import cloudpickle  # type: ignore[import-untyped,import-not-found,unused-ignore]  # it is optional
+
+            dumps: Callable[[Any], bytes] = cloudpickle.dumps
+            return dumps
+    return pickle.dumps
+
+
+class _Unpacked:
+    """The work of a parcel and its clients, for the threads of this process."""
+
+    def __init__(self, pickled: bytes) -> None:
+        try:
+            addresses, self.work = pickle.loads(pickled)
+        except Exception as error:
+            raise InvalidArgument(
+                f"a worker cannot load the job ({type(error).__name__}: {error}): it needs the same modules as the "
+                "caller, and the same version of pytikv"
+            ) from error
+        with contextlib.ExitStack() as stack:
+            self.clients = [stack.enter_context(_connect(address)) for address in addresses]
+            self._stack = stack.pop_all()
+        self.turns = 0
+        self.timer: threading.Timer | None = None
+
+    def close(self) -> None:
+        if self.timer is not None:
+            self.timer.cancel()
+        self._stack.close()
+
+
+def _connect(address: Address) -> Any:
+    try:
+        return address.connect()
+    except TikvError as error:
+        error.add_note("This error is from a worker of the executor, which connects with the options of the client.")
+        raise
+
+
+class _Shelf:
+    """The parcels that this process has unpacked."""
+
+    def __init__(self) -> None:
+        self._lock = threading.Lock()
+        self._unpacked: dict[str, _Unpacked] = {}
+
+    @contextlib.contextmanager
+    def use(self, parcel: Parcel) -> Iterator[_Unpacked]:
+        name, pickled = parcel.content
+        with self._lock:
+            if name not in self._unpacked:
+                self._unpacked[name] = _Unpacked(pickled)
+            one = self._unpacked[name]
+            one.turns += 1
+            if one.timer is not None:
+                one.timer.cancel()
+        try:
+            yield one
+        finally:
+            with self._lock:
+                one.turns -= 1
+                if not one.turns:
+                    one.timer = threading.Timer(IDLE_S, self.release, [name])
+                    one.timer.daemon = True
+                    one.timer.start()
+
+    def release(self, name: str) -> None:
+        with self._lock:
+            one = self._unpacked.get(name)
+            if one is None or one.turns:
+                return
+            del self._unpacked[name]
+        one.close()
+
+
+_shelves: Final[dict[int, _Shelf]] = {}
+"""By the id of the process, because the child of a fork must not use the lock and the timers of its parent."""
+
+
+def _shelf() -> _Shelf:
+    return _shelves.setdefault(os.getpid(), _Shelf())
+
+
+def release(parcel: Parcel) -> None:
+    """Close the clients of a parcel in this process, where an executor may have run its tasks after all."""
+    _shelf().release(parcel.content[0])
+
+
+def try_parcel(parcel: Parcel) -> None:
+    """The task that comes first. It raises if the worker cannot load the work, or cannot connect."""
+
+    def unpack() -> None:
+        with _shelf().use(parcel):
+            pass
+
+    contextvars.Context().run(unpack)
+
+
+def pytikv_turn(parcel: Parcel, order: Sealed[Order]) -> Ended:
+    """The task of a turn. Executors name their tasks after this function."""
+
+    def run() -> Ended:
+        with _shelf().use(parcel) as one:
+            ended = run_turn(one.clients, one.work, order.content)
+        return ended if ended.error is None else ended._replace(error=_sendable(ended.error))
+
+    # A forked worker has the context of the call that made the pool start, with its deadline and its transaction.
+    return contextvars.Context().run(run)
+
+
+def run_turn(clients: Sequence[Any], work: Work, order: Order) -> Ended:
+    """Run a turn in this thread. An error is returned with the progress before it."""
+    turn = Turn(order, clients, monotonic)
+    worker = f"{_PROCESS}/{os.getpid()}/{threading.get_ident()}"
+    try:
+        running: Any = work(turn)
+        if running is not None:
+            runtime_of(clients[0]).run(running)
+    except Exception as error:
+        return turn.ended(error, worker)
+    return turn.ended(None, worker)
+
+
+def _sendable(error: BaseException) -> BaseException:
+    """Return an error that survives pickling, which drops its traceback."""
+    where = "".join(traceback.format_tb(error.__traceback__))
+    is_own = isinstance(error, TikvError)
+    try:
+        pickle.loads(pickle.dumps(error))
+    except Exception:
+        notes = getattr(error, "__notes__", [])
+        error = WorkerFailed(f"a worker has raised {type(error).__name__}: {error}", retryable=False)
+        error.__notes__ = notes
+    if not is_own:
+        error.add_note(f"Traceback in the worker:\n{where.rstrip()}")
+    return error
