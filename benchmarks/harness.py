@@ -160,11 +160,23 @@ def _line(process: subprocess.Popen[str], timeout: float) -> str:
 
 
 class Worker:
-    """A contender in a child process. workers/loop.py describes the protocol. `script` is Python or Go."""
+    """A contender in a child process. workers/loop.py describes the protocol. `script` is Python or Go.
+
+    `package` is the folder with another version of pytikv.
+    """
 
     def __init__(
-        self, name: str, script: str, *arguments: str, python: str = sys.executable, arrangement: str = ALL_CORES
+        self,
+        name: str,
+        script: str,
+        *arguments: str,
+        python: str = sys.executable,
+        arrangement: str = ALL_CORES,
+        package: Path | None = None,
     ) -> None:
+        environment = {**os.environ, "PYTHONDONTWRITEBYTECODE": "1"}
+        if package is not None:
+            environment["PYTHONPATH"] = str(package)
         self.name = name
         self.errors = (ROOT / ".cache" / "bench-errors").with_suffix(f".{name.replace(' ', '_')}")
         self.errors.parent.mkdir(exist_ok=True)
@@ -178,7 +190,7 @@ class Worker:
                 stdout=subprocess.PIPE,
                 stderr=errors,
                 text=True,
-                env={**os.environ, "PYTHONDONTWRITEBYTECODE": "1"},
+                env=environment,
             )
         try:
             self.about = json.loads(_line(self._process, _START_TIMEOUT))

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import csv
 import gzip
 import io
@@ -14,6 +15,7 @@ from hypothesis import example, given
 from hypothesis import strategies as st
 
 from pytikv.errors import InvalidArgument
+from pytikv.transfer import csv_rows
 from pytikv.transfer.csv_head import DELIMITERS, Wanted, find_head, head_of_columns
 from pytikv.transfer.csv_rows import BadRow, CsvRecords, QuotedText, escapes_by_backslash, null_texts
 from pytikv.transfer.csv_writer import CsvWriter
@@ -265,3 +267,11 @@ def test_what_is_written_is_read_back_without_options(tmp_path_factory, cells, d
     path = tmp_path_factory.mktemp("csv") / "x.csv"
     path.write_text(writer.line(names) + writer.line(cells))
     assert rows_of_file(path, value=names[-1])[0] == [Row(2, cells[0].encode(), cells[-1].encode())]
+
+
+@given(st.lists(st.text('a;, "\r\n\0\\', max_size=6).map(lambda line: line + "\n"), min_size=1, max_size=3))
+def test_lines_are_split_as_the_csv_module_splits_them(lines: list[str]) -> None:
+    reader = csv_rows._Reader(iter(()), ";", by_backslash=False, skips_spaces=False)
+    with contextlib.suppress(csv.Error):
+        found = reader._split(lines)
+        assert found == list(csv.reader(lines, delimiter=";", strict=True))

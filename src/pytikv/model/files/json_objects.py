@@ -28,8 +28,14 @@ R = TypeVar("R")
 
 _COMPACT_DATE: Final = re.compile(rb'"\d{8}(?:\d{6})?"')
 _LONG_NUMBER: Final = re.compile(r"[\d.]{17}")
-_MARKED_NUMBER: Final = re.compile(r'(?:,\d+|\.\d{3}(?<!:\d\d\.\d{3}))[-) ]*"')
-"""Finds the texts that have a decimal comma, or a mark that may separate thousands, but not milliseconds."""
+_AFTER_COMMA: Final = re.compile(r',\d+[-) ]*"')
+_AFTER_POINT: Final = re.compile(r'\.\d{3}(?<!:\d\d\.\d{3})[-) ]*"')
+
+
+def _has_marked_number(line: str) -> bool:
+    """Tell whether a text has a decimal comma, or a mark that may separate thousands. Milliseconds do not count."""
+    # Two patterns that each begin with a fixed character are much quicker than one for both.
+    return bool(_AFTER_COMMA.search(line) or _AFTER_POINT.search(line))
 
 
 class ObjectReader(Generic[R]):
@@ -127,7 +133,7 @@ class ObjectReader(Generic[R]):
 
     def _needs_comma(self, text: str) -> bool:
         """Tell whether the decoder would take a point that separates thousands for a decimal mark."""
-        return bool(_MARKED_NUMBER.search(text)) and any(form.decimal == "," for form in self._forms(text).values())
+        return _has_marked_number(text) and any(form.decimal == "," for form in self._forms(text).values())
 
     def _refuse_nan(self, text: str) -> None:
         """Raise RowError if an object is not JSON because of NaN or Infinity, which some programs write."""
@@ -198,7 +204,7 @@ class ObjectReader(Generic[R]):
             extras = {name: value for name, value in members.items() if name not in self._records.fields}
             cells[EXTRAS + AS_JSON] = json_text(extras)
         has_order = any(orders_of(cells[name]) for name in self._dates if name in cells)
-        forms = self._forms(text) if has_order or _MARKED_NUMBER.search(text) else {}
+        forms = self._forms(text) if has_order or _has_marked_number(text) else {}
         # The numbers of JSON have a decimal point, whatever the texts have.
         forms = {name: form for name, form in forms.items() if type(members.get(name)) is str}
         return self._texts.columns(tuple(cells), forms).one(list(cells.values()))

@@ -6,7 +6,7 @@ import contextlib
 import dataclasses
 import itertools
 import logging
-from collections.abc import Callable, Coroutine, Generator, Iterator
+from collections.abc import Callable, Coroutine, Generator, Iterator, Sequence
 from typing import Any, Final, NamedTuple
 
 from pytikv._pickles import loads_older_pickles
@@ -22,6 +22,7 @@ from pytikv.model.loading.cycles import Form, Wave, unique_conflicts, waves_of
 from pytikv.model.loading.deferred_fields import DeferredFields, advice_on_parent
 from pytikv.model.loading.load_keys import LoadKeys
 from pytikv.model.loading.losses import Losses, Reset
+from pytikv.model.loading.plain_rows import Collected, Given, PlainRows, value_of
 from pytikv.model.loading.presplit import borders_of, sample_of
 from pytikv.model.loading.waiting_rows import Taken, WaitingRows
 from pytikv.model.storage.dispatch import recorded_in_client
@@ -34,6 +35,9 @@ from pytikv.transfer.readers import BadRow
 logger: Final = logging.getLogger("pytikv.load")
 
 _MORE, _ALL, _STOP = object(), object(), object()
+
+PLAIN_WAVE_ROWS = 32
+"""Plain rows are worth their columns in waves of this many rows."""
 
 _REFUSALS: Final = (InvalidArgument, KeyExists, TransactionTooLarge)
 _DRAFTS_STAY: Final = (
@@ -107,6 +111,14 @@ class _Writer(AsyncBatchWriter):
     def add_encoded(self, operation: Operation) -> Any:
         return self._add(operation)
 
+    def add_all_encoded(self, operations: Sequence[Operation]) -> None:
+        self._waiting.update({operation.place: operation for operation in operations})
+
+    @property
+    def has_met_rows(self) -> bool:
+        """Whether so many rows existed that the writer no longer expects new ones."""
+        return any(count >= self._known_most for count in self._known.values())
+
 
 @dataclasses.dataclass(eq=False)
 class Loader:
@@ -144,6 +156,10 @@ class Loader:
 
     _held: list[Numbered] = dataclasses.field(default_factory=list)
     """The row at which a wave ended, because it needs an id."""
+    _collected: list[Collected] = dataclasses.field(default_factory=list)
+    """The latest rows of the wave, which become plain rows together."""
+    _key_bytes: int = 0
+    """What the keys and entries of a row took in the last wave, on average. 0 if that wave had few rows."""
 
     def __post_init__(self) -> None:
         # The loader cuts the waves, not the writer, because it must know the line of each refused row.
@@ -152,6 +168,7 @@ class Loader:
         )
         self._keys = LoadKeys(self._table.rows, can_repeat=self._state is not None)
         self._waiting = WaitingRows(self._table.rows)
+        self._plain = PlainRows(self._table.rows, self._prepare)
         self._began_s = backend_of(self._db).rt.now()
 
     def run_blocking(self, db: TransactionClient) -> LoadReport:
@@ -286,52 +303,102 @@ class Loader:
 
         Return _MORE if rows may be left, _ALL at the end of the source, and _STOP if the load must end.
         """
-        encode, writer = self._table.rows.writer.put_operation, self._writer
-        if self._deferred.names:
-            encode = self._deferred.put_operation
-        keys, held, self._held = self._keys, self._held, []
+        held, self._held = self._held, []
         try:
-            for row in itertools.chain(held, rows):
-                if not isinstance(row, BadRow):
-                    try:
-                        id = None
-                        if type(row[1]) is not self._table.cls:
-                            self._losses.check_record(row[1])
-                        if keys.is_needed:
-                            keys.check(row[1])
-                            if keys.must_reserve:
-                                self._held.append(row)
-                                return _MORE
-                            id = keys.next_id(row[1])
-                        self._add(Taken(row[0], encode(row[1], id, True), self._losses.given))
-                    except InvalidArgument as error:
-                        row = BadRow(row[0], str(error))
-                if isinstance(row, BadRow):
-                    self.report.errors.append(Refused(*row))
-                    if len(self.report.errors) > self._max_errors:
-                        return _STOP
-                self._passed += 1
-                if writer.waiting_bytes >= self._wave_bytes:
-                    return _MORE
+            more = self._take_rows(itertools.chain(held, rows))
         except InvalidArgument as error:
             if not self._passed:
                 raise  # the source cannot be read at all
-            self._unreadable = error
-            return _STOP
-        if self._sampled and not self._passed:
+            more, self._unreadable = _STOP, error
+        if not self._add_collected():
+            # The load stops at an earlier row than the one that cannot be read.
+            more, self._unreadable = _STOP, None
+        if more is _ALL and self._sampled and not self._passed:
             raise InvalidArgument("split reads the rows twice, but this source can be read only once")
+        return more
+
+    def _take_rows(self, rows: Iterator[Numbered | BadRow]) -> object:
+        keys, cls, room_bytes = self._keys, self._table.cls, self._wave_bytes
+        take = self._collect if self._may_be_plain() else self._encode
+        for row in rows:
+            if not isinstance(row, BadRow):
+                try:
+                    if type(row[1]) is not cls:
+                        self._losses.check_record(row[1])
+                    if keys.is_needed:
+                        keys.check(row[1])
+                        if keys.must_reserve:
+                            self._held.append(row)
+                            return _MORE
+                    room_bytes -= take(row[0], row[1])
+                except InvalidArgument as error:
+                    row = BadRow(row[0], str(error))
+            if isinstance(row, BadRow) and not (self._add_collected() and self._may_skip(row)):
+                return _STOP
+            self._passed += 1
+            if room_bytes <= 0:
+                return _MORE
         return _ALL
+
+    def _may_skip(self, row: BadRow) -> bool:
+        """Report a bad row, and tell whether the load goes on."""
+        self.report.errors.append(Refused(*row))
+        return len(self.report.errors) <= self._max_errors
+
+    def _may_be_plain(self) -> bool:
+        if not self._key_bytes or self._keys.fills or self._deferred.names or self._writer.has_met_rows:
+            return False
+        return self._plain.are_possible
+
+    def _encode(self, line: int, record: Any) -> int:
+        """Add a record to the wave, and return its size. Raises InvalidArgument."""
+        encode = self._deferred.put_operation if self._deferred.names else self._table.rows.writer.put_operation
+        operation = encode(record, self._keys.next_id(record), True)
+        self._add(Taken(line, operation, self._losses.given))
+        return operation.size
+
+    def _collect(self, line: int, record: Any) -> int:
+        """Like `_encode`, for a plain row. Its size is an estimate."""
+        row = self._plain.collect(line, record, self._losses.given)
+        self._collected.append(row)
+        return len(row[1]) + self._key_bytes
+
+    def _add_collected(self) -> bool:
+        """Add the collected rows to the wave. Return False if the load stops at one of them."""
+        collected, self._collected = self._collected, []
+        with contextlib.suppress(InvalidArgument):
+            self._add_plain(collected)
+            return True
+        for at, row in enumerate(collected):
+            try:
+                self._add_plain([row])
+            except InvalidArgument as error:
+                if not self._may_skip(BadRow(row[0], str(error))):
+                    self._passed -= len(collected) - at
+                    return False
+        return True
+
+    def _add_plain(self, collected: Sequence[Collected]) -> None:
+        rows = self._plain.with_keys(collected) if collected else []
+        operations = [row.operation for row in rows]
+        self._writer.add_all_encoded(operations)
+        self._latest.update({one.item: at for at, one in enumerate(operations, len(self._added))})
+        self._added += rows
 
     def _add(self, row: Taken) -> None:
         """Make a row a part of the wave."""
-        row.operation.row.may_repeat = self._is_resumed
+        self._prepare(row.operation, row.given)
         self._latest[self._writer.add_encoded(row.operation)] = len(self._added)
         self._added.append(row)
-        self._losses.add(row.operation, row.given)
+
+    def _prepare(self, operation: Operation, given: Given) -> None:
+        operation.row.may_repeat = self._is_resumed
+        self._losses.add(operation, given)
 
     async def _write_read(self, opened: OpenedRows) -> None:
         """Write the wave that was read from the source, and set `_has_failed` if the load must stop."""
         report = self.report
+        self._key_bytes = _key_bytes(self._added)
         try:
             self._duplicates.add([row.operation.place for row in self._added], len(self._added))
             self._losses.check_wave(self._duplicates.count)
@@ -443,9 +510,17 @@ class Loader:
             errors |= {self._latest[item]: error for item, error in failed.items()}
             if not failed or not all(map(_is_refusal, failed.values())):
                 return errors
-            for at, (_, operation, _) in enumerate(self._added):
-                if operation.item in failed and at not in errors:
-                    self._latest[self._writer.add_encoded(operation)] = at
+            for at, row in enumerate(self._added):
+                if row.operation.item in failed and at not in errors:
+                    self._latest[self._writer.add_encoded(row.operation)] = at
+
+
+def _key_bytes(wave: Sequence[Taken]) -> int:
+    """Estimate the size of a row without its value from the last rows of a wave. Return 0 if the wave is small."""
+    if len(wave) < PLAIN_WAVE_ROWS:
+        return 0
+    last = [row.operation for row in wave[-PLAIN_WAVE_ROWS:]]
+    return sum(one.size - len(value_of(one)) for one in last) // len(last)
 
 
 def _is_refusal(error: TikvError) -> bool:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import dataclasses
 from collections.abc import Container, Generator, Iterable, Iterator, Mapping
 from typing import Any, Final, NamedTuple
 
@@ -17,7 +18,8 @@ _NONE: Final = -1
 _REFUSED: Final = b"!"
 
 
-class Taken(NamedTuple):
+@dataclasses.dataclass(slots=True)
+class Taken:
     """An encoded row of the source. `given`: the members that the source has for it, if `Losses` needs them."""
 
     line: int

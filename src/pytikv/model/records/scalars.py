@@ -88,12 +88,16 @@ def _uuid_of_text(text: str) -> uuid.UUID:
 
 
 def _instant_key(value: datetime.datetime) -> bytes:
-    if value.tzinfo is None or value.utcoffset() is None:
+    zone = value.tzinfo
+    if zone is not datetime.UTC and (zone is None or value.utcoffset() is None):
         raise InvalidArgument(
             "a key cannot contain a datetime without a time zone: add one, such as tzinfo=UTC or +00:00 (for all times "
             "of a file: time_zone='UTC')"
         )
-    return b"\x40" + ((value - _EPOCH) // _MICROSECOND + (1 << 63)).to_bytes(8)
+    # A division of two timedeltas would take twice as long.
+    since = value - _EPOCH
+    microseconds = (since.days * 86_400 + since.seconds) * 1_000_000 + since.microseconds
+    return b"\x40" + (microseconds + (1 << 63)).to_bytes(8)
 
 
 def _instant_of_key(body: bytes) -> datetime.datetime:

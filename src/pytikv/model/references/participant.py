@@ -48,6 +48,7 @@ class References(Participant):
     """Keeps the references from and to one table."""
 
     sees_records = False
+    allows_plain_rows = True
 
     def __init__(self, relations: Relations) -> None:
         # The rows hold this object, so it must not hold them.

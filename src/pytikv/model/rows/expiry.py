@@ -72,12 +72,21 @@ def _commit_before(txn: AsyncTransaction, row_key: bytes, until: object) -> None
             note_expiry(txn, row_key, Timestamp.compose(rounded_up_ms))
 
 
+def has_late(times: Iterable[datetime.datetime | None], start_ts: int) -> bool:
+    """Tell whether a transaction that stores rows with these times needs `late_notes`."""
+    return is_expired(min(filter(None, times), default=None), _late_until(start_ts))
+
+
+def _late_until(start_ts: int) -> datetime.datetime:
+    return time_at(start_ts) + datetime.timedelta(seconds=LATE_S)
+
+
 def late_notes(layout: Layout, start_ts: int, entries: Iterable[Entry]) -> dict[bytes, bytes]:
     """Return the notes that a transaction stores with new index entries (see `upkeep.sweep`).
 
     They list the entries of the index on the time that a sweep may have passed when the transaction commits.
     """
-    name, soon = layout.schema.expiry_index or "", time_at(start_ts) + datetime.timedelta(seconds=LATE_S)
+    name, soon = layout.schema.expiry_index or "", _late_until(start_ts)
     late = [entry.key for entry in entries if entry.index_name == name and is_expired(entry.values[0], soon)]
     values = [encode(late[at : at + _ENTRIES_IN_NOTE]) for at in range(0, len(late), _ENTRIES_IN_NOTE)]
     return {layout.late_key(name, int(start_ts), value): value for value in values}
@@ -90,6 +99,9 @@ def noted_entries(note: bytes) -> tuple[bytes, ...]:
 
 class Expiry(Participant):
     """Judges the stored rows of one table. Deletes the expired ones in a write's way, and leaves late notes."""
+
+    sees_unread_records = False
+    allows_plain_rows = True
 
     def __init__(
         self, field: str, stored: StoredRows[Any], delete_expired: Callable[..., Awaitable[set[bytes]]]

@@ -28,6 +28,7 @@ class Ids(Participant, Generic[R]):
     """Gives records the ids of a sequence. The id is the last field of the key."""
 
     sees_records = False
+    allows_plain_rows = True
 
     def __init__(self, sequence: object, schema: TableSchema, records: Records[R], revision: str | None) -> None:
         blocks = getattr(sequence, "blocks", None)

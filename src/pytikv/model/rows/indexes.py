@@ -46,6 +46,7 @@ class Indexes(Participant):
     """Finds out which entries each row loses, keeps and claims."""
 
     sees_records = False
+    allows_plain_rows = True
 
     def takes_part(self, duty: Duty) -> bool:
         return bool(duty.layout.schema.indexes)
@@ -100,6 +101,7 @@ class UniqueValues(Participant):
     """Refuses a claim of a unique value that another row has or gets."""
 
     sees_records = False
+    allows_plain_rows = True
 
     def takes_part(self, duty: Duty) -> bool:
         return any(index.is_unique for index in duty.layout.schema.indexes.values())

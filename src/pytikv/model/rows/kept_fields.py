@@ -31,6 +31,7 @@ class KeptFields(Participant):
     """Copies the fields of other releases from the old rows of a put to the new ones."""
 
     sees_records = False
+    allows_plain_rows = True
 
     def __init__(self, catalog: Catalog) -> None:
         self._catalog = catalog

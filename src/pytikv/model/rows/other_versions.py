@@ -30,6 +30,7 @@ class OtherVersions(Participant):
     """The rows of one table that open transactions have read. Threads and tasks may share it."""
 
     sees_records = False
+    allows_plain_rows = True
 
     def __init__(self, table: str, codec: RowCodec[Any], upgrades_to: int, *, has_revisions: bool) -> None:
         self._has_revisions = has_revisions

@@ -22,6 +22,10 @@ class Participant:
     """Whether the rule may refuse a put because of the old row. A batch then drops no earlier put of that row."""
     sees_records = True
     """Whether the rule looks at new records. Those of a batch are then decoded from their bytes."""
+    sees_unread_records = True
+    """Whether it does so in a write without a read too."""
+    allows_plain_rows = False
+    """Whether a load may insert new rows without this rule's hooks. `loading.plain_rows` checks what remains."""
 
     def takes_part(self, duty: Duty) -> bool:
         """Tell whether the writes for a state of the catalog need this rule."""

@@ -7,6 +7,7 @@ except for locks of a pessimistic one.
 from __future__ import annotations
 
 import copy
+from collections.abc import Iterable
 from typing import Any, TypeVar
 
 from pytikv.client.txn.for_tables.access import backend_of, has_written, is_serializable, snapshot_at
@@ -74,7 +75,7 @@ class Way:
         steps = self._steps_for(write.duty)
         if replaces:
             if not write.records:
-                _decode_records(write, steps)
+                _decode_records(write, steps.participants)
             # The read must have the unique entries of all indexes, declared or not.
             if write.duty.layout is not write.encoder.layout:
                 follow_duty(write)
@@ -136,20 +137,21 @@ class Way:
         write.start_ts, write.duty = txn.start_ts, await self._catalog.duty(txn)
         write.is_strict = backend_of(txn).config.strict
         steps = self._steps_for(write.duty)
-        _decode_records(write, steps)
+        _decode_records(write, [one for one in steps.participants if one.sees_unread_records])
         if not all(one.may_skip_read(write) for one in steps.participants):
             raise KeyExists("a record of the batch needs a look at the stored rows")
         revise(write, steps.revise)
         if any(index.is_unique for index in write.duty.layout.schema.indexes.values()):
-            for row in write.rows:
-                row.compare(())
+            # Without old rows, this is all that `compare` would note.
+            for row, new in write.written():
+                row.claims = [entry for entry in new.entries if entry.is_exclusive]
         return decide(write, steps.decide)
 
 
-def _decode_records(write: Write[R], steps: Steps) -> None:
+def _decode_records(write: Write[R], rules: Iterable[Participant]) -> None:
     """Decode the records of a batch from its values, since the program may have changed them after `put`."""
     encoder = write.encoder
-    is_needed = steps.duty.layout is not encoder.layout or any(one.sees_records for one in steps.participants)
+    is_needed = write.duty.layout is not encoder.layout or any(one.sees_records for one in rules)
     if is_needed and not encoder.codec.is_deep:  # `settled` has decoded deep records
         for row, new in write.written():
             new.record = encoder.codec.decode([new.puts[place] for place in encoder.stored.places(row.encoded_key)])

@@ -40,8 +40,8 @@ FIRST_SHARD: Final = 256  # from here on all shards take the same number of byte
 _INSTANT_BYTES: Final = 9
 _INT_ENDS: Final = (-(2**2048), 2**2048)
 """Ints with the lowest and the highest type code."""
-_ENTRY_HEAD: Final = b"\x01"
-_BARE: Final = _ENTRY_HEAD + encode((None,))
+ENTRY_HEAD: Final = b"\x01"
+BARE_ENTRY: Final = ENTRY_HEAD + encode((None,))
 
 
 class Span(NamedTuple):
@@ -362,13 +362,13 @@ class Layout:
             head += self._shard(encoded if is_exclusive else encoded_key)
         if index.covering:
             covered = self._codec.encode_covered(record, index.covering)
-            value = _ENTRY_HEAD + encode((key if is_exclusive else None, covered))
+            value = ENTRY_HEAD + encode((key if is_exclusive else None, covered))
         elif not is_exclusive:
-            value = _BARE
+            value = BARE_ENTRY
         elif self.is_key_plain and None not in key:
-            value = _ENTRY_HEAD + b"\x05" + encoded_key + b"\0"  # a nested tuple, encoded like the key itself
+            value = ENTRY_HEAD + b"\x05" + encoded_key + b"\0"  # a nested tuple, encoded like the key itself
         else:
-            value = _ENTRY_HEAD + encode((key,))
+            value = ENTRY_HEAD + encode((key,))
         where = head + encoded if is_exclusive else head + encoded + encoded_key
         return Entry(where, value, name, values, is_exclusive)
 
@@ -437,7 +437,7 @@ class Layout:
     def read_entry(self, index: IndexSchema, key: bytes, value: bytes) -> tuple[tuple[Any, ...], bytes | None]:
         """Return the row's key and the encoded covered fields of an index entry. Raises RowError."""
         try:
-            held = (None,) if value == _BARE else decode(value[len(_ENTRY_HEAD) :])
+            held = (None,) if value == BARE_ENTRY else decode(value[len(ENTRY_HEAD) :])
             row_key = held[0]
             if row_key is None:
                 parts = decode(key[len(self._index_heads[index.name]) + self._shard_bytes :])

@@ -44,7 +44,7 @@ from __future__ import annotations
 import decimal
 import enum
 import struct
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Sequence
 from typing import Any, Final
 
 from pytikv.errors import InvalidArgument, WrongType
@@ -99,9 +99,21 @@ def encode(parts: Iterable[Any]) -> bytes:
             out += _SMALL[part] if 0 <= part < 256 else encode_int(part)
         elif kind is str and part.isprintable():  # it has no zero and no lone surrogate
             out += f"\x02{part}\0".encode()
+        elif kind in _ENCODERS:
+            out += _ENCODERS[kind](part)
         else:
             out += _encode_part(part, 0)
     return out
+
+
+def encode_each(parts: Sequence[Any]) -> list[bytes]:
+    """Return `encode((part,))` for each of some parts. This is quicker if all have the same class."""
+    kinds = set(map(type, parts))
+    if kinds == {str} and "".join(parts).isprintable():
+        return [f"\x02{part}\0".encode() for part in parts]
+    if len(kinds) == 1 and kinds <= _ENCODERS.keys():
+        return list(map(_ENCODERS[kinds.pop()], parts))
+    return list(map(encode, zip(parts, strict=True)))
 
 
 def _encode_part(part: Any, depth: int, end: bytes = b"\0") -> bytes:

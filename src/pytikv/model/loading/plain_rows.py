@@ -1,0 +1,136 @@
+"""Encode and insert the new rows of a large load without making objects for their entries and changes.
+
+Most rules of a table have nothing to say about a row that is new. If that holds for all of them, a load keeps each row
+as a *plain row*: a tuple of its stored keys and values. The keys of a wave are made column by column. A plain row
+becomes a `NewRow` as soon as it needs a rule, for example because its key exists.
+"""
+
+from __future__ import annotations
+
+import itertools
+from collections.abc import Callable, Collection, Mapping, Sequence
+from typing import Any, cast
+
+from pytikv.client.txn.batches.record_batches import Operation, RowWriter
+from pytikv.client.txn.transaction import AsyncTransaction
+from pytikv.errors import InvalidArgument
+from pytikv.model.catalog.duties import Duty
+from pytikv.model.loading.waiting_rows import Taken
+from pytikv.model.rows.by_key import Rows
+from pytikv.model.rows.expiry import has_late
+from pytikv.model.rows.new_rows import MAX_KEY, NewRow
+from pytikv.model.storage.key_columns import is_regular, key_columns, key_fields
+from pytikv.model.storage.layout import BARE_ENTRY
+
+Given = Mapping[str, Any] | None
+Collected = tuple[int, bytes, tuple[Any, ...], Given]
+"""A row that has no keys yet: its line, its stored value, the values of `key_fields`, and what the source gives."""
+PlainRow = tuple[Any, ...]
+"""The values of `key_fields`, what the source gives, the row's key and value, and each entry's key and value."""
+
+_PICKED, _GIVEN, _FIRST_KEY, _VALUE = range(4)
+
+
+def value_of(operation: Operation) -> bytes:
+    """Return the main value of the row of a put, plain or not."""
+    row = operation.row
+    value: bytes = row.puts[operation.row_key] if isinstance(row, NewRow) else row[_VALUE]
+    return value
+
+
+class PlainRows:
+    """Makes the plain rows of one load, and is their `RowWriter`. `prepare` gets each row that stops being plain."""
+
+    def __init__(self, rows: Rows[Any], prepare: Callable[[Operation, Given], None]) -> None:
+        self._rows = rows
+        self._prepare = prepare
+        self._is_regular = is_regular(rows.layout)
+        self._fields = key_fields(rows.layout)
+        self._pick = rows.records.key_picker(self._fields)
+
+    def __getattr__(self, name: str) -> Any:
+        """Leave the rest of `RowWriter` to the table's own."""
+        return getattr(self._rows.writer, name)
+
+    @property
+    def are_possible(self) -> bool:
+        """Whether the latest write of the table could have had plain rows."""
+        return self._is_regular and self._suffice_for(self._rows.writer.way.steps.duty)
+
+    def _suffice_for(self, duty: Duty) -> bool:
+        if duty.layout is not self._rows.layout or duty.leaves_notes or duty.links:
+            return False
+        return all(one.allows_plain_rows for one in self._rows.writer.way.participants if one.takes_part(duty))
+
+    def collect(self, line: int, record: Any, given: Given) -> Collected:
+        """Check and encode a record, which the source may change afterwards. Raises RowError."""
+        codec = self._rows.codec
+        record, value = codec.settled(record)
+        return line, value or codec.encode(record), self._pick(record), given
+
+    def with_keys(self, collected: Sequence[Collected]) -> list[Taken]:
+        """Return the plain rows of collected records. Raises RowError for the first one that cannot be stored."""
+        try:
+            return self._with_keys(*zip(*collected, strict=True))
+        except InvalidArgument:
+            # The usual way has an error that names the value.
+            for _, value, _, _ in collected:
+                self._operation_of(value)
+            raise
+
+    def _with_keys(
+        self, lines: Sequence[int], values: Sequence[bytes], picked: Sequence[tuple[Any, ...]], given: Sequence[Given]
+    ) -> list[Taken]:
+        schema = self._rows.schema
+        columns = dict(zip(self._fields, zip(*picked, strict=True), strict=True))
+        keys = key_columns(self._rows.layout, columns)
+        stored = [keys.row_keys, values, *keys.entries]
+        lengths = [list(map(len, column)) for column in stored]
+        if max(map(max, lengths[::2])) > MAX_KEY:
+            raise InvalidArgument("a key is too long")
+        sizes = map(sum, zip(*lengths, strict=True))
+
+        key_parts = [columns[name] for name in schema.key_fields]
+        given_keys = key_parts[0] if len(key_parts) == 1 else zip(*key_parts, strict=True)
+        items = zip(itertools.repeat(schema.name), given_keys)
+        rows = zip(picked, given, *stored, strict=True)
+        writers = itertools.repeat(cast("RowWriter", self))
+        operations = map(Operation, writers, keys.unsharded_keys, items, sizes, rows, keys.row_keys)
+        return list(map(Taken, lines, operations, given))
+
+    def _operation_of(self, value: bytes) -> Operation:
+        return self._rows.writer.stamped_operation(self._rows.codec.decode([value]))
+
+    def _new_rows(self, rows: Sequence[PlainRow]) -> list[NewRow[Any]]:
+        found = []
+        for row in rows:
+            operation = self._operation_of(row[_VALUE])
+            self._prepare(operation, row[_GIVEN])
+            found.append(operation.row)
+        return found
+
+    async def insertions(
+        self, txn: AsyncTransaction, rows: Sequence[PlainRow]
+    ) -> tuple[Mapping[bytes, bytes], Collection[bytes]]:
+        """Implements `RowWriter`."""
+        duty = await self._rows.catalog.duty(txn)
+        columns = list(zip(*rows, strict=True))
+        keys, values = columns[_FIRST_KEY::2], columns[_VALUE::2]
+        pairs = dict(zip(itertools.chain(*keys), itertools.chain(*values), strict=True))
+        has_shared_value = len(pairs) < len(rows) * len(keys)
+        if has_shared_value or not self._suffice_for(duty) or self._has_late(columns[_PICKED], txn.start_ts):
+            return await self._rows.writer.insertions(txn, self._new_rows(rows))
+        return pairs, [key for key, value in pairs.items() if value is not BARE_ENTRY]
+
+    def _has_late(self, picked: Sequence[tuple[Any, ...]], start_ts: int) -> bool:
+        if self._rows.schema.expires is None:
+            return False
+        at = self._fields.index(self._rows.schema.expires)
+        return has_late([values[at] for values in picked], start_ts)
+
+    async def put_rows(self, txn: AsyncTransaction, rows: Sequence[PlainRow]) -> bool:
+        """Implements `RowWriter`."""
+        return await self._rows.writer.put_rows(txn, self._new_rows(rows))
+
+    def note_lost_commit(self, rows: Sequence[PlainRow]) -> None:
+        """Implements `RowWriter`. Only revisions and update times need the note, and they allow no plain rows."""
