@@ -262,8 +262,6 @@ def test_an_upgrade_of_python_locks_out_neither_release(db, monkeypatch):
     for release in (lowering, trimming):
         restart(db)
         running(db, release())
-    # Once both have run, code is compared again.
-    assert_refused(db, table(name=(str, "")), "t", "__post_init__")
 
 
 def test_a_rollback_may_also_upgrade_python(db, monkeypatch):
@@ -378,7 +376,7 @@ users = Table("user", User, key="id")
 """
 
 
-def test_the_commands_follow_the_connection(run, tmp_path, monkeypatch):
+def test_the_commands_fail_for_a_refusal_once_strict_clients_use_the_table(run, tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     monkeypatch.setattr(sys, "path", list(sys.path))
     for name in ("mail", "email"):
@@ -391,10 +389,13 @@ def test_the_commands_follow_the_connection(run, tmp_path, monkeypatch):
         return run("table", *words, "--url", url)
 
     new = ("--tables", "with_email.py")
-    assert command("put", "user", json.dumps({"id": 1}), "--tables", "with_mail.py").code == 0
-    done = command("plan", "--fail-on", "unsafe", *new, strict=False)
-    assert (done.code, "a strict client refuses user.email" in done.err) == (0, True)
-    assert command("plan", "--fail-on", "unsafe", "--accept", "user.email", *new).code == 1
+    put = ("put", "user", json.dumps({"id": 1}), "--tables", "with_mail.py")
+    assert command(*put, strict=False).code == 0
+    assert command("plan", "--fail-on", "unsafe", *new, strict=False).code == 0
+    assert command(*put).code == 0
+    for strict in (False, True):
+        done = command("plan", "--fail-on", "unsafe", "--accept", "user.email", *new, strict=strict)
+        assert (done.code, "a strict client refuses user.email" in done.err) == (1, True)
     assert command("plan", "--json", *new).json_lines()[0]["refused"]
     assert "pytikv table accept user.email" in command("get", "user", "1", *new).err
 

@@ -193,9 +193,10 @@ def test_a_changed_condition_of_an_index_is_refused(db):
     assert_refused(db, release(lambda row: row.age >= 18), "t.adults", "condition or property has changed")
 
 
-def test_a_changed_post_init_is_refused(db):
+def test_a_row_that_a_new_post_init_changes_is_refused(db):
     running(db, clamping(limit=False), kw=350)
-    assert_refused(db, clamping(limit=True), "t", "__post_init__")
+    with pytest.raises(SchemaError, match=r"has 350 in kw, which is read as 150.*pytikv table accept t "):
+        clamping(limit=True).get(db, 1)
 
 
 def test_a_looser_validator_is_refused_while_the_old_release_could_store_its_own_result(db):

@@ -39,6 +39,8 @@ _MADE_IN_PYTHON: Final = 1 << 9
 """`Py_TPFLAGS_HEAPTYPE` in the flags of a class."""
 _CONTAINERS: Final = (list, tuple, set, frozenset)
 _PROPERTIES: Final = (property, functools.cached_property)
+_CALLED_UNNAMED: Final = ("__new__", "__init__", "__post_init__", "__call__", "__getitem__", "__contains__")
+"""The methods that code usually calls without their name."""
 
 
 class Rules(enum.Enum):
@@ -297,6 +299,65 @@ class ValueReader(Reader):
         return "".join(self.text(one) for one in held if self._known.is_data(one))
 
 
+class HelperReader(Reader):
+    """Also counts the methods that code may reach through objects, base classes and containers, or by `getattr`."""
+
+    def _of_reference(self, function: types.FunctionType, name: str, value: Any) -> str:
+        if value is getattr:
+            names = {name for base in _own_bases(self._classes) for name, _ in _own_members(base, self._known)}
+            return "".join(map(self._of_attribute, sorted(names)))
+        return self._follow(value, function) + super()._of_reference(function, name, value)
+
+    def _follow(self, value: Any, function: types.FunctionType) -> str:
+        """Note the program's classes that a value has or contains, and return the text of the functions in it."""
+        if type(value) in (list, tuple, dict):
+            parts = value.values() if type(value) is dict else value
+            return "".join(self._follow(one, function) for one in parts if callable(one))
+        if isinstance(value, (types.FunctionType, functools.partial)):
+            return self.text(value) if self._is_near(value, function) else ""
+        holder = value.__self__ if isinstance(value, types.MethodType) else value
+        cls = holder if isinstance(holder, type) else type(holder)
+        if cls not in self._classes and self._is_near(cls, function):
+            self._classes.append(cls)
+        if cls not in self._classes or id(holder) in self._followed:
+            return ""
+        self._followed.add(id(holder))
+        held = [one for one in getattr(holder, "__dict__", {}).values() if not inspect.isroutine(one)]
+        return "".join(self._follow(one, function) for one in held if not self._known.is_data(one))
+
+    def helpers(self, values: list[Any]) -> str:
+        """Return the text of some functions, and of the special methods of the helper classes that they use."""
+        own, count = len(self._classes), -1
+        text = ""
+        # A function may get an object whose class is only found in a helper that is read after it.
+        while count != len(self._classes):
+            count = len(self._classes)
+            self.seen.clear()
+            self._followed.clear()
+            special = [self._of_member(cls, name) for cls in self._classes[own:] for name in _CALLED_UNNAMED]
+            text = self.text([values, special])
+        return text
+
+    @functools.cached_property
+    def _followed(self) -> set[int]:
+        return set()
+
+    def _of_member(self, cls: type, name: str) -> str:
+        texts = []
+        for base in _own_bases([cls]):
+            member = vars(base).get(name.removeprefix("."))
+            if member is None or _is_generated(base, member):
+                continue
+            texts.append(super()._of_member(base, name))
+            if not is_library(type(member)) and not self._known.is_data(member) and type(member) not in self._classes:
+                self._classes.append(type(member))
+        return "".join(texts)
+
+
+def _own_bases(classes: list[type]) -> list[type]:
+    return [base for cls in classes for base in cls.__mro__ if not is_library(base)]
+
+
 def _is_inherited_from_library(cls: type, name: str) -> bool:
     return is_library(next((base for base in cls.__mro__ if name in vars(base)), cls))
 
@@ -305,12 +366,16 @@ def _own_members(cls: type, known: Types) -> Iterator[tuple[str, Any]]:
     for name, member in vars(cls).items():
         function = getattr(member, "__func__", member)
         if isinstance(function, types.FunctionType):
-            # The methods that `dataclass` generates depend on the version of Python.
-            is_generated = dataclasses.is_dataclass(cls) and source_text(inspect.unwrap(function)) is None
-            if not is_library(function) and not is_generated and not name.startswith("__annotate"):
+            if not is_library(function) and not _is_generated(cls, function) and not name.startswith("__annotate"):
                 yield name, member
         elif isinstance(member, _PROPERTIES) or _is_class_constant(name, member, known):
             yield name, member
+
+
+def _is_generated(cls: type, member: Any) -> bool:
+    """Tell whether `dataclass` has made a method. Its code depends on the version of Python."""
+    is_method = isinstance(member, types.FunctionType) and dataclasses.is_dataclass(cls)
+    return is_method and source_text(inspect.unwrap(member)) is None
 
 
 def _is_class_constant(name: str, member: Any, known: Types) -> bool:

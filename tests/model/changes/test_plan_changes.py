@@ -146,6 +146,7 @@ def test_every_kind_of_change_has_an_example():
     tested_below |= OF_REFERENCES | {Change.UPDATED_ADDED, Change.UPDATED_REMOVED}
     # These are in tests/strict.
     tested_below |= {Change.UNFIT_ADDED, Change.COMPUTED_REMOVED, Change.INDEX_LATE, Change.NONE_ALLOWED}
+    tested_below |= {Change.READING_CHANGED, Change.PARENT_MISSING}
     assert {example.change for example in EXAMPLES} | tested_below | OF_MEANINGS | OF_THE_PAST == set(Change)
 
 
@@ -175,7 +176,8 @@ def test_nested_records_follow_the_rules_of_fields():
 
     old = table("Address", ("street", str), ("zip", int, 0))
     assert changes(old, table("Place", ("street", str), ("zip", int, 0))) == []
-    assert changes(old, table("Address", ("street", str), ("zip", str, ""))) == [(Change.TYPE_CHANGED, "homes.zip")]
+    retyped = changes(old, table("Address", ("street", str), ("zip", str, "")))
+    assert retyped == [(Change.TYPE_CHANGED, "homes.zip"), (Change.DEFAULT_CHANGED, "homes.zip")]
     assert changes(old, table("Address", ("zip", int, 0))) == [(Change.REQUIRED_REMOVED, "homes.street")]
     assert (Change.FIELD_REPLACED, "homes.code") in changes(old, table("Address", ("street", str), ("code", int, 0)))
 
@@ -337,7 +339,7 @@ class LoweredAccount(Account):
 def test_apply_repairs_the_entries_that_a_new_validator_changes(db):
     old, new = of_class(Account, unique=["email"]), of_class(LoweredAccount, unique=["email"])
     old.put_many(db, [Account(id=1, email="Ann@example.org"), Account(id=2, email="bob@example.org")])
-    assert listed(plan(db, [new])) == [("unsafe", "email"), ("repair", "email")]
+    assert listed(plan(db, [new])) == [("note", "email"), ("unsafe", "email"), ("repair", "email")]
     ends = []
     done = apply(db, [new], on_progress=lambda step, progress: ends.append(progress.position is None))
     assert (listed(done), ends.count(True)) == ([("repair", "email")], 1)

@@ -438,7 +438,7 @@ def test_stored_values_of_a_new_field_get_a_note_unless_a_writer_has_announced_i
 def test_an_earlier_description_is_compared_without_code_and_constraints():
     code = {"validators": "1"}
     new = described(required("a", INT | {"x-limits": {"ge": 0}}, code=code), class_words={"x-code": code})
-    assert changes(typed(INT), new) == ["CODE_CHANGED a", "LIMIT_CHANGED a", "CODE_CHANGED"]
+    assert changes(typed(INT), new) == ["LIMIT_CHANGED a", "READING_CHANGED a", "READING_CHANGED"]
     assert changes(typed(INT, has_meanings=False), new) == []
     assert changes(typed(TEXT, has_meanings=False), typed(either(TEXT, TEXT | {"x-class": "Path"}))) == []
 

@@ -129,16 +129,16 @@ EDITS = {
         lambda new: model(record(("a", int), *[("b", int, 0)] * new), __config__={"extra": "forbid"}),
     ),
     "validator": (
-        Change.CODE_CHANGED,
+        Change.READING_CHANGED,
         lambda new: model(int, **checked((lambda value: value + 0) if new else (lambda value: value))),
     ),
     "annotation": (
-        Change.CODE_CHANGED,
+        Change.READING_CHANGED,
         lambda new: model(Annotated[str, pydantic.AfterValidator(str.upper if new else str.lower)]),
     ),
-    "setting": (Change.CODE_CHANGED, lambda new: model(str, __config__={"str_to_lower": new})),
+    "setting": (Change.READING_CHANGED, lambda new: model(str, __config__={"str_to_lower": new})),
     "string constraint": (
-        Change.CODE_CHANGED,
+        Change.READING_CHANGED,
         lambda new: model(Annotated[str, pydantic.StringConstraints(to_upper=new or None)]),
     ),
     "order of a union": (

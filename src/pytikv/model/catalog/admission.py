@@ -1,7 +1,8 @@
 """Let a strict client use a table only if its class cannot misread the rows, or somebody has reviewed the change.
 
 `description.reviews` decides, and `description.releases` remembers. A connection asks once for each declaration. It
-does not keep a refusal, so `accept` takes effect at the next call.
+does not keep a refusal, so `accept` takes effect at the next call. Changed code is let in, and `doubts` decides whether
+reads must check what it does.
 """
 
 from __future__ import annotations
@@ -19,16 +20,17 @@ from pytikv.introspection.functions import reads_clock
 from pytikv.introspection.stamps import stamped_names
 from pytikv.model.catalog.comparisons import Comparisons
 from pytikv.model.catalog.descriptions import read_stored, run_repeatable
+from pytikv.model.catalog.doubts import Code, Doubt, Past, judge, spares_indexes
 from pytikv.model.catalog.duties import Declaration
 from pytikv.model.catalog.followed import Followed, refuse_followed
 from pytikv.model.catalog.ignored_rules import IgnoredRules
-from pytikv.model.catalog.leases import Leases, share
+from pytikv.model.catalog.leases import Leases, View, share
 from pytikv.model.catalog.row import CatalogRow
 from pytikv.model.description.changes import Change, Difference
 from pytikv.model.description.differences import differences
 from pytikv.model.description.evidence import Evidence
 from pytikv.model.description.releases import READS, WRITES, Release, Releases
-from pytikv.model.description.reviews import to_review
+from pytikv.model.description.reviews import is_accepted, to_review
 from pytikv.model.description.stored_form import Stored, with_releases
 from pytikv.model.description.value import Description
 from pytikv.model.errors import SchemaError
@@ -52,11 +54,26 @@ class Review(NamedTuple):
     releases: Releases = Releases()
     is_new: bool = False
     """Whether the table has a description, and does not know the declaration yet."""
+    doubt: Doubt | None = None
 
     @property
     def refused(self) -> list[Difference]:
         """The differences that still need a review."""
-        return [one for one in self.changes if one.name not in self.accepted]
+        return [one for one in self.changes if self.waits_for(one)]
+
+    def waits_for(self, difference: Difference) -> bool:
+        """Tell whether a difference is not accepted."""
+        doubted = {(one.change, one.name) for one in self.doubt.steps} if self.doubt else ()
+        return (difference.change, difference.name) in doubted or not is_accepted(difference, self.accepted)
+
+    def with_changed_rows(self, examples: dict[str, str]) -> Review:
+        """Return the review in which the code in doubt is refused, because it changes these fields in some rows."""
+        reasons: dict[Difference, str] = {}
+        for field, example in examples.items():
+            for step in self.doubt.steps_for(field) if self.doubt else ():
+                reasons[step] = f"{reasons.get(step, step.reason)}. {example}"
+        found = [step._replace(reason=reason) for step, reason in reasons.items()]
+        return self._replace(changes=(*self.changes, *found))
 
 
 def _upgrade_refusal(table: str, version: int) -> str:
@@ -82,14 +99,52 @@ class Admission:
         self._is_prepared = False
         self.has_writers = False
         """Whether any strict client has written with this declaration. It spares other programs `KeptFields`."""
+        self.has_doubts = False
+        """Whether the code of this declaration has been in doubt in any store. It spares other programs `doubt`."""
 
     @functools.cached_property
     def _release(self) -> Release:
         return Release.of(self._comparisons.declared)
 
+    @functools.cached_property
+    def code(self) -> Code | None:
+        """The digests of the code that a read runs, if it runs any."""
+        return Code.of(self._comparisons.declared, self._declaration.cls)
+
+    @functools.cached_property
+    def _name(self) -> str:
+        """Identifies the declaration in `Leases`. Two classes with one description may have different helpers."""
+        return self._comparisons.digest + (self.code.helpers if self.code else "")
+
+    def doubt(self, backend: TxnBackend) -> Doubt | None:
+        """Return what the reads of a client must compare, or None. The client has passed `renew`."""
+        if not self.has_doubts or not backend.config.strict:
+            return None
+        found: Doubt | None = Leases.of(backend, self._key).doubts.get(self._name, (None, None))[1]
+        return found
+
+    async def renew(self, backend: TxnBackend, view: View) -> None:
+        """Find out once for each view whether code in doubt has been accepted meanwhile."""
+        doubts = Leases.of(backend, self._key).doubts
+        if not doubts or not backend.config.strict or (known := doubts.get(self._name)) is None:
+            return
+        self.has_doubts = True
+        if known[0] is not None and known[0] is not view:
+            review = await share(backend, (self._key, self._name, id(view)), lambda: self.review(backend))
+            self._keep(backend, review.doubt, view)
+        else:
+            self._keep(backend, known[1], view)
+
+    def _keep(self, backend: TxnBackend, doubt: Doubt | None, view: View | None) -> None:
+        doubts = Leases.of(backend, self._key).doubts
+        if doubt is None:
+            doubts.pop(self._name, None)
+        else:
+            doubts[self._name] = (view, doubt)
+
     def lets_write(self, leases: Leases) -> bool:
         """Tell whether a strict client may write without a further step."""
-        return self._is_prepared and leases.admitted.get(self._comparisons.digest) == WRITES
+        return self._is_prepared and leases.admitted.get(self._name) == WRITES
 
     async def require(self, backend: TxnBackend) -> None:
         """Raise SchemaError if a strict client must not use the table. Warn others of rules that it ignores."""
@@ -97,17 +152,18 @@ class Admission:
             self.ignored.report(strict=backend.config.strict)
         if not backend.config.strict or self._declaration.is_reflected:
             return
-        if self._comparisons.digest not in Leases.of(backend, self._key).admitted:
-            await share(backend, (self._key, self._comparisons.digest), lambda: self._admit(backend))
+        if self._name not in Leases.of(backend, self._key).admitted:
+            await share(backend, (self._key, self._name), lambda: self._admit(backend))
 
     async def _admit(self, backend: TxnBackend) -> None:
         review = await self.review(backend)
         self.refuse(review, strict=backend.config.strict)
+        self._keep(backend, review.doubt, None)
         if review.is_new:
             # The note only matters after later changes, so it must not stop a program that cannot write.
             with contextlib.suppress(TikvError):
                 await self._note_use(backend, READS)
-        Leases.of(backend, self._key).admitted.setdefault(self._comparisons.digest, READS)
+        Leases.of(backend, self._key).admitted.setdefault(self._name, READS)
 
     def refuse(self, review: Review, *, strict: bool) -> None:
         """Raise SchemaError for a strict client if the declaration has upgrades, unreviewed changes or a clock."""
@@ -141,7 +197,7 @@ class Admission:
             self._on_first_writer()
             # Only now may another thread skip this, or it could write without `KeptFields`.
             self._is_prepared = True
-        leases, digest = Leases.of(backend, self._key), self._comparisons.digest
+        leases, digest = Leases.of(backend, self._key), self._name
         if not is_upkeep and leases.admitted.get(digest) != WRITES:
             with contextlib.suppress(Followed):
                 await share(backend, (self._key, digest, WRITES), lambda: self._note_use(backend, WRITES))
@@ -158,12 +214,28 @@ class Admission:
         except SchemaError:
             return Review()  # programs do not depend on the description, and `plan` reports the damage
         review = Review((), releases.accepted(self._release), releases)
-        if stored.digest == self._comparisons.digest:
+        if stored.digest == self._comparisons.digest and self.code is None:
             return review
         row = CatalogRow.decode(await snapshot.get(self._key))
+        past = self._past(releases, stored, row)
+        if self.code is not None:
+            review = review._replace(doubt=judge(self.code, declared, past)[1])
+        if stored.digest == self._comparisons.digest:
+            return review
         # An empty table is no exception: a queue is often empty, while the release before goes on writing it.
         changes = self._changes(releases, stored, row)
+        if spares_indexes(self.code, declared, past):
+            changes = [one for one in changes if one.change is not Change.READING_CHANGED]
         return review._replace(changes=tuple(changes), is_new=not releases.has_entry(self._release))
+
+    def _past(self, releases: Releases, stored: Stored, row: CatalogRow) -> Past:
+        own = self._release
+        # A release may also be known by its shape, or by its source with other helpers and settings.
+        runs = [one for one in releases.same_as(own) if one.use]
+        is_exact = not runs or any(one.digest == own.digest or (one.code == own.code and one.accepted) for one in runs)
+        marks = {name for one in releases.known for name in one.accepted}
+        before, _ = releases.baseline(self._comparisons.declared, stored, row.memory)
+        return Past(marks, releases.accepted(own), before, is_exact and releases.has_run(own, stored, row.memory))
 
     def _changes(self, releases: Releases, stored: Stored, row: CatalogRow) -> list[Difference]:
         if releases.has_run(self._release, stored, row.memory):
@@ -194,7 +266,11 @@ class Admission:
 
     async def _note_use(self, backend: TxnBackend, use: str) -> None:
         def edit(releases: Releases, stored: Stored, row: CatalogRow) -> Releases:
-            return releases.after_use(self._release, self._comparisons.declared, use, stored, row.memory)
+            used = releases.after_use(self._release, self._comparisons.declared, use, stored, row.memory)
+            if self.code is None:
+                return used
+            mark, _ = judge(self.code, self._comparisons.declared, self._past(releases, stored, row))
+            return used.after_accepting(self._release, [mark, self.code.names])
 
         await self._edit(backend, edit)
 

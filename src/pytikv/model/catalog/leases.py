@@ -91,6 +91,8 @@ class Leases:
         """The declarations that were compared with the row."""
         self.admitted: dict[str, str] = {}
         """How strict clients may use the table, by the digests of their descriptions; see `admission`."""
+        self.doubts: dict[str, tuple[View | None, Any]] = {}
+        """The `Doubt` of each admitted declaration that has one, and the view during which it was last confirmed."""
         self.findings: weakref.WeakKeyDictionary[object, Any] = weakref.WeakKeyDictionary()
         """What `upgrade_proofs` has found out, for each declaration."""
         self.doubted: set[str] = set()

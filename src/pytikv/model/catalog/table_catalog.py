@@ -109,6 +109,7 @@ class Catalog:
     async def _fits(self, backend: TxnBackend, view: View) -> bool:
         """Tell whether the declaration finds and understands the rows that a view describes."""
         await self.learn_upgrades(backend, view.row)
+        await self.admission.renew(backend, view)
         return not self.duty_of(view).moved and not await self.comparisons.misread(backend, view)
 
     async def learn_upgrades(self, backend: TxnBackend, row: CatalogRow) -> None:

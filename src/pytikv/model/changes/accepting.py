@@ -2,13 +2,19 @@
 
 from __future__ import annotations
 
-import dataclasses
+from collections.abc import Collection
+from dataclasses import replace
 from typing import Any
 
+from pytikv.client.txn.backend.interface import TxnBackend
 from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.client.txn.for_tables.access import backend_of
 from pytikv.errors import InvalidArgument
+from pytikv.model.catalog.doubts import Doubt
+from pytikv.model.catalog.leases import Leases
 from pytikv.model.changes.planning import Plan, Step, plan_of
+from pytikv.model.description.changes import Difference
+from pytikv.model.description.reviews import review_of
 from pytikv.model.errors import SchemaError
 from pytikv.model.table import Table
 
@@ -26,11 +32,22 @@ async def accept_steps(
 
     accepted: list[Step] = []
     for table, planned in plans.items():
-        steps = [step for step in planned.warnings if step.subject in subjects]
-        if steps and not await table.rows.catalog.admission.accept(backend_of(db), {step.name for step in steps}):
-            raise SchemaError(f"table {table.name!r} has no description to store a review in: run pytikv table apply")
-        accepted += [dataclasses.replace(step, is_refused=False, is_accepted=True) for step in steps]
+        shown = {one: step for one, step in planned.warnings.items() if step.subject in subjects}
+        if shown:
+            await _store(backend_of(db), table, planned.review.doubt, shown)
+        accepted += [replace(step, is_refused=False, is_accepted=True, stops_clients=False) for step in shown.values()]
     return accepted
+
+
+async def _store(backend: TxnBackend, table: Table[Any], doubt: Doubt | None, shown: Collection[Difference]) -> None:
+    catalog, names = table.rows.catalog, review_of(shown)
+    if doubt is not None and catalog.admission.code is not None and review_of(doubt.steps) <= names:
+        names.add(catalog.admission.code.accepted)
+    if not await catalog.admission.accept(backend, names):
+        raise SchemaError(f"table {table.name!r} has no description to store a review in: run pytikv table apply")
+    if doubt is not None:
+        # Programs that compare their reads look for a review once in each lease.
+        await Leases.of(backend, catalog.key).outwait(backend)
 
 
 def _check(subject: str, plans: dict[Table[Any], Plan]) -> None:
@@ -43,7 +60,7 @@ def _check(subject: str, plans: dict[Table[Any], Plan]) -> None:
         for step in planned.misfits:
             if step.subject == subject:
                 raise InvalidArgument(f"nothing was accepted, because the stored rows do not fit: {step}")
-        open_steps.update(step.subject for step in planned.warnings)
+        open_steps.update(step.subject for step in planned.warnings.values())
         earlier.update(f"{table.name}.{name}" if name else table.name for name in planned.review.accepted)
     if subject not in open_steps | earlier:
         others = f"the steps to review are {', '.join(sorted(open_steps))}" if open_steps else "plan lists the steps"

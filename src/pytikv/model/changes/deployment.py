@@ -52,7 +52,7 @@ def plan(db: Any, tables: Tables, *, sample: int | None = SAMPLE) -> Any:
     does not declare, and checking or removing a reference. Unsafe are stored rows that do not fit the declaration, and
     each difference from the stored description that is not known to be safe while two releases run. A note points to
     what may be a mistake. `Step.is_refused` tells whether a strict client would refuse the table. If `db` is strict,
-    each such step is unsafe.
+    or strict clients use the table, each such step is unsafe.
 
     About `sample` rows of each table are read, from all its regions, however large it is. None reads all rows.
     """
@@ -146,7 +146,7 @@ def checked_tables(tables: Any) -> list[Table[Any]]:
 
 async def _plan(db: AsyncTransactionClient, tables: list[Table[Any]], sample: int | None) -> list[Step]:
     plans = [await plan_of(db, table, sample, None) for table in tables]
-    return [step for one in plans for step in (*one.misfits, *one.warnings, *one.due)]
+    return [step for one in plans for step in (*one.misfits, *one.warnings.values(), *one.due)]
 
 
 async def _apply(
@@ -179,11 +179,12 @@ def _refusals(db: AsyncTransactionClient, table: Table[Any], planned: Plan) -> l
 async def _carry_out(
     db: AsyncTransactionClient, table: Table[Any], planned: Plan, pace: Pace, on_progress: OnStep | None
 ) -> list[Step]:
-    for step in planned.warnings:
+    for step in planned.warnings.values():
         if not step.is_accepted:
             logger.warning("applying a change that plan reports: %s", step)
     # This makes the indexes of an empty table ready, before an older release writes the first row.
     await Transitions(table.rows.catalog.declaration, backend_of(db)).introduce()
+    await _settle_code(db, table, planned)
     await save_description(backend_of(db), table.description)
     await table.rows.catalog.admission.note_writer(backend_of(db))
     steps = [step for step in planned.due if step.action != "drop"]
@@ -206,6 +207,14 @@ async def _carry_out(
     if planned.recoded:
         await note_repair(backend_of(db), table.description, planned.recoded)
     return steps
+
+
+async def _settle_code(db: AsyncTransactionClient, table: Table[Any], planned: Plan) -> None:
+    """Where strict clients are in use, `plan_of` has tried code in doubt on all rows. Store the result."""
+    admission = table.rows.catalog.admission
+    if admission.code and planned.review.doubt and (is_strict(db) or planned.review.releases.known):
+        mark = admission.code.doubted if planned.changed_rows else admission.code.original
+        await admission.accept(backend_of(db), [mark])
 
 
 async def _repair(

@@ -44,6 +44,7 @@ logger: Final = logging.getLogger("pytikv")
 
 _NEED_ALL_ROWS: Final = (Change.DEFAULT_CHANGED, Change.RENAME_NEEDED, Change.UPGRADE_NEEDED)
 """The changes that are safe if all rows are known to be up to date."""
+_UNAFFECTED: Final = ". No stored row is affected now"
 
 
 @pickled_in("pytikv.model.planning")
@@ -62,9 +63,11 @@ class Step:
     when: str = AFTER
     """When it is due: "before" or "after" the deployment, in a "later" release, or with the old release "stopped"."""
     is_refused: bool = dataclasses.field(default=False, compare=False, repr=False)
-    """Whether a strict client refuses the table because of this step."""
+    """Whether a strict client refuses the table, or rows of the sample, because of this step."""
     is_accepted: bool = dataclasses.field(default=False, compare=False, repr=False)
     """Whether `accept` has stored this step as reviewed."""
+    stops_clients: bool = dataclasses.field(default=False, compare=False, repr=False)
+    """Whether it is refused, and the client of `plan` is strict or strict clients use the table."""
 
     @property
     def subject(self) -> str:
@@ -81,8 +84,8 @@ class Plan:
 
     misfits: list[Step]
     """The unsafe steps that `apply` refuses, because the stored rows do not fit."""
-    warnings: list[Step] = dataclasses.field(default_factory=list)
-    """The other unsafe steps, and the notes."""
+    found: list[Difference] = dataclasses.field(default_factory=list)
+    """The changes that need a decision."""
     due: list[Step] = dataclasses.field(default_factory=list)
     """In the order in which they must be done."""
     recoded: frozenset[str] = frozenset()
@@ -90,8 +93,12 @@ class Plan:
     lacks_mark: bool = False
     """Whether no migration is due, and the catalog does not say so yet. Later samples may not be the whole table."""
     review: Review = dataclasses.field(default_factory=Review)
-    stopped: list[Step] = dataclasses.field(default_factory=list)
-    """The writes that wait for an index. `plan_of` adds them to the warnings where strict clients are in use."""
+    stopped: list[Difference] = dataclasses.field(default_factory=list)
+    """The writes that wait for an index. They need a decision where strict clients are in use."""
+    changed_rows: dict[str, str] = dataclasses.field(default_factory=dict)
+    """The fields that come back changed in the sample, each with an example."""
+    warnings: dict[Difference, Step] = dataclasses.field(default_factory=dict)
+    """The other unsafe steps, and the notes. `plan_of` adds them."""
 
 
 async def plan_of(db: AsyncTransactionClient, table: Table[Any], sample: int | None, pace: Pace | None) -> Plan:
@@ -99,42 +106,59 @@ async def plan_of(db: AsyncTransactionClient, table: Table[Any], sample: int | N
     # The sample must be read also with a class that a strict client refuses.
     plain = db.with_options(strict=False) if is_strict(db) else db
     review = await table.rows.catalog.admission.review(backend_of(db))
-    planned = await _plan_of(plain, table, sample, pace, review.releases)
-    warnings = _reviewed(table, planned, review, strict=is_strict(db))
-    return dataclasses.replace(planned, warnings=warnings, review=review)
+    is_used_strictly = is_strict(db) or bool(review.releases.known)
+    if pace is not None and review.doubt is not None and is_used_strictly:
+        sample = None  # `apply` ends the doubt, so no row may come back changed
+    planned = await _plan_of(plain, table, sample, pace, review)
+    ignored = review.doubt.accepted_fields if review.doubt else ()
+    changed_rows = {field: text for field, text in planned.changed_rows.items() if field not in ignored}
+    planned = dataclasses.replace(planned, changed_rows=changed_rows, review=review.with_changed_rows(changed_rows))
+    return dataclasses.replace(planned, warnings=_warnings(table, planned, is_used_strictly))
 
 
-def _reviewed(table: Table[Any], planned: Plan, review: Review, *, strict: bool) -> list[Step]:
-    """Return the steps that need a decision, with what a strict client makes of each."""
-    steps, risky = list(planned.warnings), {one.name for one in review.changes}
-    # A strict client reads no rows, so it can object to what the sample has shown to be safe.
-    if strict or review.releases.known:
-        listed = {step.name for step in steps}
-        missing = [one for one in review.changes if one.name not in listed]
-        steps += [_objection_step(table.name, one, rows_fit=not planned.misfits) for one in missing]
-        steps += planned.stopped
-    for at, step in enumerate(steps):
-        is_accepted = step.name in review.accepted
-        is_refused = step.name in risky and not is_accepted
-        action = "unsafe" if strict and is_refused else step.action
-        steps[at] = dataclasses.replace(step, action=action, is_refused=is_refused, is_accepted=is_accepted)
-    if strict and (objection := table.rows.catalog.admission.objection()):
-        steps.append(Step(table.name, "unsafe", "", objection, BEFORE, is_refused=True))
+def _warnings(table: Table[Any], planned: Plan, is_used_strictly: bool) -> dict[Difference, Step]:
+    """Return all changes that need a decision, with what a strict client makes of each. `accept` stores just these."""
+    review = planned.review
+    risky = {(one.change, one.name): one for one in review.changes}
+    doubted = {(one.change, one.name): one for one in (review.doubt.steps if review.doubt else ())}
+    # The review's words for code in doubt have the rows that come back changed.
+    with_rows = {kind: risky[kind] for kind in doubted.keys() & risky.keys()}
+    found = [with_rows.get((one.change, one.name), one) for one in planned.found]
+    actions = {one: one.change.verdict for one in found}
+    if is_used_strictly:
+        # A strict client reads no rows at first, so it can object to what the sample has shown to be safe.
+        listed = {(one.change, one.name) for one in found}
+        missing = [one for kind, one in (doubted | risky).items() if kind not in listed]
+        actions |= {_with_finding(one, rows_fit=not planned.misfits): "note" for one in missing}
+        actions |= {one: one.change.verdict for one in planned.stopped}
+
+    steps = {}
+    for one, action in actions.items():
+        when = BEFORE if one.reason.endswith(_UNAFFECTED) else one.change.when
+        steps[one] = step = Step(table.name, action, one.name, one.reason, when, is_accepted=not review.waits_for(one))
+        if not step.is_accepted and (one.change, one.name) in risky:
+            steps[one] = _refused(step, is_used_strictly)
+    if is_used_strictly and (objection := table.rows.catalog.admission.objection()):
+        steps[Difference(Change.OTHER, "", objection)] = _refused(Step(table.name, "", "", objection, BEFORE), True)
     return steps
 
 
-def _objection_step(table: str, difference: Difference, *, rows_fit: bool) -> Step:
-    """Return the step for a change that only the review of a strict client has found."""
-    change, name, reason = difference
-    if rows_fit and change in _NEED_ALL_ROWS:
-        return Step(table, "note", name, f"{reason}. No stored row is affected now", BEFORE)
-    return Step(table, "note", name, reason, change.when)
+def _refused(step: Step, is_used_strictly: bool) -> Step:
+    action = "unsafe" if is_used_strictly else step.action
+    return dataclasses.replace(step, action=action, is_refused=True, stops_clients=is_used_strictly)
+
+
+def _with_finding(difference: Difference, *, rows_fit: bool) -> Difference:
+    """Add what the sample has shown to a change that only the review of a strict client has found."""
+    if rows_fit and difference.change in _NEED_ALL_ROWS:
+        return difference._replace(reason=difference.reason + _UNAFFECTED)
+    return difference
 
 
 async def _plan_of(
-    db: AsyncTransactionClient, table: Table[Any], sample: int | None, pace: Pace | None, releases: Releases
+    db: AsyncTransactionClient, table: Table[Any], sample: int | None, pace: Pace | None, review: Review
 ) -> Plan:
-    backend, catalog = backend_of(db), table.rows.catalog
+    backend, catalog, releases = backend_of(db), table.rows.catalog, review.releases
     stored = await _release_before(db, table)
     row = CatalogRow.decode(await snapshot_at(backend, None).get(catalog.key))
     try:
@@ -148,7 +172,7 @@ async def _plan_of(
         return Plan([misread])
 
     ready = {name for name, status in report.items() if status.state == "ready"}
-    trial = Trial(table, ready, time_at(await now_ts(backend)))
+    trial = Trial(table, ready, time_at(await now_ts(backend)), review.doubt)
     before, memory = _baseline(table, releases, stored, row)
     history = History(table, before, memory, trial.misfits)
     upgrades = UpgradeTrial(table, before)
@@ -234,29 +258,29 @@ class _Findings:
         for name, group in lost_fields.items():
             faults.append((name, f"is stored in the group {group!r}, which is not declared"))
         misfits = [self._step("unsafe", name, reason, BEFORE) for name, reason in faults]
-        warnings = self._warnings({one.name for one in misfits})
-        warnings += [self._step("note", *stray, BEFORE) for stray in self.links.strays.found(self.trial.seen)]
+        found = self._differences({one.name for one in misfits})
+        found += [Difference(Change.PARENT_MISSING, *stray) for stray in self.links.strays.found(self.trial.seen)]
 
         before = None if self.stored is None else self.stored.description
         recoded = self.row.memory.to_repair(before, self.table.description)
         # A build may write rows as this release does, and would store upgraded ones.
         is_upgraded = migrates and self.table.upgrades is not None
-        may_write_early = not is_upgraded and not any(step.when in (STOPPED, LATER) for step in warnings)
+        may_write_early = not is_upgraded and not any(one.change.when in (STOPPED, LATER) for one in found)
         due = [*self._describing(), *self._upkeep(recoded, migrates=migrates, may_write_early=may_write_early)]
         undeclared = {step.name for step in due if step.action == "drop"}
         marks = self.table.rows.catalog.declaration.marks
         lacks_mark = not migrates and any(self.row.indexes.get(mark) != READY for mark in marks[-1:])
         late = [step.name for step in due if (step.action, step.when) == ("build", AFTER)]
-        found = stopped_writes(self.table.description, late)
-        stopped = [self._step(one.change.verdict, one.name, one.reason, one.change.when) for one in found]
-        return Plan(misfits, warnings, due, recoded - undeclared, lacks_mark, stopped=stopped)
+        stopped = list(stopped_writes(self.table.description, late))
+        changed_rows = dict(self.trial.changed.found(self.trial.seen))
+        return Plan(misfits, found, due, recoded - undeclared, lacks_mark, stopped=stopped, changed_rows=changed_rows)
 
     def _step(self, action: str, name: str, reason: str, when: str) -> Step:
         return Step(self.table.name, action, name, reason, when)
 
     # --- what needs a decision ----------------------------------------------------------------------------------------
 
-    def _warnings(self, misfits: set[str]) -> list[Step]:
+    def _differences(self, misfits: set[str]) -> list[Difference]:
         declared, evidence = self.table.description, self._evidence()
         if self.stored is None:
             found = list(stopped_queries(None, declared, evidence))
@@ -265,13 +289,7 @@ class _Findings:
             found = [*differences(before, declared, evidence), *self._unknown_releases(self.stored)]
         # One line for each kind of change is enough, and a row that does not fit says more than any.
         by_kind = {(one.change, one.name or one.reason): one for one in (*found, *self._found_in_sample())}
-        reported = [one for one in by_kind.values() if one.change.verdict != "safe" and one.name not in misfits]
-        unsafe = {one.name for one in reported if one.change.verdict == "unsafe" and one.name}
-        return [
-            self._step(one.change.verdict, one.name, one.reason, one.change.when)
-            for one in reported
-            if one.change is not Change.CODE_CHANGED or one.name not in unsafe
-        ]
+        return [one for one in by_kind.values() if one.change.verdict != "safe" and one.name not in misfits]
 
     def _unknown_releases(self, stored: Stored) -> Iterator[Difference]:
         known = {*stored.earlier, stored.digest, *(one.digest for one in self.releases.known)}

@@ -8,12 +8,13 @@ from typing import Any
 
 from pytikv._dates import datetime
 from pytikv.client.txn.snapshot import AsyncSnapshot
+from pytikv.model.catalog.doubts import Doubt
 from pytikv.model.changes.samples import Tally, shown_key
 from pytikv.model.errors import RowError
 from pytikv.model.rows.expiry import is_expired
-from pytikv.model.storage.layout import Entry
+from pytikv.model.rows.read_checks import changed_text
+from pytikv.model.storage.layout import Entry, given_key
 from pytikv.model.storage.stored_rows import StoredRow
-from pytikv.model.storage.upgrades import plain_fields
 from pytikv.model.table import Table
 from pytikv.model.upkeep.claims import Claims
 from pytikv.transfer.large import LargeMap
@@ -28,7 +29,9 @@ class Trial:
     Those of the `ready` indexes are compared with the stored ones. Rows that are expired at `now` repeat no value.
     """
 
-    def __init__(self, table: Table[Any], ready: Collection[str], now: datetime.datetime) -> None:
+    def __init__(
+        self, table: Table[Any], ready: Collection[str], now: datetime.datetime, doubt: Doubt | None = None
+    ) -> None:
         self._rows = table.rows
         self._ready = ready
         self._now = now
@@ -40,11 +43,13 @@ class Trial:
         self.wrong_entries = Tally()
         self.misplaced = Tally()
         """The rows that an earlier version of pytikv has stored under a former key. A repair moves them."""
-        self.changed_fields: set[str] = set()
-        """The fields of unbuilt indexes whose stored values the class changes when it reads them."""
+        self.changed = Tally()
+        """The rows whose stored values the class changes when it reads them, by their fields."""
         unbuilt = [index for name, index in table.schema.indexes.items() if name not in ready]
-        used = {field for index in unbuilt for field in (*index.fields, *index.covering)}
-        self._watched = used if table.rows.records.runs_code else set()
+        self._watched = {field for index in unbuilt for field in (*index.fields, *index.covering)}
+        self._doubt = None
+        if doubt is not None or (unbuilt and table.rows.records.runs_code):
+            self._doubt = Doubt([], (), doubt.defaults if doubt else ())
         self.has_older_rows = False
         self.upgraded_indexes: set[str] = set()
         """The ready indexes in which an upgrade changes the entries of some row."""
@@ -64,8 +69,8 @@ class Trial:
             upgraded, record = read
             readable.append((row, upgraded))
             self._note_version(row, record)
-            if self._watched and not self._rows.stored.is_old(row.values[0]):
-                self._note_changed_fields(row, record)
+            if self._doubt is not None and not self._rows.stored.is_old(row.values[0]):
+                self._note_changed_fields(self._doubt, row, record)
             for name in self._rows.schema.indexes:
                 entries = self._entries(row, record, name)
                 # A row that waits for an upgrade has the entries of its old values, and a migration replaces them.
@@ -113,13 +118,17 @@ class Trial:
                 if {(one.key, one.value) for one in before} != {(one.key, one.value) for one in after}:
                     self.upgraded_indexes.add(name)
 
-    def _note_changed_fields(self, row: StoredRow, record: Any) -> None:
-        codec, records = self._rows.codec, self._rows.records
-        with contextlib.suppress(RowError):
-            stored = plain_fields(codec, records, row.values, by_field=True)
-            read = plain_fields(codec, records, [codec.encode(record)], by_field=True)
-            known = self._watched & stored.keys() & read.keys()
-            self.changed_fields.update(field for field in known if stored[field] != read[field])
+    def _note_changed_fields(self, doubt: Doubt, row: StoredRow, record: Any) -> None:
+        try:
+            for change in self._rows.checks.changes(doubt, row.values, record):
+                self.changed.add(change.field, "come back changed", changed_text(given_key(row.key), change))
+        except RowError as error:
+            self.changed.add(error.field, "come back changed", str(self._rows.stored.named(error, row.row_key)))
+
+    @property
+    def changed_fields(self) -> set[str]:
+        """The fields of unbuilt indexes that are in `changed`."""
+        return self._watched.intersection(dict(self.changed.found(self.seen)))
 
     def _entries(self, row: StoredRow, record: Any, name: str) -> list[Entry] | None:
         """Return the entries of a record in one index, or count why there are none."""

@@ -57,7 +57,8 @@ class Change(enum.Enum):
     DEFAULT_REMOVED = "remove a default earlier", "note", LATER
     ABSENCE_CHANGED = "require a field that the other release may leave out", "unsafe"
     EXTRAS_CHANGED = "allow or forbid extra fields", "safe"
-    CODE_CHANGED = "change anything that has a fingerprint", "note"
+    READING_CHANGED = "change code that runs when a row is read", "note"
+    CODE_CHANGED = "change anything else that has a fingerprint", "note"
     VALIDATOR_CHANGED = "change code that computes indexed values", "unsafe", STOPPED
     VERSION_RAISED = "raise the version", "safe"
     VERSION_LOWERED = "lower the version", "note"
@@ -86,6 +87,7 @@ class Change(enum.Enum):
     UPDATED_REMOVED = "remove updated, or move it to another field", "note"
     REFERENCE_ADDED = "add a reference", "safe"
     REFERENCE_REMOVED = "remove a reference", "safe"
+    PARENT_MISSING = "keep a reference although some rows have lost their parent", "note"
     ON_DELETE_CHANGED = "change the on_delete of a reference", "note"
     PARENT_CHANGED = "refer to another table with the same fields", "unsafe", STOPPED
     IDS_CHANGED = "remove a sequence of ids, or add one to an empty table", "safe"

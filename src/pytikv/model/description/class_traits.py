@@ -13,8 +13,8 @@ from typing import Any, Final
 from pytikv.introspection.code_texts import attributes_of, is_library, is_of_records_library
 from pytikv.introspection.libraries import pydantic_config, pydantic_decorators, pydantic_fields
 from pytikv.model.description.field_types import CODE, LIMITS
-from pytikv.model.description.fingerprints import fingerprint, partial_fingerprint
-from pytikv.model.records.hints import is_model
+from pytikv.model.description.fingerprints import TYPES, fingerprint, helper_text, partial_fingerprint
+from pytikv.model.records.hints import is_model, member_hints, notes_of
 from pytikv.model.records.known import is_read_method, is_read_setting
 
 _LIMITS: Final = (
@@ -146,6 +146,21 @@ def class_code(cls: Any) -> dict[str, str]:
     if not is_library(type(cls)):
         parts["metaclass"] = [type(cls)]
     return {label: _class_fingerprint(label, one, cls) for label, one in sorted(parts.items())}
+
+
+def reading_texts(cls: type) -> dict[type, str]:
+    """Return the text of the functions that a class and those within it run in a read, with all their helpers."""
+    owners = [one for one in dict.fromkeys(TYPES.classes_within(cls)) if not is_library(one)]
+    return {owner: helper_text(code, owner) for owner in owners if (code := _reading_functions(owner))}
+
+
+def _reading_functions(cls: type) -> list[Any]:
+    validators = _decorated(cls, (*_OF_FIELDS, *_OF_RECORDS), None).get("validators", [])
+    notes = [note for hint in member_hints(cls).values() for note in notes_of(hint)]
+    notes += pydantic_fields(cls).values()
+    given = [one for note in _flattened(notes) for one in (note, getattr(note, "func", None))]
+    own = [one for one in given if callable(one) and not is_library(one)]
+    return [*(method for _, method in _read_methods(cls)), *validators, *own]
 
 
 def _class_fingerprint(label: str, parts: list[Any], cls: type) -> str:

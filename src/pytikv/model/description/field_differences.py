@@ -13,6 +13,7 @@ from pytikv.model.description.fingerprint_parts import Parts, changed_labels
 from pytikv.model.description.matching import TOP, FieldMatch, Matching, RecordMatch, arms_of
 from pytikv.model.description.members import member_differences, reused_values
 from pytikv.model.description.misreads import declared_changes, swapped_names
+from pytikv.model.description.read_code import code_differences
 from pytikv.model.description.value import Description, FieldDescription
 
 _OF_DEFAULT: Final = ("default", "factory")
@@ -25,7 +26,7 @@ def field_differences(matching: Matching, evidence: Evidence) -> list[Difference
     judge = _Judge(matching, evidence)
     found = [one for field in matching.fields for one in judge.of_field(field)]
     found += [one for record in matching.records for one in judge.of_record(record)]
-    return list(dict.fromkeys(found))
+    return list(dict.fromkeys([*found, *code_differences(matching)]))
 
 
 class _Judge:
@@ -62,7 +63,6 @@ class _Judge:
 
     def _of_settings(self, record: RecordMatch) -> Iterator[Difference]:
         old, new = record.old, record.new
-        yield from _of_code(record.name, old.get(CODE, {}), new.get(CODE, {}))
         if old.get("x-tag") != new.get("x-tag"):
             reason = f"the tag of its class was {old.get('x-tag')} and is now {new.get('x-tag')}, which reads check"
             yield Difference(Change.TYPE_CHANGED, record.name, reason)
@@ -178,20 +178,15 @@ class _Judge:
         if reused := self._reused(field.record, new, own):
             yield reused
 
-        of_members = list(self._of_members(field))
-        yield from of_members
-        if any(one.change is Change.MEMBERS_MOVED for one in of_members):
-            return
+        yield from self._of_members(field)
         if _only_gains_none(field):
             reason = f"{self._types_text(field)}: the release before cannot read None, so write it only later"
             yield Difference(Change.NONE_ALLOWED, name, reason)
         elif field.unmatched:
             types = self._types_text(field)
             yield Difference(Change.TYPE_CHANGED, name, f"{types}, so one release may not read what the other writes")
-            return
         yield from self._of_default(field)
         if self._stored.has_meanings:
-            yield from _of_code(name, old.validators, new.validators)
             for pair in field.arms:
                 yield from _of_words(name, *pair)
 
@@ -284,15 +279,6 @@ def _of_words(name: str, old: Schema, new: Schema) -> Iterator[Difference]:
         yield Difference(Change.LIMIT_CHANGED, name, f"{limits}, so one release may not read what the other writes")
     if old.get(RANK) != new.get(RANK):
         reason = "its union has another order, so a stored value may be read as another of its types"
-        yield Difference(Change.CODE_CHANGED, name, reason)
-    yield from _of_code(name, old.get(CODE, {}), new.get(CODE, {}))
-
-
-def _of_code(name: str, old: Any, new: Any) -> Iterator[Difference]:
-    if labels := changed_labels(old, new):
-        reason = (
-            f"has changed in a way that plan cannot judge ({', '.join(labels)}): check that rows are read as before"
-        )
         yield Difference(Change.CODE_CHANGED, name, reason)
 
 

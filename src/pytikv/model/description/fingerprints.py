@@ -11,7 +11,7 @@ import sys
 from typing import Any, Final
 
 from pytikv._interrupts import pass_interrupt
-from pytikv.introspection.code_texts import Reader, Rules, Types, ValueReader, keep_sources_of
+from pytikv.introspection.code_texts import HelperReader, Reader, Rules, Types, ValueReader, keep_sources_of
 from pytikv.model.description.fingerprint_parts import NOTHING, Parts
 from pytikv.model.description.stored_form import checksum
 from pytikv.model.records.fields import kind_of
@@ -53,6 +53,15 @@ def partial_fingerprint(found: list[Any], owner: type, *, counted: list[Any], po
     source, values = _digests(counted, owner, Rules.PRESENT) if counted else (NOTHING, NOTHING)
     of_portable = _digest(Reader(owner, Rules.PRESENT, TYPES), portable) if portable else NOTHING
     return Parts(*_first_digests(found, owner), source, values, of_portable).encode()
+
+
+def helper_text(code: list[Any], owner: type) -> str:
+    """Return a text that changes with the functions of a class, and with any method that they may call."""
+    try:
+        return HelperReader(owner, Rules.PRESENT, TYPES).helpers(code)
+    except Exception:  # an object may raise anything when it is looked at
+        pass_interrupt()
+        return ""
 
 
 def _first_digests(value: Any, owner: type | None) -> tuple[str, str, str]:

@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from pytikv.model.description.field_types import CODE
 from pytikv.model.description.fingerprint_parts import changed_labels
 from pytikv.model.description.matching import TOP, Matching
+from pytikv.model.description.read_code import recoded_fields
 from pytikv.model.description.value import Description
 
 
@@ -26,7 +26,7 @@ def recoded_indexes(matching: Matching) -> frozenset[str]:
     """Like `changed_index_code`, and also the indexes whose values pass through a validator that differs."""
     stored, declared = matching.stored, matching.declared
     found = set(changed_index_code(stored, declared))
-    fields = _recoded_fields(matching)
+    fields = recoded_fields(matching)
     if not fields:
         return frozenset(found)
 
@@ -37,18 +37,3 @@ def recoded_indexes(matching: Matching) -> frozenset[str]:
         if may_read_any or fields & {TOP, *used}:
             found.add(name)
     return frozenset(found)
-
-
-def _recoded_fields(matching: Matching) -> set[str]:
-    """Return the fields of the table's class within which other code runs. `TOP` stands for the class itself."""
-    if not matching.stored.has_meanings:
-        return set()
-    found = set()
-    for record in matching.records:
-        if changed_labels(record.old.get(CODE, {}), record.new.get(CODE, {})):
-            found.add(record.path[0] if record.path else TOP)
-    for field in matching.fields:
-        of_types = [(old.get(CODE, {}), new.get(CODE, {})) for old, new in field.arms]
-        if any(changed_labels(*pair) for pair in [(field.old.validators, field.new.validators), *of_types]):
-            found.add(field.path[0])
-    return found

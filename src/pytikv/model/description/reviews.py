@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import dataclasses
-from collections.abc import Iterator
+from collections.abc import Collection, Iterable, Iterator
 from typing import Final
 
 from pytikv.model.description.changes import Change, Difference
@@ -40,6 +40,19 @@ def to_review(before: Description, declared: Description, evidence: Evidence, re
     return list(_risky(differences(reduced(before), compared, evidence), declared))
 
 
+def review_of(shown: Iterable[Difference]) -> set[str]:
+    """Return what to store when some steps are accepted: each name with its kind, and alone for pytikv 0.3.0."""
+    return {text for one in shown for text in (one.name, f"{one.name} {one.change.name}")}
+
+
+def is_accepted(difference: Difference, accepted: Collection[str]) -> bool:
+    """Tell whether a review has shown a difference. One by pytikv 0.3.0 has only the name, and covers all kinds."""
+    if review_of([difference]).issubset(accepted):
+        return True
+    kinds = {f"{difference.name} {kind.name}" for kind in Change}
+    return difference.name in accepted and kinds.isdisjoint(accepted)
+
+
 def _risky(found: list[Difference], declared: Description) -> Iterator[Difference]:
     for one in found:
         if one.change is Change.REVISION_ADDED:
@@ -54,6 +67,9 @@ def _is_harmless(difference: Difference, declared: Description) -> bool:
     # These rows raise RowError too, but a search by key or index passes them without a read.
     if difference.change is Change.MEMBER_REMOVED:
         return not _is_searched(difference.name.partition(".")[0], declared)
+    # Reads compare their records with the rows. But a hook of the class itself may also compute index entries.
+    if difference.change is Change.READING_CHANGED:
+        return bool(difference.name)
     if difference.change is Change.UPGRADE_NEEDED:
         return not declared.indexes
     return difference.change in HARMLESS

@@ -11,7 +11,7 @@ from collections.abc import Callable, Sequence
 from typing import Any, Generic, TypeVar, cast
 
 from pytikv._dates import datetime
-from pytikv.client.txn.for_tables.access import Part, Reader, existence, is_serializable, part_reader
+from pytikv.client.txn.for_tables.access import Part, Reader, backend_of, existence, is_serializable, part_reader
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.model.catalog.duties import Declaration
 from pytikv.model.catalog.table_catalog import Catalog
@@ -50,6 +50,7 @@ class Rows(Generic[R]):
         self.has_exact_fields = stored.has_exact_fields
         upgrades_to = stored.upgrades.version if stored.upgrades else 0
         self.catalog = catalog or Catalog(Declaration(layout, records, codec, upgrades_to), stored)
+        self._admission = self.catalog.admission
         self.other_versions = OtherVersions(schema.name, codec, upgrades_to, has_revisions=revision is not None)
         self._is_reflected = records.kind == "reflected"
         self._head = codec.head
@@ -72,6 +73,7 @@ class Rows(Generic[R]):
             UncheckedValues(),
         )
         self.writer: Writer[R] = Writer(encoder, self.catalog, self.other_versions, tuple(filter(None, participants)))
+        self.checks = self.writer.checks
 
     async def _delete_expired(self, txn: AsyncTransaction, row_keys: Sequence[bytes], within: Pending) -> set[bytes]:
         return await self.writer.delete_expired(txn, row_keys, within=within)
@@ -106,7 +108,7 @@ class Rows(Generic[R]):
         if self._expiry is not None:
             record = self._if_alive(txn, row_key, (value,), self._expiry, await time_of(txn))
             return self._relied_on(txn, (encoded,), [record])[0]
-        if value.startswith(self._head):
+        if value.startswith(self._head) and not self._admission.has_doubts:
             try:
                 return self.codec.decode_one(value)
             except RowError:
@@ -117,7 +119,10 @@ class Rows(Generic[R]):
         """Return the record of a row that the program reads, and may put back. Raises RowError."""
         if not values[0].startswith(self._head) and not self._is_reflected:
             self.other_versions.note(txn, row_key, values[0])
-        return self.stored.record(row_key, values)
+        record = self.stored.record(row_key, values)
+        if self._admission.has_doubts:
+            self.checks.require(backend_of(txn), row_key, values, record)
+        return record
 
     def _if_alive(
         self, txn: Reader, row_key: bytes, values: Sequence[bytes], expiry: Expiry, now: datetime.datetime
@@ -141,7 +146,11 @@ class Rows(Generic[R]):
     def records_of(self, txn: Reader, found: Sequence[tuple[bytes, bytes]]) -> list[R]:
         """Like `record`, for a page of stored keys and values of a table without groups."""
         records = self.codec.decode_page([value for _, value in found])
-        return [self.record(txn, row_key, (value,)) for row_key, value in found] if records is None else records
+        if records is None:
+            return [self.record(txn, row_key, (value,)) for row_key, value in found]
+        if self._admission.has_doubts:
+            self.checks.require_page(backend_of(txn), found, records)
+        return records
 
     async def get_many(self, txn: Reader, keys: Sequence[Any]) -> list[R | None]:
         """Return rows in the order of their keys, None if missing."""

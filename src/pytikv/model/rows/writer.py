@@ -19,6 +19,7 @@ from pytikv.model.rows.new_rows import Encoder, NewRow
 from pytikv.model.rows.other_versions import OtherVersions
 from pytikv.model.rows.participants import Participant
 from pytikv.model.rows.pending import Pending, read_to_write
+from pytikv.model.rows.read_checks import ReadChecks
 from pytikv.model.rows.revisions import Revisions
 from pytikv.model.rows.writes import Way
 from pytikv.model.storage.layout import given_key
@@ -35,7 +36,8 @@ class Writer(Generic[R]):
         self, encoder: Encoder[R], catalog: Catalog, others: OtherVersions, participants: tuple[Participant, ...]
     ) -> None:
         self.encoder = encoder
-        self.way = Way(catalog, others, participants)
+        self.checks = ReadChecks(encoder, catalog)
+        self.way = Way(catalog, self.checks, others, participants)
         self.add = self.way.add
         self.ids: Ids[R] | None = next((one for one in participants if isinstance(one, Ids)), None)
         self.revisions: Revisions[R] | None = next((one for one in participants if isinstance(one, Revisions)), None)

@@ -10,6 +10,7 @@ import copy
 from collections.abc import Iterable
 from typing import Any, TypeVar
 
+from pytikv.client.txn.backend.interface import TxnBackend
 from pytikv.client.txn.for_tables.access import backend_of, has_written, is_serializable, snapshot_at
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import KeyExists
@@ -23,6 +24,7 @@ from pytikv.model.rows.new_rows import NewRow
 from pytikv.model.rows.other_versions import OtherVersions
 from pytikv.model.rows.participants import Participant, Steps
 from pytikv.model.rows.pending import Pending, read_to_write
+from pytikv.model.rows.read_checks import ReadChecks
 
 R = TypeVar("R")
 
@@ -30,11 +32,14 @@ R = TypeVar("R")
 class Way:
     """The participants of one table, and the steps that its writes take with them. Threads and tasks may share it."""
 
-    def __init__(self, catalog: Catalog, others: OtherVersions, participants: tuple[Participant, ...]) -> None:
+    def __init__(
+        self, catalog: Catalog, checks: ReadChecks, others: OtherVersions, participants: tuple[Participant, ...]
+    ) -> None:
         # The rules that keep what other releases have stored come last, because they need the final records.
         self._last = (KeptFields(catalog), others)
         self.participants = (*participants, *self._last)
         self._catalog = catalog
+        self._checks = checks
         self._others = others
         self.steps = Steps(self.participants, catalog.declaration.duty(CatalogRow({}, {})))
         """The steps for the latest duty."""
@@ -127,10 +132,19 @@ class Way:
             await pending.fetch(write, [place for row in partial for place in stored.places(row.encoded_key)])
             write.find_old_rows()
         if write.kind == UPDATE:
+            if self._catalog.admission.has_doubts:
+                self._check_old_rows(write, backend_of(pending.txn))
             apply_updates(write)
             for row in write.rows:
                 assert row.old is not None
                 self._others.note(pending.txn, row.row_key, row.old.values[0])
+
+    def _check_old_rows(self, write: Write[R], backend: TxnBackend) -> None:
+        """Refuse to update a row that comes back changed, unless the update gives those fields constant values."""
+        for row in write.rows:
+            assert row.old is not None
+            fields, compute = (write.fields, write.compute) if row.fields is None else (row.fields, row.compute)
+            self._checks.require_update(backend, row.row_key, row.old.values, () if compute else fields)
 
     async def unread(self, txn: AsyncTransaction, write: Write[R]) -> dict[bytes, bytes | None]:
         """Decide a put as if no row existed, and return its pairs. Raises KeyExists if it needs a read."""

@@ -26,7 +26,7 @@ from typing import Any, Final
 from pytikv._moved import pickled_in
 from pytikv._pickles import loads_older_pickles
 from pytikv.client.txn.client import AsyncTransactionClient
-from pytikv.client.txn.for_tables.access import write_all
+from pytikv.client.txn.for_tables.access import backend_of, write_all
 from pytikv.client.txn.snapshot import AsyncSnapshot
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import InvalidArgument, WrongType
@@ -222,6 +222,7 @@ class Check(TableJob):
         for row in rows:
             try:
                 record = stored.record_of(row)
+                self._rows.checks.require(backend_of(txn), row.row_key, row.values, record)
                 entries = layout.entries(record, row.encoded_key, row.key, names)
                 if self._may_misplace and layout.is_former_key(row.key, layout.key_of(record)):
                     reason = "its key has a number of another class than the field declares"

@@ -167,6 +167,7 @@ class Maintenance(TableJob):
         records = []
         for row in await self._stored.whole(functools.partial(read_to_write, txn), old):
             record = self._stored.record_of(row)
+            self._rows.checks.require(self._backend, row.row_key, row.values, record)
             if self._stored.upgrades is not None:
                 changed |= self._stored.changed_by_upgrade(row, self._schema.indexes.keys() - changed)
             if convert is not None:

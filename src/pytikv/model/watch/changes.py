@@ -8,6 +8,7 @@ from collections.abc import Sequence
 from functools import cached_property
 from typing import TYPE_CHECKING, Any, Generic, TypedDict, TypeVar
 
+from pytikv.client.txn.backend.interface import TxnBackend
 from pytikv.errors import InvalidArgument, format_key
 from pytikv.model.errors import RowError
 from pytikv.model.storage.layout import given_key
@@ -57,6 +58,7 @@ class RecordChange(Generic[R]):
         resume_ts: Timestamp,
         start_ts: Timestamp,
         source: int,
+        backend: TxnBackend | None = None,
     ) -> None:
         """For internal use: call `Table.watch` instead."""
         self.commit_ts = commit_ts
@@ -68,6 +70,7 @@ class RecordChange(Generic[R]):
         self.source = source
         """The transaction's option `txn_source`."""
         self._rows = rows
+        self._backend = backend
         self._row_key = row_key
         self._places: Sequence[bytes] = (row_key,)
         """The stored keys of the row's values, the main one first."""
@@ -105,9 +108,12 @@ class RecordChange(Generic[R]):
             return None
         stored = [value for place in self._places if (value := values[place]) is not None]
         try:
-            return self._rows.stored.record(self._row_key, stored)
+            record = self._rows.stored.record(self._row_key, stored)
+            if self._backend is not None:
+                self._rows.checks.require(self._backend, self._row_key, stored, record)
         except RowError as error:
             raise self._located(error, name) from error.__cause__
+        return record
 
     def _located(self, error: InvalidArgument, name: str) -> RowError:
         """Return an error that also says where the change is."""

@@ -71,7 +71,7 @@ class _RecordWatch(AsyncWatch[RecordChange[R]]):
             if (row_key := self._row_of(place)) is None:
                 continue
             if (change := joined.get((commit_ts, start_ts, row_key))) is None:
-                change = RecordChange(self._rows, row_key, commit_ts, resume_ts, start_ts, source)
+                change = RecordChange(self._rows, row_key, commit_ts, resume_ts, start_ts, source, self._backend)
                 joined[commit_ts, start_ts, row_key] = change
                 if self._group_ends:
                     group_key = self._groups_head + row_key[len(self._rows_head) :]

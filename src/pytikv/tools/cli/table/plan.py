@@ -40,20 +40,19 @@ def plan(
 ) -> None:
     """List what is due or unsafe if these tables are deployed, and when. Nothing is written.
 
-    The exit code is 0 if there is nothing to list, otherwise 1. In a pipeline, use --fail-on unsafe. With a
-    strict connection, that fails for each step that a strict client would refuse, until `table accept` has stored it.
+    The exit code is 0 if there is nothing to list, otherwise 1. In a pipeline, use --fail-on unsafe. If strict
+    clients use a table, that fails for each step that they would refuse, until `table accept` has stored it.
     """
     from pytikv import model
 
     declared = find_tables(flags.tables).values()
     with flags.connect() as db, output.task("compare"):
         steps = model.plan(db, declared, sample=sample or None)
-        is_strict = db.config.strict
     named = set(accept or ())
 
     def is_accepted(step: Step) -> bool:
         # The deployment does not see this command's --accept.
-        return step.is_accepted or (step.subject in named and not (is_strict and step.is_refused))
+        return step.is_accepted or (step.subject in named and not step.stops_clients)
 
     for step in steps:
         _show(step, is_accepted=is_accepted(step), as_json=flags.as_json)

@@ -1,0 +1,160 @@
+"""Decide whether a strict client must compare the records that it reads with their rows. No I/O.
+
+It must while the code that its class runs in a read is *in doubt*: it is not the code that the rows were written with,
+and nobody has accepted it. `rows.read_checks` does the comparing.
+
+The store remembers code by marks among the accepted names of the releases, because pytikv 0.3.0 keeps those. A mark
+has digests of what runs, so code whose fingerprints cannot be compared with the stored ones is simply unknown.
+"""
+
+from __future__ import annotations
+
+import re
+import sys
+from collections.abc import Collection, Sequence
+from typing import Final, NamedTuple
+
+from pytikv.model.description.changes import Change, Difference
+from pytikv.model.description.class_traits import reading_texts
+from pytikv.model.description.matching import TOP, Matching
+from pytikv.model.description.read_code import code_differences, field_of, indexed_fields, reading_code, recoded_fields
+from pytikv.model.description.reviews import is_accepted
+from pytikv.model.description.stored_form import checksum
+from pytikv.model.description.value import Description
+
+_UNKNOWN: Final = Difference(
+    Change.READING_CHANGED, "", "runs code that is not accepted, such as another helper, setting or version of Python"
+)
+_ANY_FIELD: Final = frozenset(
+    {"vars", "fields", "asdict", "dir", "items", "keys", "model_fields", "model_fields_set", "model_dump"}
+    | {"__dict__", "__annotations__", "__dataclass_fields__", "__slots__", "__struct_fields__"}
+)
+"""The names with which code gets at fields that it does not name."""
+
+
+class Doubt(NamedTuple):
+    """What reads must compare."""
+
+    steps: Sequence[Difference]
+    """The steps that are not accepted yet."""
+    accepted_fields: Collection[str] = ()
+    """The fields whose new code is accepted."""
+    defaults: Collection[tuple[str, str]] = ()
+    """The places, as in `Evidence`, in which a row that lacks the field has had its default so far."""
+
+    def steps_for(self, field: str) -> list[Difference]:
+        """Return the steps whose code may have changed a field."""
+        return [one for one in self.steps if field_of(one.name) in (field, "")] or list(self.steps)
+
+
+class Code(NamedTuple):
+    """The digests of the code that a declaration runs in a read."""
+
+    source: str
+    helpers: str
+    """Of the methods that it may reach through objects and base classes, which a description does not have."""
+    values: str
+    """Of the settings and other values that it reads."""
+    named: frozenset[str]
+    """The fields that the hooks of the table's class may set, as far as the names in their code tell."""
+
+    @staticmethod
+    def of(declared: Description, cls: type) -> Code | None:
+        """Return None if there is no such code."""
+        if not (found := reading_code(declared)):
+            return None
+        texts = reading_texts(cls)
+        words = set(re.findall(r"\w+", texts.get(cls, "")))
+        named = declared.fields.keys() if words & _ANY_FIELD else declared.fields.keys() & words
+        values = [parts.values for _, _, parts in found]
+        return Code(_source_digest(declared), _digest(sorted(texts.values())), _digest(values), frozenset(named))
+
+    @property
+    def names(self) -> str:
+        """The mark that tells later releases about `named`."""
+        return " ".join(["names", self.source, *sorted(self.named)])
+
+    @property
+    def doubted(self) -> str:
+        """The mark of code that has run in doubt. Without it, it would pass for code that pytikv 0.3.0 has let in."""
+        return f"code {self.source} in doubt"
+
+    @property
+    def accepted(self) -> str:
+        """The mark of reviewed code. It holds with any settings, since the processes of a release may differ."""
+        return f"code {self.source} {self.helpers}"
+
+    @property
+    def original(self) -> str:
+        """The mark of code that needed no review."""
+        return f"{self.accepted} {self.values}"
+
+
+class Past(NamedTuple):
+    """What the store knows of the code that has used a table."""
+
+    marks: Collection[str]
+    """The accepted names of all releases."""
+    accepted: Collection[str]
+    """Those of the declaration."""
+    before: Description
+    """The class that the declaration follows."""
+    has_run: bool
+    """Whether exactly this declaration has used the table, or was applied."""
+
+
+def judge(code: Code, declared: Description, past: Past) -> tuple[str, Doubt | None]:
+    """Return the mark to store when a declaration is used, and what its reads must compare."""
+    for mark in (code.accepted, code.original):
+        if mark in past.marks:
+            return mark, None
+    if _is_trusted(code.source, past):
+        return code.doubted, Doubt([_UNKNOWN])
+    matching = Matching(past.before, declared)
+    if code.doubted not in past.marks and (past.has_run or _has_same_code(matching, past)):
+        # After a review, rows may come back changed on purpose, which another setting must not turn into errors.
+        had_review = any(" " not in name for name in past.marks)
+        return (code.accepted if had_review else code.original), None
+
+    steps = list(code_differences(matching)) or [_UNKNOWN]
+    waiting = [one for one in steps if not is_accepted(one, past.accepted)]
+    if not waiting:
+        return code.accepted, None
+    accepted_fields = {field_of(one.name) for one in steps} - {field_of(one.name) for one in waiting}
+    defaults = {(field.record.new_name, field.new.stored_name) for field in matching.fields}
+    return code.doubted, Doubt(waiting, accepted_fields, () if steps == [_UNKNOWN] else defaults)
+
+
+def spares_indexes(code: Code | None, declared: Description, past: Past) -> bool:
+    """Tell whether neither the declaration's hooks nor those of the class before name an indexed field.
+
+    No read can check what a hook does to index entries, because a query passes the rows that it misses.
+    """
+    named = set(code.named if code else ())
+    if any(name == TOP for name, _, _ in reading_code(past.before)):
+        head = ["names", _source_digest(past.before)]
+        noted = [words[2:] for words in map(str.split, past.marks) if words[:2] == head]
+        named = named.union(*noted) if noted else set(past.before.fields)
+    return named.isdisjoint(indexed_fields(past.before, declared))
+
+
+def _digest(value: object) -> str:
+    return checksum(ascii(value).encode())
+
+
+def _source_digest(description: Description) -> str:
+    return _digest([(name, label, parts.source) for name, label, parts in reading_code(description)])
+
+
+def _is_trusted(source: str, past: Past) -> bool:
+    """Tell whether code with this source has been trusted, with whatever helpers and settings."""
+    return any(mark.startswith(f"code {source} ") and not mark.endswith(" in doubt") for mark in past.marks)
+
+
+def _has_same_code(matching: Matching, past: Past) -> bool:
+    """Tell whether a declaration reads its fields with the code of the class before, and that is not in doubt."""
+    source = _source_digest(past.before)
+    if f"code {source} in doubt" in past.marks and not _is_trusted(source, past):
+        return False
+    pythons = {parts.source.rpartition(":")[0] for _, _, parts in reading_code(past.before)}
+    return pythons <= {"", sys.implementation.cache_tag} and not recoded_fields(matching, when_read=True)
