@@ -75,6 +75,7 @@ nav:
       - Run the development server: howto/serve.md
       - Run a local cluster: howto/cluster.md
   - In production:
+      - Run in production: howto/production.md
       - Run in Kubernetes: howto/kubernetes.md
       - Keep working when stores fail: howto/resilience.md
       - Run in three zones: howto/three-zones.md

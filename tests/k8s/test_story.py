@@ -172,7 +172,7 @@ def test_from_an_empty_cluster_to_a_shop_with_backups(real_binaries, tmp_path):
         Pod(node, "apply").complete()
         order = buy_a_desk(shop)
         assert "pytikv_build_info" in shop.scrape()
-        collector = Pod(node, "gc").start()
+        collector = Pod(node, "maintain").start()
 
         Pod(node, "job").complete()
         assert json.loads(gzip.decompress((tmp_path / "orders.jsonl.gz").read_bytes()))["id"] == order
@@ -186,7 +186,9 @@ def test_from_an_empty_cluster_to_a_shop_with_backups(real_binaries, tmp_path):
         assert new_follower.passes("startupProbe")
 
         until(lambda: "safe point" in collector.log.read_text(), PATIENCE_S)
-        assert collector.process.poll() is None
-        assert "failed" not in collector.log.read_text()
+        assert collector.passes("livenessProbe")
+        assert "pytikv_maintain_active{" in collector.scrape()
+        assert collector.stop() == 0
+        assert " failed: " not in collector.log.read_text()
         shop.stop()
         assert "Traceback" not in shop.log.read_text()

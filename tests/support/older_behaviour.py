@@ -7,6 +7,7 @@ pkg/gc/safepoint.go and pkg/storage/endpoint/gc_safe_point.go.
 
 from __future__ import annotations
 
+import dataclasses
 import posixpath
 import weakref
 from collections.abc import Callable
@@ -113,6 +114,20 @@ class OldSafePoints:
             b"/etcdserverpb.KV/Range": route(etcd.RangeRequest, self._range),
             b"/etcdserverpb.KV/Txn": route(etcd.TxnRequest, self._txn),
         }
+
+    def show_in_http_api(self, monkeypatch: Any) -> None:
+        """Let the page of the safe points list these services, also those that have expired."""
+
+        def page(call: Any) -> Any:
+            services = [
+                {"service_id": name, "safe_point": safe_point, "expired_at": int(min(expiry, (1 << 63) - 1))}
+                for name, (safe_point, expiry) in sorted(self.services.items())
+            ]
+            return {"service_gc_safe_points": services, "gc_safe_point": call.pd.gc_safe_point}
+
+        path = tuple(b"pd/api/v1/gc/safepoint".split(b"/"))
+        route = api._ROUTES[path]["GET"]
+        monkeypatch.setitem(api._ROUTES[path], "GET", dataclasses.replace(route, page=page))
 
     def _update_service(self, request: Any, now: float) -> Any:
         # PD joins the name into a path, and finds only what is inside the folder of services.

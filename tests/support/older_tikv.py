@@ -126,6 +126,7 @@ class Profile:
                 routes[_SCATTER] = older_behaviour.scatter_route(routes[_SCATTER], pd)
             return routes | self.pd.routes(rt, pd)
 
+        self.pd.show_in_http_api(monkeypatch)
         if self._numbers < (6, 6):
             # Regions do not begin at the borders of keyspaces yet.
             monkeypatch.setattr(serve, "split_at", lambda store, borders: None)

@@ -26,6 +26,12 @@ services:
     ulimits: {nofile: 262144}
     depends_on: [pd0]
     restart: on-failure
+  maintain:                             # add --tables MODULE to sweep your tables
+    build: {context: ../../.., dockerfile: docs/examples/k8s/Dockerfile}
+    command: [pytikv, maintain, --url, "tikv://pd0:2379", --metrics, "0.0.0.0:9464"]
+    ports: ["127.0.0.1:9465:9464"]
+    depends_on: [tikv0]
+    restart: on-failure
 configs:
   tikv:
     content: |

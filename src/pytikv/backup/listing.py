@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import dataclasses
 import datetime
+from collections.abc import Iterable
 from typing import Literal
 
 from pytikv._pickles import loads_older_pickles
@@ -53,3 +54,12 @@ class BackupInfo:
     until: datetime.datetime | None = None
     until_ts: Timestamp | None = None
     ended: str | None = None
+
+
+def newest_backup(
+    found: Iterable[BackupInfo], *, allow_empty: bool = False
+) -> tuple[BackupInfo, datetime.datetime] | None:
+    """Return the complete backup that reaches the latest moment, with its log if it has one, and that moment."""
+    states = ("complete", "empty") if allow_empty else ("complete",)
+    ends = [(info, end) for info in found if info.state in states and (end := info.until or info.time)]
+    return max(reversed(ends), key=lambda one: one[1], default=None)

@@ -12,7 +12,7 @@ from collections.abc import Callable
 from typing import Any, Final
 
 from pytikv.calls.outcome import count_writes
-from pytikv.client.txn.backend.interface import GcState, TxnBackend
+from pytikv.client.txn.backend.interface import GcBarrier, GcState, TxnBackend
 from pytikv.client.txn.gc.visibility import Visibility
 from pytikv.embedded.store import EmbeddedView, Opened
 from pytikv.errors import InvalidArgument
@@ -100,6 +100,11 @@ class EmbeddedPd(EmbeddedView):
 
     async def delete_gc_barrier(self, barrier_id: str, deadline: float) -> None:
         await self._ask_pd(self._pd.delete_gc_barrier, barrier_id)
+
+    async def gc_barriers(self, deadline: float) -> list[GcBarrier]:
+        now_s = int(self._pd.now_s())
+        barriers = self._pd.gc_states.barriers(now_s)
+        return [GcBarrier(one.service_id, one.ts, one.expires_at_s - now_s) for one in barriers]
 
     async def _ask_pd(self, question: Callable[..., Any], *args: object) -> Any:
         try:

@@ -130,7 +130,8 @@ def test_a_port_forward_takes_no_other_mapping():
 def start_compose(stack, folder, binaries):
     """Run the commands of the guide's Compose file in a network of their own. Return the published ports."""
     compose = yaml.safe_load((ROOT / "docs/examples/docker/compose.yaml").read_text())
-    services, programs = compose["services"], find_binaries(binaries)
+    services = {name: service for name, service in compose["services"].items() if "image" in service}
+    programs = find_binaries(binaries)
     ports = [int(entry.rpartition(":")[2]) for one in services.values() for entry in one["ports"]]
     try:
         inside = stack.enter_context(network(folder, list(services), ports))

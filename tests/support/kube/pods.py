@@ -17,7 +17,7 @@ from tests.support.paths import ROOT
 
 EXAMPLES = ROOT / "docs" / "examples" / "k8s"
 WHEELS = ROOT / ".cache" / "kube" / f"wheels-{sys.implementation.cache_tag}"
-POD_EXAMPLES = ("apply", "backup", "deployment", "follow", "gc", "job")
+POD_EXAMPLES = ("apply", "backup", "deployment", "follow", "job", "maintain")
 
 
 def template_of(name: str) -> dict[str, Any]:

@@ -28,7 +28,7 @@ from pytikv.testing.server import ServerProcess
 from pytikv.testing.sim import Link
 from pytikv.tools.cli.app import app
 from pytikv.tools.cli.topology import find_stores
-from pytikv.tools.doctor import gather, judges
+from pytikv.tools.doctor import duties, gather, judges
 from pytikv.tools.doctor.evidence import StoreLatency
 from pytikv.tools.doctor.examine import CHECKS, examine
 from pytikv.tools.doctor.site import open_site
@@ -187,7 +187,7 @@ def test_garbage_collection(server: ServerProcess) -> None:
 def test_a_safe_point_that_has_never_moved(
     monkeypatch: pytest.MonkeyPatch, api_version: str, has_transactions: bool, severity: str
 ) -> None:
-    monkeypatch.setattr(judges, "_FIRST_GC_S", 0.0)
+    monkeypatch.setattr(duties, "_FIRST_GC_S", 0.0)
     with Serving(api_version) as server:
         if has_transactions:
             with pytikv.TransactionClient.connect(server.url) as db:

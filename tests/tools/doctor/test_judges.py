@@ -7,8 +7,8 @@ from typing import Any
 
 import pytest
 
+from pytikv.tools.doctor import duties, judges
 from pytikv.tools.doctor import evidence as ev
-from pytikv.tools.doctor import judges
 from pytikv.tools.doctor.examine import CHECKS
 from pytikv.tools.doctor.findings import CheckResult, Finding, Report, Severity
 from pytikv.types import Timestamp
@@ -17,6 +17,13 @@ OK, INFO, WARNING, CRITICAL = Severity.OK, Severity.INFO, Severity.WARNING, Seve
 DAY = 86_400.0
 GIB = 1 << 30
 NOW = Timestamp.compose(1_800_000_000_000)
+
+
+USERS = ev.TableState("user", "user")
+
+
+def with_index(state: str) -> ev.TableState:
+    return USERS._replace(indexes=(ev.Unready("city", state, "a reason"),))
 
 
 def ago(seconds: float) -> Timestamp:
@@ -108,13 +115,31 @@ CASES: list[tuple[Callable[[Any], list[Finding]], Any, Severity, str]] = [
     (judges.values, ev.Values(2, 10, (ev.Value("raw", "k", 5),)), OK, "no large values"),
     (judges.values, ev.Values(1, 2 << 20, (ev.Value("raw", "k", 2 << 20),)), WARNING, "larger than 1 MiB"),
     (judges.values, ev.Values(1, 7 << 20, (ev.Value("txn", "k", 7 << 20),)), CRITICAL, "larger than 1 MiB"),
-    (judges.collection, ev.Collection(NOW, Timestamp(0), Timestamp(0)), INFO, "never"),
-    (judges.collection, ev.Collection(NOW, Timestamp(0), Timestamp(0), "", 600, True), INFO, "never"),
-    (judges.collection, ev.Collection(NOW, Timestamp(0), Timestamp(0), "", DAY, False), INFO, "never"),
-    (judges.collection, ev.Collection(NOW, Timestamp(0), Timestamp(0), "", DAY, True), WARNING, "has never moved"),
-    (judges.collection, ev.Collection(NOW, ago(600), ago(600)), OK, "is collected"),
-    (judges.collection, ev.Collection(NOW, ago(600), ago(9000)), INFO, "behind"),
-    (judges.collection, ev.Collection(NOW, ago(600), ago(2 * DAY), "backup"), WARNING, "far behind"),
+    (duties.collection, ev.Collection(NOW, Timestamp(0), Timestamp(0)), INFO, "never"),
+    (duties.collection, ev.Collection(NOW, Timestamp(0), Timestamp(0), (), 600, True), INFO, "never"),
+    (duties.collection, ev.Collection(NOW, Timestamp(0), Timestamp(0), (), DAY, False), INFO, "never"),
+    (duties.collection, ev.Collection(NOW, Timestamp(0), Timestamp(0), (), DAY, True), WARNING, "has never moved"),
+    (duties.collection, ev.Collection(NOW, ago(600), ago(600)), OK, "is collected"),
+    (duties.collection, ev.Collection(NOW, ago(600), ago(9000)), INFO, "behind"),
+    (duties.collection, ev.Collection(NOW, ago(600), ago(2 * DAY)), WARNING, "far behind"),
+    (duties.collection, ev.Collection(NOW, ago(2 * DAY), ago(2 * DAY), life_time_s=2 * DAY), OK, "is collected"),
+    (duties.collection, ev.Collection(NOW, ago(9000), ago(9000), (ev.Barrier("b", 9000, 60),)), INFO, "behind"),
+    (duties.collection, ev.Collection(NOW, ago(0), ago(0), (ev.Barrier("b", 2 * DAY, 60),)), WARNING, "barrier 'b'"),
+    (duties.followers, [ev.Follower("log", ev.Barrier("b", 20, 60))], OK, "up to date"),
+    (duties.followers, [ev.Follower("log", ev.Barrier("b", 900, 60))], WARNING, "15 min behind"),
+    (duties.followers, [ev.Follower("log", ev.Barrier("b", 900, 60), is_starting=True)], INFO, "full copy"),
+    (duties.tables, ev.Tables((USERS,), "m"), OK, "1 table"),
+    (duties.tables, ev.Tables((USERS,), "m", is_complete=False), INFO, "too many other keys"),
+    (duties.tables, ev.Tables((with_index("undeclared"),), "m"), INFO, "is not declared"),
+    (duties.tables, ev.Tables((with_index("leaving"),), "m"), WARNING, "is not ready"),
+    (duties.jobs, [ev.Job("slugs", "backfill", "", 5)], OK, "1 job running"),
+    (duties.jobs, [ev.Job("slugs", "backfill", "", 900)], WARNING, "stalled"),
+    (duties.restores, [ev.Restore("restore", "f", "a restore", "repeat it", 5)], INFO, "there is a restore"),
+    (duties.restores, [ev.Restore("restore", "f", "a restore", "repeat it", 900)], WARNING, "stalled"),
+    (duties.restores, [ev.Restore("copy", "u", "a copy", "repeat it", 5, is_following=True)], OK, "standby"),
+    (duties.restores, [ev.Restore("copy", "u", "a copy", "repeat it", 900, is_following=True)], WARNING, "behind u"),
+    (duties.backups, ev.Backups("f", DAY, "f/1", 3600), OK, "60 min old"),
+    (duties.backups, ev.Backups("f", DAY, "f/1", 3 * DAY), WARNING, "3 days old"),
     (judges.process, process(0.0001), OK, "in time"),
     (judges.process, process(0.005), WARNING, "contended"),
     (judges.process, process(0.005, busy=0.1), OK, "in time"),

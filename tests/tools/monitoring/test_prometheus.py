@@ -19,7 +19,10 @@ from typing import IO, Any, Protocol
 import pytest
 from typer.testing import CliRunner
 
+import pytikv
 from pytikv.client.connections.pool import ConnectionPool
+from pytikv.client.txn.for_tables.access import backend_of, core_of
+from pytikv.client.txn.gc.visibility import Visibility
 from pytikv.rt.aio import AioRuntime
 from pytikv.testing.server import ServerProcess
 from pytikv.tools.cli.app import app
@@ -29,6 +32,7 @@ from pytikv.tools.monitoring.board import CLIENT_BOARD, SERVER_BOARD, Board
 from pytikv.tools.monitoring.rules import ALERTS, RECORDINGS
 from pytikv.wire.errors import RpcError
 from tests.support.demo_data import installed
+from tests.tools.maintain.faults import TABLES
 
 pytestmark = [
     pytest.mark.process,
@@ -81,6 +85,22 @@ def demo(url: str) -> Iterator[str]:
         process.stderr.close()
 
 
+@contextlib.contextmanager
+def maintainer(url: str, folder: Path) -> Iterator[str]:
+    """Run `pytikv maintain` in the background, and yield the address of its metrics."""
+    # The command's own collection takes 100 s.
+    with pytikv.TransactionClient.connect(url) as db:
+        Visibility.of(backend_of(core_of(db))).notice_s = 0.0
+        db.gc()
+    (folder / "declared.py").write_text(TABLES)
+    command = [sys.executable, "-m", "pytikv", "maintain", "--url", url, "--tables", "declared.py", "--metrics", "0"]
+    with subprocess.Popen(command, cwd=folder, stdout=subprocess.DEVNULL, stderr=subprocess.PIPE, text=True) as process:
+        try:
+            yield metrics_address(process.stderr)
+        finally:
+            process.kill()
+
+
 def metrics_address(said: IO[str]) -> str:
     line = said.readline()
     assert line.startswith("metrics at http://"), line + said.read()
@@ -121,13 +141,18 @@ def questions() -> dict[str, str]:
 @pytest.mark.long
 @pytest.mark.breaks_protocol
 def test_every_panel_and_rule_has_data(tmp_path: Path, prometheus: StartPrometheus) -> None:
-    with ServerProcess(str(tmp_path / "store")) as server, demo(server.url) as metrics:
+    with (
+        ServerProcess(str(tmp_path / "store")) as server,
+        maintainer(server.url, tmp_path) as upkeep,
+        demo(server.url) as metrics,
+    ):
         # The interval is also the time limit of a scrape, and the demonstration keeps its process busy.
         words = ["init", str(tmp_path), "--target", metrics, "--url", server.url, "--scrape-interval", "2s"]
+        words += ["--target", upkeep]
         done = CliRunner().invoke(app, ["monitoring", *words])
         assert done.exit_code == 0, done.stderr
         prom = prometheus(tmp_path)
-        prom.wait_until(lambda: len(prom.query("up == 1")) == 3, 60, lambda: prom.api("targets"))
+        prom.wait_until(lambda: len(prom.query("up == 1")) == 4, 60, lambda: prom.api("targets"))
         make_trouble(server, prom)
         left = questions()
 
@@ -169,7 +194,7 @@ def check_rules(prom: Prometheus) -> None:
 def check_figures(prom: Prometheus) -> None:
     """Check that some values are consistent with each other."""
     # On a busy machine a scrape may exceed its time limit. The target's series are then absent until the next one.
-    prom.wait_until(lambda: len(prom.query('up{role="client"} == 1')) == 1, 60, lambda: prom.api("targets"))
+    prom.wait_until(lambda: len(prom.query('up{role="client"} == 1')) == 2, 60, lambda: prom.api("targets"))
     for name in (
         "tikv_lock_wait_seconds_count",
         "tikv_retries_total",

@@ -13,6 +13,7 @@ import pytest
 from pytikv.tools.monitoring import yaml
 from pytikv.tools.monitoring.board import metric_names
 from pytikv.tools.monitoring.rules import ALERTS, FAILURES, RECORDINGS, alert_rules_yaml, recording_yaml
+from tests.tools.maintain.faults import FAULTS
 
 PROMTOOL = shutil.which("promtool")
 needs_promtool = pytest.mark.skipif(PROMTOOL is None, reason="promtool (Debian package prometheus) is not installed")
@@ -78,7 +79,8 @@ class Case:
 
 JOB = 'job="shop",instance="a:1"'
 OK = f'{COUNT}{{{JOB},method="raw_get",status="ok"}}'
-CALM = {OK: "0+6000x70", f'pytikv_build_info{{{JOB},version="1"}}': "1x70"}
+MAINTAINED = {'pytikv_maintain_active{job="shop",instance="m:1",target="a"}': "1x70"}
+CALM = MAINTAINED | {OK: "0+6000x70", f'pytikv_build_info{{{JOB},version="1"}}': "1x70"}
 JOB_ONLY = {"job": "shop"}
 
 
@@ -196,10 +198,16 @@ CASES: dict[str, Case] = {
         30,
         {"TikvClientDown": {"job": "pytikv", "instance": "a:1", "role": "client"}},
     ),
-    "silent": Case(
-        {OK: "0+60x30 1800x100", f'pytikv_build_info{{{JOB},version="1"}}': "1x70"}, 55, {"TikvClientSilent": JOB_ONLY}
+    "silent": Case(CALM | {OK: "0+60x30 1800x100"}, 55, {"TikvClientSilent": JOB_ONLY}),
+    "nobody there": Case({}, 30, {"TikvClientGone": {}, "TikvMaintainGone": {}}),
+    "maintain gone for one store": Case(
+        CALM | {'pytikv_maintain_active{job="shop",instance="m:2",target="b"}': "1x9 stale"},
+        30,
+        {"TikvMaintainGone": JOB_ONLY | {"target": "b"}},
     ),
-    "nobody there": Case({}, 30, {"TikvClientGone": {}}),
+    "one copy of maintain gone": Case(
+        CALM | {'pytikv_maintain_active{job="shop",instance="m:2",target="a"}': "0x9 stale"}, 30, {}
+    ),
     "follower behind": Case(
         CALM | {f'tikv_follower_lag_seconds{{{JOB},operation="backup",target="log"}}': "6x9 66+60x60"},
         30,
@@ -244,8 +252,9 @@ def unit_test(name: str, case: Case) -> dict[str, object]:
     }
 
 
-def run_unit_tests(rules: Path, tests: list[dict[str, object]]) -> None:
-    (rules / "tests.yml").write_text(yaml.dump({"rule_files": ["recording.yml", "alerts.yml"], "tests": tests}))
+def run_unit_tests(rules: Path, tests: list[dict[str, object]], every: str = "1m") -> None:
+    suite = {"rule_files": ["recording.yml", "alerts.yml"], "evaluation_interval": every, "tests": tests}
+    (rules / "tests.yml").write_text(yaml.dump(suite))
     promtool("test", "rules", "tests.yml", cwd=rules)
 
 
@@ -257,7 +266,10 @@ def test_alerts_fire_only_when_they_should(rules: Path) -> None:
 
 
 def test_every_alert_has_a_case_in_which_it_fires() -> None:
-    assert {name for case in CASES.values() for name in case.fires} == {alert.name for alert in ALERTS}
+    """Those about the findings of `maintain` are tested with real faults."""
+    tested = {name for case in CASES.values() for name in case.fires}
+    tested |= {name for fault in FAULTS.values() for name in fault.alerts}
+    assert tested == {alert.name for alert in ALERTS}
 
 
 @needs_promtool

@@ -15,7 +15,7 @@ import uuid
 from typing import Final
 
 from pytikv.backup.store.stores import Store, patiently
-from pytikv.client.txn.admin.followers import NOTE_PREFIX, Note, decode_note
+from pytikv.client.txn.admin.followers import BARRIER_PREFIX, NOTE_PREFIX, Note, decode_note
 from pytikv.client.txn.blocking.client import Snapshot, Transaction
 from pytikv.errors import InvalidArgument, TikvError
 from pytikv.types import KeyRange
@@ -131,4 +131,4 @@ def _key(follower_id: str) -> bytes:
 
 
 def _barrier(follower_id: str) -> str:
-    return f"pytikv-follow-{follower_id}"
+    return BARRIER_PREFIX + follower_id

@@ -99,7 +99,7 @@ class MetricsServer:
             raise WrongType(f"port must be a number between 0 and 65535, not {port!r}")
         if not isinstance(host, str):
             raise WrongType(f"host must be a string, not {type(host).__name__}")
-        app = wsgi_app(registry)
+        app = self._application(registry)
         kind = _Ipv6Server if ":" in host else _Server
         try:
             self._server = make_server(host, port, app, kind, _Handler)
@@ -114,6 +114,10 @@ class MetricsServer:
         )
         self._thread.start()
         in_child(self, MetricsServer._forget)
+
+    def _application(self, registry: CollectorRegistry | None) -> Callable[..., Any]:
+        """Return what responds to requests. A subclass may serve more than the client's metrics."""
+        return wsgi_app(registry)
 
     @property
     def url(self) -> str:

@@ -2,12 +2,16 @@
 
 from __future__ import annotations
 
+import dataclasses
+import os
 import textwrap
 from typing import TYPE_CHECKING, Annotated
 
 import typer
 
 from pytikv.tools.cli import output
+from pytikv.tools.cli.duty_flags import DutyFlags
+from pytikv.tools.cli.failures import Failure
 from pytikv.tools.cli.options import DEFAULT_URL, JsonOption, UrlOption, command
 
 if TYPE_CHECKING:
@@ -16,25 +20,34 @@ if TYPE_CHECKING:
     from pytikv.settings.client_config import ClientConfig
     from pytikv.settings.url import Target
     from pytikv.tools.doctor.findings import CheckResult, Report
+    from pytikv.tools.doctor.scope import Scope
 
 
 _COLOURS = {"ok": "green", "info": "cyan", "warning": "yellow", "critical": "bold red", "unknown": "dim"}
 _SIGNS = {"ok": "✓", "info": "i", "warning": "!", "critical": "✗", "unknown": "?"}
 
 
-@command("pytikv doctor", "pytikv doctor --url 'tikv://pd1:2379?ca=ca.pem' --json")
+@command(
+    "pytikv doctor",
+    "pytikv doctor --tables shop.tables --backups s3://backups/shop",
+    "pytikv doctor --url 'tikv://pd1:2379?ca=ca.pem' --json",
+)
 def doctor(
+    flags: DutyFlags = DutyFlags(),
     url: UrlOption = DEFAULT_URL,
     timeout: Annotated[float, typer.Option(min=1.0, max=3600.0, help="Total time limit in seconds.")] = 30.0,
     as_json: JsonOption = False,
 ) -> None:
-    """Examine a cluster: endpoints, TLS, versions, clock, latency, stores, balance, locks, values, GC, this process.
+    """Examine a cluster, this process, and the duties that are easy to forget.
+
+    It checks endpoints, TLS, versions, the clock, latency, stores, balance, locks and values, and then garbage
+    collection, tables, jobs, restores, followers and backups. Without --tables, it goes by what the store describes.
 
     Each finding comes with evidence and advice. The command reads a limited part of the data and writes nothing.
 
     Exit codes: 0 healthy, 1 warnings, 2 critical findings. If a check is not possible, the output says why.
     """
-    report = _examine(url, timeout)
+    report = _examine(url, timeout, _scope(flags))
     if as_json:
         output.print_json(report.record())
     else:
@@ -42,23 +55,36 @@ def doctor(
     raise typer.Exit(report.exit_code)
 
 
-def _examine(url: str, timeout_s: float) -> Report:
+def _scope(flags: DutyFlags) -> Scope:
+    try:
+        return flags.scope()
+    except Failure as failure:
+        # The variable may be set for other commands, and a cluster must be examined even if a release is broken.
+        if flags.tables is None or flags.tables != os.environ.get("PYTIKV_TABLES"):
+            raise
+        output.warn(f"{failure}, so the tables are checked as the store describes them")
+        return dataclasses.replace(flags, tables=None).scope()
+
+
+def _examine(url: str, timeout_s: float, scope: Scope) -> Report:
     import asyncio
 
     from pytikv.client.base import client_config
 
     target, config = client_config(url, {})
     with output.task("Connecting") as update:
-        return asyncio.run(_run(target, config, timeout_s, lambda title: update(description=title)))
+        return asyncio.run(_run(target, config, timeout_s, scope, lambda title: update(description=title)))
 
 
-async def _run(target: Target, config: ClientConfig, timeout_s: float, on_check: Callable[[str], None]) -> Report:
+async def _run(
+    target: Target, config: ClientConfig, timeout_s: float, scope: Scope, on_check: Callable[[str], None]
+) -> Report:
     from pytikv.rt.aio import AioRuntime
     from pytikv.tools.doctor.examine import examine
 
     rt = AioRuntime()
     try:
-        return await examine(rt, target, config, timeout_s=timeout_s, on_check=on_check)
+        return await examine(rt, target, config, timeout_s=timeout_s, scope=scope, on_check=on_check)
     finally:
         await rt.close()
 

@@ -7,9 +7,13 @@ from typing import TYPE_CHECKING, Annotated, Final
 
 import typer
 
+from pytikv.client.txn.for_tables.access import backend_of, core_of, runtime_of
 from pytikv.errors import TikvError
 from pytikv.settings.url import parse_target
 from pytikv.tools.cli import output
+from pytikv.tools.cli.confirmation import YesOption, confirm_deletion
+from pytikv.tools.cli.duty_flags import LifeTimeOption
+from pytikv.tools.cli.failures import USAGE, Failure
 from pytikv.tools.cli.options import DEFAULT_URL, JsonOption, UrlOption, command
 from pytikv.tools.cli.session import transaction_client
 
@@ -19,12 +23,18 @@ if TYPE_CHECKING:
 _WAITING: Final = "waiting up to 100 s, until all readers know the new safe point"
 
 
-@command("pytikv gc --life-time 600", "pytikv gc --every 300 --url tikv://pd1:2379,pd2:2379 --json")
+@command(
+    "pytikv gc --life-time 600",
+    "pytikv gc --every 300 --url tikv://pd1:2379,pd2:2379 --json",
+    "pytikv gc --delete-barrier yearly-report",
+)
 def gc(
-    life_time: Annotated[
-        float, typer.Option(min=0, help="Seconds to keep old versions. Must exceed the longest transaction.")
-    ] = 600.0,
+    life_time: LifeTimeOption = 600.0,
     every: Annotated[float | None, typer.Option(min=1, help="Repeat after this many seconds.")] = None,
+    delete_barrier: Annotated[
+        str | None, typer.Option(metavar="NAME", help="Only delete this barrier, which holds the collection back.")
+    ] = None,
+    yes: YesOption = False,
     url: UrlOption = DEFAULT_URL,
     as_json: JsonOption = False,
 ) -> None:
@@ -34,7 +44,13 @@ def gc(
     learn the new safe point first. The stores then remove the versions in the background. With --every, the command
     runs until it is interrupted, and reports and retries failures.
     """
+    if delete_barrier is not None and every is not None:
+        raise Failure("--delete-barrier cannot be combined with --every", code=USAGE)
     with transaction_client(url, reads=True) as client:
+        if delete_barrier is not None:
+            _delete_barrier(client, delete_barrier, url, yes=yes)
+            output.result({"deleted": delete_barrier}, f"the barrier {delete_barrier!r} is deleted", as_json=as_json)
+            return
         while True:
             try:
                 _show(_collect(client, life_time, waits=parse_target(url).scheme != "embedded"), as_json=as_json)
@@ -45,6 +61,25 @@ def gc(
             if every is None:
                 return
             time.sleep(every)
+
+
+def _delete_barrier(client: TransactionClient, name: str, url: str, *, yes: bool) -> None:
+    if name not in _barrier_names(client):
+        raise Failure(
+            f"there is no barrier {name!r}", advice="`pytikv doctor` names those that hold the collection back"
+        )
+    if not yes:
+        confirm_deletion(f"the barrier {name!r}", url)
+    client.delete_gc_barrier(name)
+    if name in _barrier_names(client):
+        advice = "name the keyspace of the barrier in the URL, or stop the program that renews it"
+        raise Failure(f"the barrier {name!r} is still there", advice=advice)
+
+
+def _barrier_names(client: TransactionClient) -> set[str]:
+    backend = backend_of(core_of(client))
+    barriers = runtime_of(client).run(backend.gc_barriers(backend.rt.now() + client.config.timeout))
+    return {barrier.name for barrier in barriers}
 
 
 def _collect(client: TransactionClient, life_time: float, *, waits: bool) -> GcReport:

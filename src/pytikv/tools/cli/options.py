@@ -73,6 +73,14 @@ def check_at(ts: int | None) -> None:
         raise Failure(f"--at {ts} is a timestamp from before any store existed", advice=advice, code=USAGE)
 
 
+def metrics_address(text: str) -> tuple[str, int]:
+    """Return the host and the port in a value of --metrics. Raises Failure."""
+    host, _, port = text.rpartition(":")
+    if not (port.isascii() and port.isdigit()):
+        raise Failure(f"--metrics must be a port or HOST:PORT, such as 0.0.0.0:9464, not {text!r}", code=USAGE)
+    return host.strip("[]") or "127.0.0.1", int(port)
+
+
 class Command(NamedTuple):
     """A function of the command line. Its docstring and the examples become its help.
 

@@ -164,10 +164,20 @@ class Values(NamedTuple):
     largest: tuple[Value, ...]
 
 
+class Barrier(NamedTuple):
+    """A GC barrier, with the age of its timestamp. `keyspace_id` is None for a barrier of the cluster."""
+
+    name: str
+    age_s: float
+    ttl_s: float
+    keyspace_id: int | None = None
+
+
 class Collection(NamedTuple):
     """The safe points of garbage collection. They are 0 if garbage collection never ran.
 
     Attributes:
+        barriers: The barriers, oldest first.
         cluster_age_s: Seconds since the cluster was created; 0 if unknown.
         keeps_versions: Whether old versions pile up: the stores have API v2, or transactional data.
     """
@@ -175,9 +185,87 @@ class Collection(NamedTuple):
     now: Timestamp
     txn_safe_point: Timestamp
     gc_safe_point: Timestamp
-    blocker: str = ""
+    barriers: tuple[Barrier, ...] = ()
     cluster_age_s: float = 0.0
     keeps_versions: bool = False
+    life_time_s: float = 600.0
+    has_tidb: bool = False
+
+
+class Unready(NamedTuple):
+    """An index or a reference that cannot be relied on. `state` is that of an `IndexStatus`, or "leaving"."""
+
+    name: str
+    state: str
+    reason: str
+
+
+class TableState(NamedTuple):
+    """What is due in a table.
+
+    Attributes:
+        label: The name, with the prefix if that is needed to tell tables apart.
+        mismatch: Why the declaration or the stored description does not fit the rows.
+        expired: The least number of expired rows, if they pile up. Otherwise 0.
+        unswept_s: Seconds since the last finished sweep, or None.
+        is_written: Whether the table is in the range of an unfinished restore or copy.
+    """
+
+    label: str
+    name: str
+    indexes: tuple[Unready, ...] = ()
+    references: tuple[Unready, ...] = ()
+    mismatch: str = ""
+    expired: int = 0
+    unswept_s: float | None = None
+    is_written: bool = False
+
+
+class Tables(NamedTuple):
+    """The tables, and the module that declares them. `is_complete`: whether all tables were found."""
+
+    tables: tuple[TableState, ...]
+    module: str
+    is_complete: bool = True
+
+
+class Follower(NamedTuple):
+    """A log or a copy that follows the store. Only a log has a name. `is_starting`: it still copies all data."""
+
+    name: str
+    barrier: Barrier
+    is_starting: bool = False
+
+
+class Job(NamedTuple):
+    """An unfinished job, such as an index build. `idle_s`: since its last step."""
+
+    name: str
+    operation: str
+    subject: str
+    idle_s: float
+
+
+class Restore(NamedTuple):
+    """An unfinished restore or copy into the store. `idle_s`: since its last progress, or for a follower its lag."""
+
+    operation: str
+    source: str
+    summary: str
+    advice: str
+    idle_s: float
+    is_stopped: bool = False
+    is_following: bool = False
+
+
+class Backups(NamedTuple):
+    """The folder and the age of the newest complete backup. If there is none, `others` counts what else is there."""
+
+    root: str
+    max_age_s: float
+    newest: str = ""
+    age_s: float = 0.0
+    others: int = 0
 
 
 class Process(NamedTuple):

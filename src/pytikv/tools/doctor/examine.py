@@ -1,8 +1,8 @@
 """Run the examination: connect, then run one check after the other.
 
 The checks do not run in parallel, because they would disturb each other's measurements. Each has at most `_SHARE_S`
-seconds. If a check times out or fails, only its own result says so (`could_not`). Connections are checked first, then
-what PD knows, then the data, which costs most.
+seconds, or more with a longer time limit. If a check times out or fails, only its own result says so (`could_not`).
+Connections are checked first, then what PD knows, then the data, which costs most.
 """
 
 from __future__ import annotations
@@ -16,8 +16,9 @@ from pytikv.rt.interface import Runtime
 from pytikv.rt.tls import load_client_tls
 from pytikv.settings.client_config import ClientConfig
 from pytikv.settings.url import Target
-from pytikv.tools.doctor import data, gather, judges, tls
+from pytikv.tools.doctor import data, duties, gather, judges, runs, tables, tls
 from pytikv.tools.doctor.findings import CheckResult, Finding, Report
+from pytikv.tools.doctor.scope import Scope
 from pytikv.tools.doctor.site import CannotCheck, Site, open_site
 from pytikv.wire.errors import RpcError
 
@@ -33,6 +34,8 @@ class Check(NamedTuple):
     title: str
     gather: Callable[[Site, float], Coroutine[Any, Any, Any]]
     judge: Callable[[Any], list[Finding]]
+    finds_duties: bool = False
+    """Whether its findings can have a `Kind`. `maintain` repeats these checks."""
 
 
 CHECKS: Final[tuple[Check, ...]] = (
@@ -41,14 +44,19 @@ CHECKS: Final[tuple[Check, ...]] = (
     Check("versions", "Versions", gather.versions, judges.versions),
     Check("clock", "Clock compared with PD", gather.clocks, judges.clocks),
     Check("latency", "Latency by store", gather.latencies, judges.latencies),
-    Check("stores", "Stores", gather.stores, judges.stores),
+    Check("stores", "Stores", gather.stores, judges.stores, finds_duties=True),
     Check("balance", "Leaders and regions", gather.balance, judges.balance),
     Check("hotspots", "Hot regions", gather.hotspots, judges.hotspots),
     Check("process", "This process", gather.process, judges.process),
     Check("locks", "Locks", data.locks, judges.locks),
     Check("values", "Sizes of values", data.values, judges.values),
-    Check("gc", "Garbage collection", gather.collection, judges.collection),
+    Check("gc", "Garbage collection", runs.collection, duties.collection, finds_duties=True),
     Check("groups", "Resource groups", gather.groups, judges.groups),
+    Check("tables", "Tables", tables.tables, duties.tables, finds_duties=True),
+    Check("jobs", "Jobs", runs.jobs, duties.jobs, finds_duties=True),
+    Check("restores", "Restores and copies", runs.restores, duties.restores, finds_duties=True),
+    Check("followers", "Followers", runs.followers, duties.followers, finds_duties=True),
+    Check("backups", "Backups", runs.backups, duties.backups, finds_duties=True),
 )
 
 
@@ -58,6 +66,7 @@ async def examine(
     config: ClientConfig,
     *,
     timeout_s: float = DEFAULT_TIMEOUT_S,
+    scope: Scope | None = None,
     on_check: Callable[[str], None] = lambda title: None,
 ) -> Report:
     """Run all checks within `timeout_s`. `on_check` is called with the title of each check when it begins.
@@ -70,19 +79,21 @@ async def examine(
     end = rt.now() + timeout_s
     on_check("Connecting")
     connect_s = max(0.1, min(config.timeout, _CONNECT_SHARE * timeout_s))
+    share_s = _SHARE_S * max(1.0, timeout_s / DEFAULT_TIMEOUT_S)
     results = []
     async with plain_target(rt, target, config.replace(timeout=connect_s)) as plain:
-        site = await open_site(*plain)
+        site = await open_site(*plain, scope)
         try:
             for check in CHECKS:
                 on_check(check.title)
-                results.append(await _make(check, site, min(end, site.rt.now() + _SHARE_S)))
+                results.append(await run_check(check, site, min(end, site.rt.now() + share_s)))
         finally:
             await site.close()
     return Report(str(target), tuple(results))
 
 
-async def _make(check: Check, site: Site, deadline: float) -> CheckResult:
+async def run_check(check: Check, site: Site, deadline: float) -> CheckResult:
+    """Collect and judge the evidence of one check. Problems of the cluster are reported, not raised."""
     rt, began = site.rt, site.rt.now()
     findings: list[Finding] = []
     could_not = ""

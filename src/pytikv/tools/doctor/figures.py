@@ -6,6 +6,8 @@ import statistics
 from collections.abc import Sequence
 from typing import Final
 
+from pytikv.types import Timestamp
+
 SHOWN: Final = 10
 """How many items of a list a finding shows."""
 DAY_S: Final = 86_400.0
@@ -31,6 +33,11 @@ def milliseconds(seconds: float) -> str:
     """Format a short time."""
     ms = seconds * 1000
     return f"{ms:,.0f} ms" if ms >= 10 else f"{ms:.2f} ms"
+
+
+def seconds_between(earlier: int, later: int) -> float:
+    """Return the time from one timestamp to another."""
+    return (Timestamp(later).physical_ms - Timestamp(earlier).physical_ms) / 1000
 
 
 def duration(seconds: float) -> str:

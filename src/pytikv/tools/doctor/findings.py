@@ -24,14 +24,35 @@ class Severity(enum.IntEnum):
         return self.name.lower()
 
 
+class Kind(enum.StrEnum):
+    """The duties that can be forgotten. The values are labels of the metrics of `maintain`, so they must not change."""
+
+    GC_BEHIND = "gc_behind"
+    GC_BARRIER = "gc_barrier"
+    DISK_FILLING = "disk_filling"
+    EXPIRED_ROWS = "expired_rows"
+    INDEX_NOT_READY = "index_not_ready"
+    REFERENCE_NOT_READY = "reference_not_ready"
+    TABLE_MISMATCH = "table_mismatch"
+    JOB_STALLED = "job_stalled"
+    RESTORE_STALLED = "restore_stalled"
+    FOLLOWER_BEHIND = "follower_behind"
+    BACKUP_OLD = "backup_old"
+
+
 @dataclasses.dataclass(frozen=True, slots=True)
 class Finding:
-    """One finding. `evidence`: lines that support the finding. `advice`: what to do; may be empty."""
+    """One finding. `evidence`: lines that support the finding. `advice`: what to do; may be empty.
+
+    A forgotten duty has a `kind`, and a `subject` that stays the same while it lasts, such as the name of a table.
+    """
 
     severity: Severity
     title: str
     evidence: tuple[str, ...] = ()
     advice: str = ""
+    kind: Kind | None = None
+    subject: str = ""
 
     def record(self) -> dict[str, Any]:
         return dataclasses.asdict(self) | {"severity": self.severity.label, "evidence": list(self.evidence)}

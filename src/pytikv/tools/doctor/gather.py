@@ -34,12 +34,12 @@ from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
 from pytikv.proto import resource_manager_pb2 as rmpb
 from pytikv.rt.tls import load_client_tls
 from pytikv.tools.doctor import evidence as ev
-from pytikv.tools.doctor.data import all_pieces, has_transactional_data
+from pytikv.tools.doctor.data import all_pieces
 from pytikv.tools.doctor.forwarders import with_forwarder
 from pytikv.tools.doctor.heartbeats import DEFAULT_HEARTBEAT_S, heartbeat_s
 from pytikv.tools.doctor.leaders import find_leaders
 from pytikv.tools.doctor.site import EMBEDDED, CannotCheck, Site
-from pytikv.types import Region, Store, Timestamp
+from pytikv.types import Region, Store
 from pytikv.wire.errors import RpcError
 
 _REGION_PAGES: Final = 16
@@ -347,21 +347,6 @@ async def groups(site: Site, deadline: float) -> ev.Groups:
         for group in rmpb.ListResourceGroupsResponse.FromString(data).groups
     }
     return ev.Groups(limits, getattr(site.config, "resource_group", None) or "")
-
-
-async def collection(site: Site, deadline: float) -> ev.Collection:
-    txn = site.need_txn()
-    safe_points = await txn.gc_state(deadline)
-    now = await txn.timestamp(deadline)
-    found = ev.Collection(
-        now, Timestamp(safe_points.txn_safe_point), Timestamp(safe_points.gc_safe_point), safe_points.blocker
-    )
-    if site.cluster is None or found.gc_safe_point:
-        return found
-    # The upper half of a cluster id is the Unix time at which PD created the cluster.
-    age_s = now.physical_ms / 1000 - (site.cluster.cluster_id >> 32)
-    keeps_versions = txn.config.api_version == 2 or await has_transactional_data(site, deadline)
-    return found._replace(cluster_age_s=age_s, keeps_versions=keeps_versions)
 
 
 # --- this process -----------------------------------------------------------------------------------------------------

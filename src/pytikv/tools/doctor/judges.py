@@ -23,11 +23,10 @@ from pytikv.tools.doctor.figures import (
     percentile,
     some_ids,
 )
-from pytikv.tools.doctor.findings import Finding, Severity
+from pytikv.tools.doctor.findings import Finding, Kind, Severity
 
 OK, INFO, WARNING, CRITICAL = Severity.OK, Severity.INFO, Severity.WARNING, Severity.CRITICAL
 
-_FIRST_GC_S: Final = 3600.0  # how long a new cluster may go without garbage collection
 _BUSY: Final = 0.25  # share of one CPU
 
 
@@ -238,7 +237,8 @@ def stores(found: Sequence[ev.StoreState]) -> list[Finding]:
         if one.capacity and one.available < one.capacity * 0.2:
             room = (f"{size_text(one.available)} of {size_text(one.capacity)} free",)
             severity = CRITICAL if one.available < one.capacity * 0.05 else WARNING
-            findings.append(Finding(severity, f"{name} is running out of disk space", room, _DISK))
+            title = f"{name} is running out of disk space"
+            findings.append(Finding(severity, title, room, _DISK, Kind.DISK_FILLING, one.address))
         if one.slow_score > 80:
             score = (f"PD's slow score: {one.slow_score:.0f} of 100",)
             findings.append(Finding(WARNING, f"{name} is slow according to PD", score, "check the latency of its disk"))
@@ -246,7 +246,10 @@ def stores(found: Sequence[ev.StoreState]) -> list[Finding]:
 
 
 _LEAVING: Final = "its data is being moved away; if that is not intended, cancel it in PD"
-_DISK: Final = "add stores or delete data; TiKV refuses writes when its disk is almost full"
+_DISK: Final = (
+    "add stores, or delete data and run `pytikv gc`; `pytikv table ls --sizes` shows the large tables."
+    " TiKV refuses writes when its disk is almost full"
+)
 
 
 def balance(found: ev.Balance) -> list[Finding]:
@@ -348,28 +351,6 @@ def values(found: ev.Values) -> list[Finding]:
         return [Finding(severity, f"{many(len(large), 'value')} larger than 1 MiB", (*lines, sample), advice)]
     largest = f", the largest {size_text(found.largest[0].size)}" if found.largest else ""
     return [Finding(OK, f"no large values{largest}", (sample,))]
-
-
-def collection(found: ev.Collection) -> list[Finding]:
-    """Garbage collection must keep up, so that old versions are removed."""
-    if not found.gc_safe_point:
-        advice = "run `pytikv gc --every 300`, or connect one client with gc_interval; TiDB does this itself"
-        if found.keeps_versions and found.cluster_age_s > _FIRST_GC_S:
-            age = f"the cluster is {duration(found.cluster_age_s)} old"
-            kept = "replaced and deleted values stay on disk; with API v2, so do raw values, even after their TTL"
-            return [Finding(WARNING, "the GC safe point has never moved", (age, kept), advice)]
-        return [Finding(INFO, "old versions were never collected", (), advice)]
-    age_s = (found.now.physical_ms - found.gc_safe_point.physical_ms) / 1000
-    lag_s = (found.txn_safe_point.physical_ms - found.gc_safe_point.physical_ms) / 1000
-    shown = [f"the GC safe point is {duration(age_s)} old"]
-    shown += [f"held back by {found.blocker}"] if found.blocker else []
-    shown += [f"{duration(lag_s)} behind the transaction safe point"] if lag_s > 1 else []
-    if age_s > DAY_S:
-        advice = "check that garbage collection still runs (client.gc, gc_interval, TiDB): old versions fill the disks"
-        return [Finding(WARNING, "garbage collection is far behind", tuple(shown), advice)]
-    if age_s > 2 * 3600:
-        return [Finding(INFO, "garbage collection is behind", tuple(shown), "it usually runs every 10 minutes")]
-    return [Finding(OK, "garbage is collected", tuple(shown))]
 
 
 def process(found: ev.Process) -> list[Finding]:

@@ -14,12 +14,15 @@ from pytikv.client.connections.redirected import Locate
 from pytikv.client.raw.backend import RawBackend, open_backend
 from pytikv.client.raw.remote import RemoteRaw
 from pytikv.client.requests.cluster import Cluster
-from pytikv.client.txn.backend.interface import TxnBackend, open_txn_backend
+from pytikv.client.txn.backend.interface import TxnBackend
+from pytikv.client.txn.client import AsyncTransactionClient
+from pytikv.client.txn.for_tables.access import backend_of
 from pytikv.client.txn.remote.backend import RemoteTxn
 from pytikv.errors import TikvError
 from pytikv.rt.interface import Runtime
 from pytikv.settings.client_config import ClientConfig
 from pytikv.settings.url import Target
+from pytikv.tools.doctor.scope import Scope
 
 T = TypeVar("T")
 
@@ -39,10 +42,15 @@ class Site:
     config: ClientConfig
     locate: Locate
     """Where to open sockets that do not come from a client."""
-    txn: TxnBackend | None = None
+    scope: Scope
+    db: AsyncTransactionClient | None = None
     raw: RawBackend | None = None
     txn_error: str = ""
     raw_error: str = ""
+
+    @property
+    def txn(self) -> TxnBackend | None:
+        return None if self.db is None else backend_of(self.db)
 
     @property
     def is_embedded(self) -> bool:
@@ -61,27 +69,37 @@ class Site:
             raise CannotCheck("there is no connection")
         return self.cluster
 
-    def need_txn(self) -> TxnBackend:
-        if self.txn is None:
+    def need_db(self) -> AsyncTransactionClient:
+        if self.db is None:
             is_reached = self.cluster is not None or self.is_embedded
             raise CannotCheck(self.txn_error if is_reached else "there is no connection")
-        return self.txn
+        return self.db
+
+    def need_txn(self) -> TxnBackend:
+        return backend_of(self.need_db())
 
     async def close(self) -> None:
-        for backend in (self.txn, self.raw):
-            if backend is not None:
-                await backend.close()
+        for connection in (self.db, self.raw):
+            if connection is not None:
+                await connection.close()
 
 
-async def open_site(rt: Runtime, target: Target, config: ClientConfig, locate: Locate) -> Site:
+async def open_db(rt: Runtime, target: Target, config: ClientConfig) -> AsyncTransactionClient:
+    """Connect a client that collects no garbage by itself, whatever the URL says."""
+    return await AsyncTransactionClient._open_place(rt, target, config.replace(gc_interval=None))
+
+
+async def open_site(
+    rt: Runtime, target: Target, config: ClientConfig, locate: Locate, scope: Scope | None = None
+) -> Site:
     """Connect as far as possible. Problems of the servers are not raised."""
-    site = Site(rt, target, config, locate)
+    site = Site(rt, target, config, locate, scope or Scope())
     site.raw, site.raw_error = await _tried(open_backend(rt, target, config))
     if site.raw is None and not site.is_embedded:
         # Transactional data cannot be reached either: do not wait for another timeout.
         site.txn_error = site.raw_error
     else:
-        site.txn, site.txn_error = await _tried(open_txn_backend(rt, target, config))
+        site.db, site.txn_error = await _tried(open_db(rt, target, config))
     return site
 
 

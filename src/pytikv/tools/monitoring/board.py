@@ -99,8 +99,8 @@ CLIENT_BOARD: Final = read_board("pytikv-client")
 """The dashboard for programs that use this library.
 
 The rows begin with what callers see (rate, errors, latency) and continue inwards: retries and limits, transactions,
-tables, timestamps and regions, stores and connections. Every status except ``ok`` is an error. `rules` defines which
-errors count against the error budget.
+tables, timestamps and regions, stores and connections. The last row shows `pytikv maintain`. Every status except ``ok``
+is an error. `rules` defines which errors count against the error budget.
 """
 
 

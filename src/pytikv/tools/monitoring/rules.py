@@ -10,8 +10,8 @@ times too fast over 1 h and 5 min uses 2 % of the monthly budget in an hour and 
 min. Once over 3 days opens a ticket. Source: Google's SRE workbook, chapter 5.
 
 Each alert has a `summary`, a `description` with figures, and `advice` on where to look first. The severity `page` means
-immediately, `ticket` can wait. Alerts cannot fire without their series; `TikvClientGone` and `TikvClientDown` detect
-missing series.
+immediately, `ticket` can wait. Alerts cannot fire without their series; `TikvClientGone`, `TikvClientDown` and
+`TikvMaintainGone` detect missing series.
 """
 
 from __future__ import annotations

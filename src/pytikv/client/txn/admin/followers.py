@@ -20,6 +20,8 @@ from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import StorageError, format_key
 
 NOTE_PREFIX: Final = RECORD_PREFIX + b"follower/"
+BARRIER_PREFIX: Final = "pytikv-follow-"
+"""A follower's GC barrier has this prefix and the id in the key of its note. It stands at the follower's position."""
 
 
 class Note(NamedTuple):

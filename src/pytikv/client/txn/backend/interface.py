@@ -18,7 +18,7 @@ from __future__ import annotations
 import dataclasses
 import importlib
 from collections.abc import Callable, Coroutine, Sequence
-from typing import TYPE_CHECKING, Any, Final, Protocol, TypeVar
+from typing import TYPE_CHECKING, Any, Final, NamedTuple, Protocol, TypeVar
 
 from pytikv._pickles import loads_older_pickles
 from pytikv.client.lifetime import Backend
@@ -88,6 +88,16 @@ class GcState:
     is_keyspace_level: bool = False
     """Whether PD keeps separate safe points for this keyspace. Stores ignore them, so `gc_safe_point` is the cluster's,
     and `txn_safe_point` is the later one of the keyspace's and the cluster's."""
+
+
+class GcBarrier(NamedTuple):
+    """A barrier that keeps the data of `ts` for another `ttl_s` seconds."""
+
+    name: str
+    ts: int
+    ttl_s: int
+    keyspace_id: int | None = None
+    """The keyspace, if PD keeps separate safe points for it. None for a barrier of the cluster."""
 
 
 class TxnBackend(Backend, Protocol):
@@ -213,6 +223,10 @@ class TxnBackend(Backend, Protocol):
 
     async def delete_gc_barrier(self, barrier_id: str, deadline: float) -> None:
         """Remove a barrier. The barrier need not exist."""
+
+    async def gc_barriers(self, deadline: float) -> list[GcBarrier]:
+        """Return the barriers of all keyspaces that have not expired."""
+        ...
 
     async def scatter_region(self, region_id: int, deadline: float) -> bool:
         """Ask PD to spread a region's peers over the stores, which it does later. Return False if it declines.

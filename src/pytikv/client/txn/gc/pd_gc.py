@@ -16,27 +16,28 @@ and its barriers are also set for the cluster.
 
 If TiDB uses the cluster, TiDB collects the garbage by its own settings, and the transaction safe point is left to TiDB.
 
-Sources: pd server/gc_service.go, pkg/gc/gc_state_manager.go, pkg/gc/safepoint.go (8.5); client-go tikv/gc.go,
-tikv/split_region.go.
+Sources: pd server/gc_service.go, pkg/gc/gc_state_manager.go, pkg/gc/safepoint.go and server/api (8.5); client-go
+tikv/gc.go, tikv/split_region.go.
 """
 
 from __future__ import annotations
 
 import contextlib
 import dataclasses
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Iterator, Sequence
 from typing import Any, Final, NamedTuple
 
 from pytikv.calls.outcome import count_writes
 from pytikv.client.pd.client import PdClient
 from pytikv.client.pd.status import check_header
-from pytikv.client.txn.backend.interface import GcState
+from pytikv.client.txn.backend.interface import GcBarrier, GcState
 from pytikv.client.txn.gc import pd_etcd
 from pytikv.codec.api import NULL_KEYSPACE_ID
 from pytikv.errors import InvalidArgument, ServerError, UnsupportedByServer
 from pytikv.proto import pdpb_pb2 as pdpb
 
 _PD: Final = "/pdpb.PD/"
+_SERVICES_PAGE: Final = "/pd/api/v1/gc/safepoint"
 _GC_WORKER: Final = "gc_worker"
 _FOREVER_S: Final = (1 << 63) - 1
 _SCATTER: Final = b"scatter-region"
@@ -127,7 +128,7 @@ class PdGc:
         separate = {state.keyspace_scope.keyspace_id: state for state in states if state.is_keyspace_level_gc}
         if not separate:
             return _Limit(target)
-        limit = min([_Limit(target), *_barriers(states)])
+        limit = min([_Limit(target), *map(_limit_of, _barriers_of(states))])
         for scope, state in separate.items():
             if state.gc_safe_point < limit.ts and await pd_etcd.has_tidb(self._pd, scope, deadline):
                 limit = _Limit(state.gc_safe_point, _in_keyspace(_TIDB, scope))
@@ -204,11 +205,23 @@ class PdGc:
         for scope, name in self._places(barrier_id, state):
             await self._call("DeleteGCBarrier", pdpb.DeleteGCBarrierRequest(barrier_id=name), deadline, scope)
 
+    async def barriers(self, read_page: Callable[[str], Awaitable[Any]], deadline: float) -> list[GcBarrier]:
+        """Return the barriers of all keyspaces. An old PD lists them only in its HTTP API, which `read_page` reads."""
+        await self._state_of(_CLUSTER, deadline, may_be_upgraded=True)
+        if self._is_old:
+            services = (await read_page(_SERVICES_PAGE)).get("service_gc_safe_points") or ()
+            now_s = (await self._pd.tso.get(deadline)).physical_ms // 1000
+            listed = [GcBarrier(one["service_id"], one["safe_point"], one["expired_at"] - now_s) for one in services]
+            return list(filter(_is_barrier, listed))
+        found = list(_barriers_of(await self._all_states(deadline)))
+        copies = {_name_in_cluster(one.name, one.keyspace_id) for one in found if one.keyspace_id is not None}
+        return [one for one in found if one.name not in copies]
+
     def _places(self, barrier_id: str, state: GcState) -> list[tuple[int, str]]:
         """Return the scopes in which a barrier of this keyspace is set, each with its name there."""
         if not state.is_keyspace_level:
             return [(_CLUSTER, barrier_id)]
-        return [(self._keyspace_id, barrier_id), (_CLUSTER, f"keyspace-{self._keyspace_id}-{barrier_id}")]
+        return [(self._keyspace_id, barrier_id), (_CLUSTER, _name_in_cluster(barrier_id, self._keyspace_id))]
 
     async def _update_service(self, service_id: str, safe_point: int, ttl_s: int, deadline: float) -> tuple[int, str]:
         """Set a service's safe point. Return the lowest of all services, and the name of that service."""
@@ -232,13 +245,28 @@ class PdGc:
         return bool(answer.desc != _SCATTER or answer.status != pdpb.RUNNING)
 
 
-def _barriers(states: Iterable[pdpb.GCState]) -> Iterator[_Limit]:
-    """Yield the barriers of `states`. PD also lists expired barriers, with a TTL of 0."""
+def _barriers_of(states: Iterable[pdpb.GCState]) -> Iterator[GcBarrier]:
     for state in states:
-        for barrier in state.gc_barriers:
-            if barrier.ttl_seconds > 0 and barrier.barrier_id != _GC_WORKER:
-                text = _barrier_text(barrier.barrier_id, barrier.barrier_ts)
-                yield _Limit(barrier.barrier_ts, _in_keyspace(text, state.keyspace_scope.keyspace_id))
+        scope = state.keyspace_scope.keyspace_id
+        for one in state.gc_barriers:
+            barrier = GcBarrier(one.barrier_id, one.barrier_ts, one.ttl_seconds, None if scope == _CLUSTER else scope)
+            if _is_barrier(barrier):
+                yield barrier
+
+
+def _is_barrier(listed: GcBarrier) -> bool:
+    """PD also lists expired barriers, and the safe point of garbage collection itself."""
+    return listed.ttl_s > 0 and listed.name != _GC_WORKER
+
+
+def _limit_of(barrier: GcBarrier) -> _Limit:
+    scope = _CLUSTER if barrier.keyspace_id is None else barrier.keyspace_id
+    return _Limit(barrier.ts, _in_keyspace(_barrier_text(barrier.name, barrier.ts), scope))
+
+
+def _name_in_cluster(name: str, keyspace_id: int) -> str:
+    """Return the name under which a barrier of a keyspace with separate safe points is also set for the cluster."""
+    return f"keyspace-{keyspace_id}-{name}"
 
 
 def _barrier_text(name: str, ts: int) -> str:

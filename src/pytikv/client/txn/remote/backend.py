@@ -34,7 +34,7 @@ from pytikv.client.requests.cluster import Cluster, cluster_config, connect_clus
 from pytikv.client.requests.contexts import NO_EXTRA, PRIORITIES, Extra
 from pytikv.client.requests.remote_view import RemoteView
 from pytikv.client.resilience.guard import Refused
-from pytikv.client.txn.backend.interface import DEFAULT_CONTEXT, STOP_SAFE_TIMESTAMP, RequestContext
+from pytikv.client.txn.backend.interface import DEFAULT_CONTEXT, STOP_SAFE_TIMESTAMP, GcBarrier, RequestContext
 from pytikv.client.txn.backend.shared_state import Shared, new_shared
 from pytikv.client.txn.gc.pd_gc import PdGc
 from pytikv.client.txn.gc.visibility import Visibility
@@ -45,7 +45,7 @@ from pytikv.codec.api import KeyCodec
 from pytikv.codec.columns import decode_batch, decode_columns
 from pytikv.codec.hot_raw import UNUSUAL
 from pytikv.codec.hot_txn import decode_get, encode_get
-from pytikv.errors import ConnectionFailed, TikvError, UnsupportedByServer
+from pytikv.errors import ConnectionFailed, ServerError, TikvError, UnsupportedByServer
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
 from pytikv.rt.interface import Runtime
 from pytikv.settings.client_config import ClientConfig
@@ -97,7 +97,7 @@ class RemoteTxn(RemoteView):
         self.timestamp = cluster.pd.tso.get
         self.low_resolution_timestamp = cluster.pd.tso.low_resolution
         self.validate_read_ts = cluster.pd.tso.validate_read_ts
-        gc = PdGc(cluster.pd, codec.keyspace_id)
+        self._gc = gc = PdGc(cluster.pd, codec.keyspace_id)
         self.gc_state = gc.state
         self.advance_txn_safe_point = gc.advance_txn_safe_point
         self.advance_gc_safe_point = gc.advance_gc_safe_point
@@ -109,6 +109,18 @@ class RemoteTxn(RemoteView):
 
     def with_config(self, config: ClientConfig) -> RemoteTxn:
         return RemoteTxn(self._cluster, config, self.codec, self.shared)
+
+    async def gc_barriers(self, deadline: float) -> list[GcBarrier]:
+        # The import is here because it loads `http.client`, which most programs do not need.
+        from pytikv.client.pd_http import ask_pd
+
+        async def read_page(path: str) -> Any:
+            status, page = await ask_pd(self._cluster, self.config, path, deadline)
+            if status != 200 or not isinstance(page, dict):
+                raise ServerError(f"PD does not list the GC barriers: {path} has the HTTP status {status}")
+            return page
+
+        return await self._gc.barriers(read_page, deadline)
 
     def call(self, deadline: float | None = None) -> Call:
         return self._sender.call(end_of_call(self._now(), self.config) if deadline is None else deadline)

@@ -16,6 +16,7 @@ import typer
 from pytikv._signals import handling
 from pytikv.tools.cli.backup.runs import duration
 from pytikv.tools.cli.failures import USAGE, WANTS_JSON, Failure
+from pytikv.tools.cli.options import metrics_address
 
 if TYPE_CHECKING:
     from pytikv.backup import Follow
@@ -96,12 +97,10 @@ def _options(flags: FollowFlags) -> Follow:
 
 
 def _serve(address: str) -> contextlib.AbstractContextManager[object]:
-    host, _, port = address.rpartition(":")
-    if not (port.isascii() and port.isdigit()):
-        raise Failure(f"--metrics must be a port or HOST:PORT, such as 0.0.0.0:9464, not {address!r}", code=USAGE)
+    host, port = metrics_address(address)
     from pytikv.observe import metrics
 
-    return metrics.serve(int(port), host.strip("[]") or "127.0.0.1")
+    return metrics.serve(port, host)
 
 
 def _stopping_at_signals(options: Follow) -> contextlib.AbstractContextManager[None]:

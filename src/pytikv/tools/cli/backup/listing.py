@@ -101,12 +101,13 @@ def _time(info: BackupInfo) -> str:
 
 
 def _check_age(found: list[BackupInfo], limit: datetime.timedelta, option: str, *, allow_empty: bool) -> None:
-    states = ("complete", "empty") if allow_empty else ("complete",)
-    ends = {end: info for info in found if info.state in states and (end := info.until or info.time)}
-    if not ends and any(info.state == "empty" for info in found):
+    from pytikv.backup.listing import newest_backup
+
+    latest = newest_backup(found, allow_empty=allow_empty)
+    if latest is None and any(info.state == "empty" for info in found):
         raise Failure("there is no complete backup with data", advice="if the store has none yet, add --allow-empty")
-    if not ends:
+    if latest is None:
         raise Failure("there is no complete backup")
-    newest = ends[max(ends)]
-    if datetime.datetime.now(datetime.UTC) - max(ends) > limit:
+    newest, end = latest
+    if datetime.datetime.now(datetime.UTC) - end > limit:
         raise Failure(f"the newest complete backup, {newest.folder} of {_time(newest)} UTC, is older than {option}")

@@ -1,0 +1,85 @@
+"""Count the expired rows that wait for a sweep, without reading any row. Writes nothing.
+
+The count looks where the next sweep would: in the index on the time from the position of the last sweep on, and in the
+late notes. So it does not cross the entries that earlier sweeps have deleted.
+"""
+
+from __future__ import annotations
+
+import json
+from typing import NamedTuple
+
+from pytikv.client.txn.snapshot import AsyncSnapshot
+from pytikv.model.catalog.row import READY, CatalogRow
+from pytikv.model.rows.expiry import LATE_S, noted_entries, time_at
+from pytikv.model.storage.layout import Layout
+from pytikv.model.storage.table_schema import IndexSchema, Part, TableSchema
+from pytikv.model.storage.walk import read_batch
+from pytikv.types import Timestamp
+
+
+class Backlog(NamedTuple):
+    """`rows` are overdue. `swept` is the timestamp at which the last finished sweep began, or 0."""
+
+    rows: int = 0
+    swept: int = 0
+
+
+async def backlog(snapshot: AsyncSnapshot, layout: Layout, now: int, *, grace_s: float, limit: int) -> Backlog:
+    """Count the overdue rows of a declared or reflected table, up to `limit`. None are known without a ready index.
+
+    If a sweep has finished within `grace_s`, a row is overdue only that long after it has expired.
+    """
+    index = _index_on_time(layout.schema)
+    if index is None:
+        return Backlog()
+    row = CatalogRow.decode(await snapshot.get(layout.catalog_key))
+    if row.indexes.get(index.name) != READY:
+        return Backlog()
+
+    position = json.loads(await snapshot.get(layout.sweep_key(index.name)) or b"{}")
+    swept = position.get("swept", 0)
+    # The position is void if the index was built again, or if a restore has brought it from another clock.
+    if not row.since.get(index.name, 0) < position.get("first", 0) <= swept <= now:
+        swept = 0
+    grace_began = now - Timestamp.compose(int(grace_s * 1000))
+    upto = grace_began if swept > grace_began else now
+
+    found = await read_batch(snapshot, _ranges(layout, index, swept, upto), None, limit)
+    entries = {entry for entry, _ in found}
+    if swept and len(entries) < limit:
+        entries.update(await _noted(snapshot, layout, index, swept, upto, limit))
+    return Backlog(min(len(entries), limit), swept)
+
+
+def _index_on_time(schema: TableSchema) -> IndexSchema | None:
+    """A reflected table does not name this index, so it is found by its form."""
+    if schema.expires is None:
+        return None
+    for index in schema.indexes.values():
+        if index.parts == (Part(schema.expires),) and not index.is_unique and index.where is None:
+            return index
+    return None
+
+
+def _ranges(layout: Layout, index: IndexSchema, after: int, upto: int) -> list[tuple[bytes, bytes]]:
+    """Return the ranges of the entries with a time between two timestamps. `after` may be 0 for any time."""
+    low = time_at(after) if after else None
+    spans = layout.spans(index.name, *layout.between(index, (), low, time_at(upto)))
+    return [(span.head + span.start, span.head + span.end) for span in spans]
+
+
+async def _noted(
+    snapshot: AsyncSnapshot, layout: Layout, index: IndexSchema, swept: int, upto: int, limit: int
+) -> list[bytes]:
+    """Return up to `limit` entries that were written since the last sweep, with a time before `upto`."""
+    since = max(0, swept - Timestamp.compose(LATE_S * 1000))
+    notes = await read_batch(snapshot, layout.late_ranges(index.name, since), None, limit)
+    overdue = _ranges(layout, index, 0, upto)
+    entries: set[bytes] = set()
+    for _, note in notes:
+        entries.update(entry for entry in noted_entries(note) if any(low <= entry < high for low, high in overdue))
+        if len(entries) >= limit:
+            break
+    # The rows may have been deleted or extended since.
+    return list(await snapshot.batch_get(sorted(entries)))

@@ -1,0 +1,205 @@
+"""Turn the evidence about forgotten duties into findings. No I/O.
+
+A finding that needs action has a `Kind`, and its advice has the command that cures it. `doctor` prints these findings,
+and `maintain` exports them. The limits here are the only ones: an alert just waits for a finding to last.
+"""
+
+from __future__ import annotations
+
+import dataclasses
+import shlex
+from collections.abc import Iterator, Sequence
+from typing import Final
+
+from pytikv.tools.doctor import evidence as ev
+from pytikv.tools.doctor.figures import DAY_S, SHOWN, duration, many, seconds_between
+from pytikv.tools.doctor.findings import Finding, Kind, Severity
+
+OK, INFO, WARNING = Severity.OK, Severity.INFO, Severity.WARNING
+
+_FIRST_GC_S: Final = 3600.0  # how long a new cluster may go without garbage collection
+_GC_LATE_S: Final = 2 * 3600.0
+_LAG_S: Final = 300.0
+_STALLED_S: Final = 600.0
+_FOREVER_S: Final = 100 * 365 * DAY_S
+
+_START_MAINTAIN: Final = "keep `pytikv maintain` running, or schedule `pytikv maintain --once`"
+_WAIT_FOR_RESTORE: Final = "first let the restore or copy into this table finish, or turn to its source. Then: "
+_ASK_TIDB: Final = "TiDB collects the garbage of this cluster: check that it runs, and its tidb_gc_life_time"
+
+
+# --- garbage collection -----------------------------------------------------------------------------------------------
+
+
+def collection(found: ev.Collection) -> list[Finding]:
+    """Garbage collection must keep up, and no barrier may keep it more than a day behind the life time."""
+    forgotten = [one for one in found.barriers if one.age_s > found.life_time_s + DAY_S]
+    if forgotten:
+        # These explain an old safe point, and collecting more often would not help.
+        return [_forgotten(barrier, found) for barrier in forgotten]
+    advice = _ASK_TIDB if found.has_tidb else _START_MAINTAIN
+    if not found.gc_safe_point:
+        return [_never_collected(found, advice)]
+    late_s = seconds_between(found.gc_safe_point, found.now) - found.life_time_s
+    shown = _safe_point_lines(found)
+    if late_s > DAY_S:
+        return [Finding(WARNING, "garbage collection is far behind", shown, advice, Kind.GC_BEHIND)]
+    if late_s > _GC_LATE_S:
+        return [Finding(INFO, "garbage collection is behind", shown, "it usually runs every 10 minutes")]
+    return [Finding(OK, "garbage is collected", shown)]
+
+
+def _never_collected(found: ev.Collection, advice: str) -> Finding:
+    if not found.keeps_versions or found.cluster_age_s <= _FIRST_GC_S:
+        return Finding(INFO, "old versions were never collected", (), advice)
+    age = f"the cluster is {duration(found.cluster_age_s)} old"
+    kept = "replaced and deleted values stay on disk; with API v2, so do raw values, even after their TTL"
+    return Finding(WARNING, "the GC safe point has never moved", (age, kept), advice, Kind.GC_BEHIND)
+
+
+def _safe_point_lines(found: ev.Collection) -> tuple[str, ...]:
+    lines = [_safe_point_age(found)]
+    holding = [one for one in found.barriers if one.age_s > found.life_time_s]
+    lines += [f"held back by the barrier {one.name!r}, {duration(one.age_s)} old" for one in holding[:SHOWN]]
+    if (lag_s := seconds_between(found.gc_safe_point, found.txn_safe_point)) > 1:
+        lines.append(f"{duration(lag_s)} behind the transaction safe point")
+    return tuple(lines)
+
+
+def _safe_point_age(found: ev.Collection) -> str:
+    if not found.gc_safe_point:
+        return "the GC safe point has never moved"
+    return f"the GC safe point is {duration(seconds_between(found.gc_safe_point, found.now))} old"
+
+
+def _forgotten(barrier: ev.Barrier, found: ev.Collection) -> Finding:
+    title = f"garbage collection is held back by the barrier {barrier.name!r}"
+    end = "never expires" if barrier.ttl_s > _FOREVER_S else f"expires in {duration(barrier.ttl_s)}"
+    shown = (f"it keeps the versions of the last {duration(barrier.age_s)}, and {end}", _safe_point_age(found))
+    advice = f"if no program needs these versions any more, run {_deletion(barrier)}"
+    return Finding(WARNING, title, shown, advice, Kind.GC_BARRIER, barrier.name)
+
+
+def _deletion(barrier: ev.Barrier) -> str:
+    where = "" if barrier.keyspace_id is None else f" with the URL of keyspace {barrier.keyspace_id}"
+    return _command("gc", "--delete-barrier", barrier.name) + where
+
+
+def _command(*words: str) -> str:
+    return f"`pytikv {shlex.join(words)}`"
+
+
+# --- tables -----------------------------------------------------------------------------------------------------------
+
+
+def tables(found: ev.Tables) -> list[Finding]:
+    """Indexes and references must be ready, and expired rows must be swept."""
+    findings = []
+    for table in found.tables:
+        for finding in _of_table(table, found.module):
+            # A restore or a copy fails if another program writes to its range.
+            advice = f"{_WAIT_FOR_RESTORE}{finding.advice}" if table.is_written else finding.advice
+            findings.append(dataclasses.replace(finding, advice=advice))
+    if not found.is_complete:
+        findings.append(Finding(INFO, "the store has too many other keys to find all tables", (), "use --tables"))
+    return findings or [Finding(OK, f"{many(len(found.tables), 'table')}, nothing to do")]
+
+
+def _of_table(table: ev.TableState, module: str) -> Iterator[Finding]:
+    label, apply = table.label, _command("table", "apply", "--tables", module)
+    if table.mismatch:
+        advice = f"{_command('table', 'plan', '--tables', module)} lists the differences"
+        yield Finding(WARNING, f"table {label!r} cannot be used", (table.mismatch,), advice, Kind.TABLE_MISMATCH, label)
+    for index in table.indexes:
+        yield _of_index(table, index, module)
+    for name, _, reason in table.references:
+        title = f"the reference {name!r} of table {label!r} is not ready"
+        yield Finding(WARNING, title, (reason,), f"run {apply}", Kind.REFERENCE_NOT_READY, f"{label}.{name}")
+    if table.expired:
+        title = f"expired rows pile up in table {label!r}"
+        swept = "no sweep has finished" if table.unswept_s is None else f"last sweep {duration(table.unswept_s)} ago"
+        shown = (f"at least {many(table.expired, 'row')}; {swept}",)
+        sweep = _command("table", "sweep", table.name, "--tables", module)
+        advice = f"run {sweep}, and give these tables to `pytikv maintain`"
+        yield Finding(WARNING, title, shown, advice, Kind.EXPIRED_ROWS, label)
+
+
+def _of_index(table: ev.TableState, index: ev.Unready, module: str) -> Finding:
+    what, shown = f"index {index.name!r} of table {table.label!r}", (index.reason,)
+    drop = _command("table", "drop-index", table.name, index.name, "--tables", module)
+    if index.state == "undeclared":
+        # This is normal while two releases run, and only costs writes.
+        return Finding(INFO, f"{what} is not declared", (), f"when no release uses it, run {drop}")
+    if index.state == "leaving":
+        advice = f"run {drop}"
+    else:
+        advice = f"unless a build is running, run {_command('table', 'apply', '--tables', module)}"
+    return Finding(WARNING, f"{what} is not ready", shown, advice, Kind.INDEX_NOT_READY, f"{table.label}.{index.name}")
+
+
+# --- followers, jobs, restores and backups ----------------------------------------------------------------------------
+
+
+def followers(found: Sequence[ev.Follower]) -> list[Finding]:
+    """The logs and copies that follow this keyspace must keep up."""
+    findings = []
+    for name, barrier, is_starting in found:
+        what = f"the follower {name or barrier.name!r}"
+        if is_starting:
+            findings.append(Finding(INFO, f"{what} has been making its full copy for {duration(barrier.age_s)}"))
+        elif barrier.age_s > _LAG_S:
+            advice = (
+                "if it has stopped, run its `pytikv backup --follow` or `pytikv copy --follow` again."
+                f" To give it up, run {_deletion(barrier)}"
+            )
+            title = f"{what} is {duration(barrier.age_s)} behind"
+            shown = ("the commits since then would be lost with this store",)
+            findings.append(Finding(WARNING, title, shown, advice, Kind.FOLLOWER_BEHIND, name or barrier.name))
+    return findings or [Finding(OK, f"{many(len(found), 'follower')}{', up to date' if found else ''}")]
+
+
+def jobs(found: Sequence[ev.Job]) -> list[Finding]:
+    """Jobs must go on until they finish, or be cancelled."""
+    findings = []
+    for job in found:
+        if job.idle_s > _STALLED_S:
+            shown = (f"{job.operation} {job.subject}".strip(), f"its last step was {duration(job.idle_s)} ago")
+            advice = f"start it again to continue it, or give it up with {_command('jobs', 'cancel', job.name)}"
+            findings.append(
+                Finding(WARNING, f"job {job.name!r} has stalled", shown, advice, Kind.JOB_STALLED, job.name)
+            )
+    return findings or [Finding(OK, f"{many(len(found), 'job')} running", tuple(job.name for job in found[:SHOWN]))]
+
+
+def restores(found: Sequence[ev.Restore]) -> list[Finding]:
+    """Restores and copies into this keyspace must go on until they finish."""
+    return [_of_restore(one) for one in found] or [Finding(OK, "none is unfinished")]
+
+
+def _of_restore(one: ev.Restore) -> Finding:
+    command = _command("restore", one.source) if one.operation == "restore" else _command("copy", one.source, "URL")
+    advice = f"{one.advice}: {command}, with the same options"
+    if one.is_following:
+        title = f"this standby is {duration(max(0.0, one.idle_s))} behind {one.source}"
+        if one.idle_s > _LAG_S:
+            return Finding(WARNING, title, (), advice, Kind.FOLLOWER_BEHIND, one.source)
+        return Finding(OK, title)
+    shown = ("programs see only a part of its data", f"its last progress was {duration(max(0.0, one.idle_s))} ago")
+    if one.is_stopped or one.idle_s > _STALLED_S:
+        return Finding(WARNING, f"{one.summary} has stalled", shown, advice, Kind.RESTORE_STALLED, one.source)
+    return Finding(INFO, f"there is {one.summary}", shown, f"if it has stopped, {advice}")
+
+
+def backups(found: ev.Backups) -> list[Finding]:
+    """A complete backup, or the end of its log, must be recent."""
+    command = _command("backup", f"{found.root.rstrip('/')}/NAME")
+    advice = f"run {command}, and find out why the scheduled backup has failed"
+    if not found.newest:
+        listed = f"{many(found.others, 'backup')} that are empty, unfinished or damaged"
+        title = f"there is no complete backup in {found.root}"
+        return [Finding(WARNING, title, (listed,) if found.others else (), advice, Kind.BACKUP_OLD, found.root)]
+    title = f"the newest backup is {duration(max(0.0, found.age_s))} old"
+    if found.age_s > found.max_age_s:
+        shown = (found.newest, f"the limit is {duration(found.max_age_s)}")
+        return [Finding(WARNING, title, shown, advice, Kind.BACKUP_OLD, found.root)]
+    return [Finding(OK, title, (found.newest,))]

@@ -1,0 +1,148 @@
+"""Collect evidence about what runs beside a store: garbage collection, followers, jobs, restores and backups.
+
+All of it comes from PD, from a few reserved keys, and from the listing of a folder. Nothing is written.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import TYPE_CHECKING
+
+from pytikv.client.txn.admin.followers import BARRIER_PREFIX, NOTE_PREFIX, decode_note
+from pytikv.client.txn.backend.interface import GcBarrier
+from pytikv.client.txn.client import AsyncTransactionClient
+from pytikv.client.txn.gc import pd_etcd
+from pytikv.client.txn.reads.restores import RECORD_PREFIX, RESERVED_PREFIX
+from pytikv.errors import StorageError, format_key
+from pytikv.jobs.stored import list_jobs
+from pytikv.model.storage.place import Place
+from pytikv.tools.doctor import evidence as ev
+from pytikv.tools.doctor.data import has_transactional_data
+from pytikv.tools.doctor.figures import seconds_between
+from pytikv.tools.doctor.site import CannotCheck, Site
+from pytikv.types import Timestamp
+
+if TYPE_CHECKING:
+    from pytikv.backup import Unfinished
+
+
+async def has_tidb(site: Site, deadline: float) -> bool:
+    """Return whether TiDB collects the garbage of the cluster."""
+    return site.cluster is not None and await pd_etcd.has_tidb(site.cluster.pd, None, deadline)
+
+
+async def collection(site: Site, deadline: float) -> ev.Collection:
+    """Read the safe points and the barriers."""
+    txn = site.need_txn()
+    safe_points = await txn.gc_state(deadline)
+    barriers = await txn.gc_barriers(deadline)
+    now = await txn.timestamp(deadline)
+    found = ev.Collection(
+        now,
+        Timestamp(safe_points.txn_safe_point),
+        Timestamp(safe_points.gc_safe_point),
+        # A barrier in the future keeps nothing.
+        tuple(_barrier(one, now) for one in sorted(barriers, key=lambda one: one.ts) if one.ts <= now),
+        life_time_s=site.scope.life_time_s,
+        has_tidb=await has_tidb(site, deadline),
+    )
+    if site.cluster is None or found.gc_safe_point:
+        return found
+    # The upper half of a cluster id is the Unix time at which PD created the cluster.
+    age_s = now.physical_ms / 1000 - (site.cluster.cluster_id >> 32)
+    keeps_versions = txn.config.api_version == 2 or await has_transactional_data(site, deadline)
+    return found._replace(cluster_age_s=age_s, keeps_versions=keeps_versions)
+
+
+def _barrier(barrier: GcBarrier, now: int) -> ev.Barrier:
+    return ev.Barrier(barrier.name, seconds_between(barrier.ts, now), barrier.ttl_s, barrier.keyspace_id)
+
+
+async def followers(site: Site, deadline: float) -> list[ev.Follower]:
+    """Find the followers of this keyspace by their notes, and their positions by their barriers."""
+    db, txn = site.need_db(), site.need_txn()
+    snapshot = await db.snapshot()
+    notes = {
+        key.removeprefix(NOTE_PREFIX): decode_note(key, value) async for key, value in snapshot.scan_prefix(NOTE_PREFIX)
+    }
+    if not notes:
+        return []
+    barriers = {one.name: one for one in await txn.gc_barriers(deadline)}
+    now = await txn.timestamp(deadline)
+    being_read = {one.ts for name, one in barriers.items() if not name.startswith(BARRIER_PREFIX)}
+    found = []
+    for follower_id, note in notes.items():
+        # A note outlasts its follower. Without a barrier, the follower has been given up.
+        if barrier := barriers.get(BARRIER_PREFIX + follower_id.decode(errors="replace")):
+            # The full backup or copy at the start has a second barrier, at the same timestamp.
+            is_starting = barrier.ts == note.since and barrier.ts in being_read
+            found.append(ev.Follower(note.name, _barrier(barrier, now), is_starting))
+    return found
+
+
+async def jobs(site: Site, deadline: float) -> list[ev.Job]:
+    """List the unfinished jobs of the keyspace."""
+    return [
+        ev.Job(one.label.name, one.label.kind, one.label.subject, one.idle) for one in await list_jobs(site.need_db())
+    ]
+
+
+async def markers(db: AsyncTransactionClient) -> list[Unfinished]:
+    """Return the unfinished restores and copies into the keyspace. If there are any, this needs the extra `backup`."""
+    snapshot = await db.snapshot()
+    return [_decode_marker(key, value) async for key, value in snapshot.scan(RESERVED_PREFIX, RECORD_PREFIX)]
+
+
+def marker_over(place: Place, found: Iterable[Unfinished]) -> Unfinished | None:
+    """Return the unfinished restore or copy that writes to a table, if there is one."""
+    for marker in found:
+        if any(span.kind == "txn" and span.contains(place.catalog_key) for span in marker.spans):
+            return marker
+    return None
+
+
+def _decode_marker(key: bytes, value: bytes) -> Unfinished:
+    import msgspec
+
+    from pytikv.backup import Unfinished
+
+    try:
+        return msgspec.json.decode(value, type=Unfinished)
+    except ValueError as error:
+        raise StorageError(f"the reserved key {format_key(key)} is no marker ({error}): delete that key") from None
+
+
+async def restores(site: Site, deadline: float) -> list[ev.Restore]:
+    """Read the markers of restores and copies, and when each was last written."""
+    db = site.need_db()
+    found = []
+    for marker in await markers(db):
+        now = await db.current_timestamp()
+        if marker.position is None:
+            versions = (await db.mvcc(marker.key)).versions
+            reached = max((one.commit_ts for one in versions if one.kind == "Put"), default=now)
+        else:
+            reached = Timestamp(marker.position)
+        idle_s = seconds_between(reached, now)
+        is_following = marker.position is not None
+        found.append(
+            ev.Restore(
+                marker.operation, marker.source, str(marker), marker.advice, idle_s, marker.is_stopped, is_following
+            )
+        )
+    return found
+
+
+async def backups(site: Site, deadline: float) -> ev.Backups:
+    """Find the newest complete backup in the folder of the scope."""
+    folder = site.scope.backups
+    if folder is None:
+        raise CannotCheck("name their folder with --backups")
+    from pytikv.backup.listing import newest_backup
+
+    listed = await folder.backups(site.rt)
+    found = ev.Backups(folder.name, folder.max_age_s, others=len(listed))
+    if newest := newest_backup(listed):
+        info, end = newest
+        return found._replace(newest=info.folder, age_s=site.rt.time() - end.timestamp())
+    return found

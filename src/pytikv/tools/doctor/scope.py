@@ -1,0 +1,66 @@
+"""What the user says about a store, beyond its URL. The checks of duties judge the store by it."""
+
+from __future__ import annotations
+
+import dataclasses
+import functools
+import threading
+from collections.abc import Mapping
+from typing import TYPE_CHECKING, Any
+
+from pytikv.rt.interface import Runtime
+from pytikv.rt.shared import SharedFuture
+
+if TYPE_CHECKING:
+    from pytikv.backup import BackupInfo
+    from pytikv.model import Table
+
+
+class BackupFolder:
+    """A folder in which a complete backup should be younger than `max_age_s`. Raises ConfigError without the extra."""
+
+    def __init__(self, root: str, max_age_s: float) -> None:
+        # The import is here because backups need an extra.
+        from pytikv.backup import list_backups
+        from pytikv.backup.folder.locations import without_secrets
+
+        self.name = without_secrets(root)[0] if "://" in root else root
+        self.max_age_s = max_age_s
+        self._list = functools.partial(list_backups, root)
+        self._listing: SharedFuture[list[BackupInfo]] | None = None
+
+    async def backups(self, rt: Runtime) -> list[BackupInfo]:
+        """List the backups. If an earlier caller has given up waiting, this one gets the result of that listing."""
+        if self._listing is None:
+            self._listing = SharedFuture()
+            # A folder that hangs must not keep the process from ending, as a thread of the runtime would.
+            threading.Thread(target=self._settle, args=(self._listing,), name="list backups", daemon=True).start()
+        listing = self._listing
+        try:
+            return await rt.wait(listing, None)
+        finally:
+            if listing.done():
+                self._listing = None
+
+    def _settle(self, listing: SharedFuture[list[BackupInfo]]) -> None:
+        try:
+            listing.set_result(self._list())
+        except Exception as error:
+            listing.set_exception(error)
+
+
+@dataclasses.dataclass(frozen=True, slots=True)
+class Scope:
+    """What is expected of a store.
+
+    Attributes:
+        tables: The declared tables by their labels. None stands for those that the store describes.
+        module: Where they are declared, as `--tables` takes it.
+        backups: Where the backups are, if they are to be checked.
+        life_time_s: How long garbage collection keeps old versions.
+    """
+
+    tables: Mapping[str, Table[Any]] | None = None
+    module: str = "MODULE"
+    backups: BackupFolder | None = None
+    life_time_s: float = 600.0

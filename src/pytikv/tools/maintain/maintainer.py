@@ -1,0 +1,253 @@
+"""The duties of `maintain`, once or regularly.
+
+Garbage collection, the sweep of each table and the checks are separate tasks, so a slow or failing one delays no other.
+Only the copy that has the turn collects and sweeps. Every copy runs the checks, which only read, so that the findings
+outlast a change of the turn.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import functools
+import logging
+from collections.abc import AsyncIterator, Callable, Coroutine, Mapping
+from typing import Any, Final, NamedTuple
+
+from pytikv.client.kubernetes import plain_target
+from pytikv.errors import ConfigError, InvalidArgument, TikvError
+from pytikv.model import Progress, Table
+from pytikv.model.storage.walk import BATCH, Pace
+from pytikv.model.upkeep.sweep import Sweep
+from pytikv.rt.interface import Runtime
+from pytikv.settings.client_config import ClientConfig
+from pytikv.settings.url import Target
+from pytikv.tools.doctor import runs
+from pytikv.tools.doctor.examine import CHECKS, Check, run_check
+from pytikv.tools.doctor.scope import Scope
+from pytikv.tools.doctor.site import Site, open_db
+from pytikv.tools.maintain.status import Status
+from pytikv.tools.maintain.turn import RENEW_S, Turn
+from pytikv.types import Timestamp
+
+logger: Final = logging.getLogger("pytikv")
+
+_CHECK_S: Final = 60.0
+_CLOSE_S: Final = 2.0
+_PAUSE_S: Final = 0.002
+
+Work = Callable[[], Coroutine[Any, Any, None]]
+
+
+class Pauses(NamedTuple):
+    """The seconds between two sweeps or checks, and between two garbage collections."""
+
+    every_s: float = 60.0
+    gc_every_s: float = 300.0
+
+
+class Plan(NamedTuple):
+    """Which store to maintain, and how."""
+
+    target: Target
+    config: ClientConfig
+    scope: Scope
+    pauses: Pauses = Pauses()
+
+
+async def maintain_once(rt: Runtime, plan: Plan, status: Status) -> None:
+    """Do each duty once, unless another copy works, and then run the checks. Only errors of connecting are raised."""
+    async with _connected(rt, plan) as site:
+        await Maintainer(site, plan.pauses, status).run_once()
+
+
+async def maintain(rt: Runtime, plan: Plan, status: Status) -> None:
+    """Maintain a store until the task is cancelled. Raises only if the URL or its options do not fit the store."""
+    async with contextlib.AsyncExitStack() as stack:
+        while True:
+            try:
+                site = await stack.enter_async_context(_connected(rt, plan))
+                break
+            except (ConfigError, InvalidArgument):
+                raise
+            except (TikvError, OSError) as error:
+                status.note_attempt("connect", _text(error))
+            await rt.sleep(RENEW_S)
+        status.note_attempt("connect")
+        await Maintainer(site, plan.pauses, status).run()
+
+
+@contextlib.asynccontextmanager
+async def _connected(rt: Runtime, plan: Plan) -> AsyncIterator[Site]:
+    async with plain_target(rt, plan.target, plan.config) as plain:
+        site = Site(*plain, plan.scope, await open_db(plain.rt, plain.target, plain.config))
+        try:
+            yield site
+        finally:
+            # During an outage, the client would wait for its background work until its timeout.
+            with contextlib.suppress(TimeoutError):
+                await rt.with_deadline(site.close(), rt.now() + _CLOSE_S)
+
+
+def _text(error: Exception) -> str:
+    return " ".join(str(error).split()) or type(error).__name__
+
+
+class Maintainer:
+    """One copy of `maintain`, connected to its store. Failures go to the status, and are not raised."""
+
+    def __init__(self, site: Site, pauses: Pauses, status: Status) -> None:
+        self._site = site
+        self._rt = site.rt
+        self._db = site.need_db()
+        self._pauses = pauses
+        self._status = status
+        expiring = _expiring(site.scope.tables or {})
+        self._sweeps: dict[str, Work] = {
+            f"sweep {label}": functools.partial(self._sweep, label, table) for label, table in expiring.items()
+        }
+        # A rate needs a series that exists before the first deletion.
+        status.swept_rows = dict.fromkeys(expiring, 0)
+        # Copies with other tables or another keyspace have their own turn, or their tables would never be swept.
+        keys = [table.schema.place.catalog_key for table in expiring.values()]
+        self._turn = Turn(site.need_txn(), map(site.need_txn().codec.encode_key, keys))
+
+    async def run(self) -> None:
+        """Do the duties regularly, until the task is cancelled."""
+        await self._rt.gather(self._work_whenever_possible(), self._examine_regularly())
+
+    async def run_once(self) -> None:
+        """Do each duty once if no other copy works, and then run the checks."""
+        duties = {"gc": self._collect} | self._sweeps
+
+        async def work() -> None:
+            await self._rt.gather(*(self._attempt(task, duty) for task, duty in duties.items()))
+
+        await self._work_in_turn(work)
+        await self._examine()
+
+    # --- taking turns -------------------------------------------------------------------------------------------------
+
+    async def _work_whenever_possible(self) -> None:
+        while True:
+            await self._work_in_turn(self._work_regularly)
+            # These are the business of the next holder now.
+            for task in ("gc", *self._sweeps):
+                self._status.errors.pop(task, None)
+            await self._rt.sleep(RENEW_S)
+
+    async def _work_in_turn(self, work: Work) -> None:
+        """Take the turn if it is free, and run `work` until it is done or the turn is lost."""
+        try:
+            await self._attempt("turn", self._take_turn)
+            if (until := self._turn.held_until()) is not None:
+                await self._work_until(work, until)
+        finally:
+            await self._turn.release()
+
+    async def _take_turn(self) -> None:
+        self._status.note_turn(await self._turn.take())
+
+    async def _work_until(self, work: Work, until: float) -> None:
+        renewals = self._rt.spawn(self._renew_regularly(), name="renew the turn")
+        try:
+            await self._rt.with_deadline(work(), until, self._turn.held_until)
+        except TimeoutError:
+            self._status.note_attempt("turn", "it could not be renewed in time, so the work was interrupted")
+            self._status.note_turn(False)
+        finally:
+            renewals.cancel()
+
+    async def _renew_regularly(self) -> None:
+        while True:
+            await self._rt.sleep(RENEW_S)
+            await self._attempt("turn", self._turn.renew)
+
+    # --- the duties ---------------------------------------------------------------------------------------------------
+
+    async def _work_regularly(self) -> None:
+        sweeps = (self._repeat(task, sweep, self._pauses.every_s) for task, sweep in self._sweeps.items())
+        await self._rt.gather(self._repeat("gc", self._collect, self._pauses.gc_every_s), *sweeps)
+
+    async def _repeat(self, task: str, duty: Work, pause_s: float) -> None:
+        while True:
+            is_done = await self._attempt(task, duty)
+            await self._rt.sleep(pause_s if is_done else min(pause_s, self._pauses.every_s))
+
+    async def _attempt(self, task: str, work: Work) -> bool:
+        """Run `work`, record how it has ended, and return whether it has succeeded."""
+        try:
+            await work()
+        except Exception as error:
+            # Only a bug needs a traceback, and only once.
+            if not isinstance(error, TikvError) and not self._status.errors.get(task):
+                logger.exception("%s failed", task)
+            self._status.note_attempt(task, _text(error))
+            return False
+        self._status.note_attempt(task)
+        return True
+
+    async def _collect(self) -> None:
+        has_tidb = await runs.has_tidb(self._site, self._rt.now() + self._site.config.timeout)
+        self._status.note_skip("gc", "TiDB collects the garbage of this cluster" if has_tidb else "")
+        if not has_tidb:
+            report = await self._db.gc(self._site.scope.life_time_s)
+            self._status.note_collection(report)
+
+    async def _sweep(self, label: str, table: Table[Any]) -> None:
+        reason = await self._why_not_sweep(table)
+        self._status.note_skip(f"sweep {label}", reason)
+        if reason:
+            return
+        counted = 0
+
+        def count(progress: Progress) -> None:
+            nonlocal counted
+            self._status.count_swept(label, progress.changed - counted)
+            counted = progress.changed
+
+        sweep = Sweep(self._db, table.rows, Pace(BATCH), count)
+        # An embedded store never waits, so other tasks would not run until the sweep ends.
+        sweep.pause = functools.partial(self._rt.sleep, _PAUSE_S)
+        self._status.note_sweep(label, (await sweep.run()).changed)
+
+    async def _why_not_sweep(self, table: Table[Any]) -> str:
+        """Every sweep writes, and a restore or a copy fails if another program writes to its range."""
+        place, snapshot = table.schema.place, await self._db.snapshot()
+        if await snapshot.get(place.catalog_key) is None:
+            return "the store does not have this table yet"
+        if marker := runs.marker_over(place, await runs.markers(self._db)):
+            return f"the store has {marker}"
+        return ""
+
+    # --- the checks ---------------------------------------------------------------------------------------------------
+
+    async def _examine_regularly(self) -> None:
+        while True:
+            await self._examine()
+            await self._rt.sleep(self._pauses.every_s)
+
+    async def _examine(self) -> None:
+        checks = [check for check in CHECKS if check.finds_duties and self._applies(check)]
+        await self._rt.gather(
+            *(self._attempt(f"check {one.name}", functools.partial(self._check, one)) for one in checks)
+        )
+        await self._attempt("check safe point", self._read_safe_point)
+
+    def _applies(self, check: Check) -> bool:
+        if check.name == "backups":
+            return self._site.scope.backups is not None
+        return check.name != "stores" or not self._site.is_embedded
+
+    async def _check(self, check: Check) -> None:
+        result = await run_check(check, self._site, self._rt.now() + _CHECK_S)
+        if result.could_not:
+            raise TikvError(result.could_not)
+        self._status.note_findings(check.name, result.findings)
+
+    async def _read_safe_point(self) -> None:
+        if safe_point := (await self._db.gc_state()).gc_safe_point:
+            self._status.safe_point_s = Timestamp(safe_point).physical_ms / 1000
+
+
+def _expiring(tables: Mapping[str, Table[Any]]) -> dict[str, Table[Any]]:
+    return {label: table for label, table in tables.items() if table.schema.expires is not None}

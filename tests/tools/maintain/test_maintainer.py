@@ -1,0 +1,180 @@
+"""Several copies of `maintain` on a simulated cluster, where a collection waits its 100 s at no cost."""
+
+import datetime
+import itertools
+
+import pytest
+
+from pytikv.client.base import client_config
+from pytikv.client.txn.gc import pd_etcd
+from pytikv.testing.sim import World
+from pytikv.tools.doctor.scope import Scope
+from pytikv.tools.maintain.maintainer import Pauses, Plan, maintain, maintain_once
+from pytikv.tools.maintain.status import Status
+from pytikv.tools.maintain.turn import RENEW_S, TTL_S
+from pytikv.types import Timestamp
+from tests.client.txn.admin.test_gc import PD, Cluster
+
+PAST = datetime.datetime(1971, 1, 1, tzinfo=datetime.UTC)
+
+
+class Copy:
+    """A copy of `maintain` in a process of its own."""
+
+    def __init__(self, cluster, name, tables, keyspace="a"):
+        self.name, self.rt, self.events = name, cluster.world.process(name), []
+        self.status = Status(name, self.events.append)
+        scope = Scope(tables={table.name: table for table in tables})
+        self.plan = Plan(*client_config(f"tikv://{PD}/{keyspace}", {}), scope, Pauses(20, 20))
+
+    def start(self, how=maintain):
+        self.task = self.rt.spawn(how(self.rt, self.plan, self.status), name="maintain")
+        return self
+
+    def did(self, name):
+        return [event.facts for event in self.events if event.name == name]
+
+
+@pytest.fixture
+def play():
+    def run(scenario, seed=1):
+        async def ending(cluster):
+            await scenario(cluster, lambda *given: copies.append(Copy(cluster, *given)) or copies[-1])
+            for copy in copies:
+                copy.task.cancel()
+
+        copies = []
+        with World(seed) as world:
+            world.run(Cluster(world).run(ending), 3600)
+
+    return run
+
+
+def active(*copies):
+    return [copy for copy in copies if copy.status.is_active]
+
+
+def test_one_copy_works_and_another_takes_over(play, tables):
+    async def scenario(cluster, new):
+        db, sleep = await cluster.connect(), cluster.here.sleep
+        await tables.logins.put(db, tables.Login(1, PAST))
+        copies = [new(name, [tables.logins]).start() for name in "xyz"]
+        await sleep(110)
+        (first,) = active(*copies)
+        assert [copy for copy in copies if copy.did("gc") or copy.did("sweep")] == [first]
+        assert first.did("sweep") == [{"table": "login", "deleted": 1}]
+        age_s = (
+            (await db.current_timestamp()).physical_ms - Timestamp((await db.gc_state()).gc_safe_point).physical_ms
+        ) / 1000
+        assert 700 < age_s < 720
+
+        # A copy that ends hands over at once, and one that hangs when its turn expires.
+        copies.remove(first)
+        first.task.cancel()
+        await sleep(RENEW_S + 2)
+        (second,) = active(*copies)
+        copies.remove(second)
+        cluster.world.pause(second.name)
+        await tables.logins.put(db, tables.Login(2, PAST))
+        await sleep(TTL_S - 2 * RENEW_S)
+        assert active(*copies) == []
+        await sleep(3 * RENEW_S + 2)
+        assert copies[0].did("sweep") == [{"table": "login", "deleted": 1}]
+        cluster.world.resume(second.name)
+        await sleep(1)
+        assert active(second, *copies) == copies
+
+    play(scenario)
+
+
+@pytest.mark.parametrize("seed", range(3))
+def test_of_copies_that_cron_starts_at_once_exactly_one_works(play, seed):
+    async def scenario(cluster, new):
+        copies = [new(name, []).start(maintain_once) for name in "wxyz"]
+        await cluster.here.sleep(110)
+        assert sorted(len(copy.did("gc")) for copy in copies) == [0, 0, 0, 1]
+        assert [(copy.task.done(), copy.status.failures()) for copy in copies] == [(True, {})] * 4
+        assert cluster.server.pd.gc_states.barriers(0) == []
+
+    play(scenario, seed)
+
+
+def test_copies_with_other_tables_or_keyspaces_all_work(play, tables):
+    async def scenario(cluster, new):
+        copies = [new("x", [tables.logins]), new("y", []), new("z", [tables.logins], "b")]
+        for copy in copies:
+            copy.start()
+        await cluster.here.sleep(3)
+        assert active(*copies) == copies
+
+    play(scenario)
+
+
+def test_a_copy_that_is_cut_off_stops_before_another_begins(play):
+    async def scenario(cluster, new):
+        first = new("x", []).start()
+        await cluster.here.sleep(1)
+        second = new("y", []).start()
+        cluster.world.network.partition(["x"], ["pd"])
+        turns = []
+        for _ in range(2 * TTL_S):
+            await cluster.here.sleep(1)
+            turns.append(active(first, second))
+        assert [turn for turn, _ in itertools.groupby(turns)] == [[first], [], [second]]
+
+    play(scenario)
+
+
+def test_two_copies_do_not_go_on_working_after_the_barrier_was_deleted(play):
+    async def scenario(cluster, new):
+        db, copies = await cluster.connect(), [new(name, []).start() for name in "xy"]
+        while len(active(*copies)) < 2:
+            await cluster.here.sleep(0.05)
+            for barrier in cluster.server.pd.gc_states.barriers(0):
+                await db.delete_gc_barrier(barrier.service_id)
+        await cluster.here.sleep(TTL_S + 2 * RENEW_S)
+        assert len(active(*copies)) == 1
+
+    play(scenario)
+
+
+def test_outages_are_survived_and_end_no_finding(play, tables):
+    async def scenario(cluster, new):
+        db, network, sleep = await cluster.connect(), cluster.world.network, cluster.here.sleep
+        await db.set_gc_barrier("report", 1, ttl=86_400)
+        network.refuse(["x"], ["pd"])
+        copy = new("x", [tables.logins]).start()
+        await sleep(40)
+        assert list(copy.status.failures()) == ["connect"]
+
+        network.heal()
+        await sleep(40)
+        assert [one["kind"] for one in copy.did("finding")] == ["gc_barrier"]
+        network.partition(["x"], ["pd"])
+        await sleep(120)
+        assert {"turn", "check gc"} <= copy.status.failures().keys()
+        assert (len(copy.status.all_findings()), copy.did("cure")) == (1, [])
+
+        network.heal()
+        await tables.logins.put(db, tables.Login(1, PAST))
+        await sleep(90)
+        assert (copy.status.failures(), copy.status.swept_rows) == ({}, {"login": 1})
+
+    play(scenario)
+
+
+def test_garbage_collection_is_left_to_tidb(play, tables, monkeypatch):
+    """Our PD's etcd has only the key of the safe point, so that stands for TiDB's key."""
+    monkeypatch.setattr(pd_etcd, "_TIDB_SCHEMA", pd_etcd._SAFE_POINT)
+
+    async def scenario(cluster, new):
+        await tables.logins.put(await cluster.connect(), tables.Login(1, PAST))
+        cluster.server.pd.advance_txn_safe_point(5)
+        copy = new("x", [tables.logins]).start()
+        await cluster.here.sleep(110)
+        states = cluster.server.pd.gc_states
+        assert (states.txn_safe_point, states.gc_safe_point) == (5, 0)
+        assert copy.did("skip") == [{"task": "gc", "reason": "TiDB collects the garbage of this cluster"}]
+        assert copy.status.swept_rows == {"login": 1}
+
+    play(scenario)
