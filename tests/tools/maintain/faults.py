@@ -30,6 +30,7 @@ from pytikv.types import Timestamp
 
 DAY_S = 86_400
 PAST = datetime.datetime(2001, 1, 1, tzinfo=datetime.UTC)
+BACKFILL = Label("slugs", "backfill", "table user")
 MODULE = "maintained_tables"
 TABLES = """
 import dataclasses, datetime
@@ -179,8 +180,7 @@ def unchecked_reference(store):
     Table("note", tables.Note, key=("user", "id")).put(store.db, tables.Note(1, 1))
 
 
-def stalled_job(store):
-    label = Label("slugs", "backfill", "table user")
+def stalled_job(store, label=BACKFILL):
     ledger = StoreLedger(core_of(store.db), label, "")
     runtime_of(store.db).run(ledger.begin(State(Record(label), [Part(0)]), None))
     store.monkeypatch.setattr(duties, "_STALLED_S", -1.0)

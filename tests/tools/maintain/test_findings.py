@@ -7,13 +7,23 @@ import pytest
 
 from pytikv.client.txn.for_tables.access import core_of, runtime_of
 from pytikv.client.txn.snapshot import AsyncSnapshot
+from pytikv.jobs.parts import Label
 from pytikv.model import Table, apply
 from pytikv.model.storage import registry
 from pytikv.model.upkeep.backlog import backlog
 from pytikv.tools.doctor import tables as doctor_tables
 from pytikv.tools.doctor.findings import Kind
 from pytikv.tools.monitoring.rules import ALERTS, alert_rules_yaml
-from tests.tools.maintain.faults import FAULTS, PAST, Interrupted, interrupt, old_barrier, unchecked_reference
+from tests.tools.maintain.faults import (
+    FAULTS,
+    PAST,
+    Interrupted,
+    interrupt,
+    old_barrier,
+    stalled_job,
+    stopped_restore,
+    unchecked_reference,
+)
 from tests.tools.monitoring.test_rules import PROMTOOL, run_unit_tests
 
 FIRING = 'count by (alertname) (ALERTS{alertstate="firing",alertname!="TikvClientGone"})'
@@ -109,6 +119,12 @@ def test_a_reference_that_apply_has_not_finished_shows_without_the_declarations(
     with pytest.raises(Interrupted):
         apply(store.db, [store.tables.notes], batch=1, on_progress=stop_at_the_link)
     assert kinds(store.findings(declared=False)) == ["reference_not_ready"]
+
+
+def test_a_stalled_restore_is_not_reported_as_a_job_too(store):
+    stopped_restore(store)
+    stalled_job(store, Label("restore:1", "restore"))
+    assert kinds(store.findings()) == ["restore_stalled"]
 
 
 def test_a_declaration_that_does_not_fit_hides_no_other_table(store):

@@ -81,10 +81,11 @@ async def followers(site: Site, deadline: float) -> list[ev.Follower]:
 
 
 async def jobs(site: Site, deadline: float) -> list[ev.Job]:
-    """List the unfinished jobs of the keyspace."""
-    return [
-        ev.Job(one.label.name, one.label.kind, one.label.subject, one.idle) for one in await list_jobs(site.need_db())
-    ]
+    """List the unfinished jobs of the keyspace. Restores and copies are left to `restores`, which knows their cure."""
+    db = site.need_db()
+    marked = {marker.operation for marker in await markers(db)}
+    found = [one for one in await list_jobs(db) if one.label.kind not in marked]
+    return [ev.Job(one.label.name, one.label.kind, one.label.subject, one.idle) for one in found]
 
 
 async def markers(db: AsyncTransactionClient) -> list[Unfinished]:
