@@ -1,6 +1,7 @@
 """What the tests of changed tables share."""
 
 import dataclasses
+import json
 
 import pytest
 
@@ -30,6 +31,19 @@ def table(cls=None, /, *, options=None, **fields):
 def running(db, one, **values):
     """Let a release write the row 1."""
     one.put(db, one.cls(id=1, **values))
+    return one
+
+
+def aged(db, one, **values):
+    """Like `running`, in a table of which the catalog does not know that its rows have all fields."""
+    running(db, one, **values)
+    key = one.rows.catalog.key
+
+    def forget(txn):
+        txn.put(key, json.dumps({**json.loads(txn.get(key)), "facts": {}}).encode())
+
+    db.run(forget)
+    Leases.of(backend_of(core_of(db)), key).revoke()
     return one
 
 

@@ -9,7 +9,7 @@ from typing import Literal
 import pytest
 
 from pytikv.model import Index, Ref, RowError, SchemaError, Table, Upgrade, accept, apply, plan
-from tests.strict.changed_tables import assert_refused, db, record, running, table
+from tests.strict.changed_tables import aged, assert_refused, db, record, running, table
 
 __all__ = ["db"]
 
@@ -86,10 +86,11 @@ def test_plan_announces_a_unique_index_that_cannot_check_writes_during_the_deplo
     assert unsafe(db, new) == []
     new.put(db, new.cls(2))
     apply(db, [new])
-    running(db, old)
+    running(db.with_options(strict=False), old)
     with pytest.raises(SchemaError, match="when the old release has stopped"):
         new.put(db, new.cls(3, "ann"))
     apply(db, [new])
+    running(db, old)
     new.put(db, new.cls(3, "ann"))
     assert plan(db, [new]) == []
 
@@ -141,7 +142,7 @@ ORDER, SWAPPED = enum.Enum("Kind", "A B"), enum.Enum("Kind", "B A")
     ids=["nested rename", "swapped members", "computed default", "changed default"],
 )
 def test_the_advice_is_a_backfill_and_never_an_upgrade(db, old, values, new):
-    running(db, table(**old), **values)
+    aged(db, table(**old), **values)
     reasons = " ".join(step.reason for step in unsafe(db, table(**new)))
     assert "backfill" in reasons
     with pytest.raises(SchemaError) as refusal:
@@ -161,7 +162,7 @@ def test_after_the_backfill_a_changed_default_is_due_for_review(db):
 
 
 def test_a_default_that_differs_at_each_start_is_told_to_be_a_factory(db):
-    running(db, table(at=(datetime.datetime, datetime.datetime(2026, 1, 1))))
+    aged(db, table(at=(datetime.datetime, datetime.datetime(2026, 1, 1))))
     assert_refused(db, table(at=(datetime.datetime, datetime.datetime(2026, 1, 2))), "t.at", "default_factory")
 
 

@@ -11,7 +11,7 @@ import msgspec
 import pydantic
 import pytest
 
-from pytikv.model import Sequence, Table, accept, plan
+from pytikv.model import SchemaError, Sequence, Table, accept, plan
 from tests.strict.changed_tables import assert_refused, db, record, running, table
 
 __all__ = ["db"]
@@ -165,17 +165,24 @@ def test_a_validator_that_keeps_the_default_is_welcome(db, function, options):
     assert_welcome(db, validated(function, str, "", **options))
 
 
+def assert_adds_no_row(db, one, subject):
+    assert [(step.action, step.subject) for step in plan(db, [one]) if step.is_refused] == [("unsafe", subject)]
+    assert one.get(db, 1) == one.cls(id=1)
+    with pytest.raises(SchemaError, match=f"nothing was written.*no constant default.*accept {subject}"):
+        one.put(db, one.cls(id=2))
+
+
 def test_removing_a_field_with_a_computed_default_needs_a_review(db):
     running(db, table(token=(uuid.UUID, dataclasses.field(default_factory=uuid.uuid4))))
     new = table()
-    assert_refused(db, new, "t.token", "each read")
+    assert_adds_no_row(db, new, "t.token")
     accept(db, [new], ["t.token"])
-    assert new.get(db, 1) == new.cls(1)
+    assert new.put(db, new.cls(2)) == new.get(db, 2)
 
 
 def test_removing_a_field_whose_validator_gets_its_default_needs_a_review(db):
     running(db, validated(fill, str | None, None, validate_default=True))
-    assert_refused(db, table(model(id=int)), "t.x", "each read")
+    assert_adds_no_row(db, table(model(id=int)), "t.x")
 
 
 def test_removing_a_field_with_a_constant_factory_or_a_plain_validator_is_welcome(db):

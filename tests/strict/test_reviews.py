@@ -12,7 +12,7 @@ import pytest
 import pytikv
 from pytikv.model import Index, SchemaError, Table, Upgrade, accept, apply, plan
 from pytikv.model.description import fingerprints, releases
-from tests.strict.changed_tables import again, assert_refused, db, restart, running, table
+from tests.strict.changed_tables import again, aged, assert_refused, db, restart, running, table
 from tests.support.command_line import run, url
 
 __all__ = ["db", "run", "url"]
@@ -82,7 +82,7 @@ CALLS = {
 @pytest.mark.parametrize("call", CALLS)
 def test_every_call_is_refused_until_the_change_is_accepted(db, call):
     options = {"index": ["age"]}
-    old = running(db, table(age=(int, 0), plan=(str, "free"), options=options))
+    old = aged(db, table(age=(int, 0), plan=(str, "free"), options=options))
     new = table(age=(int, 0), plan=(str, "trial"), options=options)
     # What another view of the connection has learned with the same table must not let the strict one in.
     plain = db.with_options(strict=False)
@@ -103,7 +103,7 @@ def test_programs_on_a_server_learn_of_a_review_and_of_each_other(clean_tikv_ser
         return pytikv.TransactionClient.connect(clean_tikv_server.url, strict=True)
 
     with program() as old, program() as new, program() as operator:
-        running(old, first(), plan="gold")
+        aged(old, first(), plan="gold")
         assert_refused(new, second(), "t.plan")
         accept(operator, [second()], ["t.plan"])
         assert second().get(new, 1).plan == "gold"
@@ -116,6 +116,8 @@ def test_asyncio_tasks_share_the_review():
     async def main():
         async with await pytikv.AsyncTransactionClient.connect("embedded://:memory:", strict=True) as db:
             old, new = first(), second()
+            oldest = table()
+            await oldest.put(db, oldest.cls(0))
             await asyncio.gather(*(old.put(db, old.cls(n)) for n in range(8)))
             errors = await asyncio.gather(*(new.get(db, n) for n in range(8)), return_exceptions=True)
             assert {type(one) for one in errors} == {SchemaError}
@@ -166,7 +168,7 @@ def test_a_field_that_was_only_read_keeps_its_default(db):
 
 @pytest.mark.parametrize("applies", ["never", "strictly", "plainly"])
 def test_the_running_release_and_a_rollback_need_no_review(db, applies):
-    old, new = running(db, first()), second()
+    old, new = aged(db, first()), second()
     accept(db, [new], ["t.plan"])
     running(db, again(db, old))
     running(db, new)
@@ -179,7 +181,7 @@ def test_the_running_release_and_a_rollback_need_no_review(db, applies):
 
 
 def test_a_review_holds_only_for_its_declaration_and_its_steps(db):
-    running(db, table(plan=(str, "free"), age=(int, 0)))
+    aged(db, table(plan=(str, "free"), age=(int, 0)))
     new = table(plan=(str, "trial"), age=(int, 1))
     accept(db, [new], ["t.plan"])
     assert_refused(db, new, "t.age")
@@ -199,7 +201,7 @@ def test_a_team_that_never_applies_is_compared_with_its_last_release(db):
     running(db, second())
     running(db, table(plan=(str, "trial"), age=(int, 0)))
     running(db, table(age=(int, 0)))
-    assert_refused(db, table(age=(int, 0), plan=(str, "")), "t.plan", "use another name")
+    assert_refused(db, table(age=(int, 0), plan=(str, "")), "t.plan", "its default was 'trial'")
 
 
 @pytest.mark.parametrize("is_described", [True, False])
@@ -232,7 +234,7 @@ def test_a_running_release_can_become_strict(db):
 
 
 def test_a_program_that_only_reads_stays_in_and_changes_no_comparison(db):
-    running(db, first())
+    aged(db, first())
     report = table(plan=(str, "free"), total=(int, 0))
     assert report.get(db, 1) == report.cls(1)
     running(db, table(plan=(str, "free"), age=(int, 0)))
@@ -265,7 +267,7 @@ def test_an_upgrade_of_python_locks_out_neither_release(db, monkeypatch):
 
 
 def test_a_rollback_may_also_upgrade_python(db, monkeypatch):
-    running(db, trimming())
+    aged(db, trimming())
     new = table(name=(str, "?"))
     accept(db, [new], ["t", "t.name"])
     apply(db, [running(db, new)])
@@ -313,7 +315,7 @@ def test_a_strict_plan_lists_a_declaration_that_no_review_can_help(db):
 
 
 def test_accept_stores_nothing_if_a_name_is_wrong(db):
-    running(db, first())
+    aged(db, first())
     with pytest.raises(pytikv.InvalidArgument, match=r"about 't\.plna': the steps to review are t\.plan"):
         accept(db, [second()], ["t.plan", "t.plna"])
     with pytest.raises(pytikv.InvalidArgument, match="stored rows do not fit"):

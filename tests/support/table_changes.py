@@ -78,7 +78,7 @@ EXAMPLES = [
     Example(Change.RENAME_REMOVED, {"renamed": {"phone": None}}, MOBILE),
     Example(Change.RENAME_REMOVED, {"renamed": {"phone": None}}, MOBILE | index("cover", "city", covering=["mobile"])),
     Example(Change.TYPE_CHANGED, field("size", int | str, 0), field("size", int, 0)),
-    Example(Change.TYPE_CHANGED, field("note", str, ""), field("note", str | None, "")),
+    Example(Change.NONE_REMOVED, field("note", str, ""), field("note", str | None, "")),
     Example(Change.MEMBER_ADDED, field("kind", Literal["a", "b", "c"], "a"), field("kind", Literal["a", "b"], "a")),
     Example(Change.MEMBER_REMOVED, field("sort", Literal["a", "b"], "a"), field("sort", Literal["a", "b", "c"], "a")),
     Example(Change.TYPE_CHANGED, field("refs", list[uuid.UUID]), field("refs", list[str])),

@@ -81,6 +81,8 @@ class Hazard(enum.Enum):
 
     # --- changed classes and stored values ---
     UNREVIEWED_CHANGE = "a class has changed in a way that can give wrong values", Signal.NONE
+    STOPPING_WRITE = "a write would take an index out of use, or add a row that others cannot read", Signal.NONE
+    FINISHED_RENAME = "a class reads a field under a name that is no longer written", Signal.NONE
     LAZY_UPGRADE = "a table converts its rows when they are read", Signal.NONE
     CONVERTING_MIGRATION = "a migration converts rows by their version", Signal.NONE
     WRONG_ENTRY = "an index entry does not match its row, so queries may miss rows", Signal.LOG

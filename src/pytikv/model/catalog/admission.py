@@ -1,6 +1,6 @@
 """Let a strict client use a table only if its class cannot misread the rows, or somebody has reviewed the change.
 
-`description.reviews` decides, and `description.releases` remembers. A connection asks once for each declaration. It
+`description.verdicts` decides, and `description.releases` remembers. A connection asks once for each declaration. It
 does not keep a refusal, so `accept` takes effect at the next call. Changed code is let in, and `doubts` decides whether
 reads must check what it does.
 """
@@ -10,7 +10,7 @@ from __future__ import annotations
 import contextlib
 import functools
 from collections.abc import Callable, Collection
-from typing import Final, NamedTuple
+from typing import NamedTuple
 
 from pytikv.client.txn.backend.interface import TxnBackend
 from pytikv.client.txn.for_tables.access import snapshot_at
@@ -25,14 +25,15 @@ from pytikv.model.catalog.duties import Declaration
 from pytikv.model.catalog.followed import Followed, refuse_followed
 from pytikv.model.catalog.ignored_rules import IgnoredRules
 from pytikv.model.catalog.leases import Leases, View, share
-from pytikv.model.catalog.row import CatalogRow
+from pytikv.model.catalog.row import READY, CatalogRow
 from pytikv.model.description.changes import Change, Difference
-from pytikv.model.description.differences import differences
+from pytikv.model.description.differences import abandoned_index
 from pytikv.model.description.evidence import Evidence
-from pytikv.model.description.releases import READS, WRITES, Release, Releases
+from pytikv.model.description.releases import READS, WRITES, Release, Releases, source_digest
 from pytikv.model.description.reviews import is_accepted, to_review
 from pytikv.model.description.stored_form import Stored, with_releases
 from pytikv.model.description.value import Description
+from pytikv.model.description.verdicts import OF_NEW_ROWS, Verdict, needed_fields
 from pytikv.model.errors import SchemaError
 from pytikv.model.records.fields import view_of
 from pytikv.model.records.hints import reachable
@@ -40,8 +41,7 @@ from pytikv.settings.strictness import Hazard, report
 from pytikv.types import MAX_TIMESTAMP
 
 _Edit = Callable[[Releases, Stored, CatalogRow], Releases]
-_OF_READERS: Final = (Change.DEFAULT_CHANGED, Change.TYPE_CHANGED)
-"""The changes that give another value to a field which no row stores."""
+"""Returns the new releases. It may also change the catalog row."""
 
 
 class Review(NamedTuple):
@@ -55,6 +55,8 @@ class Review(NamedTuple):
     is_new: bool = False
     """Whether the table has a description, and does not know the declaration yet."""
     doubt: Doubt | None = None
+    harms: tuple[Difference, ...] = ()
+    """Those of the `changes` that refuse only the writes which would stop other programs; see `sharing`."""
 
     @property
     def refused(self) -> list[Difference]:
@@ -175,8 +177,8 @@ class Admission:
                 report(Hazard.INDEXED_CLOCK, _indexed_clock(declared.name, name), strict=strict)
         if stamped := _stamped_fields(self._declaration.cls):
             report(Hazard.STAMPED_FIELD, _stamped(declared.name, stamped[0]), strict=strict)
-        if review.refused:
-            report(Hazard.UNREVIEWED_CHANGE, _unreviewed(declared.name, review.refused), strict=strict)
+        if refused := [one for one in review.refused if one not in review.harms]:
+            report(Hazard.UNREVIEWED_CHANGE, _unreviewed(declared.name, refused), strict=strict)
 
     def objection(self) -> str:
         """Return why a strict client refuses the declaration whatever the store has, or an empty text."""
@@ -204,7 +206,7 @@ class Admission:
             leases.admitted[digest] = WRITES
 
     async def review(self, backend: TxnBackend) -> Review:
-        """Compare the declaration with the release before. Writes nothing."""
+        """Compare the declaration with what the rows can contain. Writes nothing."""
         snapshot, declared = snapshot_at(backend, None), self._comparisons.declared
         try:
             stored = await read_stored(snapshot, declared.place)
@@ -214,19 +216,22 @@ class Admission:
         except SchemaError:
             return Review()  # programs do not depend on the description, and `plan` reports the damage
         review = Review((), releases.accepted(self._release), releases)
-        if stored.digest == self._comparisons.digest and self.code is None:
+        # Another service can only be known if the table has had another description.
+        if stored.digest == self._comparisons.digest and self.code is None and not stored.earlier:
             return review
         row = CatalogRow.decode(await snapshot.get(self._key))
+        row.facts = row.facts.with_earlier(stored)
         past = self._past(releases, stored, row)
         if self.code is not None:
             review = review._replace(doubt=judge(self.code, declared, past)[1])
+        harms = self._harms(stored, row)
         if stored.digest == self._comparisons.digest:
-            return review
+            return review._replace(changes=harms, harms=harms)
         # An empty table is no exception: a queue is often empty, while the release before goes on writing it.
         changes = self._changes(releases, stored, row)
         if spares_indexes(self.code, declared, past):
             changes = [one for one in changes if one.change is not Change.READING_CHANGED]
-        return review._replace(changes=tuple(changes), is_new=not releases.has_entry(self._release))
+        return review._replace(changes=(*changes, *harms), harms=harms, is_new=not releases.has_entry(self._release))
 
     def _past(self, releases: Releases, stored: Stored, row: CatalogRow) -> Past:
         own = self._release
@@ -234,31 +239,38 @@ class Admission:
         runs = [one for one in releases.same_as(own) if one.use]
         is_exact = not runs or any(one.digest == own.digest or (one.code == own.code and one.accepted) for one in runs)
         marks = {name for one in releases.known for name in one.accepted}
-        before, _ = releases.baseline(self._comparisons.declared, stored, row.memory)
+        before = Verdict(stored.description, row.facts, self._comparisons.declared, has_unreviewed=False).before
         return Past(marks, releases.accepted(own), before, is_exact and releases.has_run(own, stored, row.memory))
 
     def _changes(self, releases: Releases, stored: Stored, row: CatalogRow) -> list[Difference]:
         if releases.has_run(self._release, stored, row.memory):
             return []
-        declared = self._comparisons.declared
-        before, memory = releases.baseline(declared, stored, row.memory)
-        oldest = row.oldest_version(MAX_TIMESTAMP)
+        declared, oldest = self._comparisons.declared, row.oldest_version(MAX_TIMESTAMP)
         evidence = Evidence(
-            memory=memory,
+            memory=row.memory,
             former_names=self._declaration.renames(row).keys() & row.renamed.keys(),
             oldest_version=oldest,
-            is_rewritten=oldest > memory.reshaped_at(before),
+            is_rewritten=oldest > row.memory.reshaped_at(stored.description),
+            filled=row.facts.filled_places(stored.description, declared),
         )
 
-        def since(earlier: Description) -> list[Difference]:
-            return to_review(earlier, declared, evidence, releases.comparable(earlier, self._release))
+        def compare(before: Description, after: Description, evidence: Evidence) -> list[Difference]:
+            return to_review(before, after, evidence, releases.comparable(before, self._release))
 
-        changes = since(before)
-        if releases.reader is not None:
-            # A program that only reads may have a class of its own, so only its new fields count.
-            added = {one.name for one in differences(before, declared) if one.change is Change.FIELD_ADDED}
-            changes += [one for one in since(releases.reader) if one.name in added and one.change in _OF_READERS]
-        return changes
+        found = Verdict(stored.description, row.facts, declared, has_unreviewed=True).differences(evidence, compare)
+        # A class may lack any field of a row. `_harms` has those that a new row needs.
+        return [one for one in found if one.change not in OF_NEW_ROWS or "." in one.name]
+
+    def _harms(self, stored: Stored, row: CatalogRow) -> tuple[Difference, ...]:
+        """Return how the writes of the release could stop other programs. `apply` answers for those of its service."""
+        declared, services = self._comparisons.declared, row.facts.other_services(stored.description)
+        lost = self._declaration.lost_indexes(row, stored.description, declared)
+        if self._release.code == source_digest(stored.description) or self._release.digest in stored.earlier:
+            lost = {name: why for name, why in lost.items() if any(name in one.indexes for one in services)}
+        else:
+            services.append(stored.description)
+        indexes = [abandoned_index(name, why) for name, why in lost.items() if row.index_states.get(name) == READY]
+        return *needed_fields(services, row.facts, declared), *indexes
 
     async def accept(self, backend: TxnBackend, names: Collection[str]) -> bool:
         """Store that some steps were reviewed. Return False if the table has no description to store it in."""
@@ -266,7 +278,9 @@ class Admission:
 
     async def _note_use(self, backend: TxnBackend, use: str) -> None:
         def edit(releases: Releases, stored: Stored, row: CatalogRow) -> Releases:
-            used = releases.after_use(self._release, self._comparisons.declared, use, stored, row.memory)
+            facts = row.facts.with_earlier(stored)
+            row.facts = facts.after_use(stored.description, self._comparisons.declared, use, is_first=True)
+            used = releases.after_use(self._release, use, row.memory)
             if self.code is None:
                 return used
             mark, _ = judge(self.code, self._comparisons.declared, self._past(releases, stored, row))
@@ -287,11 +301,18 @@ class Admission:
             releases = Releases()
             with contextlib.suppress(SchemaError):  # a damaged list begins anew
                 releases = Releases.of(stored)
-            edited = edit(releases, stored, CatalogRow.decode(await txn.get(self._key)))
+            held = await txn.get(self._key)
+            row = CatalogRow.decode(held)
+            edited, changes = edit(releases, stored, row), dict[bytes, bytes]()
             if edited != releases:
-                await refuse_followed(txn, place.name, self._key)
                 value = await txn.get(place.description_key)
-                await txn.put(place.description_key, with_releases(value or b"", edited.encode()))
+                # pytikv 0.3.0 may run beside this version, and needs its own members.
+                changes[place.description_key] = with_releases(value or b"", {**stored.releases, **edited.encode()})
+            if held is not None and row != CatalogRow.decode(held):
+                changes[self._key] = row.encode()
+            if changes:
+                await refuse_followed(txn, place.name, self._key)
+                await txn.batch_put(changes)
             return True
 
         return await run_repeatable(backend, store)

@@ -4,11 +4,12 @@ The catalog row has the digest of the stored description. What was found out is 
 the description only when another release has changed it.
 
 Only `apply` replaces a description, unless it is of no use: it belongs to an empty table that was declared otherwise,
-or the rows disprove it. Any other writer only adds to the table's `memory`.
+or the rows disprove it. Any other writer only adds to the table's `memory` and `facts`.
 """
 
 from __future__ import annotations
 
+import copy
 import functools
 from collections.abc import Callable
 from typing import Any
@@ -16,7 +17,7 @@ from typing import Any
 from pytikv.client.txn.backend.interface import TxnBackend
 from pytikv.client.txn.for_tables.access import snapshot_at
 from pytikv.client.txn.transaction import AsyncTransaction
-from pytikv.model.catalog.descriptions import note_writer, read_stored, run_repeatable, write_description
+from pytikv.model.catalog.descriptions import edit_row, note_writer, read_stored, run_repeatable, write_description
 from pytikv.model.catalog.leases import View
 from pytikv.model.catalog.misread_rows import MisreadRows
 from pytikv.model.catalog.row import CatalogRow
@@ -24,9 +25,11 @@ from pytikv.model.catalog.transitions import is_empty
 from pytikv.model.description.misreads import Misread, misreads
 from pytikv.model.description.stored_form import Stored, digest_of
 from pytikv.model.description.value import Description
+from pytikv.model.description.verdicts import finished_renames
 from pytikv.model.errors import SchemaError
 from pytikv.model.storage.layout import Layout
 from pytikv.model.storage.stored_rows import StoredRows
+from pytikv.settings.strictness import Hazard, report
 
 
 class Comparisons:
@@ -42,8 +45,8 @@ class Comparisons:
         self._misreads: dict[tuple[str, frozenset[int], str], list[Misread]] = {}
         self._confirmed: tuple[View | None, Misread | None] = (None, None)
         """The last view for which the rows were asked, and their answer."""
-        self.settled: bytes | None = None
-        """The last value of the catalog row that needed nothing from the declaration's writers."""
+        self._settled: dict[bool, bytes | None] = {}
+        """The last value of the catalog row that needed nothing from a strict writer, and from another one."""
 
     @functools.cached_property
     def declared(self) -> Description:
@@ -95,12 +98,27 @@ class Comparisons:
             self._stored[digest] = found
         return found
 
+    async def refuse_old_names(self, backend: TxnBackend, row: CatalogRow) -> None:
+        """Raise SchemaError if the class has a field under a name that other programs no longer write."""
+        declared = self.declared
+        names = {field.stored_name for field in declared.fields.values()}
+        stored = None if names.isdisjoint(row.renamed) else await self.stored(backend, row)
+        finished = {} if stored is None else finished_renames(stored, row.facts, row.renamed)
+        for old, new in finished.items():
+            if old in names and new not in names and new not in declared.renamed:
+                report(Hazard.FINISHED_RENAME, _old_name(declared.name, old, new), strict=True)
+
+    def is_settled(self, backend: TxnBackend, view: View) -> bool:
+        """Tell whether `settle` is known to have nothing to do."""
+        return view.value is not None and view.value == self._settled.get(backend.config.strict)
+
     async def settle(self, backend: TxnBackend, view: View) -> bool:
         """Before a write, store the description or note the writer, if that is due. Return whether it was."""
-        if view.value == self.settled or await self._is_noted(backend, view.row):
-            self.settled = view.value
+        strict = backend.config.strict
+        if self.is_settled(backend, view) or await self._is_noted(backend, view.row):
+            self._settled[strict] = view.value
             return False
-        self.settled = await run_repeatable(backend, self._offer)
+        self._settled[strict] = await run_repeatable(backend, lambda txn: self._offer(txn, is_strict=strict))
         return True
 
     async def _is_noted(self, backend: TxnBackend, row: CatalogRow) -> bool:
@@ -109,9 +127,11 @@ class Comparisons:
             return True
         if stored is None or _is_other_table(stored, declared) or await self._possible(backend, row):
             return False
-        return row.memory.after_write(stored, declared) == row.memory
+        noted = copy.copy(row)
+        note_writer(noted, stored, declared, is_strict=backend.config.strict)
+        return noted == row
 
-    async def _offer(self, txn: AsyncTransaction) -> bytes | None:
+    async def _offer(self, txn: AsyncTransaction, *, is_strict: bool) -> bytes | None:
         """Store the description or note the writer, and return the value of the catalog row."""
         declared = self.declared
         try:
@@ -121,7 +141,13 @@ class Comparisons:
         if stored is None and (misread := await self.rows.of_codec(txn, declared.codec)):
             raise SchemaError(misread.text(declared.name))
         if stored is not None and await self._stays(txn, stored):
-            await note_writer(txn, declared, stored)
+
+            def note(row: CatalogRow) -> None:
+                # The digest may be missing, because the first releases drop it when they write the catalog row.
+                row.description, row.facts = stored.digest, row.facts.with_earlier(stored)
+                note_writer(row, stored.description, declared, is_strict=is_strict)
+
+            await edit_row(txn, declared.place, note)
         else:
             await write_description(txn, declared, stored)
         return await txn.get(self._layout.catalog_key)
@@ -134,6 +160,13 @@ class Comparisons:
         if found := [one for one in found if one.moved is None]:
             return await self.rows.confirmed(txn, found) is not None
         return not _is_other_table(old, declared) or not await is_empty(txn, self._layout.everything())
+
+
+def _old_name(table: str, old: str, new: str) -> SchemaError:
+    return SchemaError(
+        f"the field {old!r} of table {table!r} was renamed to {new!r}, and rows are written without the old name by "
+        f"now, so a strict client does not use the table with this class: rename the field to {new!r}"
+    )
 
 
 def _is_other_table(stored: Description, declared: Description) -> bool:

@@ -15,11 +15,15 @@ from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.model.catalog.followed import refuse_followed
 from pytikv.model.catalog.leases import Leases
 from pytikv.model.catalog.row import CatalogRow
-from pytikv.model.description.memory import Memory
+from pytikv.model.catalog.transitions import is_empty
+from pytikv.model.description.facts import UNREVIEWED, Facts
+from pytikv.model.description.matching import Matching
+from pytikv.model.description.releases import WRITES
 from pytikv.model.description.stored_form import Stored, decode, digest_of, encode, with_releases
 from pytikv.model.description.value import Description
 from pytikv.model.errors import SchemaError
 from pytikv.model.storage.place import Place
+from pytikv.model.storage.tuples import prefix_range
 from pytikv.model.storage.walk import until_determined
 
 T = TypeVar("T")
@@ -45,18 +49,29 @@ async def write_description(txn: AsyncTransaction, description: Description, sto
         await txn.put(place.description_key, encode(description))
     elif not stored.is_of(description):
         earlier = [one for one in (*stored.earlier, stored.digest) if one != digest]
-        # Strict clients compare with the new description from now on, and still know their releases.
+        # The facts take over the classes that pytikv 0.3.0 has noted here.
         releases = {name: one for name, one in stored.releases.items() if name not in ("newest", "reader")}
         await txn.put(place.description_key, with_releases(encode(description, earlier[-_MAX_EARLIER:]), releases))
-    old = None if stored is None else stored.description
-    await _note(txn, place.catalog_key, digest, lambda memory: memory.after_storing(old, description))
+    has_no_rows = stored is None and await is_empty(txn, [prefix_range(place.rows_head)])
+
+    def edit(row: CatalogRow) -> None:
+        row.description = digest
+        row.memory = row.memory.after_storing(None if stored is None else stored.description, description)
+        if stored is not None:
+            row.facts = row.facts.with_earlier(stored).after_storing(stored.description, description)
+        else:
+            row.facts = Facts(lacking=frozenset() if has_no_rows else None)
+
+    await edit_row(txn, place, edit)
 
 
-async def note_writer(txn: AsyncTransaction, writer: Description, stored: Stored) -> None:
-    """Let the catalog row remember a program that writes the table, and leaves the description as it is."""
-    key = writer.place.catalog_key
-    # The digest may be missing, because the first releases drop it when they write the catalog row.
-    await _note(txn, key, stored.digest, lambda memory: memory.after_write(stored.description, writer))
+def note_writer(row: CatalogRow, stored: Description, writer: Description, *, is_strict: bool) -> None:
+    """Let a catalog row remember a program that writes the table, and leaves the description as it is."""
+    row.memory = row.memory.after_write(stored, writer, is_strict=is_strict)
+    row.facts = row.facts.after_use(stored, writer, WRITES if is_strict else UNREVIEWED)
+    # A strict client notes its gaps only when it leaves one; see `rows.fewer_fields`.
+    if not is_strict:
+        row.facts = row.facts.with_gaps(row.facts.gaps(stored, writer))
 
 
 async def note_repair(backend: TxnBackend, description: Description, indexes: frozenset[str]) -> None:
@@ -72,36 +87,44 @@ async def note_repair(backend: TxnBackend, description: Description, indexes: fr
     await run_repeatable(backend, note)
 
 
-async def _note(txn: AsyncTransaction, key: bytes, digest: str, remember: Callable[[Memory], Memory]) -> None:
-    """Put the digest of the stored description and a new memory into the catalog row at `key`, if there is one."""
-    value = await txn.get(key)
+async def edit_row(txn: AsyncTransaction, place: Place, edit: Callable[[CatalogRow], None]) -> None:
+    """Let a function change the catalog row of a table, if there is one. Write it only if it has changed."""
+    value = await txn.get(place.catalog_key)
     if value is None:
         return
     row = CatalogRow.decode(value)
-    memory = remember(row.memory)
-    if (row.description, row.memory) != (digest, memory):
-        row.description, row.memory = digest, memory
-        await txn.put(key, row.encode())
+    edit(row)
+    if row != CatalogRow.decode(value):
+        await txn.put(place.catalog_key, row.encode())
 
 
 async def save_description(backend: TxnBackend, description: Description) -> bool:
     """Store a description, whatever the table had. Return whether it had another one or none.
 
-    Other programs notice the change within a lease.
+    Other programs notice the change within a lease. If it retires their fields, this waits until they have, because
+    a strict `migrate` keeps a field only if a writer has noted it again.
     """
     place = description.place
+    leases = Leases.of(backend, place.catalog_key)
 
-    async def save(txn: AsyncTransaction) -> bool:
+    async def save(txn: AsyncTransaction) -> tuple[bool, bool]:
         try:
             stored = await read_stored(txn, place)
         except SchemaError:
             stored = None
         if is_new := stored is None or not stored.is_of(description):
             await refuse_followed(txn, description.name, place.catalog_key)
+        retires = False
+        if stored is not None and stored.releases:
+            has_others = bool(CatalogRow.decode(await txn.get(place.catalog_key)).memory.undescribed)
+            retires = has_others or any(one.removed for one in Matching(stored.description, description).records)
         await write_description(txn, description, stored)
-        return is_new
+        return is_new, retires
 
     try:
-        return await run_repeatable(backend, save)
+        is_new, retires = await run_repeatable(backend, save)
     finally:
-        Leases.of(backend, place.catalog_key).revoke()
+        leases.revoke()
+    if retires:
+        await leases.outwait(backend)
+    return is_new

@@ -1,9 +1,9 @@
 """Compare a declaration with a catalog row: what a writer must maintain, and what a reader may use. No I/O.
 
 A writer maintains every live index of the catalog. If it does not declare one, or declares it otherwise, it follows the
-catalog's form, provided that the index consists of plain fields that its class has. Otherwise the index is *blocked*:
-the writer must take it out of use before it writes. A writer also maintains its declared indexes that are not live, so
-that unique values are checked among the rows that it writes.
+catalog's form, provided that the index consists of plain fields that its class has. A strict one also *borrows* the
+fields of other classes. Otherwise the index is *blocked*: it must be taken out of use before the write. A writer also
+maintains its declared indexes that are not live, so that unique values are checked among the rows that it writes.
 """
 
 from __future__ import annotations
@@ -14,9 +14,13 @@ from collections.abc import Callable, Mapping
 from typing import Any, NamedTuple
 
 from pytikv.model.catalog import groups
+from pytikv.model.catalog.borrowed import Borrowed, borrow
 from pytikv.model.catalog.index_forms import Form, described_index, difference, index_form, names_of, row_form, widened
 from pytikv.model.catalog.links import Link
 from pytikv.model.catalog.row import BUILDING, MISSING, READY, CatalogRow, marked_version, version_mark
+from pytikv.model.description.changes import Difference
+from pytikv.model.description.value import Description
+from pytikv.model.description.verdicts import needed_fields
 from pytikv.model.errors import SchemaError
 from pytikv.model.records.classes import Records
 from pytikv.model.records.codecs import RowCodec
@@ -71,10 +75,28 @@ class Duty(NamedTuple):
     """The tables that may refer to this one. `referrers` has their links."""
     is_copy: bool
     """Whether the table was restored under another name."""
+    borrowed: Mapping[str, Borrowed] = {}
+    """The indexes that a strict writer computes from stored values. They are not in `layout`."""
+    gaps: frozenset[str] = frozenset()
+    """The fields that every row stores so far, and that a strict writer may leave out; see `description.facts`."""
+    needed: tuple[Difference, ...] = ()
+    """The fields that a strict writer lacks, and that other programs need in a new row."""
+
+    @property
+    def indexes(self) -> Mapping[str, IndexSchema]:
+        """All indexes to maintain."""
+        if not self.borrowed:
+            return self.layout.schema.indexes
+        others = {name: one.layout.schema.indexes[name] for name, one in self.borrowed.items()}
+        return {**self.layout.schema.indexes, **others}
+
+    def layout_of(self, index: str) -> Layout:
+        """Return the layout that has one of the `indexes`."""
+        return self.borrowed[index].layout if index in self.borrowed else self.layout
 
     def covers(self, later: Duty) -> bool:
         """Tell whether writes that were made for this duty also fulfil a later one."""
-        mine, wanted = self.layout.schema.indexes, later.layout.schema.indexes
+        mine, wanted = self.indexes, later.indexes
         return (
             not later.blocked
             and not later.moved
@@ -275,6 +297,50 @@ class Declaration:
             children=self.children_in(row),
             is_copy=bool(row.original),
         )
+
+    def strict_duty(self, row: CatalogRow, duty: Duty, stored: Description, declared: Description) -> Duty:
+        """Add to the `duty` of a row what a strict writer does for the fields that its class lacks."""
+        lenders = [stored, *(its for _, its in reversed(row.facts.described(stored)))] if duty.blocked else []
+        borrowed = {name: one for name in duty.blocked if (one := self._borrowed(row, name, lenders))}
+        unique = {name for name, one in borrowed.items() if one.layout.schema.indexes[name].is_unique}
+        ready = {name for name in borrowed if row.indexes[name] == READY}
+        return duty._replace(
+            live=duty.live.union(borrowed),
+            ready=duty.ready | ready,
+            unsettled=duty.unsettled | (unique - ready),
+            blocked={name: why for name, why in duty.blocked.items() if name not in borrowed},
+            borrowed=borrowed,
+            gaps=row.facts.gaps(stored, declared),
+            needed=tuple(needed_fields([stored, *row.facts.other_services(stored)], row.facts, declared)),
+        )
+
+    def lost_indexes(self, row: CatalogRow, stored: Description, declared: Description) -> dict[str, str]:
+        """Return the indexes that some write of a strict client cannot maintain, each with the reason."""
+        duty = self.duty(row)
+        borrowed = self.strict_duty(row, duty, stored, declared).borrowed
+        kept = {name for name, one in borrowed.items() if one.takes_new_rows}
+        return {name: why for name, why in duty.blocked.items() if name not in kept}
+
+    def _borrowed(self, row: CatalogRow, name: str, lenders: list[Description]) -> Borrowed | None:
+        form = row.forms.get(name)
+        # If the class has all fields, it is their types that do not fit.
+        if not form or name in self.forms or self._all_names.issuperset(_names_in(form)):
+            return None
+        links = [link for link in row.links_of(self.schema.place) if link.is_served_by(form)]
+        known = [[not self._all_names.isdisjoint(names) for names in link.names] for link in links]
+        # The writer could change a part of such a reference, and not check it.
+        if any(any(parts) and not all(parts) for parts in known):
+            return None
+        for lender in lenders:
+            if found := borrow(name, form, lender, self.stored_names, row.renamed):
+                # Nobody would check the parent of a default.
+                defaults = [lender.fields[one].default for link in links for one in link.fields if one in lender.fields]
+                return found._replace(takes_new_rows=found.takes_new_rows and all(one == (None,) for one in defaults))
+        return None
+
+
+def _names_in(form: Form) -> list[str]:
+    return [*(field.removeprefix("-") for field in form["fields"]), *form.get("covers", ())]
 
 
 def _unique(indexes: Mapping[str, IndexSchema]) -> frozenset[str]:

@@ -93,6 +93,8 @@ class Leases:
         """How strict clients may use the table, by the digests of their descriptions; see `admission`."""
         self.doubts: dict[str, tuple[View | None, Any]] = {}
         """The `Doubt` of each admitted declaration that has one, and the view during which it was last confirmed."""
+        self.allowed: set[Hashable] = set()
+        """The writes that need a review and have had it; see `sharing`."""
         self.findings: weakref.WeakKeyDictionary[object, Any] = weakref.WeakKeyDictionary()
         """What `upgrade_proofs` has found out, for each declaration."""
         self.doubted: set[str] = set()
@@ -137,6 +139,7 @@ class Leases:
         self.last_value = value or self.last_value
         if value is None:
             self.admitted.clear()  # another release may create the table
+            self.allowed.clear()
         self._view = view = View(value, CatalogRow.decode(value), ts + lease(), generation)
         self._read_at_s = began_s
         return view

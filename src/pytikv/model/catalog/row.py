@@ -23,6 +23,7 @@ from typing import Any, Final
 from pytikv._pickles import loads_older_pickles
 from pytikv.model.catalog.index_forms import Form
 from pytikv.model.catalog.links import Link, place_in, place_text
+from pytikv.model.description.facts import Facts
 from pytikv.model.description.memory import Memory
 from pytikv.model.description.stored_form import without_empty
 from pytikv.model.storage.place import Place
@@ -33,6 +34,11 @@ LEAVING: Final = "leaving"
 MISSING: Final = "missing"
 _OPTIONAL: Final = ("began", "outdated", "upgraded", "renamed", "noted", "foreign")
 """The dicts of a row that are stored as they are, unless they are empty."""
+_SEAL: Final = "sealed"
+"""A member of `memory` with the digest of the description that the facts refer to.
+
+Earlier versions of pytikv keep no facts. They drop this member when they note a writer, which shows that they ran.
+"""
 
 
 def version_mark(version: int) -> str:
@@ -69,6 +75,7 @@ class CatalogRow:
         children: The tables that have links to this one.
         original: The name of the table that this one was restored from, until `apply` stores a link for it.
         unknown: Members that a later release wrote.
+        facts: What the rows can contain.
     """
 
     indexes: dict[str, str]
@@ -88,6 +95,7 @@ class CatalogRow:
     children: set[Place] = dataclasses.field(default_factory=set)
     original: str = ""
     unknown: dict[str, Any] = dataclasses.field(default_factory=dict)
+    facts: Facts = dataclasses.field(default_factory=Facts)
 
     @staticmethod
     def decode(value: bytes | None) -> CatalogRow:
@@ -97,7 +105,10 @@ class CatalogRow:
         indexes = held.pop("indexes", {}) | marks
         work = {name: bytes.fromhex(at) for name, at in held.pop("work", {}).items()}
         others = {name: held.pop(name, {}) for name in ("since", "rows", "forms", *_OPTIONAL)}
-        description, memory = held.pop("description", ""), Memory.decode(held.pop("memory", {}))
+        description, remembered = held.pop("description", ""), held.pop("memory", {})
+        memory = Memory.decode(remembered)
+        is_complete = remembered.get(_SEAL) == description and memory.has_room
+        others["facts"] = Facts.decode(held.pop("facts", {}), is_complete=is_complete)
         others["links"] = list(map(Link.decode, held.pop("links", ())))
         others["children"] = set(map(place_in, held.pop("children", ())))
         others["original"] = held.pop("original", "")
@@ -117,7 +128,8 @@ class CatalogRow:
             "versions": {str(marked_version(name)): state for name, state in states if marked_version(name)},
             **{name: getattr(self, name) for name in _OPTIONAL},
             "description": self.description,
-            "memory": self.memory.encode(),
+            "memory": self.memory.encode() | ({_SEAL: self.description} if self.facts.knows_rows else {}),
+            "facts": self.facts.encode(),
             "links": [link.encode() for link in self.links],
             "children": sorted(map(place_text, self.children)),
             "original": self.original,

@@ -43,6 +43,7 @@ from pytikv.model.catalog.leases import LeasedCondition, Leases, View
 from pytikv.model.catalog.linking import Linking
 from pytikv.model.catalog.links import Link
 from pytikv.model.catalog.row import MISSING, CatalogRow
+from pytikv.model.catalog.sharing import Sharing
 from pytikv.model.catalog.stored_links import read_links_to
 from pytikv.model.catalog.transitions import Transitions, is_empty
 from pytikv.model.catalog.upgrade_proofs import UpgradeProofs
@@ -65,6 +66,7 @@ class Catalog:
         self._schema = declaration.schema
         self.comparisons = Comparisons(declaration.layout, stored)
         self.admission = Admission(declaration, self.comparisons, self.forget_duty)
+        self.sharing = Sharing(declaration, self.comparisons, self.admission)
         self._readable: tuple[Callable[[], object], Leases, int, int] = (lambda: None, Leases(b""), 0, 0)
         """The backend of the last read, its leases, and `until` and `generation` of the view that allowed it."""
         self._proofs = UpgradeProofs(declaration, stored)
@@ -76,6 +78,8 @@ class Catalog:
             (declaration.rows, declaration.forms, declaration.version, declaration.upgrades_to, names)
         )
         self._last: tuple[bytes | None, Duty] = (None, declaration.duty(CatalogRow({}, {})))
+        self._writing: dict[bool, tuple[bytes | None, Duty]] = {}
+        """Like `_last`, for a strict writer and for another one. The row needed nothing more from that writer."""
 
     def add_link(self, link: Link, parent: Catalog) -> None:
         """Add a reference to the declarations of this table and its parent."""
@@ -88,6 +92,7 @@ class Catalog:
     def forget_duty(self) -> None:
         """Compute the duty again at the next write."""
         self._last = (None, self.declaration.duty(CatalogRow({}, {})))
+        self._writing = {}
 
     def duty_of(self, view: View) -> Duty:
         """Return what writers must maintain according to a view."""
@@ -95,6 +100,19 @@ class Catalog:
         if last[0] != view.value:
             last = self._last = (view.value, self.declaration.duty(view.row))
         return last[1]
+
+    async def writers_duty(self, backend: TxnBackend, view: View) -> Duty:
+        """Like `duty_of`, with what only a strict writer does."""
+        if not backend.config.strict:
+            return self.duty_of(view)
+        last = self._writing.get(True)
+        if last is not None and last[0] == view.value:
+            return last[1]
+        return await self._strict_duty(backend, view.row, self.duty_of(view))
+
+    async def _strict_duty(self, backend: TxnBackend, row: CatalogRow, duty: Duty) -> Duty:
+        stored = await self.comparisons.stored(backend, row)
+        return duty if stored is None else self.declaration.strict_duty(row, duty, stored, self.comparisons.declared)
 
     async def _view(self, backend: TxnBackend, moment: int) -> View:
         """Return a view that holds at a timestamp. Raises SchemaError if the table cannot find its rows."""
@@ -110,6 +128,8 @@ class Catalog:
         """Tell whether the declaration finds and understands the rows that a view describes."""
         await self.learn_upgrades(backend, view.row)
         await self.admission.renew(backend, view)
+        if backend.config.strict and view.row.renamed:
+            await self.comparisons.refuse_old_names(backend, view.row)
         return not self.duty_of(view).moved and not await self.comparisons.misread(backend, view)
 
     async def learn_upgrades(self, backend: TxnBackend, row: CatalogRow) -> None:
@@ -180,10 +200,11 @@ class Catalog:
         leases = Leases.of(backend, self.key)
         if self._identity not in leases.introduced or (backend.config.strict and not self.admission.lets_write(leases)):
             return None
-        view, (value, duty) = leases.cached(txn.start_ts), self._last
-        if view is None or value is None or view.value != value or duty.blocked or duty.moved or duty.new_groups:
+        view, last = leases.cached(txn.start_ts), self._writing.get(backend.config.strict)
+        if view is None or last is None or view.value != last[0]:
             return None
-        if value != self.comparisons.settled or (duty.unchecked and duty.unchecked != leases.unchecked):
+        duty = last[1]
+        if duty.moved or duty.new_groups or (duty.unchecked and duty.unchecked != leases.unchecked):
             return None
         if (duty.links or duty.children) and self._relations(duty) not in leases.linked:
             return None
@@ -205,9 +226,11 @@ class Catalog:
         if await self.comparisons.settle(backend, view):
             view = await self.load(backend)
         await self.admission.note_writer(backend, is_upkeep=is_upkeep)
-        while (duty := self.duty_of(view)).blocked:
-            await Transitions(self.declaration, backend).retire(lambda row: self.declaration.duty(row).blocked)
+        while (duty := await self.writers_duty(backend, view)).blocked:
+            await self.sharing.abandon(backend, duty.blocked)
             view = await self.load(backend)
+        if self.comparisons.is_settled(backend, view):
+            self._writing[backend.config.strict] = (view.value, duty)
         leases = Leases.of(backend, self.key)
         if (duty.links or duty.children) and self._relations(duty) not in leases.linked:
             await self._prepare_links(backend, duty, warns=not is_upkeep)
@@ -253,7 +276,10 @@ class Catalog:
         # Any other change of the row now conflicts with the transaction, so its guard needs no lease.
         guard = conditions_of(txn).pop(self, None)
         if isinstance(guard, _Guard):
-            guard.check(self.declaration.duty(row))
+            duty = self.declaration.duty(row)
+            if guard.duty.borrowed:
+                duty = await self._strict_duty(backend_of(txn), row, duty)
+            guard.check(duty)
 
     # --- readers ------------------------------------------------------------------------------------------------------
 
@@ -386,8 +412,19 @@ class _Guard(LeasedCondition):
 
     async def renew(self) -> None:
         view = await self._leases.view(self._backend, self.holds_until())
-        self.check(self._catalog.duty_of(view))
+        self.check(await self._catalog.writers_duty(self._backend, view))
+        # The migration may have passed the place of a row that this transaction adds.
+        if view.row.facts.began != self._view.row.facts.began and await self._leaves_gaps(view.row):
+            raise TransactionAborted(
+                f"a migration of table {self._catalog.declaration.schema.name!r} began while the transaction ran, so "
+                "it was rolled back: retry it"
+            )
         self._view = view
+
+    async def _leaves_gaps(self, row: CatalogRow) -> bool:
+        comparisons = self._catalog.comparisons
+        stored = await comparisons.stored(self._backend, row)
+        return stored is not None and bool(row.facts.gaps(stored, comparisons.declared))
 
     def check(self, duty: Duty) -> None:
         """Raise TransactionAborted if the writes do not fulfil a later duty."""

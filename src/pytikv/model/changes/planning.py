@@ -5,7 +5,7 @@ from __future__ import annotations
 import dataclasses
 import logging
 import math
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from typing import Any, Final
 
 from pytikv._moved import pickled_in
@@ -27,11 +27,10 @@ from pytikv.model.description.changes import AFTER, BEFORE, LATER, STOPPED, TIME
 from pytikv.model.description.differences import GROUP_MOVE, differences, stopped_queries
 from pytikv.model.description.evidence import Evidence
 from pytikv.model.description.matching import Matching
-from pytikv.model.description.memory import Memory
 from pytikv.model.description.misreads import misreads
 from pytikv.model.description.releases import Releases, first_digest, is_same_declaration
 from pytikv.model.description.stored_form import Stored, digest_of
-from pytikv.model.description.value import Description
+from pytikv.model.description.verdicts import Verdict
 from pytikv.model.errors import SchemaError
 from pytikv.model.records.fields import is_flat
 from pytikv.model.rows.expiry import time_at
@@ -109,7 +108,7 @@ async def plan_of(db: AsyncTransactionClient, table: Table[Any], sample: int | N
     is_used_strictly = is_strict(db) or bool(review.releases.known)
     if pace is not None and review.doubt is not None and is_used_strictly:
         sample = None  # `apply` ends the doubt, so no row may come back changed
-    planned = await _plan_of(plain, table, sample, pace, review)
+    planned = await _plan_of(plain, table, sample, pace, review, strict=is_strict(db))
     ignored = review.doubt.accepted_fields if review.doubt else ()
     changed_rows = {field: text for field, text in planned.changed_rows.items() if field not in ignored}
     planned = dataclasses.replace(planned, changed_rows=changed_rows, review=review.with_changed_rows(changed_rows))
@@ -156,9 +155,15 @@ def _with_finding(difference: Difference, *, rows_fit: bool) -> Difference:
 
 
 async def _plan_of(
-    db: AsyncTransactionClient, table: Table[Any], sample: int | None, pace: Pace | None, review: Review
+    db: AsyncTransactionClient,
+    table: Table[Any],
+    sample: int | None,
+    pace: Pace | None,
+    review: Review,
+    *,
+    strict: bool,
 ) -> Plan:
-    backend, catalog, releases = backend_of(db), table.rows.catalog, review.releases
+    backend, catalog = backend_of(db), table.rows.catalog
     stored = await _release_before(db, table)
     row = CatalogRow.decode(await snapshot_at(backend, None).get(catalog.key))
     try:
@@ -173,8 +178,11 @@ async def _plan_of(
 
     ready = {name for name, status in report.items() if status.state == "ready"}
     trial = Trial(table, ready, time_at(await now_ts(backend)), review.doubt)
-    before, memory = _baseline(table, releases, stored, row)
-    history = History(table, before, memory, trial.misfits)
+    verdict = None
+    if stored is not None:
+        verdict = Verdict(stored.description, row.facts.with_earlier(stored), table.description, has_unreviewed=False)
+    before = None if verdict is None else verdict.before
+    history = History(table, before, row.memory, trial.misfits)
     upgrades = UpgradeTrial(table, before)
     rows = Sample(db, table, sample)
     async for snapshot, page in rows.pages():
@@ -186,19 +194,26 @@ async def _plan_of(
         if sample is None and pace is not None and pace.rate is not None:
             await backend.rt.sleep(len(page) / pace.rate)
 
-    findings = _Findings(table, stored, row, report, trial, history, upgrades, links, rows.has_all_rows, releases)
+    blocked = catalog.declaration.duty(row).blocked
+    if strict and stored is not None:
+        blocked = catalog.declaration.lost_indexes(row, stored.description, table.description)
+    findings = _Findings(
+        table,
+        stored,
+        row,
+        report,
+        trial,
+        history,
+        upgrades,
+        links,
+        rows.has_all_rows,
+        review.releases,
+        verdict,
+        blocked,
+    )
     lost_fields = await history.lost_fields(await db.snapshot())
     migrates = not trial.has_damage and await _is_migration_due(db, findings, pace)
     return findings.plan(lost_fields, migrates=migrates)
-
-
-def _baseline(
-    table: Table[Any], releases: Releases, stored: Stored | None, row: CatalogRow
-) -> tuple[Description | None, Memory]:
-    """Return the description to compare with, if there is one, and the table's past."""
-    if stored is None:
-        return None, row.memory
-    return releases.baseline(table.description, stored, row.memory)
 
 
 async def _release_before(db: AsyncTransactionClient, table: Table[Any]) -> Stored | None:
@@ -252,6 +267,10 @@ class _Findings:
     links: LinkSteps
     has_all_rows: bool
     releases: Releases
+    verdict: Verdict | None
+    """None if the table has no description."""
+    blocked: Mapping[str, str]
+    """The indexes that a write may take out of use."""
 
     def plan(self, lost_fields: dict[str, str], *, migrates: bool) -> Plan:
         faults = self.trial.misfits.found(self.trial.seen) + self.links.misfits.found(self.trial.seen)
@@ -282,11 +301,10 @@ class _Findings:
 
     def _differences(self, misfits: set[str]) -> list[Difference]:
         declared, evidence = self.table.description, self._evidence()
-        if self.stored is None:
+        if self.stored is None or self.verdict is None:
             found = list(stopped_queries(None, declared, evidence))
         else:
-            before, _ = self.releases.baseline(declared, self.stored, self.row.memory)
-            found = [*differences(before, declared, evidence), *self._unknown_releases(self.stored)]
+            found = [*self.verdict.differences(evidence, differences), *self._unknown_releases(self.stored)]
         # One line for each kind of change is enough, and a row that does not fit says more than any.
         by_kind = {(one.change, one.name or one.reason): one for one in (*found, *self._found_in_sample())}
         return [one for one in by_kind.values() if one.change.verdict != "safe" and one.name not in misfits]
@@ -309,14 +327,14 @@ class _Findings:
         row, declaration = self.row, self.table.rows.catalog.declaration
         oldest = row.oldest_version(MAX_TIMESTAMP)
         in_use = [name for name, state in row.index_states.items() if state == READY]
-        blocked = declaration.duty(row).blocked
         wrong = [self.table.schema.indexes[name] for name, _ in self.trial.wrong_entries.found(self.trial.seen)]
-        before, memory = _baseline(self.table, self.releases, self.stored, row)
+        stored = None if self.stored is None else self.stored.description
         return Evidence(
-            memory=memory,
+            memory=row.memory,
             former_names=declaration.renames(row).keys() & row.renamed.keys(),
             oldest_version=oldest,
-            is_rewritten=before is not None and oldest > memory.reshaped_at(before),
+            is_rewritten=stored is not None and oldest > row.memory.reshaped_at(stored),
+            filled=() if stored is None else row.facts.filled_places(stored, self.table.description),
             has_all_rows=self.has_all_rows,
             has_rows=self.trial.seen > 0,
             lacking=self.history.lacking,
@@ -326,7 +344,7 @@ class _Findings:
             wrongly_covered={field for index in wrong for field in index.covering},
             unbuilt={name for name, status in self.report.items() if status.state != "ready"},
             changed={name: change for name in in_use if (change := declaration.change(row, name))},
-            blocked={name: blocked[name] for name in in_use if name in blocked},
+            blocked={name: self.blocked[name] for name in in_use if name in self.blocked},
         )
 
     def _found_in_sample(self) -> Iterator[Difference]:
@@ -403,11 +421,12 @@ class _Findings:
         """A new index can be built early if the release before can maintain it. Its queries then work at once."""
         if self.report[name].state == "changed":
             return STOPPED
-        if self.stored is None or name in self.stored.description.indexes or not self._is_plain(name):
+        if self.stored is None or self.verdict is None:
+            return AFTER
+        if name in self.stored.description.indexes or not self._is_plain(name):
             return AFTER
         index, fields = self.table.schema.indexes[name], self.table.rows.records.fields
-        before, _ = self.releases.baseline(self.table.description, self.stored, self.row.memory)
-        matches = Matching(before, self.table.description).fields
+        matches = Matching(self.verdict.before, self.table.description).fields
         kept = {one.name for one in matches if one.old.name == one.new.name and not one.unmatched}
         is_known = kept >= {*index.fields, *index.covering} and all(is_flat(fields[one].hint) for one in index.covering)
         return BEFORE if is_known and may_write_early else AFTER

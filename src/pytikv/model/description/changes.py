@@ -45,6 +45,8 @@ class Change(enum.Enum):
     NUMBER_CHANGED = "change the number or stored name of a field", "unsafe"
     TYPE_CHANGED = "change a type", "unsafe"
     NONE_ALLOWED = "allow None", "unsafe"
+    NONE_REMOVED = "no longer allow None", "unsafe"
+    KEY_NARROWED = "no longer allow None in the key", "safe"
     LIMIT_CHANGED = "change a constraint", "unsafe"
     MEMBER_ADDED = "append a member to an enumeration", "unsafe"
     MEMBER_REMOVED = "remove a member", "unsafe"

@@ -191,11 +191,16 @@ def stopped_queries(stored: Description | None, declared: Description, evidence:
             yield Difference(Change.INDEX_CHANGED, name, reason)
     for name, why in evidence.blocked.items():
         if name not in declared.indexes and (stored is None or name in stored.indexes):
-            reason = (
-                f"this release cannot maintain the index ({why}), so its first write stops the queries of the release "
-                "before. First deploy one that does not query it"
-            )
-            yield Difference(Change.INDEX_ABANDONED, name, reason)
+            yield abandoned_index(name, why)
+
+
+def abandoned_index(name: str, why: str) -> Difference:
+    """Return the difference of a release that cannot maintain an index in use."""
+    reason = (
+        f"this release cannot maintain the index ({why}), so its write stops the queries of the release before. First "
+        "deploy one that does not query it"
+    )
+    return Difference(Change.INDEX_ABANDONED, name, reason)
 
 
 def _index_form(description: Description, name: str) -> object:

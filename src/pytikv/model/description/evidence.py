@@ -24,6 +24,8 @@ class Evidence(NamedTuple):
     """A version that all rows are known to have reached."""
     is_rewritten: bool = False
     """Whether all rows were written after the stored description got its newest field."""
+    filled: Collection[Place] = ()
+    """The fields that the catalog knows to be in every row."""
     has_all_rows: bool = False
     """Whether the sample was the whole table."""
     has_rows: bool = True
@@ -46,7 +48,8 @@ class Evidence(NamedTuple):
 
     def all_rows_store(self, record: str, stored_name: str) -> bool:
         """Tell whether every row is known to store this field of the stored description."""
-        return (record, stored_name) not in self.lacking and (self.has_all_rows or self.is_rewritten)
+        place = (record, stored_name)
+        return place not in self.lacking and (self.has_all_rows or self.is_rewritten or place in self.filled)
 
 
 def way_to_rewrite(declared: Description) -> str:

@@ -179,7 +179,9 @@ class _Judge:
             yield reused
 
         yield from self._of_members(field)
-        if _only_gains_none(field):
+        if _differs_by_none(field, field.new, field.old):
+            yield self._without_none(field)
+        elif _differs_by_none(field, field.old, field.new):
             reason = f"{self._types_text(field)}: the release before cannot read None, so write it only later"
             yield Difference(Change.NONE_ALLOWED, name, reason)
         elif field.unmatched:
@@ -189,6 +191,12 @@ class _Judge:
         if self._stored.has_meanings:
             for pair in field.arms:
                 yield from _of_words(name, *pair)
+
+    def _without_none(self, field: FieldMatch) -> Difference:
+        if not field.record.path and any(part.field == field.name for part in self._declared.key):
+            return Difference(Change.KEY_NARROWED, field.name)
+        reason = f"{self._types_text(field)}, so rows with None cannot be read: first backfill them"
+        return Difference(Change.NONE_REMOVED, field.name, reason)
 
     def _types_text(self, field: FieldMatch) -> str:
         return f"its type was {_type_text(self._stored, field.old)} and is now {_type_text(self._declared, field.new)}"
@@ -221,7 +229,10 @@ class _Judge:
         if all(self._evidence.all_rows_store(*place) for place in places):
             return Difference(Change.DEFAULT_UNUSED, name)
         rewrite = way_to_rewrite(self._declared)
-        advice = f"with the old default, first backfill the field and then accept this step, or {rewrite}"
+        advice = (
+            "with the old default, first run migrate as a strict client, or backfill the field and then accept this "
+            f"step, or {rewrite}"
+        )
         if not any(place in self._evidence.lacking for place in places):
             advice += ". If all rows have the field, accept this step"
         if old.default and new.default and any(_stored_as(arm) in _OF_THE_MOMENT for arm in arms_of(new.schema)):
@@ -263,10 +274,10 @@ def _validates_default(record: Schema, field: FieldDescription) -> bool:
     return is_marked or "setting validate_default" in record.get(CODE, {})
 
 
-def _only_gains_none(field: FieldMatch) -> bool:
-    """Tell whether a field has its former type, or None. In protobuf, that turns a stored default into None."""
-    before, after = arms_of(field.old.schema), arms_of(field.new.schema)
-    return field.unmatched == [field.new.schema] and after == [*before, NULL] and not field.new.number
+def _differs_by_none(field: FieldMatch, narrow: FieldDescription, wide: FieldDescription) -> bool:
+    """Tell whether one side of a field allows the other's type, or None. In protobuf, a default would become None."""
+    is_alike = arms_of(wide.schema) == [*arms_of(narrow.schema), NULL]
+    return field.unmatched == [field.new.schema] and is_alike and not field.new.number
 
 
 def _forbids(record: Schema) -> bool:

@@ -82,8 +82,16 @@ class Memory(NamedTuple):
             return noted
         return noted | recoded_indexes(Matching(stored, declared))
 
-    def after_write(self, stored: Description, writer: Description) -> Memory:
-        """Return the memory after a write by a program whose description differs from the stored one."""
+    @property
+    def has_room(self) -> bool:
+        """Whether `writers` would show a further program."""
+        return len(self.writers) < _MAX_WRITERS
+
+    def after_write(self, stored: Description, writer: Description, *, is_strict: bool = False) -> Memory:
+        """Return the memory after a write by a program whose description differs from the stored one.
+
+        A strict one is not among the `writers`, because `releases` has it.
+        """
         matching = Matching(stored, writer)
         added = [(one.old_name, [field.identity for field in one.added]) for one in matching.records]
         pairs, renames = matching.top.pairs, stored.renames
@@ -94,7 +102,7 @@ class Memory(NamedTuple):
             upgrades=self.upgrades.union(writer.upgrades),
             undescribed=_joined([*self.undescribed.items(), *added, (TOP, new_names)]),
             ignores_expiry=self.ignores_expiry or (stored.expires is not None and expiry != [writer.expires]),
-            writers=self.writers | {digest_of(writer)} if len(self.writers) < _MAX_WRITERS else self.writers,
+            writers=self.writers | {digest_of(writer)} if self.has_room and not is_strict else self.writers,
             recoded=self.recoded | recoded_indexes(matching),
             members=self._members_after(matching),
             upgrade_code={**writer.upgrade_code, **self.upgrade_code},
@@ -153,6 +161,14 @@ class Memory(NamedTuple):
             reshaped = stored.version
         retired = self._retired_after(matching, self.undescribed)
         return kept._replace(retired=retired, former_members=self._former_members(matching), reshaped=reshaped)
+
+    def seen_from(self, before: Description, stored: Description, others: Iterable[Description]) -> Memory:
+        """Return the memory for a comparison with another class than the stored one: what it lacks is retired."""
+        retired: list[tuple[str, Iterable[str]]] = [*self._retired_after(Matching(stored, before), {}).items()]
+        for other in others:
+            records = Matching(other, before).records
+            retired += [(one.new_name, one.old_fields.keys() - one.new_fields.keys()) for one in records]
+        return self._replace(retired=_joined(retired))
 
     def removed_names(self, stored: Description, declared: Description) -> Names:
         """Return the retired names that a declaration does not store, by the names of its records."""

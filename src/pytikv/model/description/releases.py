@@ -1,7 +1,6 @@
 """The releases that strict clients have run on a table, and the steps that were accepted for them. No I/O.
 
-This is the member `releases` of the stored description. With it, a release that has run is never refused later, and the
-next one is compared with it even if nobody runs `apply`.
+This is the member `releases` of the stored description. With it, a release that has run is never refused later.
 
 Any fingerprint may change with the version of Python, whose bytecode shows what a function uses, and those of
 annotations and settings with the versions of pydantic and SQLModel. These are called *tools* here. So a release is also
@@ -62,7 +61,7 @@ def is_same_declaration(stored: Stored, declared: Description) -> bool:
     # If `--tables` named a file, that version saw fewer helpers. Only the digests of their source can be repeated.
     of_file = digest_of(_with_part(declared, lambda parts: parts.first_of_file))
     of_module = digest_of(_with_part(declared, lambda parts: parts.first_source))
-    return of_file != of_module and of_file == digest_of(by_source(stored.description))
+    return of_file != of_module and of_file == source_digest(stored.description)
 
 
 def _with_part(description: Description, part: Callable[[Parts], str]) -> Description:
@@ -73,8 +72,9 @@ def _with_part(description: Description, part: Callable[[Parts], str]) -> Descri
     return _edited(description, edit)
 
 
-def _is_same_source(one: Description, other: Description) -> bool:
-    return digest_of(by_source(one)) == digest_of(by_source(other))
+def source_digest(description: Description) -> str:
+    """Return a digest that is the same in all processes of one release."""
+    return digest_of(by_source(description))
 
 
 def by_labels(description: Description) -> Description:
@@ -93,10 +93,11 @@ def _edited(description: Description, edit: Callable[[Fingerprints], Fingerprint
 
     held = json.loads(encode(description), object_hook=edited)
     held["code"] = edit(description.code)
-    return _decoded(held, description.place)
+    return described_by(held, description.place)
 
 
-def _decoded(held: Mapping[str, Any], place: Place) -> Description:
+def described_by(held: Mapping[str, Any], place: Place) -> Description:
+    """Decode a description that is a part of some other JSON. Raises SchemaError if it is damaged."""
     return decode(json.dumps(held).encode(), place).description
 
 
@@ -151,23 +152,6 @@ def _predecessors(
     return others if len(now) < len(before) and now.isdisjoint(before) else []
 
 
-class Baseline(NamedTuple):
-    """A description to compare with, and the table's past at its time."""
-
-    description: Description
-    memory: Memory
-
-    @staticmethod
-    def decode(held: Mapping[str, Any], place: Place) -> Baseline:
-        """Read an element of the member `newest`."""
-        return Baseline(_decoded(held["description"], place), Memory.decode(held["memory"]))
-
-    def encode(self) -> dict[str, Any]:
-        """Return the element to store."""
-        memory = json.dumps(self.memory.encode(), default=sorted)
-        return {"description": json.loads(encode(self.description)), "memory": json.loads(memory)}
-
-
 class Releases(NamedTuple):
     """All that is known about the strict use of one table."""
 
@@ -175,46 +159,19 @@ class Releases(NamedTuple):
     """In the order of their first use."""
     adopted: frozenset[str] = frozenset()
     """The digests of the descriptions that had written rows before the first strict writer."""
-    newest: tuple[Baseline, ...] = ()
-    """The last two releases that have written as strict clients since a description was stored."""
-    reader: Description | None = None
-    """The description of the newest release, if that has only read. Rows have had the defaults of its new fields."""
 
     @staticmethod
     def of(stored: Stored) -> Releases:
         """Decode the member of a stored description. Raises SchemaError if it is damaged."""
         held, place = stored.releases, stored.description.place
         try:
-            known = tuple(map(Release.decode, held.get("known", ())))
-            newest = tuple(Baseline.decode(one, place) for one in held.get("newest", ()))
-            reader = _decoded(held["reader"], place) if held.get("reader") else None
-            return Releases(known, frozenset(held.get("adopted", ())), newest, reader)
+            return Releases(tuple(map(Release.decode, held.get("known", ()))), frozenset(held.get("adopted", ())))
         except (ValueError, TypeError, LookupError, AttributeError) as error:
             raise SchemaError(f"table {place.name!r} has a damaged list of releases ({error!r})") from error
 
     def encode(self) -> dict[str, Any]:
         """Return the member to store."""
-        return {
-            "known": [one._asdict() for one in self.known],
-            "adopted": sorted(self.adopted),
-            "newest": [one.encode() for one in self.newest],
-            "reader": None if self.reader is None else json.loads(encode(self.reader)),
-        }
-
-    def baseline(self, declared: Description, stored: Stored, memory: Memory) -> Baseline:
-        """Return the release that a declaration follows. `memory` is the catalog's.
-
-        A declaration that has begun to write still follows the one before it, which may run beside it.
-        """
-        if not self.newest:
-            return Baseline(stored.description, memory)
-        *earlier, last = self.newest
-        if not _is_same_source(last.description, declared):
-            return last
-        if not earlier:
-            return Baseline(stored.description, memory)
-        before, past = earlier[-1]
-        return Baseline(before, past.after_write(before, declared))
+        return {"known": [one._asdict() for one in self.known], "adopted": sorted(self.adopted)}
 
     def same_as(self, release: Release) -> list[Release]:
         """Return the known releases that have the declaration of this one."""
@@ -247,7 +204,7 @@ class Releases(NamedTuple):
 
     def comparable(self, before: Description, release: Release) -> Reduction:
         """Return the function that keeps those fingerprints of a description which a release can be compared with."""
-        code = digest_of(by_source(before))
+        code = source_digest(before)
         runs = [one for one in self.known if one.code == code]
         if any(map(release.has_tools_of, runs)):
             return by_source
@@ -264,39 +221,30 @@ class Releases(NamedTuple):
         known = [new if one is own else one for one in self.known] if own else [*self.known, new]
         return self._replace(known=tuple(known[-_MAX_RELEASES:]))
 
-    def after_use(self, release: Release, declared: Description, use: str, stored: Stored, memory: Memory) -> Releases:
+    def after_use(self, release: Release, use: str, memory: Memory) -> Releases:
         """Return the state after a release has been let in to read or to write."""
         own = self._entry(release)
         if own is not None and own.use in (use, WRITES):
             return self
-        has_run = self.has_run(release, stored, memory)
-        older, newer = self._around(release, has_run)
         new = release._replace(use=use, accepted=tuple(sorted(self.accepted(release))))
-        known = tuple(one for one in (*older, new, *newer) if one is not own)[-_MAX_RELEASES:]
-        after = self._replace(known=known, adopted=self._adopted(memory))
-        if use != WRITES:
-            return after if has_run else after._replace(reader=declared)
-        if release.digest in stored.earlier or any(one.use == WRITES for one in newer):
-            return after
-        if self.reader is not None and _is_same_source(self.reader, declared):
-            after = after._replace(reader=None)
-        return after._replace(newest=self._newest_with(declared, stored, memory))
+        known = [*(one for one in self.known if one is not own), new]
+        return Releases(tuple(known[-_MAX_RELEASES:]), self._adopted(memory))
 
-    def _newest_with(self, writer: Description, stored: Stored, memory: Memory) -> tuple[Baseline, ...]:
-        if _is_same_source(stored.description, writer):
-            return ()
-        if self.newest and _is_same_source(self.newest[-1].description, writer):
-            return self.newest
-        before, past = self.baseline(writer, stored, memory)
-        return (*self.newest[-1:], Baseline(writer, past.after_storing(before, writer)))
+    def after_restore(self, replaced: Releases) -> Releases:
+        """Return the state of a restored table that takes the place of one with other releases.
 
-    def _around(self, release: Release, has_run: bool) -> tuple[tuple[Release, ...], tuple[Release, ...]]:
-        """Return the releases before and after one. A rollback keeps its place, so it does not count as the newest."""
-        if not has_run:
-            return self.known, ()
-        same = self.same_as(release)
-        end = max((at + 1 for at, one in enumerate(self.known) if one.use and one in same), default=0)
-        return self.known[:end], self.known[end:]
+        A release that came after the backup is compared with the restored rows. So it gets its own reviews, and those
+        of the releases that led to it.
+        """
+        restored, reviewed = self, set[str]()
+        for release in replaced.known:
+            if (own := self._entry(release)) is not None and own.use:
+                continue
+            if names := reviewed.union(release.accepted):
+                restored = restored.after_accepting(release._replace(use=""), names)
+            if release.use:
+                reviewed.update(release.accepted)
+        return restored
 
     def _entry(self, release: Release) -> Release | None:
         return next((one for one in self.known if one.code == release.code and one.has_tools_of(release)), None)

@@ -65,7 +65,7 @@ def _risky(found: list[Difference], declared: Description) -> Iterator[Differenc
 
 def _is_harmless(difference: Difference, declared: Description) -> bool:
     # These rows raise RowError too, but a search by key or index passes them without a read.
-    if difference.change is Change.MEMBER_REMOVED:
+    if difference.change in (Change.MEMBER_REMOVED, Change.NONE_REMOVED):
         return not _is_searched(difference.name.partition(".")[0], declared)
     # Reads compare their records with the rows. But a hook of the class itself may also compute index entries.
     if difference.change is Change.READING_CHANGED:

@@ -17,6 +17,7 @@ from pytikv.model.catalog.duties import Declaration
 from pytikv.model.catalog.table_catalog import Catalog
 from pytikv.model.errors import RowError
 from pytikv.model.rows.expiry import Expiry, is_expired, rely_on, time_of
+from pytikv.model.rows.fewer_fields import BorrowedEntries, Gaps
 from pytikv.model.rows.former_keys import FormerKeys, may_have_former_keys
 from pytikv.model.rows.ids import Ids
 from pytikv.model.rows.indexes import Indexes, UncheckedValues, UniqueValues, UnsettledValues
@@ -64,6 +65,8 @@ class Rows(Generic[R]):
         participants = (
             None if ids is None else Ids(ids, schema, records, revision),
             self._former_keys,
+            Gaps(self.catalog),
+            BorrowedEntries(self.catalog),
             Indexes(),
             self._expiry,
             None if revision is None else Revisions.declared(revision, schema, records),

@@ -73,6 +73,8 @@ class Write(Generic[R]):
     """Returns further changes for an old record, or None to leave its row alone."""
     version = 0
     """The lowest version that an update stores."""
+    trim: Callable[[bytes], bytes] | None = None
+    """Takes retired fields out of each value that an update stores. No index may contain them."""
     judges_expiry = True
     if_expired: bool | None = None
     """Limits an update or delete to the rows that are expired (True), or are not (False)."""
@@ -142,7 +144,7 @@ class Write(Generic[R]):
 
     def owner(self, index: str, key: bytes, value: bytes) -> bytes:
         """Return the encoded key of an entry's row. It is empty if the entry cannot be read."""
-        layout = self.duty.layout
+        layout = self.duty.layout_of(index)
         try:
             return layout.encoded_key(layout.read_entry(layout.schema.indexes[index], key, value)[0])
         except RowError:
@@ -194,6 +196,9 @@ def revise(write: Write[R], rules: Iterable[Rule]) -> list[NewRow[R]]:
         for row, new in write.written():
             assert row.old is not None
             encoder.suit_other_releases(row.old, new, write.seen, duty)
+    if write.trim is not None:
+        for row, new in write.written():
+            new.puts.update((place, write.trim(new.puts[place])) for place in encoder.stored.places(row.encoded_key))
     if duty.layout is not encoder.layout:
         follow_duty(write)
     return requested

@@ -27,6 +27,7 @@ from pytikv.model.rows.old_entries import OldEntries
 from pytikv.model.rows.participants import Participant
 from pytikv.model.rows.pending import Pending
 from pytikv.model.storage.layout import Entry, given_key
+from pytikv.model.storage.stored_rows import StoredRow
 from pytikv.settings.strictness import Hazard, report
 
 
@@ -49,7 +50,7 @@ class Indexes(Participant):
     allows_plain_rows = True
 
     def takes_part(self, duty: Duty) -> bool:
-        return bool(duty.layout.schema.indexes)
+        return bool(duty.indexes)
 
     def keys(self, write: Write[Any]) -> list[bytes]:
         if write.is_pessimistic or write.kind == DELETE:
@@ -61,6 +62,11 @@ class Indexes(Participant):
     async def read_more(self, write: Write[Any], pending: Pending) -> None:
         old = [row.old for row in write.rows if row.old is not None]
         before = await OldEntries(write, pending).of(old) if old else {}
+        for index in write.duty.borrowed.values() if old else ():
+            # The records of the rows lack the fields of this index.
+            bare = [StoredRow(row.key, row.encoded_key, row.row_key, row.values[:1]) for row in old]
+            for row_key, entries in (await OldEntries(write, pending, index).of(bare)).items():
+                before[row_key] += entries
         for row in write.rows:
             row.compare(before.get(row.row_key, ()))
         if write.is_serializable:
@@ -104,7 +110,7 @@ class UniqueValues(Participant):
     allows_plain_rows = True
 
     def takes_part(self, duty: Duty) -> bool:
-        return any(index.is_unique for index in duty.layout.schema.indexes.values())
+        return any(index.is_unique for index in duty.indexes.values())
 
     def decide(self, write: Write[Any]) -> None:
         freed: set[bytes] = set()
@@ -178,6 +184,8 @@ async def _is_stale(write: Write[Any], pending: Pending, entry: Entry) -> bool:
     Such an entry remains if a program changes or deletes the row while the index is missing.
     """
     layout, stored = write.duty.layout, write.encoder.stored
+    if entry.index_name in write.duty.borrowed:
+        layout, stored, _ = write.duty.borrowed[entry.index_name]
     owner = write.owner(entry.index_name, entry.key, write.seen[entry.key] or b"")
     place = layout.row_key(owner)
     value = owner and (await pending.read([place])).get(place)

@@ -8,6 +8,7 @@ from typing import Any
 
 from pytikv.client.txn.for_tables.access import backend_of, snapshot_at
 from pytikv.client.txn.snapshot import AsyncSnapshot
+from pytikv.model.catalog.borrowed import Borrowed
 from pytikv.model.rows.changes import Write
 from pytikv.model.rows.drift import Drift, drift_of, with_record
 from pytikv.model.rows.new_rows import MAX_KEY, SURELY_STORABLE
@@ -17,18 +18,21 @@ from pytikv.model.storage.stored_rows import StoredRow
 
 
 class OldEntries:
-    """The search of one write."""
+    """The search of one write, in the layout of its duty or in one `borrowed` index."""
 
-    def __init__(self, write: Write[Any], pending: Pending) -> None:
+    def __init__(self, write: Write[Any], pending: Pending, borrowed: Borrowed | None = None) -> None:
         self._txn, self._read = pending.txn, pending.read
         self._rows, self._stored = write.encoder, write.encoder.stored
         self._duty, self._layout, self._owner = write.duty, write.duty.layout, write.owner
+        self._can_drift = write.encoder.can_drift
+        if borrowed is not None:
+            self._layout, self._stored, self._can_drift = borrowed.layout, borrowed.stored, False
 
     async def of(self, rows: Sequence[StoredRow]) -> dict[bytes, list[Entry]]:
         """Return the entries that stored rows have, by the stored keys of the rows."""
         entries: dict[bytes, list[Entry]] = {}
         guessed, drifted = [], []
-        can_drift = self._rows.can_drift
+        can_drift = self._can_drift
         if can_drift:
             rows = await self._with_records(rows)
         for row, held in zip(rows, await self._stored.held(self._read, self._layout, rows), strict=True):
@@ -37,7 +41,7 @@ class OldEntries:
                 guessed.append((row, held.unknown))
             elif can_drift and any(drift := drift_of(self._rows, self._layout, row)):
                 drifted.append((row, drift))
-        if len(self._duty.ready) < len(self._layout.schema.indexes):
+        if not self._duty.ready.issuperset(self._layout.schema.indexes):
             await self._leave_out_refused(entries)
         if drifted:
             guessed += await self._follow_drift(drifted, entries)

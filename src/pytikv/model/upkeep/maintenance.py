@@ -36,6 +36,7 @@ from pytikv.model.storage.walk import Found, Pace, Progress, Walk, repeatable
 from pytikv.model.upkeep.builds import Build
 from pytikv.model.upkeep.checks import CheckReport, Problem
 from pytikv.model.upkeep.claims import Claims
+from pytikv.model.upkeep.settled_fields import SettledFields
 from pytikv.model.upkeep.table_job import TableJob, note_position, revise
 from pytikv.settings.strictness import Hazard, report
 
@@ -103,6 +104,10 @@ class Maintenance(TableJob):
             )
         marks = self._declaration.marks
         view = await self._catalog.load(self._backend)
+        fields = None
+        if self._is_strict and not keeps_unknown:
+            # Other programs may use some of the unknown fields, so this decides which of them go.
+            fields, keeps_unknown = SettledFields(self._db, self._rows, self._pace, None), True
         removed_groups = () if keeps_unknown or not version else self._declaration.duty(view.row).other_groups
         removed_names = {} if keeps_unknown else await self._removed_names(view.row)
         began = await self._transitions.begin(marks) if marks else {}
@@ -113,6 +118,8 @@ class Maintenance(TableJob):
             old = self._stored.all_at({key: value for key, value in found if self._is_older(key, value)})
             changed = await self._rewrite(txn, old, convert, keeps_unknown)
             tidied = await self._tidy(txn, found, removed_names, removed_groups)
+            if fields is not None:
+                tidied |= await fields.step(txn, found)
 
             def edit(row: CatalogRow) -> None:
                 row.upgraded |= dict.fromkeys(sorted(changed), upgrades_to)
@@ -124,9 +131,13 @@ class Maintenance(TableJob):
             return len(tidied.union(row.row_key for row in old))
 
         after = (await self._db.run(self._catalog.read)).work.get(work)
+        if fields is not None:
+            await fields.begin(is_continued=after is not None)
         again = None if self._schema.is_text else step
         walk = Walk(self._db, self._pace, self._on_progress)
         progress = await walk.run(self._layout.ranges(None), step, after, again)
+        if fields is not None:
+            await fields.finish()
         if began:
             await self._transitions.finish(began)  # does nothing if an older release has written meanwhile
         if mark not in began:
@@ -187,11 +198,7 @@ class Maintenance(TableJob):
         """Return the names of the removed fields, if this release is known to be the newest."""
         comparisons = self._catalog.comparisons
         stored = await comparisons.stored(self._backend, row)
-        if stored is None or self._schema.is_text:
-            return {}
-        # No put of a strict client deletes such a field, so there a migration does it also after `apply`.
-        is_applied = self._is_strict and row.description == comparisons.digest
-        if stored.version >= self._declaration.version and not is_applied:
+        if stored is None or self._schema.is_text or stored.version >= self._declaration.version:
             return {}
         return row.memory.removed_names(stored, comparisons.declared)
 

@@ -193,6 +193,9 @@ class TableUpkeep(Generic[R]):
         store a version, so each call converts all of them. A rewritten row loses the fields and groups that the class
         no longer has. On a cluster it first waits about 2 s, until all programs have noticed the migration.
 
+        A strict client deletes only the fields that `apply` has retired, and that no program has written since. It also
+        stores the defaults that rows lack, after which these defaults may change.
+
         `jobs` and `rate` are those of `build_index`. With text keys, `convert` needs one job.
         """
         return self._maintain("migrate", db, Pace(batch, jobs, rate), on_progress, lambda job: job.migrate(convert))

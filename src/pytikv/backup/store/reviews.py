@@ -1,0 +1,52 @@
+"""Keeps a restore from taking reviews back from the releases that run on the tables which it replaces."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from typing import Any
+
+from pytikv.backup.plan.table_search import all_tables
+from pytikv.backup.plan.tables import Move
+from pytikv.backup.spans import Span, of_kind
+from pytikv.backup.store.marking import write_options
+from pytikv.backup.store.stores import Store, patiently, write_all
+from pytikv.client.txn.blocking.client import Transaction
+from pytikv.model.catalog.restored_reviews import set_aside, with_reviews
+from pytikv.model.upkeep.footprint import Place
+
+
+class Reviews:
+    """The reviews in the way of one run, which writes the tables of `moves`, or without them all keys in `spans`."""
+
+    def __init__(self, store: Store, spans: Sequence[Span], moves: Sequence[Move]) -> None:
+        self._store = store
+        self._spans = of_kind("txn", spans)
+        self._moves = moves
+        self._kept: dict[Place, Mapping[str, Any]] = {}
+
+    def before(self) -> None:
+        """Call this before the first change."""
+        places = [move.restored.place for move in self._moves]
+        places = places or [table.place for span in self._spans for table in all_tables(self._store.scan, span)]
+
+        def keep(txn: Transaction) -> None:
+            for place in places:
+                values = txn.batch_get([place.catalog_key, place.description_key])
+                self._kept[place], changes = set_aside(place, values)
+                # Only the restore of a table leaves its catalog row in place until the end.
+                if self._moves:
+                    write_all(txn, changes)
+
+        if places:
+            patiently(lambda: self._store.txn.run(keep, **write_options()))
+
+    def after(self) -> None:
+        """Call this when the run has removed its marker, since its last check must find what the backup has."""
+
+        def add(txn: Transaction) -> None:
+            for place, releases in self._kept.items():
+                if releases and (description := txn.get(place.description_key)) is not None:
+                    txn.put(place.description_key, with_reviews(place, description, releases))
+
+        if any(self._kept.values()):
+            patiently(lambda: self._store.txn.run(add, **write_options()))

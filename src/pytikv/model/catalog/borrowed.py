@@ -1,0 +1,107 @@
+"""Compute the entries of a plain index from stored values, for a writer whose class lacks one of its fields. No I/O.
+
+The writer borrows the types from the description of a class that has the fields, and makes a small class of them.
+"""
+
+from __future__ import annotations
+
+import dataclasses
+import functools
+import operator
+import types
+from collections.abc import Collection, Mapping
+from typing import Any, NamedTuple
+
+from pytikv.model.catalog.index_forms import Form, described_index
+from pytikv.model.description.field_types import NULL, Schema, scalar_in
+from pytikv.model.description.stored_form import parts_of
+from pytikv.model.description.value import Description
+from pytikv.model.errors import SchemaError
+from pytikv.model.records.classes import Records
+from pytikv.model.records.codecs import RowCodec
+from pytikv.model.records.kinds import records_of
+from pytikv.model.records.renames import to_fields
+from pytikv.model.storage.layout import Layout
+from pytikv.model.storage.stored_rows import StoredRows
+from pytikv.model.storage.table_schema import TableSchema
+from pytikv.model.storage.text_layout import declared_layout
+
+
+class Borrowed(NamedTuple):
+    """One index, with the layout and the rows of a class that has only its fields and the key."""
+
+    layout: Layout
+    stored: StoredRows[Any]
+    takes_new_rows: bool
+    """Whether the index can hold any number of rows that lack the fields which the writer lacks."""
+
+
+def borrow(
+    name: str, form: Form, lender: Description, own: Collection[str], renames: Mapping[str, str]
+) -> Borrowed | None:
+    """Return an index of the catalog with the types of a description, or None if they do not give its entries.
+
+    `own` has the stored names of the writer's fields, and `renames` those of all releases.
+    """
+    renamed = to_fields(renames, lender.fields) | dict(lender.renamed)
+    listed = [*(part.field for part in parts_of(form["fields"])), *form.get("covers", ())]
+    used = [renamed.get(field, field) for field in listed]
+    # A write reads only the groups of its own class.
+    if any(field not in lender.fields or lender.group_of(field) for field in used):
+        return None
+    names = tuple(dict.fromkeys([*(part.field for part in lender.key), *used]))
+    is_text = lender.keys == "text"
+    try:
+        records: Records[Any] = records_of(_class_of(lender, names), lender.name, lender.codec)
+        old_names = {old: new for old, new in lender.renamed.items() if new in names}
+        codec = RowCodec(records, lender.codec, renamed=old_names, compress=lender.compress, plain=is_text)
+        schema = TableSchema(lender.name, lender.key, {}, {}, names, lender.shards, is_text, lender.prefix, None)
+        index = described_index(name, form, schema, records, renamed)
+        if isinstance(index, str):
+            return None
+        layout = declared_layout(dataclasses.replace(schema, indexes={name: index}), records, codec)
+    except (SchemaError, TypeError, ValueError):
+        return None
+
+    lacking = [field for field in map(lender.fields.__getitem__, used) if field.stored_name not in own]
+    if index.is_unique:
+        takes_new_rows = all(field.default == (None,) for field in lacking)
+    else:
+        takes_new_rows = all(field.default or field.number for field in lacking)
+    return Borrowed(layout, StoredRows(layout, records, codec, None), takes_new_rows)
+
+
+def _hint(schema: Schema) -> Any:
+    """Return the type hint for the values of an indexed field. Any: only the lender's class knows them."""
+    if "anyOf" in schema:
+        return functools.reduce(operator.or_, map(_hint, schema["anyOf"]))
+    if "enum" in schema:
+        # Another release may have further members.
+        return functools.reduce(operator.or_, map(type, schema["enum"]))
+    if "prefixItems" in schema:
+        return types.GenericAlias(tuple, tuple(map(_hint, schema["prefixItems"])))
+    if schema.get("x-tuple"):
+        return types.GenericAlias(tuple, (_hint(schema.get("items", {})), ...))
+    if "items" in schema:
+        return types.GenericAlias(set if schema.get("uniqueItems") else list, _hint(schema["items"]))
+    if schema == NULL:
+        return type(None)
+    scalar = scalar_in(schema)
+    return Any if scalar is None else scalar.cls
+
+
+def _class_of(lender: Description, names: Collection[str]) -> type:
+    # Each kind of table works without the library of the other.
+    if lender.codec == "protobuf":
+        from pytikv.model.description.message_types import message_class
+
+        return message_class(lender.message, lender.descriptor)
+    import msgspec
+
+    fields = []
+    for field in map(lender.fields.__getitem__, names):
+        hint, options = _hint(field.schema), dict[str, Any](name=field.stored_name)
+        if field.default:
+            options["default_factory"] = functools.partial(msgspec.convert, field.default[0], hint)
+        fields.append((field.name, hint, msgspec.field(**options)))
+    return msgspec.defstruct("Borrowed", fields, kw_only=True)

@@ -1,0 +1,262 @@
+"""What the rows of a table can contain, beyond its stored description. No I/O.
+
+This is the member `facts` of the catalog row, which earlier versions of pytikv keep as it is. It has the *classes* that
+give a field another type or default than the description, or have further fields. A class that only has fewer fields
+adds nothing to them, so it is not noted. `verdicts` compares a declaration with all of them.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import json
+from collections.abc import Iterator, Mapping
+from typing import Any, Final, NamedTuple
+
+from pytikv.model.description.changes import Change
+from pytikv.model.description.differences import differences
+from pytikv.model.description.evidence import Place
+from pytikv.model.description.field_types import REFERENCE
+from pytikv.model.description.matching import TOP, Matching
+from pytikv.model.description.releases import READS, WRITES, described_by, source_digest
+from pytikv.model.description.stored_form import Stored, encode, fields_in, without_empty
+from pytikv.model.description.value import Description, FieldDescription
+from pytikv.model.errors import SchemaError
+from pytikv.model.records.renames import names_for
+
+UNREVIEWED: Final = ""
+"""The use of a class by a client that is not strict. Those of strict clients are READS and WRITES."""
+RETIRED: Final = "retired"
+"""The state of a class that has not been used since `apply` stored another description."""
+RETURNED: Final = "returned"
+"""The state of a retired class that is in use again, by another service or after a rollback."""
+BESIDE: Final = "beside"
+"""The state of the class that another service has applied. Only the next release of that service retires it."""
+
+_MAX_CLASSES: Final = 12
+_ROOM_FOR_UNREVIEWED: Final = 4
+_ONLY_LESS: Final = frozenset(
+    {
+        *(Change.FIELD_REMOVED, Change.REQUIRED_REMOVED, Change.COMPUTED_REMOVED, Change.INDEX_REMOVED),
+        *(Change.REFERENCE_REMOVED, Change.IDS_CHANGED, Change.VERSION_LOWERED, Change.COMPRESSION_CHANGED),
+    }
+)
+
+
+class KnownClass(NamedTuple):
+    """A declaration that has been used on the table."""
+
+    code: str
+    """The result of `source_digest`."""
+    description: Mapping[str, Any]
+    """In the stored form, because programs decode the catalog row far more often than they need this."""
+    use: str = UNREVIEWED
+    state: str = ""
+
+    @staticmethod
+    def of(description: Description, use: str, state: str = "") -> KnownClass:
+        """Return the class of a declaration."""
+        return KnownClass(source_digest(description), json.loads(encode(description)), use, state)
+
+
+class Facts(NamedTuple):
+    """The facts about the fields of one table."""
+
+    classes: tuple[KnownClass, ...] = ()
+    """In the order of their first use."""
+    lacking: frozenset[str] | None = None
+    """The described fields that a row can lack, named as by `stored_fields`. None: all of them."""
+    filling: frozenset[str] = frozenset()
+    """Those that every row will have when the running migration ends, unless a writer leaves them out before."""
+    began: int = 0
+    """When the last such migration began."""
+
+    @staticmethod
+    def decode(held: Mapping[str, Any], *, is_complete: bool) -> Facts:
+        """Read the member of the catalog row. `is_complete`: no earlier version of pytikv has written unnoticed."""
+        classes = tuple(KnownClass(*(one[name] for name in KnownClass._fields)) for one in held.get("classes", ()))
+        if not is_complete:
+            return Facts(classes, began=held.get("began", 0))
+        lacking = None if held.get("lacking") is None else frozenset(held["lacking"])
+        return Facts(classes, lacking, frozenset(held.get("filling", ())), held.get("began", 0))
+
+    def encode(self) -> dict[str, Any]:
+        """Return the member of the catalog row."""
+        held = without_empty(self._asdict() | {"classes": [one._asdict() for one in self.classes]})
+        # An empty set is not the same as none.
+        return held if self.lacking is None else held | {"lacking": self.lacking}
+
+    # --- which fields a row can lack ----------------------------------------------------------------------------------
+
+    @property
+    def knows_rows(self) -> bool:
+        """Whether anything here relies on each writer to note the fields that it leaves out."""
+        return self.lacking is not None or bool(self.filling)
+
+    def filled(self, stored: Description) -> frozenset[str]:
+        """Return the fields that every row stores."""
+        return frozenset() if self.lacking is None else stored_fields(stored) - self.lacking
+
+    def gaps(self, stored: Description, writer: Description) -> frozenset[str]:
+        """Return the fields that are taken to be in every row, and that a writer may leave out."""
+        if writer is stored or not self.knows_rows:
+            return frozenset()
+        return (self.filled(stored) | self.filling) - stored_fields(writer)
+
+    def with_gaps(self, gaps: frozenset[str]) -> Facts:
+        """Return the facts after a row may have been written without some fields."""
+        return self._replace(lacking=None if self.lacking is None else self.lacking | gaps, filling=self.filling - gaps)
+
+    def after_filling(self, stored: Description) -> Facts:
+        """Return the facts after a migration has passed all rows."""
+        if not self.filling:
+            return self
+        return self._replace(lacking=stored_fields(stored) - self.filled(stored) - self.filling, filling=frozenset())
+
+    def filled_places(self, stored: Description, declared: Description) -> frozenset[Place]:
+        """Return the fields of a declaration that every row stores."""
+        filled, places = self.filled(stored), list(_places(declared))
+        lacking = {place for place, _, names in places if filled.isdisjoint(names)}
+        return frozenset(place for place, _, _ in places) - lacking
+
+    # --- which classes have been used ---------------------------------------------------------------------------------
+
+    def described(self, stored: Description) -> list[tuple[KnownClass, Description]]:
+        """Return the classes with their descriptions. Programs do not depend on them, so a damaged one is left out."""
+        found = []
+        for one in self.classes:
+            with contextlib.suppress(SchemaError):
+                found.append((one, described_by(one.description, stored.place)))
+        return found
+
+    def other_services(self, stored: Description) -> list[Description]:
+        """Return the classes that other services have applied."""
+        beside = self._replace(classes=tuple(one for one in self.classes if one.state == BESIDE))
+        return [its for _, its in beside.described(stored)]
+
+    def with_earlier(self, stored: Stored) -> Facts:
+        """Add the classes that pytikv 0.3.0 has noted beside the description."""
+        earlier = []
+        with contextlib.suppress(LookupError, TypeError):
+            earlier += [(one["description"], WRITES) for one in stored.releases.get("newest", ())]
+        if reader := stored.releases.get("reader"):
+            earlier.append((reader, READS))
+
+        facts = self
+        for held, use in earlier:
+            with contextlib.suppress(SchemaError):
+                facts = facts.after_use(stored.description, described_by(held, stored.description.place), use)
+        return facts
+
+    def after_use(self, stored: Description, declared: Description, use: str, *, is_first: bool = False) -> Facts:
+        """Return the facts after a program has used the table.
+
+        Only a first use may push out a class that is not retired. Otherwise many programs would do that in turn for
+        ever, as they have different classes if a default differs at each start.
+        """
+        new = KnownClass.of(declared, use)
+        if own := next((one for one in self.classes if one.code == new.code), None):
+            strongest = max(own.use, use, key=(UNREVIEWED, READS, WRITES).index)
+            new = own._replace(use=strongest, state=RETURNED if own.state == RETIRED else own.state)
+            return self._replace(classes=tuple(new if one is own else one for one in self.classes))
+
+        live = [pair for pair in self.described(stored) if pair[0].state != RETIRED]
+        if not is_first and len(live) >= (_ROOM_FOR_UNREVIEWED if use == UNREVIEWED else _MAX_CLASSES):
+            return self
+        if new.code == source_digest(stored) or _covers(stored, declared):
+            return self
+        if any(one.use in (WRITES, use) and _covers(described, declared) for one, described in live):
+            return self
+        # The class before the new one stays even if the new one covers it, because `plan` still compares the two.
+        latest = [described for one, described in live if one.use == WRITES][-1:]
+        covered = [one for one, its in live if any(other is not its and _covers(other, its) for other in latest)]
+        return self._with_classes([*(one for one in self.classes if one.state or one not in covered), new])
+
+    def after_storing(self, stored: Description, declared: Description) -> Facts:
+        """Return the facts after a description has replaced the `stored` one, which may be the same."""
+        older = [pair for pair in self.described(stored) if pair[0].state]
+        newer = [pair for pair in self.described(stored) if not pair[0].state]
+        services = _other_services(stored, older, declared)
+        kept, code = list[KnownClass](), source_digest(declared)
+        for one, its in [*older, (KnownClass.of(stored, WRITES), stored), *newer]:
+            # A reader has left nothing in the rows, and `memory` retires the names of an unreviewed class.
+            if one.code != code and one.use == WRITES and not _covers(declared, its):
+                is_beside = one.state != RETIRED and any(_belongs_to(other, its, declared) for other in services)
+                kept.append(one._replace(state=BESIDE if is_beside else RETIRED))
+        facts = self._with_classes(kept)
+        described = stored_fields(declared)
+        lacking = None if self.lacking is None else described - self.filled(stored)
+        return facts._replace(lacking=lacking, filling=self.filling & described)
+
+    def _with_classes(self, classes: list[KnownClass]) -> Facts:
+        while len(classes) > _MAX_CLASSES:
+            classes.remove(min(classes, key=lambda one: (one.state != RETIRED, one.state == BESIDE)))
+        return self._replace(classes=tuple(classes))
+
+
+def _other_services(
+    stored: Description, older: list[tuple[KnownClass, Description]], declared: Description
+) -> list[Description]:
+    """Return the applied classes of other services.
+
+    The declaration follows the class that has most of its fields. Another service lacks some of these, and has fields
+    of its own. So two services are told apart once their releases have taken turns.
+    """
+    followed = max([stored, *(its for _, its in reversed(older))], key=lambda its: len(_shared(declared, its)))
+    applied = [stored, *(its for one, its in older if one.state == BESIDE)]
+    return [
+        its
+        for its in applied
+        if _shared(declared, its) < _shared(declared, followed)
+        and its.fields.keys() - _shared(its, declared) - _shared(its, followed)
+    ]
+
+
+def _belongs_to(service: Description, one: Description, declared: Description) -> bool:
+    """Tell whether a class has fields that only another service has, and none that only the declaration has."""
+    has_theirs = _shared(one, service) - _shared(one, declared)
+    return bool(has_theirs) and _shared(declared, one) <= _shared(declared, service)
+
+
+def _shared(one: Description, other: Description) -> set[str]:
+    """Return the fields of one class that another has too."""
+    return {old.name for old, _ in Matching(one, other).top.pairs}
+
+
+def _covers(whole: Description, part: Description) -> bool:
+    """Tell whether a class differs from another one only in what it leaves out."""
+    return all(one.change in _ONLY_LESS for one in differences(whole, part))
+
+
+def stored_fields(writer: Description) -> frozenset[str]:
+    """Return the fields that a class stores in each row or record that it writes.
+
+    A field of a nested record is named like `lines/Line/price`, after the field of the row that contains the record.
+    """
+    # A message leaves out its defaults, and an upgrade function may return anything.
+    if writer.codec == "protobuf" or writer.upgrades:
+        return frozenset()
+    return frozenset(name for _, field, names in _places(writer) if not field.may_be_absent for name in names)
+
+
+def _places(description: Description) -> Iterator[tuple[Place, FieldDescription, list[str]]]:
+    """Yield the fields at any depth, each with the names that it has in `Facts.lacking`."""
+    renames = description.renames
+    for field in description.fields.values():
+        names = names_for(field.stored_name, renames)
+        yield (TOP, field.stored_name), field, names
+        for record in _records_in(description, field.schema):
+            for inner in fields_in(description.definitions[record]):
+                yield (record, inner.stored_name), inner, [f"{name}/{record}/{inner.stored_name}" for name in names]
+
+
+def _records_in(description: Description, schema: Mapping[str, Any]) -> list[str]:
+    """Return the names of the records that a type contains, at any depth."""
+    found: list[str] = []
+    texts = [json.dumps(schema)]
+    # The list grows while it is searched.
+    for text in texts:
+        for name, definition in description.definitions.items():
+            if name not in found and json.dumps(REFERENCE + name) in text:
+                found.append(name)
+                texts.append(json.dumps(definition))
+    return [name for name in found if "properties" in description.definitions[name]]

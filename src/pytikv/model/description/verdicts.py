@@ -1,0 +1,172 @@
+"""Compare a declaration with all classes whose values the rows can contain, whoever wrote last. No I/O."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from typing import Final, NamedTuple
+
+from pytikv.model.description.changes import Change, Difference
+from pytikv.model.description.differences import differences
+from pytikv.model.description.evidence import Evidence
+from pytikv.model.description.facts import BESIDE, RETIRED, UNREVIEWED, Facts
+from pytikv.model.description.matching import Matching
+from pytikv.model.description.releases import READS, WRITES, source_digest
+from pytikv.model.description.value import Description
+from pytikv.model.records.renames import to_fields
+
+Compare = Callable[[Description, Description, Evidence], list[Difference]]
+
+OF_NEW_ROWS: Final = (Change.REQUIRED_REMOVED, Change.COMPUTED_REMOVED)
+"""The changes that do harm only when the class adds a row."""
+
+_OF_NEW_FIELDS: Final = frozenset(
+    {
+        *(Change.FIELD_ADDED, Change.REQUIRED_ADDED, Change.COMPUTED_ADDED, Change.UNFIT_ADDED),
+        *(Change.NAME_REUSED, Change.VALUES_FOUND, Change.FIELD_REPLACED),
+    }
+)
+_OF_SUCCESSORS: Final = _OF_NEW_FIELDS | {*OF_NEW_ROWS, Change.NUMBER_CHANGED}
+"""The changes that mean something only between two releases of one program."""
+_OF_READERS: Final = (Change.DEFAULT_CHANGED, Change.TYPE_CHANGED)
+"""The changes that give another value to a field which no row stores."""
+
+
+class _Other(NamedTuple):
+    """A class to compare with."""
+
+    description: Description
+    use: str
+    state: str
+    names: frozenset[str]
+    """Its fields at any depth, by the names that the declaration has for them."""
+    shared: frozenset[str]
+    """Those that the declaration has too."""
+    is_extended: bool
+    """Whether the declaration has further fields."""
+
+    @staticmethod
+    def of(description: Description, declared: Description, use: str, state: str) -> _Other:
+        matching = Matching(description, declared)
+        shared = frozenset(field.name for field in matching.fields)
+        own = {record.name_of(field) for record in matching.records for field in record.removed}
+        return _Other(description, use, state, shared | own, shared, any(one.added for one in matching.records))
+
+    @property
+    def likeness(self) -> tuple[int, int]:
+        """Sorts the classes by how much they resemble the declaration."""
+        return len(self.shared), -len(self.names)
+
+
+class Verdict:
+    """The comparison of one declaration. Its own class is left out, so that its first write changes no result."""
+
+    def __init__(self, stored: Description, facts: Facts, declared: Description, *, has_unreviewed: bool) -> None:
+        self._declared = declared
+        self._stored = described = _Other.of(stored, declared, WRITES, "")
+        code, others = source_digest(declared), list[_Other]()
+        for one, description in facts.described(stored) if code != source_digest(stored) else ():
+            if one.code != code and (has_unreviewed or one.use != UNREVIEWED):
+                others.append(_Other.of(description, declared, one.use, one.state))
+        self._applied = [described, *(one for one in others if one.state == BESIDE)]
+        nearest = max(self._applied, key=lambda one: one.likeness)
+        others = [one for one in others if one.state != RETIRED or _is_continued(one, nearest)]
+        self._all = [*(one for one in others if one.state), described, *(one for one in others if not one.state)]
+        """The oldest first."""
+        self._closest = self._find_closest()
+
+    @property
+    def before(self) -> Description:
+        """The class that the declaration most likely follows."""
+        return self._closest[-1].description
+
+    def _find_closest(self) -> list[_Other]:
+        writers = [one for one in self._all if one.use == WRITES]
+
+        # Only `apply` shows that a class with fewer fields than an older one is a release, and not a script.
+        def is_part_of(one: _Other, other: _Other) -> bool:
+            is_replaced = other.state == RETIRED or (bool(other.state) and one in self._applied)
+            return one.names < other.names and not is_replaced
+
+        whole = [one for one in writers if not any(is_part_of(one, other) for other in writers)]
+        best = max(one.likeness for one in whole)
+        # Of the classes with the same fields, the newest has replaced the others.
+        return list({one.names: one for one in whole if one.likeness == best}.values())
+
+    def differences(self, evidence: Evidence, compare: Compare) -> list[Difference]:
+        """Return the differences from all classes, except those that an earlier review has settled."""
+        found: list[Difference] = []
+        # If several classes show the same change, the first gives the reason.
+        for other in [*reversed(self._closest), *(one for one in reversed(self._all) if one not in self._closest)]:
+            listed = {(one.change, one.name) for one in found}
+            found += [one for one in self._from(other, evidence, compare) if (one.change, one.name) not in listed]
+        return found
+
+    def _from(self, other: _Other, evidence: Evidence, compare: Compare) -> list[Difference]:
+        if other is not self._stored:
+            rest = [one.description for one in self._all if one is not other]
+            memory = evidence.memory.seen_from(other.description, self._stored.description, rest)
+            evidence = evidence._replace(memory=memory)
+        found = [one for one in compare(other.description, self._declared, evidence) if self._counts(other, one)]
+        for later in self._successors(other) if found else ():
+            # That class was let in with the same difference, and the declaration agrees with it.
+            past = Evidence(evidence.memory)
+            reviewed = {(one.change, one.name) for one in compare(other.description, later.description, past)}
+            reviewed -= {(one.change, one.name) for one in compare(later.description, self._declared, past)}
+            if later.use == READS:
+                reviewed = {(change, name) for change, name in reviewed if change in _OF_READERS}
+            found = [one for one in found if (one.change, one.name) not in reviewed]
+        return found
+
+    def _counts(self, other: _Other, difference: Difference) -> bool:
+        change, name = difference.change, difference.name
+        if other.use == READS:
+            return change in _OF_READERS and not any(name in one.shared for one in self._all if one.use == WRITES)
+        if change in _OF_SUCCESSORS and other not in self._closest:
+            return False
+        if change in _OF_NEW_FIELDS and name not in other.shared:
+            # A reader does not keep a retired field in use.
+            uses = (WRITES,) if change is Change.NAME_REUSED else (WRITES, READS)
+            return not any(name in one.shared for one in self._all if one.use in uses)
+        return True
+
+    def _successors(self, other: _Other) -> list[_Other]:
+        """Return the classes that strict clients have let in, and that are newer or closer than another one."""
+        newer = self._all[self._all.index(other) + 1 :]
+        admitted = [one for one in self._all if one is not other and one.use != UNREVIEWED]
+        return [one for one in admitted if other.use == UNREVIEWED or one in newer or one.likeness > other.likeness]
+
+
+def _is_continued(retired: _Other, applied: _Other) -> bool:
+    """Tell whether a declaration follows a retired class, as a release or a script of another service does.
+
+    One that has all that the applied class has brought follows that class instead, and uses the old names anew.
+    """
+    left_out = applied.names - applied.shared
+    if retired.is_extended:
+        left_out -= retired.names
+    return retired.likeness > applied.likeness and bool(left_out)
+
+
+def needed_fields(applied: list[Description], facts: Facts, writer: Description) -> list[Difference]:
+    """Return the fields of some classes that a writer lacks, and for which no class in use has a constant default."""
+    found: list[Difference] = []
+    for one in applied:
+        if one is writer or not (lacking := {field.name for field in Matching(one, writer).top.removed}):
+            continue
+        for other in _writers(one, facts):
+            lacking -= {old.name for old, new in Matching(one, other).top.pairs if new.default}
+        found += [lost for lost in differences(one, writer) if lost.name in lacking and lost.change in OF_NEW_ROWS]
+    return list(dict.fromkeys(found))
+
+
+def _writers(stored: Description, facts: Facts) -> list[Description]:
+    return [its for one, its in facts.described(stored) if one.use == WRITES and one.state != RETIRED]
+
+
+def finished_renames(stored: Description, facts: Facts, renames: Mapping[str, str]) -> dict[str, str]:
+    """Return the old names that some class in use has stopped writing, each with the name that it writes instead."""
+    found: dict[str, str] = {}
+    for writer in (stored, *_writers(stored, facts)):
+        names = {field.stored_name for field in writer.fields.values()}
+        found |= {old: new for old, new in to_fields(renames, names).items() if old not in writer.renamed}
+    return found

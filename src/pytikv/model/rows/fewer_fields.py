@@ -1,0 +1,86 @@
+"""The writes of a strict client whose class lacks fields of other programs. They must not stop these programs.
+
+An update keeps such fields, and so does a put of an existing row. Only a new row lacks them.
+"""
+
+from __future__ import annotations
+
+import dataclasses
+from typing import Any
+
+from pytikv.client.txn.for_tables.access import backend_of
+from pytikv.model.catalog.duties import Duty
+from pytikv.model.catalog.table_catalog import Catalog
+from pytikv.model.errors import shown
+from pytikv.model.rows.changes import UPDATE, RowChange, Write
+from pytikv.model.rows.participants import Participant
+from pytikv.model.rows.pending import Pending
+from pytikv.model.storage.layout import given_key
+from pytikv.model.storage.stored_rows import StoredRow
+
+
+def _lacks_fields(write: Write[Any], row: RowChange[Any]) -> bool:
+    """Tell whether a written row has only the fields of the writer's class."""
+    return write.kind != UPDATE and (not write.keeps_unknown or row.old is None or row.is_expired)
+
+
+class Gaps(Participant):
+    """Tells the catalog before the first row lacks a field, and refuses a row that other programs could not read."""
+
+    sees_records = False
+
+    def __init__(self, catalog: Catalog) -> None:
+        self._sharing = catalog.sharing
+
+    def takes_part(self, duty: Duty) -> bool:
+        return bool(duty.gaps or duty.needed)
+
+    def may_skip_read(self, write: Write[Any]) -> bool:
+        return False
+
+    async def read_more(self, write: Write[Any], pending: Pending) -> None:
+        backend, duty, written = backend_of(pending.txn), write.duty, write.written()
+        if any(_lacks_fields(write, row) for row, _ in written):
+            await self._sharing.require_review(backend, duty.needed)
+            await self._sharing.note_gaps(backend, duty.gaps)
+        elif written:
+            # Within a field of its class, any write may add a record or leave out a value.
+            own = write.encoder.records
+            names = {own.wire_names.get(name, name) for name in own.fields}
+            await self._sharing.note_gaps(backend, frozenset(gap for gap in duty.gaps if gap.split("/")[0] in names))
+
+
+class BorrowedEntries(Participant):
+    """Gives the new rows their entries in the indexes over fields that the class lacks."""
+
+    sees_records = False
+
+    def __init__(self, catalog: Catalog) -> None:
+        self._sharing = catalog.sharing
+
+    def takes_part(self, duty: Duty) -> bool:
+        return bool(duty.borrowed)
+
+    def may_skip_read(self, write: Write[Any]) -> bool:
+        return False
+
+    async def read_more(self, write: Write[Any], pending: Pending) -> None:
+        lost: dict[str, str] = {}
+        for row, new in write.written():
+            stored, entries = StoredRow(new.key, new.encoded_key, new.row_key, (new.puts[new.row_key],)), []
+            for name, index in write.duty.borrowed.items():
+                held = index.stored.entries_of(index.layout, stored)
+                if _lacks_fields(write, row) and not index.takes_new_rows:
+                    lost[name] = "the writer's class lacks a field that a new row needs in it"
+                elif held.unknown and name in write.duty.ready:
+                    raise write.encoder.records.error(
+                        f"cannot write the row {shown(given_key(new.key))} with this class, because its value for the "
+                        f"index {name!r} does not have the described type: use a class with the fields of that index"
+                    )
+                else:
+                    entries += held.entries
+            write.encoder.check_lengths(new.key, new.row_key, entries)
+            puts = new.puts | {entry.key: entry.value for entry in entries}
+            row.new = dataclasses.replace(new, puts=puts, entries=[*new.entries, *entries])
+        if lost:
+            await self._sharing.abandon(backend_of(pending.txn), lost)

@@ -1,0 +1,189 @@
+"""What the migration of a strict client does to fields: it deletes the retired ones, and stores missing defaults.
+
+It keeps all fields that other programs may still use. When it has passed all rows, the catalog knows that none lacks a
+field of the class (`description.facts`).
+"""
+
+from __future__ import annotations
+
+import contextlib
+import functools
+import logging
+from collections.abc import Iterator, Sequence
+from typing import Any, Final
+
+from pytikv.client.txn.for_tables.access import write_all
+from pytikv.client.txn.transaction import AsyncTransaction
+from pytikv.model.catalog.leases import Leases
+from pytikv.model.catalog.row import CatalogRow
+from pytikv.model.description.evidence import records_within
+from pytikv.model.description.facts import RETIRED, stored_fields
+from pytikv.model.description.matching import TOP, Matching
+from pytikv.model.description.memory import Names
+from pytikv.model.description.value import Description
+from pytikv.model.errors import RowError
+from pytikv.model.rows.pending import read_to_write
+from pytikv.model.storage.stored_rows import StoredRow
+from pytikv.model.storage.upgrades import library_of, plain_fields
+from pytikv.model.storage.walk import Found
+from pytikv.model.upkeep.table_job import TableJob
+
+logger: Final = logging.getLogger("pytikv")
+
+
+class SettledFields(TableJob):
+    """The fields of one migration. Its steps may run at once."""
+
+    _began = 0
+    _filling: frozenset[str] = frozenset()
+    _has_logged = False
+
+    async def begin(self, *, is_continued: bool) -> None:
+        """Announce the fields that will be in every row, and wait until all writers tell when they leave one out."""
+        comparisons = self._catalog.comparisons
+
+        async def announce(txn: AsyncTransaction, row: CatalogRow) -> None:
+            if (stored := await comparisons.stored(self._backend, row)) is None:
+                return
+            # An earlier version of pytikv leaves no trace when it writes with the described class.
+            wanted = stored_fields(comparisons.declared) & stored_fields(stored)
+            filling = wanted & row.facts.filling if is_continued else wanted - row.facts.filled(stored)
+            if filling != row.facts.filling:
+                row.facts = row.facts._replace(filling=filling, began=int(txn.start_ts))
+                # With another class, it leaves one only if that class is not among these.
+                row.memory = row.memory._replace(writers=frozenset())
+            self._began, self._filling = row.facts.began, row.facts.filling
+
+        await self._transitions.change(announce)
+        if self._filling:
+            await Leases.of(self._backend, self._catalog.key).outwait(self._backend)
+
+    async def step(self, txn: AsyncTransaction, found: Sequence[Found]) -> set[bytes]:
+        """Settle the fields of some rows, and return the stored keys of those that have changed."""
+        if not found:
+            return set()
+        # A program notes its fields before it writes them, so this shows all that these rows have got.
+        catalog = await self._newest_row()
+        names, groups = await self._retired(catalog)
+        rows = self._stored.all_at(dict(found))
+        own = [row for row in rows if not self._is_newer(row)]
+        changed = await self._delete_groups(txn, own, groups)
+        if not names and not self._filling:
+            return changed
+
+        due: list[StoredRow] = []
+        left = [row for row in rows if self._is_newer(row)]
+        for row in await self._stored.whole(txn.batch_get, own):
+            if self._is_due(row, names):
+                (due if self._fits(row) else left).append(row)
+        if any(self._is_due(row, {}) for row in await self._stored.whole(txn.batch_get, left)):
+            await self._catalog.sharing.note_gaps(self._backend, self._filling)
+        if due:
+            await self._catalog.duty(txn, is_upkeep=True)
+            trim = functools.partial(self._without, names) if names else None
+            await self._rows.writer.update_rows(txn, [row.encoded_key for row in due], {}, trim=trim)
+        return changed.union(row.row_key for row in due)
+
+    async def finish(self) -> None:
+        """Store what the migration has shown about all rows."""
+
+        async def end(txn: AsyncTransaction, row: CatalogRow) -> None:
+            facts, stored = row.facts, await self._catalog.comparisons.stored(self._backend, row)
+            if stored is not None and facts.began == self._began:
+                facts = facts.after_filling(stored)
+            is_applied = row.description == self._catalog.comparisons.digest
+            # A retired class still lends its types to the writers of its indexes.
+            if is_applied and self._schema.indexes.keys() >= row.index_states.keys():
+                facts = facts._replace(classes=tuple(one for one in facts.classes if one.state != RETIRED))
+            row.facts = facts
+
+        await self._transitions.change(end)
+
+    async def _newest_row(self) -> CatalogRow:
+        return (await Leases.of(self._backend, self._catalog.key).read(self._backend)).row
+
+    def _is_newer(self, row: StoredRow) -> bool:
+        codec = self._rows.codec
+        return not codec.is_plain and codec.version_of(row.values[0]) > codec.version
+
+    async def _retired(self, catalog: CatalogRow) -> tuple[Names, list[str]]:
+        """Return the fields and groups that `apply` has retired, and that no program has used since."""
+        declared = self._catalog.comparisons.declared
+        stored = await self._catalog.comparisons.stored(self._backend, catalog)
+        if stored is None:
+            return {}, []
+        removed, in_use = catalog.memory.removed_names(stored, declared), _in_use(catalog, stored, declared)
+        names = {record: gone for record in removed if (gone := removed[record] - in_use.get(record, set()))}
+        kept = sorted(name for record in removed for name in removed[record] - names.get(record, frozenset()))
+        if kept and not self._has_logged:
+            self._has_logged = True
+            logger.warning(
+                "migrate keeps the fields %s of table %r, because another program or an index may still use them. To "
+                "delete them, stop that program, drop that index, and run pytikv table apply and migrate again",
+                *(", ".join(map(repr, kept)), self._schema.name),
+            )
+        others = self._declaration.duty(catalog).other_groups
+        return names, [group for group in others if in_use[TOP].isdisjoint(catalog.rows["groups"][group])]
+
+    async def _delete_groups(self, txn: AsyncTransaction, rows: Sequence[StoredRow], groups: list[str]) -> set[bytes]:
+        owners = {self._layout.group_key(row.encoded_key, group): row.row_key for row in rows for group in groups}
+        stored = await read_to_write(txn, list(owners)) if owners else {}
+        await write_all(txn, dict.fromkeys(stored))
+        return {owners[key] for key in stored}
+
+    def _is_due(self, row: StoredRow, names: Names) -> bool:
+        """Tell whether a row has one of some retired fields, or lacks one that is being filled."""
+        try:
+            fields = plain_fields(self._rows.codec, self._rows.records, row.values)
+        except RowError:
+            return False  # no class reads a default from a damaged row
+        declared = self._catalog.comparisons.declared
+        for head, record, members in _records(declared, fields):
+            own = declared.definitions[record]["properties"] if record else self._declaration.stored_names
+            lacking = [head + name for name in own if name not in members]
+            if not self._filling.isdisjoint(lacking) or not members.keys().isdisjoint(names.get(record, ())):
+                return True
+        return False
+
+    def _fits(self, row: StoredRow) -> bool:
+        with contextlib.suppress(RowError):  # `check` reports such a row
+            self._stored.record_of(row)
+            return True
+        return False
+
+    def _without(self, names: Names, value: bytes) -> bytes:
+        """Return a stored value without some fields."""
+        codec = self._rows.codec
+        library = library_of(codec)
+        fields = library.decode(codec.opened(value))
+        for _, record, members in list(_records(self._catalog.comparisons.declared, fields)):
+            for name in names.get(record, ()):
+                members.pop(name, None)
+        return codec.closed(library.encode(fields), 0 if codec.is_plain else codec.version_of(value))
+
+
+def _records(declared: Description, fields: dict[str, Any]) -> Iterator[tuple[str, str, dict[str, Any]]]:
+    """Yield a row and its nested records, each after what `Facts.lacking` puts before its fields, and its name."""
+    yield "", TOP, fields
+    for field in declared.fields.values():
+        for record, members in records_within(declared, field.schema, fields.get(field.stored_name)):
+            yield f"{field.stored_name}/{record}/", record, members
+
+
+def _in_use(catalog: CatalogRow, stored: Description, declared: Description) -> dict[str, set[str]]:
+    """Return the described fields, and those of later writers, other services and live indexes, by their records."""
+    found: dict[str, set[str]] = {}
+    for record in Matching(stored, declared).records:
+        names = found.setdefault(record.new_name, set())
+        names.update(record.old_fields, catalog.memory.undescribed.get(record.old_name, ()))
+    found[TOP].update(stored.renamed)
+    for other in catalog.facts.other_services(stored):
+        for record in Matching(other, declared).records:
+            found.setdefault(record.new_name, set()).update(record.old_fields, () if record.path else other.renamed)
+    for index in catalog.live():
+        if index not in declared.indexes:
+            form = catalog.forms.get(index, {})
+            found[TOP].update(
+                name for names in (*form.get("names", ()), *form.get("cover_names", ())) for name in names
+            )
+    return found
