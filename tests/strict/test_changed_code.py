@@ -259,6 +259,24 @@ def test_code_may_fill_a_new_field_but_not_change_the_default_of_an_old_one(db, 
         release("self.tier = 'trial'", field="tier: str = 'free'").get(db, 1)
 
 
+def test_a_changed_factory_stops_only_the_rows_that_lack_its_field(db, release):
+    def with_factory(call):
+        return release("pass", field=f"pid: int = dataclasses.field(default_factory=lambda: os.{call}())")
+
+    first, old, new = release("pass"), with_factory("getpid"), with_factory("getppid")
+    first.put_many(db, [first.cls(key) for key in (2, 3)])
+    accept(db, [old], ["t.pid"])
+    old.put_many(db, [old.cls(key, pid=7) for key in (1, 3)])
+    apply(db, [old])
+    assert decisions(db, new, sample=2) == [("note", "t.pid")]
+    assert new.get(db, 1).pid == 7
+    with pytest.raises(RowError, match=r"the row 2 has no value in pid.*accept t\.pid"):
+        new.get(db, 2)
+    assert ("unsafe", "t.pid") in decisions(db, new)
+    accept(db, [new], ["t.pid"])
+    assert new.get(db, 2).pid
+
+
 @pytest.mark.parametrize(
     ("before", "after", "options"),
     [

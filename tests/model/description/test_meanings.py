@@ -114,7 +114,7 @@ EDITS = {
         lambda new: table(list[str], factory((lambda: ["b"]) if new else (lambda: ["a"]))),
     ),
     "computed default": (
-        Change.DEFAULT_CHANGED,
+        Change.FACTORY_CHANGED,
         lambda new: table(uuid.UUID, factory(uuid.uuid1 if new else uuid.uuid4)),
     ),
     "removed default": (Change.DEFAULT_REMOVED, lambda new: table(int, *([] if new else [0]))),

@@ -240,7 +240,9 @@ class Admission:
         is_exact = not runs or any(one.digest == own.digest or (one.code == own.code and one.accepted) for one in runs)
         marks = {name for one in releases.known for name in one.accepted}
         before = Verdict(stored.description, row.facts, self._comparisons.declared, has_unreviewed=False).before
-        return Past(marks, releases.accepted(own), before, is_exact and releases.has_run(own, stored, row.memory))
+        has_run = is_exact and releases.has_run(own, stored, row.memory)
+        filled = row.facts.filled_places(stored.description, self._comparisons.declared)
+        return Past(marks, releases.accepted(own), before, has_run, filled)
 
     def _changes(self, releases: Releases, stored: Stored, row: CatalogRow) -> list[Difference]:
         if releases.has_run(self._release, stored, row.memory):

@@ -16,8 +16,16 @@ from typing import Final, NamedTuple
 
 from pytikv.model.description.changes import Change, Difference
 from pytikv.model.description.class_traits import reading_texts
-from pytikv.model.description.matching import TOP, Matching
-from pytikv.model.description.read_code import code_differences, field_of, indexed_fields, reading_code, recoded_fields
+from pytikv.model.description.matching import TOP, FieldMatch, Matching
+from pytikv.model.description.read_code import (
+    code_differences,
+    field_of,
+    has_other_factory,
+    indexed_fields,
+    other_factory,
+    reading_code,
+    recoded_fields,
+)
 from pytikv.model.description.reviews import is_accepted
 from pytikv.model.description.stored_form import checksum
 from pytikv.model.description.value import Description
@@ -41,6 +49,10 @@ class Doubt(NamedTuple):
     """The fields whose new code is accepted."""
     defaults: Collection[tuple[str, str]] = ()
     """The places, as in `Evidence`, in which a row that lacks the field has had its default so far."""
+    recomputed: Collection[tuple[str, str]] = ()
+    """The places in which a row that lacks the field gets its default from other code."""
+    has_same_validators: bool = False
+    """Whether only the code of defaults is in doubt, so that stored values need no comparison."""
 
     def steps_for(self, field: str) -> list[Difference]:
         """Return the steps whose code may have changed a field."""
@@ -101,6 +113,8 @@ class Past(NamedTuple):
     """The class that the declaration follows."""
     has_run: bool
     """Whether exactly this declaration has used the table, or was applied."""
+    filled: Collection[tuple[str, str]]
+    """The places in which every row stores the field."""
 
 
 def judge(code: Code, declared: Description, past: Past) -> tuple[str, Doubt | None]:
@@ -111,18 +125,26 @@ def judge(code: Code, declared: Description, past: Past) -> tuple[str, Doubt | N
     if _is_trusted(code.source, past):
         return code.doubted, Doubt([_UNKNOWN])
     matching = Matching(past.before, declared)
-    if code.doubted not in past.marks and (past.has_run or _has_same_code(matching, past)):
+    factories = [one for one in matching.fields if has_other_factory(one) and _place(one) not in past.filled]
+    has_same_validators = _has_same_validators(matching, past)
+    if code.doubted not in past.marks and (past.has_run or (has_same_validators and not factories)):
         # After a review, rows may come back changed on purpose, which another setting must not turn into errors.
         had_review = any(" " not in name for name in past.marks)
         return (code.accepted if had_review else code.original), None
 
-    steps = list(code_differences(matching)) or [_UNKNOWN]
+    of_code = list(code_differences(matching))
+    steps = [*of_code, *map(other_factory, factories)] or [_UNKNOWN]
     waiting = [one for one in steps if not is_accepted(one, past.accepted)]
     if not waiting:
         return code.accepted, None
     accepted_fields = {field_of(one.name) for one in steps} - {field_of(one.name) for one in waiting}
-    defaults = {(field.record.new_name, field.new.stored_name) for field in matching.fields}
-    return code.doubted, Doubt(waiting, accepted_fields, () if steps == [_UNKNOWN] else defaults)
+    defaults = set(map(_place, matching.fields if of_code else ()))
+    recomputed = set(map(_place, factories))
+    return code.doubted, Doubt(waiting, accepted_fields, defaults, recomputed, has_same_validators and bool(factories))
+
+
+def _place(field: FieldMatch) -> tuple[str, str]:
+    return field.record.new_name, field.new.stored_name
 
 
 def spares_indexes(code: Code | None, declared: Description, past: Past) -> bool:
@@ -151,7 +173,7 @@ def _is_trusted(source: str, past: Past) -> bool:
     return any(mark.startswith(f"code {source} ") and not mark.endswith(" in doubt") for mark in past.marks)
 
 
-def _has_same_code(matching: Matching, past: Past) -> bool:
+def _has_same_validators(matching: Matching, past: Past) -> bool:
     """Tell whether a declaration reads its fields with the code of the class before, and that is not in doubt."""
     source = _source_digest(past.before)
     if f"code {source} in doubt" in past.marks and not _is_trusted(source, past):

@@ -49,7 +49,7 @@ class Trial:
         self._watched = {field for index in unbuilt for field in (*index.fields, *index.covering)}
         self._doubt = None
         if doubt is not None or (unbuilt and table.rows.records.runs_code):
-            self._doubt = Doubt([], (), doubt.defaults if doubt else ())
+            self._doubt = (doubt or Doubt([]))._replace(accepted_fields=())
         self.has_older_rows = False
         self.upgraded_indexes: set[str] = set()
         """The ready indexes in which an upgrade changes the entries of some row."""

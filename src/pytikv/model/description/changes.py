@@ -56,6 +56,7 @@ class Change(enum.Enum):
     DEFAULT_ADDED = "add a default", "safe"
     DEFAULT_UNUSED = "change or remove a default when all rows store the field", "safe"
     DEFAULT_CHANGED = "change a default earlier", "unsafe", LATER
+    FACTORY_CHANGED = "change the code of a computed default earlier", "note"
     DEFAULT_REMOVED = "remove a default earlier", "note", LATER
     ABSENCE_CHANGED = "require a field that the other release may leave out", "unsafe"
     EXTRAS_CHANGED = "allow or forbid extra fields", "safe"

@@ -13,7 +13,7 @@ from pytikv.model.description.fingerprint_parts import Parts, changed_labels
 from pytikv.model.description.matching import TOP, FieldMatch, Matching, RecordMatch, arms_of
 from pytikv.model.description.members import member_differences, reused_values
 from pytikv.model.description.misreads import declared_changes, swapped_names
-from pytikv.model.description.read_code import code_differences
+from pytikv.model.description.read_code import code_differences, has_other_factory, other_factory
 from pytikv.model.description.value import Description, FieldDescription
 
 _OF_DEFAULT: Final = ("default", "factory")
@@ -228,6 +228,8 @@ class _Judge:
         places = [(one.record.new_name, one.new.stored_name) for one in (field, *around)]
         if all(self._evidence.all_rows_store(*place) for place in places):
             return Difference(Change.DEFAULT_UNUSED, name)
+        if has_other_factory(field) and not any(place in self._evidence.lacking for place in places):
+            return other_factory(field)
         rewrite = way_to_rewrite(self._declared)
         advice = (
             "with the old default, first run migrate as a strict client, or backfill the field and then accept this "

@@ -11,7 +11,7 @@ from typing import Any, Final, NamedTuple
 from pytikv.model.description.changes import Change, Difference
 from pytikv.model.description.field_types import CODE, DECLARED
 from pytikv.model.description.fingerprint_parts import NOTHING, Parts, changed_labels
-from pytikv.model.description.matching import TOP, Matching
+from pytikv.model.description.matching import TOP, FieldMatch, Matching
 from pytikv.model.description.value import Description
 
 _WRITING: Final = ("serializers", "setting json_encoders", "setting ser_")
@@ -61,11 +61,27 @@ def field_of(name: str) -> str:
 
 def reading_code(description: Description) -> list[tuple[str, str, Parts]]:
     """Return the name, the label and the fingerprint of all code that may run when a row is read."""
-    found = set()
-    for site in _sites(Matching(description, description)):
+    matching = Matching(description, description)
+    computed = [field for field in matching.fields if "factory" in field.new.code]
+    found = {(field.name, "factory", Parts.decode(field.new.code["factory"])) for field in computed}
+    for site in _sites(matching):
         labels = [label for label in site.new if not label.startswith(_WRITING) and label not in _OF_VALUES]
         found |= {(site.name, label, Parts.decode(site.new[label])) for label in labels}
     return sorted(one for one in found if one[2].source != NOTHING)
+
+
+def has_other_factory(field: FieldMatch) -> bool:
+    """Tell whether both releases compute the default of a field that they always store, and do it with other code."""
+    old, new = field.old, field.new
+    if "factory" not in old.code or "factory" not in new.code or old.may_be_absent or new.may_be_absent:
+        return False
+    return "factory" in changed_labels(old.code, new.code)
+
+
+def other_factory(field: FieldMatch) -> Difference:
+    """Return the difference for such a field. A read notices it, because only a row without the field is affected."""
+    reason = "has other code for its default: check that rows which lack the field are read as before"
+    return Difference(Change.FACTORY_CHANGED, field.name, reason)
 
 
 def indexed_fields(*descriptions: Description) -> set[str]:

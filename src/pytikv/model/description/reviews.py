@@ -20,6 +20,8 @@ HARMLESS: Final = frozenset(
         # The catalog refuses the calls that would go wrong, for every client.
         *(Change.INDEX_CHANGED, Change.INDEX_ABANDONED, Change.FIELD_MOVED, Change.PARENT_CHANGED),
         *(Change.CODEC_CHANGED, Change.KEY_CHANGED, Change.SHARDS_CHANGED),
+        # A row that lacks the field raises RowError until the step is accepted.
+        Change.FACTORY_CHANGED,
         # The stored values keep their meaning.
         *(Change.MEMBER_RENAMED, Change.VERSION_LOWERED, Change.UPDATED_REMOVED),
         *(Change.ON_DELETE_CHANGED, Change.IDS_MOVED),

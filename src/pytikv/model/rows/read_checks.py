@@ -34,9 +34,8 @@ class ReadChecks:
         last = self._last
         if last is None or last[0] is not doubt:
             declared, encoder = self._catalog.comparisons.declared, self._encoder
-            last = self._last = (doubt, StoredValues(declared, encoder.records, encoder.codec, doubt.defaults))
-        found = last[1].changes(values, record)
-        return found and [one for one in found if one.field not in doubt.accepted_fields]
+            last = self._last = (doubt, StoredValues(declared, encoder.records, encoder.codec, doubt))
+        return last[1].changes(values, record)
 
     def require(self, backend: TxnBackend, row_key: bytes, values: Sequence[bytes], record: Any) -> None:
         """Raise RowError if a client must not use the record that it has decoded from all values of a row."""

@@ -7,18 +7,26 @@ lacks, in the order of a set, or in the way a time or a number is written.
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Any, Final, NamedTuple
 
+from pytikv.model.catalog.doubts import Doubt
 from pytikv.model.description.field_types import DECLARED, MEMBERS, Schema, record_name, scalar_in
 from pytikv.model.description.matching import TOP, arms_of
+from pytikv.model.description.read_code import field_of
 from pytikv.model.description.stored_form import fields_in
 from pytikv.model.description.value import Description, FieldDescription
 from pytikv.model.records.classes import Records
 from pytikv.model.records.codecs import RowCodec
 from pytikv.model.storage.upgrades import plain_fields
 
-_ABSENT: Final = None, "absent"
+
+class _Absent:
+    def __repr__(self) -> str:
+        return "no value"
+
+
+_ABSENT: Final = _Absent()
 
 
 class ChangedValue(NamedTuple):
@@ -30,15 +38,13 @@ class ChangedValue(NamedTuple):
 
 
 class StoredValues:
-    """Compares the records of one table. `defaults` has the places in which a missing field stands for its default."""
+    """Compares the records of one table as far as a doubt asks for it."""
 
-    def __init__(
-        self, declared: Description, records: Records[Any], codec: RowCodec[Any], defaults: Collection[tuple[str, str]]
-    ) -> None:
+    def __init__(self, declared: Description, records: Records[Any], codec: RowCodec[Any], doubt: Doubt) -> None:
         self._declared = declared
         self._records = records
         self._codec = codec
-        self._defaults = defaults
+        self._doubt = doubt
         self._nested = {
             name: {field.stored_name: field for field in fields_in(definition)}
             for name, definition in declared.definitions.items()
@@ -51,7 +57,14 @@ class StoredValues:
         if again == values[0] and len(values) == 1:
             return []
         stored, read = (plain_fields(self._codec, self._records, one, by_field=True) for one in (values, [again]))
-        return list(self._of_record(TOP, self._declared.fields, stored, read, self._declared.has_extras))
+        found = self._of_record(TOP, self._declared.fields, stored, read, self._declared.has_extras)
+        return [one for one in found if self._counts(one.field)]
+
+    def _counts(self, field: str) -> bool:
+        doubt = self._doubt
+        if doubt.has_same_validators:
+            return any(field_of(step.name) == field for step in doubt.steps)
+        return field not in doubt.accepted_fields
 
     def _of_record(
         self,
@@ -71,9 +84,12 @@ class StoredValues:
                 if before is not _ABSENT and (has_extras or after is not _ABSENT) and repr(before) != repr(after):
                     yield ChangedValue(name, before, read.get(name))
                 continue
+            if before is _ABSENT and (record, field.stored_name) in self._doubt.recomputed:
+                yield ChangedValue(name, _ABSENT, after)
+                continue
             if before is _ABSENT:
                 # Code may fill a new field, and a computed default differs each time.
-                if not field.default or (record, field.stored_name) not in self._defaults:
+                if not field.default or (record, field.stored_name) not in self._doubt.defaults:
                     continue
                 before = field.default[0]
             if after is _ABSENT:
