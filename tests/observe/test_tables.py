@@ -236,7 +236,7 @@ def test_the_log_of_calls_names_the_table_and_repeats_nothing(db, caplog):
 
 
 def test_nothing_is_recorded_while_nothing_observes(db, monkeypatch):
-    for name in ("storage.dispatch.recorded", "queries.observing.recorded", "queries.observing._noted"):
+    for name in ("storage.dispatch.recorded", "queries.running.observing.recorded", "queries.running.observing._noted"):
         monkeypatch.setattr(f"pytikv.model.{name}", None)
     with db.begin() as txn:
         for name, (arguments, options) in IN_TRANSACTION.items():

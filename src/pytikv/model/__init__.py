@@ -41,6 +41,7 @@ if TYPE_CHECKING:
     from pytikv.model.arrow.rows import ArrowRows, AsyncArrowRows
     from pytikv.model.changes.deployment import Step, accept, apply, plan
     from pytikv.model.grouped import Grouped
+    from pytikv.model.has import Has
     from pytikv.model.patterns.sequence import Sequence
     from pytikv.model.patterns.sweeper import Sweeper
     from pytikv.model.queries.language.aggregates import Aggregate, Avg, Count, Max, Min, Sum
@@ -62,6 +63,7 @@ __all__ = [
     "Explanation",
     "Formula",
     "Grouped",
+    "Has",
     "Index",
     "IndexStatus",
     "Max",
@@ -103,6 +105,7 @@ _LAZY = {
     "CheckReport": "pytikv.model.upkeep.checks",
     "Count": "pytikv.model.queries.language.aggregates",
     "Grouped": "pytikv.model.grouped",
+    "Has": "pytikv.model.has",
     "Max": "pytikv.model.queries.language.aggregates",
     "Min": "pytikv.model.queries.language.aggregates",
     "Problem": "pytikv.model.upkeep.checks",

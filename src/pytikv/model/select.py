@@ -17,7 +17,6 @@ from typing import TYPE_CHECKING, Any, Generic, NoReturn, Protocol, TypeVar, Typ
 from pytikv.client.arguments import check_count
 from pytikv.client.txn.blocking.client import Snapshot, TransactionClient
 from pytikv.client.txn.client import AsyncTransactionClient
-from pytikv.client.txn.for_tables.access import Reader
 from pytikv.client.txn.snapshot import AsyncSnapshot
 from pytikv.errors import InvalidArgument, WrongType
 from pytikv.model.errors import shown
@@ -33,11 +32,11 @@ from pytikv.model.queries.language.columns import Column, name_of
 from pytikv.model.queries.language.conditions import Condition, spelled
 from pytikv.model.queries.language.query import Query
 from pytikv.model.queries.language.spelling import pieces_of_query
-from pytikv.model.queries.language.subqueries import Subquery
+from pytikv.model.queries.language.subqueries import Row, Subquery
 from pytikv.model.queries.per_table import Page, Queries
 from pytikv.model.queries.related import Relative, Source, with_relatives
 from pytikv.model.queries.relating import Via, check_relative, children_of, parent_of, spelled_call
-from pytikv.model.queries.running.ranges import Reads
+from pytikv.model.queries.running.reads import Reads
 from pytikv.model.queries.writing.returning import Returning
 from pytikv.model.records.values import ValueType
 from pytikv.model.references.relations import Relations
@@ -122,7 +121,7 @@ class Select(Subquery, Generic[T]):
             conditions: Expressions on the fields of `Table.c`, or functions of a record, which no index can search.
             fields: The value that each of these fields must equal. A keyword has no other meaning.
         """
-        return self._with(with_conditions(self._queries.types, self._query, conditions, fields))
+        return self._with(with_conditions(self._queries.types, self, self._query, conditions, fields))
 
     def order_by(self, *fields: str | Column | Desc) -> Select[T]:
         """Replace the order. `Desc(field)` sorts downward. None is below all values, and ties go by the table's key.
@@ -154,7 +153,7 @@ class Select(Subquery, Generic[T]):
         return self._with(self._query._replace(max_sorted=check_count("max_rows", max_rows)))
 
     def using(self, index: str) -> Select[T]:
-        """Read this index: only its rows if it is partial, and in its order if the query has none."""
+        """Read this index and try no other: only its rows if it is partial, and in its order if the query has none."""
         if not isinstance(index, str):
             raise WrongType(f"using takes the name of an index, not {type(index).__name__}")
         return self._with(self._query._replace(named=index))
@@ -214,7 +213,7 @@ class Select(Subquery, Generic[T]):
                 query without conditions: `posts.select().with_related(users)`.
             via: The field or fields of the reference, if there are several to that table.
         """
-        source = _as_select("with_related", parent)._as_source("with_related", via)
+        source = as_select("with_related", parent)._as_source("with_related", via)
         return self._with_relative(parent_of(self._relations, source, via))
 
     @overload
@@ -231,7 +230,7 @@ class Select(Subquery, Generic[T]):
                 apply to the children of each row.
             via: The field or fields of the reference, if that table has several to this one.
         """
-        other = _as_select("with_children", children)
+        other = as_select("with_children", children)
         source = other._as_source("with_children", via)
         return self._with_relative(children_of(self._queries, other._relations, source, via))
 
@@ -356,8 +355,8 @@ class Select(Subquery, Generic[T]):
     def explain(self, txn: object = None) -> object:
         """Describe how the query runs, such as "1 range of index 'age', filtered by city".
 
-        Without an argument it reads nothing, and assumes that all indexes are built. With one it runs the query, and
-        also tells how many rows were read and returned.
+        Without an argument it reads nothing, assumes that all indexes are built, and lists the paths that it would try.
+        With one it runs the query, and tells which path won and how many rows were read and returned.
         """
         return self._queries.explain(txn, self._query)
 
@@ -379,7 +378,7 @@ class Select(Subquery, Generic[T]):
 
         self._refuse_relatives("arrow")
         self._refuse_distinct("arrow")
-        return arrow_rows(snapshot, self._queries.rows, self._queries.planner.plan(self._query), self._query, types)
+        return arrow_rows(snapshot, self._queries.rows, self._queries.plan(self._query), self._query, types)
 
     def _read(self, operation: str, txn: object, work: Work[object], *args: object) -> object:
         return reading(self._queries.rows.schema, operation, txn, work, *args)
@@ -509,17 +508,22 @@ class Select(Subquery, Generic[T]):
             raise WrongType('a query in in_ must give one field: call values("field") on it')
         return self._query.in_any_order()
 
-    def _check_plan(self, query: Query) -> None:
-        self._queries.plan(query)
+    def _check_plan(self, query: Query) -> Sequence[Condition]:
+        return self._queries.plan(query).filters
 
-    def _value_type(self) -> ValueType:
-        return self._queries.types.of(self._value or "")
+    def _value_types(self) -> Sequence[ValueType]:
+        return [self._queries.types.of(field) for field in self._query.fields or ()]
 
-    async def _read_values(self, txn: Reader, query: Query) -> Sequence[object]:
-        return await self._queries.all(txn, query, self._finish)
+    async def _read_rows(self, reads: Reads, query: Query) -> Sequence[Row]:
+        fields = self._query.fields or ()
+        return [tuple([row[field] for field in fields]) for row in await self._queries.rows_within(reads, query)]
+
+    def _finds_single_keys(self, query: Query) -> bool:
+        return bool(self._queries.plan(query).points)
 
 
-def _as_select(method: str, given: Any) -> Select[Any]:
+def as_select(method: str, given: Any) -> Select[Any]:
+    """Return a query, or the query for all rows of a table. Raises WrongType, which names `method`."""
     if isinstance(given, Select):
         return given
     if not isinstance(getattr(given, "queries", None), Queries):

@@ -32,3 +32,12 @@ def items(db, new_prefix):
     table = items_table(new_prefix())
     table.put_many(db, six_items())
     return table
+
+
+@pytest.fixture
+def short_races(monkeypatch):
+    """Let a few rows take several rounds of a race, and reach its limit of memory."""
+    for module in ("planning.choices", "running.page_sizes", "running.path_run", "running.race"):
+        monkeypatch.setattr(f"pytikv.model.queries.{module}.FIRST_KEYS", 1)
+    for module in ("lookups", "path_run", "race"):
+        monkeypatch.setattr(f"pytikv.model.queries.running.{module}.MAX_HELD", 6)

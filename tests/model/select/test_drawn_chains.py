@@ -2,6 +2,8 @@
 
 import dataclasses
 import datetime
+import functools
+import operator
 import random
 
 import pytest
@@ -105,18 +107,31 @@ class Scene:
         ]
         return rng.choices(choices, [3, 3, 2, 1, 1])[0]
 
+    def either(self):
+        """Return a condition with `|`, and the same test of a row in Python."""
+        names = [name_of(self.rng.choice(self.paths)[0]) for _ in range(self.rng.choice([2, 2, 3]))]
+        conditions, tests = zip(*map(self.condition, names), strict=True)
+
+        def test(row):
+            return any(one(getattr(row, name)) for name, one in zip(names, tests, strict=True))
+
+        return functools.reduce(operator.or_, conditions), test
+
     def drawn(self):
         """Return a query, its rows and an order."""
         # Most queries follow a path, since all others are simply sorted in memory.
         rng = self.rng
         path = list(dict.fromkeys(map(name_of, (*rng.choice(self.paths), *self.key))))
         searched = rng.choice([0, 1, 1, 2])
-        names = path[:searched] + rng.sample(SCALARS, rng.choice([0, 0, 1]))
+        names = path[:searched] + rng.sample(SCALARS, rng.choice([0, 1, 1, 2]))
         order = self.directed([name for name in path[searched:] if name != "tags"][: rng.choice([0, 1, 1, 1, 2, 3])])
         query, matching = self.table.select(), self.live()
         for name in names:
             condition, test = self.condition(name)
             query, matching = query.where(condition), [row for row in matching if test(getattr(row, name))]
+        if rng.random() < 0.3:
+            condition, test = self.either()
+            query, matching = query.where(condition), list(filter(test, matching))
         if rng.random() < 0.1:
             query, matching = query.where(lambda row: row.id != 3), [row for row in matching if row.id != 3]
         return query, matching, order
@@ -168,10 +183,11 @@ class Scene:
     ],
     ids=["embedded", "many", "served"],
 )
+@pytest.mark.usefixtures("short_races")
 def test_no_key_or_index_changes_the_answer(new_place, new_prefix, monkeypatch, kind, seeds):
     monkeypatch.setattr("pytikv.model.queries.running.ties._LONG_RUN", 4)
     monkeypatch.setattr("pytikv.model.queries.running.page_sizes.FIRST_PAGE", 2)
-    monkeypatch.setattr("pytikv.model.queries.running.pages.MAX_FETCHED", 5)
+    monkeypatch.setattr("pytikv.model.queries.running.path_run.MAX_FETCHED", 5)
     with new_place(kind).connect() as db:
         for seed in seeds:
             scene = Scene(random.Random(seed), new_prefix())

@@ -248,7 +248,7 @@ def test_requests_and_bytes_with_an_asyncio_client():
         covered = [
             (lambda: every.group_by("size").aggregate(db, sum=Sum(orders.c.amount * orders.c.quantity)), sums),
             (lambda: large.aggregate(db, sum=Sum("quantity")), {"sum": 150}),
-            (lambda: large.where(quantity=1).aggregate(db, sum=Sum("amount")), {"sum": 150}),
+            (lambda: large.where(amount=1).aggregate(db, sum=Sum("quantity")), {"sum": 150}),
             (lambda: large.aggregate(db, n=Count()), {"n": 150}),
             (lambda: every.values("size").distinct().all(db), list(Size)),
         ]

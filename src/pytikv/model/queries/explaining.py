@@ -1,4 +1,4 @@
-"""Describe how a query runs, for `Table.explain`."""
+"""Describe how a query runs, for `explain`."""
 
 from __future__ import annotations
 
@@ -7,7 +7,8 @@ from typing import TypeVar
 from pytikv.client.txn.for_tables.access import Reader
 from pytikv.model.queries.language.query import Query
 from pytikv.model.queries.planning.plans import Plan
-from pytikv.model.queries.planning.shortcuts import needs_of
+from pytikv.model.queries.planning.shortcuts import Needs, needs_of
+from pytikv.model.queries.planning.trees import described
 from pytikv.model.queries.running.pages import RowPages
 from pytikv.model.rows.by_key import Rows
 
@@ -20,29 +21,24 @@ class Explanation(str):
     table: str
     """The table's name."""
     index_name: str | None
-    """The index that is used, or None for the key."""
+    """The index that is used, or None for the key. If several were tried, the one that gave the most rows."""
+    tried: tuple[str | None, ...] = ()
+    """All indexes that the query has read, and None for the key. Empty if it did not run."""
     rows_read: int | None = None
-    """The stored rows or index entries that the query looked at. None if it did not run."""
+    """The stored rows or index entries that the query looked at, on all paths. None if it did not run."""
     rows_returned: int | None = None
     """The rows that met all conditions. None if the query did not run."""
 
 
-def explain_plan(rows: Rows[R], plan: Plan, query: Query, ran: RowPages[R] | None = None) -> Explanation:
-    """Describe a plan, and what it has read if it `ran`."""
-    text = plan.describe()
-    if query.where is not None:
-        text += ", filtered by a function"
-    if rows.schema.expires is not None:
-        text += ", without expired rows"
-    if plan.index is not None:
-        # With a limit of 0 the query never begins, so it does not decide what to read.
-        needs = needs_of(rows, plan, query) if ran is None or query.limit == 0 else ran.needs
-        text += f"; {'entries alone' if needs.from_entries else 'rows'} are read"
-    if ran is not None:
-        text = f"table {rows.schema.name!r}: {text}; rows read: {ran.rows_read}, returned: {ran.rows_returned}"
-    found = Explanation(text)
-    found.table, found.index_name = rows.schema.name, None if plan.index is None else plan.index.name
-    return found
+def explain_plan(rows: Rows[R], plan: Plan, query: Query) -> Explanation:
+    """Describe a plan without running it."""
+    tree = plan.choices and plan.choices(frozenset())
+    if tree is not None and not isinstance(tree.root, Plan):
+        text = described(tree.root) + _further_filters(rows, query)
+        return _explanation(text, rows, plan)
+    if tree is not None and isinstance(tree.root, Plan):
+        plan = tree.root
+    return _explanation(_path_text(rows, plan, query, needs_of(rows, plan, query)), rows, plan)
 
 
 async def explain_run(txn: Reader, rows: Rows[R], plan: Plan, query: Query) -> Explanation:
@@ -50,6 +46,37 @@ async def explain_run(txn: Reader, rows: Rows[R], plan: Plan, query: Query) -> E
     pages = RowPages(txn, rows, plan, query)
     while await pages.next_page():
         pass
-    found = explain_plan(rows, pages.plan, query, pages)
+
+    used = [run for run in pages.runs if run.is_used]
+    texts = [_path_text(rows, run.plan, query, run.needs) for run in used]
+    # With a limit of 0 the query never begins.
+    text = " and ".join(texts) or explain_plan(rows, pages.plan, query)
+    others = [f"{run.plan.describe()} (read {run.rows_read})" for run in pages.runs if not run.is_used]
+    if others:
+        text += f"; also tried: {'; '.join(others)}"
+
+    text = f"table {rows.schema.name!r}: {text}; rows read: {pages.rows_read}, returned: {pages.rows_returned}"
+    found = _explanation(text, rows, pages.main_plan)
     found.rows_read, found.rows_returned = pages.rows_read, pages.rows_returned
+    found.tried = tuple(dict.fromkeys(run.plan.index_name for run in pages.runs))
+    return found
+
+
+def _path_text(rows: Rows[R], plan: Plan, query: Query, needs: Needs) -> str:
+    text = plan.describe() + _further_filters(rows, query)
+    if plan.index is not None:
+        text += f"; {'entries alone' if needs.from_entries else 'rows'} are read"
+    return text
+
+
+def _further_filters(rows: Rows[R], query: Query) -> str:
+    text = ", filtered by a function" if query.where is not None else ""
+    if rows.schema.expires is not None:
+        text += ", without expired rows"
+    return text
+
+
+def _explanation(text: str, rows: Rows[R], plan: Plan) -> Explanation:
+    found = Explanation(text)
+    found.table, found.index_name = rows.schema.name, plan.index_name
     return found

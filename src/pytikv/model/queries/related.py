@@ -17,8 +17,8 @@ from pytikv.model.queries.language.query import Query
 from pytikv.model.queries.per_table import Finish, Queries
 from pytikv.model.queries.running.lockstep import in_lockstep
 from pytikv.model.queries.running.pages import RowPages
-from pytikv.model.queries.running.ranges import Reads
-from pytikv.model.queries.running.settling import with_results
+from pytikv.model.queries.running.reads import Reads
+from pytikv.model.queries.running.settling import with_subqueries_read
 from pytikv.model.storage.layout import given_key
 
 _PARENTS_AT_ONCE: Final = 512
@@ -79,7 +79,7 @@ class Children(NamedTuple):
 
     async def read(self, keys: Sequence[Key], reads: Reads) -> list[object]:
         """Return the children for each key."""
-        query = await with_results(reads.txn, self.source.query)
+        query = await with_subqueries_read(reads, self.source.query)
         lists: list[list[object]] = []
         for at in range(0, len(keys), _PARENTS_AT_ONCE):
             some = keys[at : at + _PARENTS_AT_ONCE]

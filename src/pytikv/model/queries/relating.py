@@ -21,16 +21,16 @@ def parent_of(relations: Relations | None, source: Source, via: Via) -> Parent:
     if source.query._replace(fields=None) != Query(is_select=True):
         raise InvalidArgument(
             "with_related cannot take conditions, an order or a limit. To choose rows by their parents, write "
-            "c.field.in_(parents.select(...).values(key))"
+            "Has(parents.select(...))"
         )
-    reference = reference_between(relations, source.queries.rows.schema, _names_of(via))
+    reference = reference_between(relations, source.queries.rows.schema, names_in(via))
     return Parent(reference.fields, source)
 
 
 def children_of(parents: Queries[Any], relations: Relations | None, source: Source, via: Via) -> Children:
     """Return the children of the rows of `parents`. `relations` are those of the children's table."""
     schema = parents.rows.schema
-    reference = reference_between(relations, schema, _names_of(via))
+    reference = reference_between(relations, schema, names_in(via))
     children = Children(schema.key_fields, source, reference.fields)
     children.check()
     return children
@@ -46,13 +46,14 @@ def check_relative(relative: Relative, query: Query, *, gives_values: bool) -> N
 
 def spelled_call(method: str, other: object, via: Via) -> str:
     """Return a call of `with_related` or `with_children` as it is written."""
-    names = _names_of(via)
+    names = names_in(via)
     if names is None:
         return f"{method}({other!r})"
     return f"{method}({other!r}, via={names[0] if len(names) == 1 else names!r})"
 
 
-def _names_of(via: Via) -> tuple[str, ...] | None:
+def names_in(via: Via) -> tuple[str, ...] | None:
+    """Return the names of the fields of a reference."""
     if via is None:
         return None
     return tuple(map(name_of, via if isinstance(via, tuple) else (via,)))

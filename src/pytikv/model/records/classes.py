@@ -29,7 +29,7 @@ from pytikv.errors import ConfigError
 from pytikv.model.errors import RowError, shown
 from pytikv.model.records.fields import ClassView, Field, is_flat, property_of
 from pytikv.model.records.hints import aliases_of, arms, class_of, member_hints, per_class, wire_names_of
-from pytikv.model.records.known import has_plain_defaults, runs_code
+from pytikv.model.records.known import fields_with_computed_defaults, has_plain_defaults, runs_code
 from pytikv.model.records.nested_defaults import class_defaults
 from pytikv.model.records.sql_expressions import sql_advice
 from pytikv.model.records.values import Subject, ValueType, fits, names_of
@@ -88,6 +88,11 @@ class Records(ABC, Generic[R]):
     def has_exact_fields(self) -> bool:
         """Whether a field that is decoded on its own surely has the value that it has in the record; see `known`."""
         return not self.runs_code and has_plain_defaults(self.view)
+
+    @functools.cached_property
+    def inexact_fields(self) -> frozenset[str] | None:
+        """The fields with a computed default, which a row that lacks them gets anew in each read. None: any field."""
+        return None if self.runs_code else fields_with_computed_defaults(self.view)
 
     def part(self, name: Any) -> Field | None:
         """Return a field or a property, which indexes and conditions can contain, or None."""

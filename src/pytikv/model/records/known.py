@@ -17,7 +17,7 @@ from collections.abc import Iterable, Iterator
 from typing import Any, Final
 
 from pytikv.introspection.libraries import is_pydantic_complete, pydantic_schema
-from pytikv.model.records.fields import ClassView, kind_of, view_of
+from pytikv.model.records.fields import ClassView, Field, kind_of, view_of
 from pytikv.model.records.hints import class_of, is_pydantic_dataclass, is_record, member_hints, notes_of, reachable
 from pytikv.model.records.pydantic_schemas import nodes_of
 from pytikv.model.records.scalars import BY_CLASS
@@ -87,20 +87,30 @@ def runs_code(view: ClassView) -> bool:
     """Tell whether a record may have other values than its row stores, as far as the list can tell."""
     if view.kind == "protobuf":
         return False
-    return not all(map(_is_known, reachable(view.cls))) or not all(map(_has_known_hints, _records_in(view)))
+    return not all(map(_is_known, reachable(view.cls))) or not all(map(_has_known_hints, _records_in(view.cls)))
 
 
 def has_plain_defaults(view: ClassView) -> bool:
     """Tell whether each default is a constant of known types, so that every read of an old row gives the same value."""
-    for record in _records_in(view):
-        for field in record.fields:
-            if field.default is not None and not (field.constant and _is_plain(field.constant[0])):
-                return False
-    return True
+    return _are_plain_within(view.cls)
 
 
-def _records_in(view: ClassView) -> Iterator[ClassView]:
-    for arm in reachable(view.cls):
+def fields_with_computed_defaults(view: ClassView) -> frozenset[str]:
+    """Return the fields that have another default than `has_plain_defaults` allows, or have one in a nested record."""
+    plain = [field for field in view.fields if _has_plain_default(field) and _are_plain_within(field.hint)]
+    return frozenset(field.name for field in view.fields).difference(field.name for field in plain)
+
+
+def _has_plain_default(field: Field) -> bool:
+    return field.default is None or bool(field.constant and _is_plain(field.constant[0]))
+
+
+def _are_plain_within(hint: object) -> bool:
+    return all(_has_plain_default(field) for record in _records_in(hint) for field in record.fields)
+
+
+def _records_in(hint: object) -> Iterator[ClassView]:
+    for arm in reachable(hint):
         # A class with hints that cannot be resolved is decoded by pydantic, or not at all.
         try:
             found = view_of(arm)

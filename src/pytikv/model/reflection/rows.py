@@ -114,6 +114,7 @@ class _StoredDicts(StoredRows[Row]):
         self._current = current
         # A row is judged as a whole, because its version decides how its fields are read.
         self.has_exact_fields = False
+        self.inexact_fields = None
 
     def record(self, row_key: bytes, values: Sequence[bytes]) -> Row:
         codec, names = self._codec, self._schema.key_fields

@@ -49,6 +49,7 @@ class Rows(Generic[R]):
         self.stored = stored = encoder.stored
         self.new_row = encoder.new_row
         self.has_exact_fields = stored.has_exact_fields
+        self.inexact_fields = stored.inexact_fields
         upgrades_to = stored.upgrades.version if stored.upgrades else 0
         self.catalog = catalog or Catalog(Declaration(layout, records, codec, upgrades_to), stored)
         self._admission = self.catalog.admission

@@ -22,8 +22,9 @@ Tables with text keys use `text_layout.TextLayout` instead.
 from __future__ import annotations
 
 import dataclasses
+import enum
 import zlib
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Collection, Iterable, Sequence
 from typing import Any, Final, NamedTuple
 
 from pytikv._interrupts import pass_interrupt
@@ -65,6 +66,13 @@ class Entry:
     index_name: str
     values: tuple[Any, ...]
     is_exclusive: bool
+
+
+class End(enum.Enum):
+    """Stands for a value that is stored before or after all others of its part. The texts are those of text keys."""
+
+    FIRST = "\0"
+    LAST = "\U0010ffff"
 
 
 class EncodedKey(bytes):
@@ -431,6 +439,24 @@ class Layout:
         # The next byte is anything but the terminator 00, or 00 ff for a zero byte in the text.
         cut = low.rstrip(b"\xff")
         return low, cut[:-1] + bytes((cut[-1] + 1,))
+
+    # --- positions: stored keys without their head --------------------------------------------------------------------
+
+    def values_in(self, index: IndexSchema | None, position: bytes, fields: Collection[str]) -> dict[str, Any]:
+        """Return those of some fields that a position has. That of a unique entry lacks the row's key."""
+        parts = self.schema.key if index is None else (*index.parts, *self.schema.key)
+        pairs = zip(parts, self._plain(decode(position)), strict=False)
+        return {part.field: value for part, value in pairs if part.field in fields}
+
+    def position_of(self, index: IndexSchema, values: Sequence[Any], encoded_key: bytes | None) -> bytes:
+        """Return the position of an entry. A value may be an `End`. `encoded_key` is None for a unique entry."""
+        pieces = []
+        for part, value in zip(index.parts, values, strict=True):
+            if isinstance(value, End):
+                pieces.append(encode((None if value is End.FIRST else Desc(None),)))
+            else:
+                pieces.append(encode((Desc(value) if part.is_descending else value,)))
+        return b"".join(pieces) + (encoded_key or b"")
 
     # --- reading entries ----------------------------------------------------------------------------------------------
 

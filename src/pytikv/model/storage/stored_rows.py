@@ -68,6 +68,10 @@ class StoredRows(Generic[R]):
         self._codec = codec
         self.has_exact_fields = records.has_exact_fields
         """Whether some fields may be read without the whole record."""
+        # Every row stores its key, so no default applies to it.
+        inexact = records.inexact_fields
+        self.inexact_fields = None if inexact is None else inexact.difference(layout.schema.key_fields)
+        """If not all fields may be read so: those that may not. None stands for all."""
 
     def places(self, encoded_key: bytes) -> list[bytes]:
         """Return the stored keys of a row's values, the main one first."""

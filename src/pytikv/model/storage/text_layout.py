@@ -30,7 +30,7 @@ from __future__ import annotations
 
 import enum
 import itertools
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from typing import Any, Final
 
 from pytikv.model.errors import SchemaError, shown
@@ -254,6 +254,21 @@ class TextLayout(Layout):
             return self._split(tail, len(index.parts))
         # The row's key follows the values, as one more part.
         return self._split(tail, len(index.parts) + 1)
+
+    # --- positions ----------------------------------------------------------------------------------------------------
+
+    def values_in(self, index: IndexSchema | None, position: bytes, fields: Collection[str]) -> dict[str, Any]:
+        """Implements `Layout.values_in`."""
+        parts = self.parts_of(index)
+        if index is not None and not index.is_unique:
+            parts += self.schema.key
+        pairs = zip(parts, self._split(position, len(parts)), strict=False)
+        return {part.field: self._value_of(part, text, False) for part, text in pairs if part.field in fields}
+
+    def position_of(self, index: IndexSchema, values: Sequence[Any], encoded_key: bytes | None) -> bytes:
+        """Implements `Layout.position_of`."""
+        text = self._joined(index, values, is_end=encoded_key is None)
+        return text if encoded_key is None else text + b"_" + encoded_key
 
     # --- ranges -------------------------------------------------------------------------------------------------------
 

@@ -251,6 +251,18 @@ def decode(data: bytes) -> tuple[Any, ...]:
     return tuple(parts)
 
 
+def decode_first(data: bytes, count: int) -> tuple[list[Any], bytes]:
+    """Decode the first parts of a tuple. Return them and the bytes that follow. Raises InvalidArgument."""
+    parts, at = [], 0
+    try:
+        for _ in range(count):
+            part, at = _decode_part(data, at, 0)
+            parts.append(part)
+    except _DAMAGE as error:
+        raise InvalidArgument(f"the bytes are not an encoded tuple: error at byte {at}") from error
+    return parts, data[at:]
+
+
 def part_ends(data: bytes) -> list[int]:
     """Return where each part of an encoded tuple ends. Raises InvalidArgument."""
     ends, at = [], 0

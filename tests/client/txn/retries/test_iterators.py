@@ -162,6 +162,7 @@ CALLS = {
 LEFT_OUT = {
     # These refuse an iterator, or do not pass its items to a transaction.
     *("Adaptive.run keys", "Adaptive.is_pessimistic keys", "Condition.of_chain terms", "context.from_headers headers"),
+    "Has.of_chain terms",
 }
 _OF_OTHER_JOBS = re.compile(r"pytikv\.(backup|cluster|k8s|logging|metrics|testing|tracing)\b")
 _MANY = re.compile(r"\b(Iterable|Iterator|Sequence|Collection|PairsArgument|Tables)\b")

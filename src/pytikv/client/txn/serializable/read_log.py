@@ -156,6 +156,8 @@ class Unused(NamedTuple):
 
     ranges: Iterable[Range] = ()
     keys: Collection[bytes] = ()
+    is_all: bool = False
+    """Whether the result does not depend on any of the reads."""
 
 
 class Reads:
@@ -221,18 +223,20 @@ class Reads:
         self._room.keep_page(page)
         return page
 
-    def used(self) -> tuple[Mapping[bytes, Seen], list[Range]]:
-        """Return the keys that count, and the sorted ranges that do not."""
+    def used(self) -> tuple[Mapping[bytes, Seen], list[SeenPage], list[Range]]:
+        """Return the keys and the pages that count, and the sorted ranges of these pages that do not."""
         if self.unused is None:
-            return self.keys, []
+            return self.keys, self.pages, []
         unused = self.unused()
+        if unused.is_all:
+            return {}, [], []
         ranges = sorted(unused.ranges)
         keys = {
             key: seen
             for key, seen in self.keys.items()
             if key in self._twice or not (key in unused.keys or is_in(key, ranges))
         }
-        return keys, ranges
+        return keys, self.pages, ranges
 
 
 def _with_part(kept: bytes | Digest, value: bytes, lazy: Mapping[Part, None]) -> Seen:
@@ -353,11 +357,11 @@ class ReadLog:
         keys: dict[bytes, Seen] = {}
         pages: list[tuple[SeenPage, list[Range]]] = []
         for reads in (self.direct, *self._queries):
-            more_keys, unused = reads.used()
+            more_keys, more_pages, unused = reads.used()
             if self._room.has_parts:
                 more_keys = {key: both(keys[key], seen) if key in keys else seen for key, seen in more_keys.items()}
             keys.update(more_keys)
-            pages += [(page, unused) for page in reads.pages]
+            pages += [(page, unused) for page in more_pages]
         pages.sort(key=lambda one: one[0].number)
         covers: _Covers = collections.defaultdict(Cover)
         stretches = [stretch for page, unused in pages for stretch in page.stretches(covers, unused)]

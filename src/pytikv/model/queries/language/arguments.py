@@ -9,6 +9,7 @@ from typing import Any, ClassVar, Final, TypeVar
 from pytikv.calls.iterators import take_all
 from pytikv.errors import WrongType
 from pytikv.model.errors import RowError, shown
+from pytikv.model.queries.language.binding import related_to
 from pytikv.model.queries.language.columns import Column, FieldTypes, has_elements, name_of
 from pytikv.model.queries.language.conditions import AllOf, Condition
 from pytikv.model.queries.language.doubts import doubt_in
@@ -43,14 +44,15 @@ def checked_conditions(records: Records[R], given: Condition) -> tuple[Condition
 
 
 def with_conditions(
-    types: FieldTypes[R], query: Query, conditions: Sequence[object], fields: Mapping[str, object]
+    types: FieldTypes[R], outer: object, query: Query, conditions: Sequence[object], fields: Mapping[str, object]
 ) -> Query:
-    """Return a query with the arguments of `Select.where` added."""
+    """Return a query with the arguments of `where` added. `outer` is its `Select`."""
     found, where = list(query.conditions), query.where
     for given in conditions:
         if isinstance(given, Condition):
-            found += checked_conditions(types.records, given)
-            _refuse_doubt(types, given.resolved())
+            condition = related_to(outer, given.resolved())
+            found += checked_conditions(types.records, condition)
+            _refuse_doubt(types, condition)
         elif callable(given):
             refuse_hidden(given)
             where = Functions((*functions_of(where), given))

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Set
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence, Set
 from enum import Enum
 from typing import Any, Final, Generic, NoReturn, TypeVar
 
@@ -13,6 +13,7 @@ from pytikv.model.queries.language.conditions import Condition, Read
 from pytikv.model.queries.language.formulas import Operand, refuse_hidden, refuse_method
 from pytikv.model.queries.language.hidden_names import marked
 from pytikv.model.queries.language.leaves import (
+    SIMPLE,
     Contains,
     EndsWith,
     FoldedContains,
@@ -132,10 +133,12 @@ class Column(Operand):
         """Return the condition `low <= field <= high`. As in SQL, it includes both ends."""
         return (self >= low) & (self <= high)
 
-    def _members(self, kind: ValueType, values: Iterable[object]) -> list[object]:
+    def _members(self, kind: ValueType, values: Sequence[object]) -> Sequence[object]:
         """Like `converted`, for values that the field or an element is to equal."""
         # Right programs of version 0.2 have the other impossible values, so `doubts` leaves those to the query.
         is_judged_at_once = kind.choices is not None or bool(self._path.members)
+        if not is_judged_at_once and (SIMPLE & kind.exact).issuperset(map(type, values)):
+            return values
         found = []
         for value in values:
             found.append(converted(kind, value))
@@ -155,7 +158,7 @@ class Column(Operand):
         A None in its result selects no row. Under `~`, it excludes the rows that have None.
         """
         if isinstance(values, Subquery):
-            return self._on_row(in_query(self._type, values))
+            return self._on_row(in_query((self._type,), values, is_nested=bool(self._path.members)))
         if isinstance(values, (str, bytes)) or not isinstance(values, Iterable):
             raise WrongType(f"{self!r}.in_ takes a list of values, not {shown(values)}")
         return self._on_row(one_of(self._type.subject, self._members(self._type, take_all(values))))

@@ -246,6 +246,28 @@ class AnyOf(_Combination):
         return any(part.matches(read) for part in self.parts)
 
 
+@dataclasses.dataclass(frozen=True, slots=True, eq=False, repr=False)
+class NoneOf(Condition):
+    """No part is met. An arm of a union filters by this, to leave out the rows that earlier arms give."""
+
+    parts: tuple[Condition, ...]
+
+    def matches(self, read: Read) -> bool:
+        """See `Condition`."""
+        return not any(part.matches(read) for part in self.parts)
+
+    def subjects(self) -> Iterator[Subject]:
+        """See `Condition`."""
+        for part in self.parts:
+            yield from part.subjects()
+
+    def searchable(self) -> None:
+        """See `Condition`."""
+
+    def __repr__(self) -> str:
+        return repr(Negation(AnyOf(self.parts)))
+
+
 # --- chains -----------------------------------------------------------------------------------------------------------
 
 

@@ -24,6 +24,8 @@ from pytikv.model.records.values import NUMBERS, Subject, comparable
 _BELOW: Final = cast("dict[bool, Callable[[object, object], bool]]", {False: operator.lt, True: operator.le})
 """The comparison with a bound, by whether the range includes the bound."""
 _OR_EQUAL: Final = {False: "", True: "="}
+SIMPLE: Final = frozenset({int, str, bytes})
+"""The classes of most values in lists. A list of these needs no look at each value."""
 _ADDRESS_MODULES: Final = ("ipaddress", "pydantic.networks")
 
 
@@ -100,10 +102,12 @@ class OneOf(Leaf):
 
 def one_of(subject: Subject, values: Iterable[object]) -> OneOf:
     """Return the condition that a field equals one of some values."""
-    # NaN equals nothing, but `in` would find the same object.
-    kept = tuple([value for value in values if not is_nan(value)])
-    # A validator may have turned a URL or an IP address into its text, as `AfterValidator(str)` does.
-    kept += tuple([str(value) for value in kept if type(value).__module__ in _ADDRESS_MODULES])
+    kept = tuple(values)
+    if not SIMPLE.issuperset(map(type, kept)):
+        # NaN equals nothing, but `in` would find the same object.
+        kept = tuple([value for value in kept if not is_nan(value)])
+        # A validator may have turned a URL or an IP address into its text, as `AfterValidator(str)` does.
+        kept += tuple([str(value) for value in kept if type(value).__module__ in _ADDRESS_MODULES])
     if len(kept) < 2:
         return OneOf(subject, kept)
     try:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import NamedTuple
+from typing import Final, NamedTuple
 
 from pytikv.model.queries.language.conditions import Condition
 from pytikv.model.storage.table_schema import Part, TableSchema
@@ -11,6 +11,19 @@ from pytikv.model.storage.table_schema import Part, TableSchema
 
 class QueryWarning(UserWarning):
     """A condition of a query may not mean what its author thinks. The message says what to write instead."""
+
+
+class Rules(NamedTuple):
+    """How the queries of `Select` differ from those of the earlier calls."""
+
+    tries_paths: bool
+    """Whether the data chooses the path. Otherwise the form does, and the rows come in the order of that path."""
+    is_strict: bool
+    """Whether a doubtful query is refused for every client, and a whole table is never read unasked."""
+
+
+_SELECT: Final = Rules(tries_paths=True, is_strict=True)
+_EARLIER: Final = Rules(tries_paths=False, is_strict=False)
 
 
 class Query(NamedTuple):
@@ -46,6 +59,13 @@ class Query(NamedTuple):
     """Whether it is a subquery under an odd number of negations."""
     max_distinct: int | None = None
     """With `distinct`: the most different rows. None without it."""
+    has_results: bool = False
+    """Whether the results of subqueries have been put into its conditions."""
+
+    @property
+    def rules(self) -> Rules:
+        """The rules of `Select` or those of the earlier calls."""
+        return _SELECT if self.is_select else _EARLIER
 
     @property
     def is_distinct(self) -> bool:
@@ -64,6 +84,11 @@ class Query(NamedTuple):
             return False
         # Whoever names an index has chosen its order.
         return bool(self.order) or (self.is_sliced and self.named is None)
+
+    @property
+    def needs_order(self) -> bool:
+        """Whether it matters in which order the rows come."""
+        return bool(self.order) or self.breaks_ties
 
     def may_exclude_rows(self, schema: TableSchema) -> bool:
         """Tell whether the query has a condition that is not true by its form. A named partial index is one."""

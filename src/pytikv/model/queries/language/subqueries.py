@@ -1,6 +1,7 @@
 """Conditions whose values come from another query: `c.author.in_(follows.select(user=7).values("author"))`. No I/O.
 
-Such a condition is *bound* to its values when the outer query begins. From then on it is a list like any other.
+A subquery is either *read* whole, or *asked* about the values that some rows of the outer query have. Either way the
+condition is then *bound* to the result, and is a list like any other.
 
 A None among the values never adds a row to the outermost query. So it is left out, except under a negation, where it
 excludes the rows that have None. The negations around a subquery count for the subqueries within it too.
@@ -10,15 +11,17 @@ from __future__ import annotations
 
 import dataclasses
 from abc import abstractmethod
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from typing import Any, Final, NamedTuple
 
+from pytikv._pickles import loads_older_pickles
 from pytikv.errors import InvalidArgument, WrongType
+from pytikv.model.errors import RowError
 from pytikv.model.queries.language.conditions import AllOf, AnyOf, Condition, Negation, spelled
-from pytikv.model.queries.language.leaves import Leaf, OneOf, one_of
+from pytikv.model.queries.language.leaves import Leaf, one_of
 from pytikv.model.queries.language.nested import Nested
 from pytikv.model.queries.language.query import Query
-from pytikv.model.records.values import ValueType
+from pytikv.model.records.values import Subject, ValueType
 
 # ruff: noqa: SLF001 (the methods of `Subquery` are hidden only from the users of `Select`)
 
@@ -26,36 +29,46 @@ AS_LIST: Final = "in_(subquery.all(db)), but first take None out of the list, or
 """The advice for a place that cannot take a subquery."""
 MAX_LEVELS: Final = 100
 """How deeply subqueries may be nested in each other."""
+_MAX_ASKED_LEVELS: Final = 8
+"""Asking a subquery asks those within it by recursion, which reading does not."""
 
-_WITH_PARTS: Final = (AllOf, AnyOf)
+WITH_PARTS: Final = (AllOf, AnyOf)
+
+Row = tuple[object, ...]
+"""The values that one row has in the fields of a subquery."""
 
 
 class Subquery:
-    """What `in_` needs of a `Select`."""
+    """What a condition needs of a `Select`."""
 
     __slots__ = ()
 
     @abstractmethod
     def _as_subquery(self) -> Query:
-        """Return the query. Raises WrongType unless it gives the values of one field."""
+        """Return the query. Raises WrongType unless it gives the values of fields."""
 
     @abstractmethod
-    def _check_plan(self, query: Query) -> None:
-        """Raise an error unless a form of that query can run."""
+    def _check_plan(self, query: Query) -> Sequence[Condition]:
+        """Return the conditions that a form of that query cannot search. Raises an error unless it can run."""
 
     @abstractmethod
-    def _value_type(self) -> ValueType:
-        """Return the type of that field."""
+    def _value_types(self) -> Sequence[ValueType]:
+        """Return the types of these fields."""
 
     @abstractmethod
     def _pieces(self) -> Sequence[str | Condition]:
         """Return the repr in the form of `Condition._pieces`."""
 
     @abstractmethod
-    async def _read_values(self, txn: Any, query: Query) -> Sequence[object]:
+    async def _read_rows(self, reads: Any, query: Query) -> Sequence[Row]:
         """Return these values for a form of the query."""
 
+    @abstractmethod
+    def _finds_single_keys(self, query: Query) -> bool:
+        """Tell whether a form of the query names its rows by their keys, or by unique values."""
 
+
+@loads_older_pickles
 @dataclasses.dataclass(frozen=True, slots=True, eq=False, repr=False)
 class InQuery(Leaf):
     """The value is one of those that `source` will give."""
@@ -64,40 +77,73 @@ class InQuery(Leaf):
     source: Subquery
     levels: int = 1
     """How deeply subqueries are nested, from this one inward."""
+    more: tuple[ValueType, ...] = ()
+    """The further fields, if the condition follows a reference with several."""
+    can_read: bool = True
+    can_ask: bool = False
+
+    @property
+    def kinds(self) -> tuple[ValueType, ...]:
+        """The types of all fields."""
+        return (self.kind, *self.more)
+
+    def subjects(self) -> Iterable[Subject]:
+        """See `Condition`."""
+        return [kind.subject for kind in self.kinds]
 
     def accepts(self, value: object) -> bool:
         """See `Leaf`."""
         raise WrongType(f"the condition on {self.subject.field!r} has a subquery, which works only in a query")
 
     def _pieces(self) -> Sequence[str | Condition]:
-        return [f"c.{self.subject.field}.in_(", *self.source._pieces(), ")"]
+        columns = ", ".join(f"c.{subject.field}" for subject in self.subjects())
+        return [f"({columns}).in_(" if self.more else f"{columns}.in_(", *self.source._pieces(), ")"]
 
     def __repr__(self) -> str:
         return spelled(self._pieces())
 
 
-def in_query(kind: ValueType, source: Subquery) -> InQuery:
-    """Return the condition that a value is among those of a query. Raises an error if that query cannot run."""
+def in_query(
+    kinds: Sequence[ValueType], source: Subquery, *, is_nested: bool = False, may_only_ask: bool = False
+) -> InQuery:
+    """Return the condition that some fields have the values of a row of a query.
+
+    Raises an error if that query cannot run by itself, unless `may_only_ask` is set and it can be asked.
+    """
     query = source._as_subquery()
-    source._check_plan(query)
-    # One from a pickle of version 0.3 has no `levels`.
-    levels = 1 + max([getattr(use.condition, "levels", 1) for use in subqueries_of(query.conditions)], default=0)
+    levels = 1 + max([use.condition.levels for use in subqueries_of(query.conditions)], default=0)
     if levels > MAX_LEVELS:
         raise InvalidArgument(
             f"subqueries can be nested at most {MAX_LEVELS} deep: read the values of the inner one, and pass them as a "
             f"list: {AS_LIST}"
         )
-    return InQuery(kind.subject, kind, source, levels)
+    condition = InQuery(kinds[0].subject, kinds[0], source, levels, tuple(kinds[1:]))
+    can_ask = not is_nested and levels <= _MAX_ASKED_LEVELS and _can_ask(condition)
+    try:
+        source._check_plan(query)
+    except RowError:
+        if not (may_only_ask and can_ask):
+            raise
+        return dataclasses.replace(condition, can_read=False, can_ask=True)
+    return dataclasses.replace(condition, can_ask=can_ask)
 
 
-@dataclasses.dataclass(frozen=True, slots=True, eq=False, repr=False)
-class Bound(OneOf):
-    """An `InQuery` with its values."""
-
-    origin: InQuery
-
-    def __repr__(self) -> str:
-        return repr(self.origin)
+def _can_ask(condition: InQuery) -> bool:
+    """Tell whether the key or an index finds the rows of a subquery that have given values."""
+    source = condition.source
+    if source._as_subquery().is_sliced:
+        return False
+    for own, other in zip(condition.kinds, source._value_types(), strict=True):
+        # A read converts the values to the outer type, and only equal types are sure to give the same the other way.
+        if own.is_loose or other.is_loose or own.key_classes != other.key_classes:
+            return False
+    use = Use(condition, is_negated=True)
+    question = use.question([(None,)] if use.may_have_none() else [])
+    try:
+        filters = source._check_plan(question)
+    except RowError:
+        return False
+    return not any(one in filters for one in question.conditions[: len(condition.kinds)])
 
 
 class Use(NamedTuple):
@@ -107,48 +153,71 @@ class Use(NamedTuple):
     is_negated: bool
 
     def may_have_none(self) -> bool:
-        """Tell whether None can be one of the values."""
-        kind, source = self.condition.kind, self.condition.source
-        return self.is_negated and kind.allows_none and source._value_type().allows_none
+        """Tell whether None can be one of the values. A reference with None refers to nothing."""
+        condition = self.condition
+        if not self.is_negated or condition.more:
+            return False
+        return condition.kind.allows_none and condition.source._value_types()[0].allows_none
+
+    def query(self) -> Query:
+        """Return the subquery."""
+        return self.condition.source._as_subquery()._replace(is_negated=self.is_negated)
 
     def inner(self) -> list[Use]:
-        """Return the subqueries whose results this one needs."""
-        return subqueries_of(self.condition.source._as_subquery().conditions, self.is_negated)
+        """Return the subqueries that are read before this one is."""
+        return [use for use in subqueries_in(self.query()) if use.condition.can_read]
 
-    async def read(self, txn: object, results: Results, changes_rows: bool) -> list[object]:
-        """Return the values in the type of the field. `results` has those of `inner`. Raises RowError for a misfit."""
-        kind, source = self.condition.kind, self.condition.source
-        if self.is_negated and (inner := self.inner()):
-            # The indexes of text keys lack None, which the data must not turn into an error some day.
-            source._check_plan(self._query({use: [None] if use.may_have_none() else [] for use in inner}))
-        values = await source._read_values(txn, self._query(results)._replace(changes_rows=changes_rows))
-        keeps_none = self.is_negated and kind.allows_none
-        return [kind.convert(value) for value in values if value is not None or keeps_none]
+    def question(self, rows: Collection[Row]) -> Query:
+        """Return a query for the subquery's rows that have some values. With several fields, it may find more."""
+        query, kinds = self.query(), self.condition.source._value_types()
+        own = [one_of(kind.subject, [row[at] for row in rows]) for at, kind in enumerate(kinds)]
+        return query._replace(conditions=(*own, *query.conditions), anchor=query.fields or (), max_distinct=None)
 
-    def _query(self, results: Results) -> Query:
-        query = self.condition.source._as_subquery()
-        conditions = [bound(one, results, self.is_negated) for one in query.conditions]
-        return query._replace(conditions=tuple(conditions), is_negated=self.is_negated)
+    async def read(self, reads: object, query: Query) -> list[Row]:
+        """Return the rows of a form of the subquery, in the types of the outer fields. Raises RowError for a misfit."""
+        kinds = self.condition.kinds
+        rows = await self.condition.source._read_rows(reads, query)
+        if not (self.is_negated and kinds[0].allows_none and len(kinds) == 1):
+            rows = [row for row in rows if None not in row]
+        columns = [map(kind.convert, column) for kind, column in zip(kinds, zip(*rows, strict=True), strict=False)]
+        return list(zip(*columns, strict=True))
+
+    def check(self, query: Query) -> None:
+        """Raise an error unless a form of the subquery can run."""
+        self.condition.source._check_plan(query)
+
+    def finds_single_keys(self, question: Query) -> bool:
+        """Tell whether a result of `question` finds at most one row for each of its values."""
+        return self.condition.source._finds_single_keys(question)
 
 
-Results = Mapping[Use, Sequence[object]]
+Results = Mapping[Use, Collection[Row]]
 
 
-def subqueries_of(conditions: Iterable[Condition], is_negated: bool = False) -> list[Use]:
-    """Return the subqueries of some conditions, each once, without those within them."""
-    found: dict[Use, None] = {}
+def leaves_of(conditions: Iterable[Condition], is_negated: bool) -> Iterator[tuple[Condition, bool]]:
+    """Yield the innermost conditions, each with whether it is negated."""
     waiting = [(condition, is_negated) for condition in conditions]
     while waiting:
         node, is_negated = waiting.pop()
-        if isinstance(node, InQuery):
-            found[Use(node, is_negated)] = None
-        elif isinstance(node, _WITH_PARTS):
+        if isinstance(node, WITH_PARTS):
             waiting += [(part, is_negated) for part in node.parts]
         elif isinstance(node, Negation):
             waiting.append((node.inner, not is_negated))
         elif isinstance(node, Nested):
             waiting.append((node.inner, is_negated))
-    return list(found)
+        else:
+            yield node, is_negated
+
+
+def subqueries_of(conditions: Iterable[Condition], is_negated: bool = False) -> list[Use]:
+    """Return the subqueries of some conditions, each once, without those within them."""
+    found = [Use(node, negated) for node, negated in leaves_of(conditions, is_negated) if isinstance(node, InQuery)]
+    return found and list(dict.fromkeys(found))
+
+
+def subqueries_in(query: Query) -> list[Use]:
+    """Like `subqueries_of`, for a query that may be a subquery itself."""
+    return subqueries_of(query.conditions, query.is_negated)
 
 
 def innermost_first(uses: Iterable[Use]) -> list[Use]:
@@ -162,18 +231,3 @@ def innermost_first(uses: Iterable[Use]) -> list[Use]:
         else:
             ordered[waiting.pop()] = None
     return list(ordered)
-
-
-def bound(condition: Condition, results: Results, is_negated: bool = False) -> Condition:
-    """Return a condition with the results of its subqueries in their places."""
-    if isinstance(condition, InQuery):
-        listed = one_of(condition.subject, results[Use(condition, is_negated)])
-        return Bound(condition.subject, listed.values, condition)
-    if isinstance(condition, _WITH_PARTS):
-        parts = [bound(part, results, is_negated) for part in condition.parts]
-        return dataclasses.replace(condition, parts=tuple(parts))
-    if isinstance(condition, Negation):
-        return dataclasses.replace(condition, inner=bound(condition.inner, results, not is_negated))
-    if isinstance(condition, Nested):
-        return dataclasses.replace(condition, inner=bound(condition.inner, results, is_negated))
-    return condition

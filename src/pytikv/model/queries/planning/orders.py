@@ -75,7 +75,7 @@ class Ordering:
 
     def may_replace(self, path: AccessPath, other: AccessPath) -> bool:
         """Tell whether a path that finds single keys may replace another one, whose order earlier calls keep."""
-        if self._shape.is_select or self._has_one_row(path):
+        if self._shape.rules.tries_paths or self._has_one_row(path):
             return True
         own, others = self.deciding_parts(path), self.deciding_parts(other)
         return bool(own) and path.is_backward == other.is_backward and own == others[: len(own)]

@@ -14,7 +14,9 @@ With text keys, a row that has None in an indexed field has no entry. An index t
 used only if it is named, and the query reads the whole table if it has no other path.
 
 If the query has an order, only the paths that give it take part (`orders`). Rows are sorted in memory only if no path
-does and the query allows it, or if another path searches more conditions and finds few rows (`narrowing`).
+does and the query allows it.
+
+The earlier calls always take this path. A `Select` also tries its `rivals`.
 """
 
 from __future__ import annotations
@@ -50,7 +52,7 @@ _SELECT_WORDS: Final = _Words(
     sort="To sort the matching rows in memory, call allow_sort()",
     with_index="call using({!r})",
     without_index="leave out using(), or call allow_sort()",
-    filters="functions, parts of texts, nested values, | across fields",
+    filters="functions, parts of texts, nested values, | with a term that has no index",
 )
 _EARLIER_WORDS: Final = _Words(
     scan="pass scan=True",
@@ -71,8 +73,8 @@ class PathChoice(Generic[R]):
         self._shape = shape
         self._kinds: Mapping[str, Kind] = dict(shape.kinds)
         self._elements = {one.each for one in layout.schema.indexes.values() if one.each is not None}
-        self._ordering = Ordering(layout, shape, self._elements)
-        self._words = _SELECT_WORDS if shape.is_select else _EARLIER_WORDS
+        self.ordering = Ordering(layout, shape, self._elements)
+        self._words = _SELECT_WORDS if shape.rules.is_strict else _EARLIER_WORDS
 
     def best(self, *, prefers_keys: bool) -> AccessPath:
         """Return the best path. Raises RowError if there is none, and says what would help."""
@@ -80,54 +82,55 @@ class PathChoice(Generic[R]):
         for part in shape.order:
             if part.field in self._elements:
                 raise self._records.error("is indexed by its elements, so order_by cannot use it", part.field)
-        paths = list(filter(self._searches_anchor, map(self._path, self._candidates())))
-        best = self._best_of(list(filter(None, map(self._ordering.arrange, paths))), prefers_keys=prefers_keys)
+        paths = self.paths()
+        best = self._best_of(list(filter(None, map(self.ordering.arrange, paths))), prefers_keys=prefers_keys)
         if best is not None and (best.served or self._may_read_all()):
-            return self._with_narrower(best, paths, prefers_keys=prefers_keys)
+            return best
         if shape.breaks_ties:
             unordered = self._best_of(paths, prefers_keys=prefers_keys)
             if unordered is not None and (unordered.served or self._may_read_all()):
                 if shape.may_sort:
                     return dataclasses.replace(unordered, needs_sort=True)
-                if not self._ordering.parts:
+                if not self.ordering.parts:
                     raise self._no_key_order(unordered)
             elif shape.may_sort:
                 raise self._no_path()
         # With text keys, even an order by fields with a single value rules out indexes.
-        is_for_order = self._ordering.parts or (shape.order and self._schema.is_text)
+        is_for_order = self.ordering.parts or (shape.order and self._schema.is_text)
         raise self._no_order(has_order=best is not None) if is_for_order else self._no_path()
 
-    def _with_narrower(self, best: AccessPath, paths: list[AccessPath], *, prefers_keys: bool) -> AccessPath:
-        # The children of many parents are read in lockstep, where counting first would double the requests.
-        if not self._shape.breaks_ties or self._shape.anchor or self._reads_single_keys(best):
-            return best
-        other = self._best_of(paths, prefers_keys=prefers_keys)
-        if other is None or self._rank(other)[0] < self._rank(best)[0] + 1:
-            return best
-        return dataclasses.replace(best, narrower=dataclasses.replace(other, needs_sort=True))
+    def paths(self) -> list[AccessPath]:
+        """Return all paths that have every row of the query, whatever their order."""
+        return list(filter(self._searches_anchor, map(self._path, self._candidates())))
+
+    def narrowest(self) -> AccessPath | None:
+        """Return the path that searches most conditions, with its rows sorted in memory."""
+        path = self._best_of(self.paths(), prefers_keys=True)
+        return path and dataclasses.replace(path, needs_sort=True)
 
     def _searches_anchor(self, path: AccessPath) -> bool:
         searched = {part.field for part in path.parts[: path.served]}
         return self._shape.named is not None or searched.issuperset(self._shape.anchor)
 
     def _best_of(self, paths: list[AccessPath], *, prefers_keys: bool) -> AccessPath | None:
-        best = max(paths, key=self._rank, default=None)
+        best = max(paths, key=self.rank, default=None)
         if best is None or not prefers_keys or self._reads_single_keys(best):
             return best
-        direct = [path for path in paths if self._reads_single_keys(path) and self._ordering.may_replace(path, best)]
-        return max(direct, key=self._rank, default=best)
+        direct = [path for path in paths if self._reads_single_keys(path) and self.ordering.may_replace(path, best)]
+        return max(direct, key=self.rank, default=best)
 
     def _may_read_all(self) -> bool:
         shape = self._shape
         if shape.scan or shape.named is not None:
             return True
-        if shape.is_select or not shape.kinds:
+        if shape.rules.is_strict or not shape.kinds:
             return not shape.kinds and not shape.has_function
         # Programs have always run these queries without scan=True, so they get all their rows instead of an error.
         passed_over = [one for one in self._schema.indexes.values() if shape.may_be_none.intersection(one.fields)]
         return not shape.order and any(one.where is None and self._path(one).served for one in passed_over)
 
-    def _rank(self, path: AccessPath) -> tuple[float, ...]:
+    def rank(self, path: AccessPath) -> tuple[float, ...]:
+        """Return what makes a path look good without knowing the data. Greater is better."""
         is_unique = path.index is not None and path.index.is_unique
         is_wide = path.ends_in_range and self._kinds[path.parts[path.served - 1].field] == "except"
         served = path.served - is_wide / 2
@@ -202,7 +205,7 @@ class PathChoice(Generic[R]):
 
     def _no_key_order(self, path: AccessPath) -> RowError:
         """Return the error for a limit or offset without an order, if `path` would choose the rows."""
-        parts = [part for part in self._ordering.deciding_parts(path) if part in path.parts]
+        parts = [part for part in self.ordering.deciding_parts(path) if part in path.parts]
         example = ", ".join(spelled_part(part) for part in parts if part.field not in self._elements)
         return self._records.error(
             f"needs an order for first, limit and offset, because {path_name(path.index)} would choose the rows: "
@@ -213,18 +216,18 @@ class PathChoice(Generic[R]):
         """Return the error that names the index to declare. `has_order`: a path gives the order, but reads all rows."""
         error, order = self._records.error, ", ".join(map(spelled_part, self._shape.order))
         words = self._words
-        for part in self._ordering.parts:
+        for part in self.ordering.parts:
             if not self._can_index(part.field):
                 return error(f"cannot be a part of an index, so order_by cannot use it. {words.sort}", part.field)
         if self._shape.named is not None:
             return error(f"cannot give the order {order} by index {self._shape.named!r}: {words.without_index}")
         for one in self._schema.indexes.values():
-            path = None if one.where is None else self._ordering.arrange(self._path(one))
+            path = None if one.where is None else self.ordering.arrange(self._path(one))
             if path is not None and (path.served or not self._shape.kinds):
                 text = f"has only a partial index with the order {order}, which lacks rows"
                 return error(f"{text}: {words.with_index.format(one.name)} if you want only its rows. {words.sort}")
         index = self._wanted_index()
-        path = self._ordering.arrange(self._path(index))
+        path = self.ordering.arrange(self._path(index))
         is_descending = any(part.is_descending for part in index.parts)
         lacks_rows = self._schema.is_text and not self._has_all_rows(index)
         if self._schema.is_text and (path is None or lacks_rows or is_descending):
@@ -238,18 +241,36 @@ class PathChoice(Generic[R]):
         asked = f" by {' and '.join(self._kinds)}" if self._kinds else ""
         return error(f"has no key or index that finds rows{asked} in the order {order}: {advice}. {words.sort}")
 
+    def advice(self) -> str | None:
+        """Return the declaration of an index that searches the conditions, or None if no new one would help."""
+        index = self._wanted_index()
+        ranged = [field for field, kind in self._shape.kinds if kind not in (*EQUAL, "filter", "except")]
+        ranged = [field for field in ranged if field not in index.fields and field not in self._elements]
+        if ranged and self._can_index(ranged[0]):
+            # Reading many rows in their order has not helped, so the range takes the place of the order.
+            leading = [part for part in index.parts if self._kinds.get(part.field) in EQUAL]
+            index = self._index_of((*leading, Part(ranged[0])), index.each)
+        searched = self._path(index).served
+        if not searched or not all(map(self._can_index, set(index.fields) - self._elements)):
+            return None
+        if any(path.parts[: len(index.parts)] == index.parts for path in self.paths()):
+            return None
+        return _declaration(index)
+
     def _wanted_index(self) -> IndexSchema:
         """Return an index for the query: first the fields that have given values, then the order."""
-        in_order = {part.field for part in self._ordering.parts}
+        in_order = {part.field for part in self.ordering.parts}
         equal = [field for field, kind in self._shape.kinds if kind in EQUAL and field not in in_order]
         each = next((field for field in equal if field in self._elements), None)
         leading = [
             field for field in equal if field == each or (field not in self._elements and self._can_index(field))
         ]
-        order = self._ordering.stated
+        order = self.ordering.stated
         if all(part.is_descending for part in order):
             order = [Part(part.field) for part in order]  # it is read backward, and text keys have no Desc
-        parts = (*map(Part, leading), *order) or tuple(self._ordering.parts)
+        return self._index_of((*map(Part, leading), *order) or tuple(self.ordering.parts), each)
+
+    def _index_of(self, parts: tuple[Part, ...], each: str | None) -> IndexSchema:
         name = "_".join(part.field for part in parts).lstrip("_")[:56]
         while name in self._schema.indexes:
             name += "2"

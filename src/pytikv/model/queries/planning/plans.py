@@ -6,15 +6,21 @@ import bisect
 import dataclasses
 import operator
 from collections.abc import Callable, Mapping, Sequence
-from typing import Final, NamedTuple
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 from pytikv.model.queries.language.conditions import Condition
 from pytikv.model.queries.language.subqueries import Results, Use
 from pytikv.model.queries.planning.density import Density
-from pytikv.model.queries.planning.shapes import Ties
+from pytikv.model.queries.planning.searches import Search
+from pytikv.model.queries.planning.shapes import Shape, Ties
 from pytikv.model.storage.layout import Layout, Range, Span, path_name
 from pytikv.model.storage.table_schema import IndexSchema, Part
 
+if TYPE_CHECKING:
+    from pytikv.model.queries.planning.trees import Tree
+
+FIRST_KEYS: Final = 100
+"""The first page of each path in a trial. A path that has no more rows is narrow, and wins at once."""
 _MANY_TERMS: Final = 8
 
 
@@ -61,7 +67,9 @@ class Plan:
     """The number of leading parts that the order ignores."""
     ties: Ties | None = None
     sort: tuple[Part, ...] | None = None
-    """The order in which the rows are sorted in memory. Positions are then those of `sorting`."""
+    """The order in which the rows are sorted in memory. Positions are then ranks."""
+    max_sorted: int | None = None
+    """The most rows that may be sorted. None: any number."""
     has_repeats: bool = False
     """Whether the ranges may hold several entries of one row."""
     has_subqueries: bool = False
@@ -71,18 +79,35 @@ class Plan:
     """If this is set, the plan only shows the path. Its ranges and filters lack the values of the subqueries."""
     fallback: Callable[[], Plan | None] = dataclasses.field(default=lambda: None, compare=False)
     """Returns the next best plan, for when the index is not built. None if there is no other plan."""
-    narrower: Callable[[], Plan | None] = dataclasses.field(default=lambda: None, compare=False)
-    """Returns a plan that searches more conditions and sorts its rows, for when they are few; see `narrowing`."""
-    is_narrower: bool = False
-    """Whether `narrower` of another plan has made this one. It may then sort without `allow_sort`."""
+    shape: Shape | None = dataclasses.field(default=None, compare=False)
+    searches: Mapping[str, Search] = dataclasses.field(default_factory=dict[str, Search], compare=False)
+    asks_subqueries: bool = False
+    """Whether some filters have subqueries, which are asked about each row."""
+    has_rivals: bool = False
+    """Whether another path may be cheaper."""
+    choices: Callable[[frozenset[str]], Tree | None] | None = dataclasses.field(default=None, compare=False)
+    """If this is set, the plan itself does not run. It returns all ways to the rows that avoid some indexes."""
+    is_stand_in: bool = False
+    """Whether only `choices` can find the rows. The plan, which would read the whole table, then serves for cursors."""
     _ranges: list[Range] | None = dataclasses.field(default=None, compare=False)
     _heads: frozenset[bytes] = dataclasses.field(default=frozenset(), compare=False)
     _terms: int | None = dataclasses.field(default=None, compare=False)
 
     @property
+    def index_name(self) -> str | None:
+        """The name of the index, or None for the key."""
+        return None if self.index is None else self.index.name
+
+    @property
     def head_size(self) -> int:
         """The number of bytes before the position in a stored key."""
         return len(self.spans[0][0].head)
+
+    def has_one_row(self) -> bool:
+        """Tell whether the plan names its row by a whole key or a unique value, in one class or in several."""
+        if not self.points:
+            return False
+        return all(self.searches[part.field].kind != "list" for part in self.layout.parts_of(self.index))
 
     def filtered_fields(self) -> list[str]:
         """Return the fields that the filters read."""
@@ -94,22 +119,24 @@ class Plan:
             self._terms = sum(1 for one in self.filters for _ in one.subjects())
         return self._terms > _MANY_TERMS
 
-    def describe(self) -> str:
-        """Describe what is read, for people."""
+    def describe(self, *, is_pending: bool = False) -> str:
+        """Describe what is read, for people. `is_pending`: the values of a subquery are not known yet."""
         count = sum(map(len, self.spans))
         merged = ", merged" if self.ignored else ""
         turned = ", from the end" if self.reverse else ""
         rest = f", filtered by {' and '.join(self.filtered_fields())}" if self.filters else ""
         ranges = f"{count} range{'' if count == 1 else 's'}"
-        if self.pending is not None:
+        if is_pending or self.pending is not None:
             ranges = "after a subquery, ranges"
+        if self.asks_subqueries:
+            rest += ", asking a subquery about each row"
         if self.sort is not None:
             rest += ", sorted in memory"
         return f"{ranges} of {path_name(self.index)}{merged}{turned}{rest}"
 
     def identity(self, *, by_name: bool = False) -> str:
         """Return a text that identifies the query in every process, for cursors. `by_name`: as version 0.1 did."""
-        if self.has_subqueries:
+        if self.has_subqueries or self.is_stand_in:
             # The ranges change with the results of the subqueries, and a cursor must outlast that.
             text = repr((self.facts.identity, sorted(map(repr, self.conditions)), self.reverse, self.merged))
         else:

@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from typing import Final, Literal, NamedTuple, TypeVar
 
+from pytikv.model.queries.language.binding import Bound
 from pytikv.model.queries.language.columns import FieldTypes
 from pytikv.model.queries.language.conditions import AllOf, AnyOf, Condition, Negation
 from pytikv.model.queries.language.leaves import Between, HasElement, OneOf, StartsWith, one_of
-from pytikv.model.queries.language.subqueries import Bound
 from pytikv.model.queries.language.values import equal_numbers
 from pytikv.model.records.values import ValueType
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import dataclasses
 from typing import NamedTuple
 
+from pytikv.model.queries.language.query import Query, Rules
 from pytikv.model.queries.planning.density import Density
 from pytikv.model.queries.planning.searches import Kind
 from pytikv.model.storage.table_schema import IndexSchema, Part
@@ -20,12 +21,17 @@ class Shape(NamedTuple):
     left_out: frozenset[str] = frozenset()
     may_be_none: frozenset[str] = frozenset()
     """With text keys: the fields in which a row of the result may have None. Such a row has no entry."""
-    is_select: bool = False
+    rules: Rules = Query().rules
     breaks_ties: bool = False
     may_sort: bool = False
     has_function: bool = False
     """Whether a `Select` filters by a function."""
     anchor: tuple[str, ...] = ()
+    fields: tuple[str, ...] | None = None
+    """The fields that a `Select` returns. Like the next two, only `rivals` reads it."""
+    has_limit: bool = False
+    one_of: frozenset[str] = frozenset()
+    """For an arm of a union: fields of which a path must search at least one."""
 
 
 class Ties(NamedTuple):
@@ -53,8 +59,8 @@ class AccessPath:
     ties: Ties | None = None
     needs_sort: bool = False
     """Whether the path does not give the order at all."""
-    narrower: AccessPath | None = None
-    """A path that searches more of the conditions, but whose rows must be sorted."""
+    has_rivals: bool = False
+    """Whether another path may be cheaper."""
     density: Density = dataclasses.field(default_factory=Density, compare=False, repr=False)
 
     @property

@@ -41,9 +41,9 @@ def needs_of(rows: Rows[R], plan: Plan, query: Query, *, trusts_entries: bool = 
     # A validator may change any field, and a function or a property may read any.
     filtered = plan.filtered_fields() if plan.filters else []
     filtered += [part.field for part in plan.sort or ()]
-    if not rows.has_exact_fields or query.where is not None or not declared >= set(filtered):
-        return _RECORDS
     fields = (*query.fields, *filtered)
+    if query.where is not None or not declared >= set(filtered) or not _are_exact(rows, plan, fields):
+        return _RECORDS
     if index is None:
         return Needs(_unique(fields))
 
@@ -58,6 +58,16 @@ def needs_of(rows: Rows[R], plan: Plan, query: Query, *, trusts_entries: bool = 
     if index.where is not None or index.each is not None or rows.layout.is_computed(index):
         return _RECORDS
     return Needs(_unique(fields + index.fields))
+
+
+def _are_exact(rows: Rows[R], plan: Plan, fields: tuple[str, ...]) -> bool:
+    """Tell whether some fields, and those by which a plan finds its rows, are stored as the records have them."""
+    if rows.has_exact_fields:
+        return True
+    index, schema = plan.index, rows.schema
+    if rows.inexact_fields is None or (index is not None and (index.where or rows.layout.is_computed(index))):
+        return False
+    return rows.inexact_fields.isdisjoint([*fields, *(index.fields if index else ()), schema.expires])
 
 
 def needed_groups(rows: Rows[R], needs: Needs) -> list[str]:

@@ -16,7 +16,8 @@ from pytikv.model.errors import RowError
 from pytikv.model.queries.language.aggregates import Aggregate, Max, Min, field_of
 from pytikv.model.queries.language.columns import FieldTypes
 from pytikv.model.queries.language.query import Query
-from pytikv.model.queries.planning.planner import KEPT_BY_KEYS, Planner
+from pytikv.model.queries.planning.choices import Chooser
+from pytikv.model.queries.planning.making import KEPT_BY_KEYS
 from pytikv.model.queries.planning.plans import Plan
 from pytikv.model.queries.planning.shortcuts import needs_of
 from pytikv.model.records.values import ValueType
@@ -43,7 +44,7 @@ class Sources(Generic[R]):
         self,
         rows: Rows[R],
         types: FieldTypes[R],
-        planner: Planner[R],
+        planner: Chooser[R],
         plan: Plan,
         query: Query,
         fields: tuple[str, ...],
@@ -55,8 +56,10 @@ class Sources(Generic[R]):
         self._plan = plan
         self._fields = fields
         self._each = each
-        # The conditions of the plan have the results of the subqueries.
-        self.query = self._reading(query._replace(conditions=tuple(plan.conditions)), fields)
+        if plan.pending is None:
+            # The conditions of the plan have the results of the subqueries.
+            query = query._replace(conditions=tuple(plan.conditions))
+        self.query = self._reading(query, fields)
         """The query, which returns dicts of the fields, or records if one is a property."""
 
     def _reading(self, query: Query, fields: tuple[str, ...]) -> Query:
@@ -70,6 +73,11 @@ class Sources(Generic[R]):
     def is_as_narrow(self, plan: Plan) -> bool:
         """Tell whether a plan searches all conditions that the query's own plan searches."""
         own = self._plan
+        if plan.choices is not None:
+            # The other paths are among its choices.
+            return True
+        if own.choices is not None:
+            return not plan.filters
         # A condition on a field with several classes may be searched, and yet remain a filter.
         if any(self._types.searched(field).is_loose for field in own.filtered_fields()):
             return not plan.filters
@@ -80,6 +88,8 @@ class Sources(Generic[R]):
     def best(self) -> Plan:
         """Return a plan that reads no rows if there is one. Its last fallback is the query's own plan."""
         best = self._plan
+        if best.choices is not None:
+            return self._planner.plan(self.query)
         if self.query.is_sliced or not self._fields or self.is_direct(best):
             return best
         others = list(self._by_other_indexes())
@@ -124,7 +134,7 @@ class Sources(Generic[R]):
     def is_direct(self, plan: Plan) -> bool:
         """Tell whether each entry in the ranges of a plan counts once, and has all fields."""
         index = plan.index
-        if index is None or self.query.is_sliced:
+        if index is None or plan.choices is not None or self.query.is_sliced:
             return False
         if self._each is not None and not self._has_all_entries(index):
             return False

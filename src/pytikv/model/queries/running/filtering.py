@@ -1,53 +1,68 @@
-"""Drop the loaded rows that the ranges of a query could not exclude, and give the others their form. No I/O."""
+"""Drop the loaded rows that the ranges of a query could not exclude."""
 
 from __future__ import annotations
 
 import functools
 from collections.abc import Callable, Sequence
-from typing import Any, cast
+from typing import Any
 
 from pytikv.client.txn.for_tables.access import Reader, is_strict
-from pytikv.model.queries.language.conditions import AllOf, RowValues
+from pytikv.model.queries.language.conditions import AllOf, Condition, RowValues
 from pytikv.model.queries.language.misfits import watched
 from pytikv.model.queries.language.query import Query
+from pytikv.model.queries.language.subqueries import subqueries_of
 from pytikv.model.queries.planning.plans import Plan
-from pytikv.model.queries.planning.shortcuts import Needs
 from pytikv.model.queries.running.loading import Loaded
+from pytikv.model.queries.running.lookups import Lookups
 from pytikv.model.records.classes import Records
 
 
 class Filter:
-    """The filters and the fields of one query."""
+    """The filters of one plan. `read` takes a field from a loaded row."""
 
-    __slots__ = ("_filters", "_needs", "_plan", "_query", "read")
+    __slots__ = ("_asking", "_filters", "_plan", "_read")
 
-    def __init__(self, records: Records[Any], plan: Plan, query: Query, needs: Needs, txn: Reader) -> None:
+    def __init__(
+        self, records: Records[Any], plan: Plan, query: Query, read: Callable[[Any, str], object], txn: Reader
+    ) -> None:
         self._filters = plan.filters and watched(plan.filters, records, query, strict=is_strict(txn))
+        self._asking: Sequence[Condition] = ()
+        if plan.asks_subqueries:
+            self._filters, self._asking = _before_and_after_asking(plan.filters, self._filters)
         self._plan = plan
-        self._query = query
-        self._needs = needs
-        self.read = cast("Callable[[object, str], object]", records.get if needs.fields is None else dict.__getitem__)
-        """Takes a field from a loaded row."""
+        self._read = read
 
     def matching(self, page: Loaded) -> Loaded:
-        """Return the rows that meet the conditions that the ranges do not."""
-        read = self.read
-        filters = self._filters
+        """Return the rows that meet the filters that come before any subquery is asked."""
+        return self._meeting(page, self._filters)
+
+    async def confirmed(self, page: Loaded, lookups: Lookups) -> Loaded:
+        """Return the rows that meet the other filters."""
+        for condition in self._asking:
+            page = self._meeting(page, await lookups.bound_for([condition], page.rows, self._read))
+        return page
+
+    def _meeting(self, page: Loaded, filters: Sequence[Condition]) -> Loaded:
+        read = self._read
         if self._plan.has_many_terms():
             # A row's values are prepared once for all conditions, since there may be thousands of both.
             everything = AllOf(tuple(filters))
-            page = page.only([everything.matches(RowValues(functools.partial(read, row))) for row in page.rows])
-        else:
-            for condition in filters:
-                page = page.only([condition.matches(functools.partial(read, row)) for row in page.rows])
-        if self._query.where is not None:
-            page = page.only(map(self._query.where, page.rows))
+            return page.only([everything.matches(RowValues(functools.partial(read, row))) for row in page.rows])
+        for condition in filters:
+            page = page.only([condition.matches(functools.partial(read, row)) for row in page.rows])
         return page
 
-    def in_form(self, rows: Sequence[object]) -> Sequence[object]:
-        """Return records as they are, and otherwise dicts of exactly the fields that the caller wants."""
-        wanted = self._query.fields
-        if wanted is None or wanted == self._needs.fields:
-            return rows
-        read = self.read
-        return [{field: read(row, field) for field in wanted} for row in rows]
+
+def _before_and_after_asking(
+    given: Sequence[Condition], filters: Sequence[Condition]
+) -> tuple[list[Condition], list[Condition]]:
+    """Divide the results of `watched`, so that subqueries are asked about as few rows as possible."""
+    before: list[Condition] = []
+    after: list[Condition] = []
+    for plain, condition in zip(given, filters, strict=True):
+        # A subquery may be meant to protect a later condition from values that it would report.
+        if subqueries_of([condition]) or (after and condition is not plain):
+            after.append(condition)
+        else:
+            before.append(condition)
+    return before, after

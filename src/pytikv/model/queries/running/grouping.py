@@ -15,12 +15,13 @@ from pytikv.model.errors import SchemaError
 from pytikv.model.queries.language.aggregates import refuse_collection
 from pytikv.model.queries.language.columns import FieldTypes, has_elements
 from pytikv.model.queries.language.query import Query
-from pytikv.model.queries.planning.planner import Planner
+from pytikv.model.queries.planning.choices import Chooser
 from pytikv.model.queries.planning.plans import Plan
 from pytikv.model.queries.planning.sources import Sources
 from pytikv.model.queries.running.accumulation import Accumulation, ColumnPage, Totals, elements_of, elements_or_values
 from pytikv.model.queries.running.observing import noted
-from pytikv.model.queries.running.pages import RowPages, trusts_entries
+from pytikv.model.queries.running.pages import RowPages
+from pytikv.model.queries.running.path_run import trusts_entries
 from pytikv.model.queries.running.settling import settled, with_subqueries
 from pytikv.model.records.fields import Field
 from pytikv.model.records.hints import arms_but_none, is_a
@@ -34,7 +35,7 @@ R = TypeVar("R")
 class Grouping(Generic[R]):
     """Runs the queries of one table whose results are computed from many rows."""
 
-    def __init__(self, rows: Rows[R], types: FieldTypes[R], planner: Planner[R]) -> None:
+    def __init__(self, rows: Rows[R], types: FieldTypes[R], planner: Chooser[R]) -> None:
         self._rows = rows
         self._types = types
         self._planner = planner
@@ -112,7 +113,9 @@ class Grouping(Generic[R]):
 
     async def _accumulated(self, txn: Reader, plan: Plan, sources: Sources[R], totals: Totals) -> Accumulation:
         """Read all rows of a query, whose own plan is `plan`."""
-        if totals.fields() and not sources.query.is_sliced and trusts_entries(txn):
+        if plan.choices is not None:
+            plan = sources.best()
+        elif totals.fields() and not sources.query.is_sliced and trusts_entries(txn):
             plan = await settled(txn, self._rows, sources.best(), is_resumed=False)
             if sources.is_direct(plan):
                 return await self._of_entries(txn, plan, sources, totals)

@@ -12,15 +12,17 @@ from __future__ import annotations
 import dataclasses
 import functools
 import itertools
+import operator
 import types
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from typing import Any, Final, Generic, TypeVar, cast
 
 from pytikv.client.txn.for_tables.access import Reader, reads_newest
 from pytikv.model.errors import RowError
 from pytikv.model.queries.planning.plans import Plan
 from pytikv.model.queries.planning.shortcuts import Needs, needed_groups
-from pytikv.model.queries.running.ranges import Reads
+from pytikv.model.queries.running.reads import Reads
+from pytikv.model.queries.running.usage import Usage
 from pytikv.model.rows.by_key import Rows
 from pytikv.model.rows.expiry import is_expired, time_of
 from pytikv.model.storage.entry_pages import EntryPage
@@ -34,15 +36,39 @@ _MAX_FIRSTS: Final = 100_000
 
 @dataclasses.dataclass(slots=True)
 class Loaded:
-    """Rows, and at the same places the stored pairs by which they were found."""
+    """A page of rows, and at the same places the stored pairs by which they were found.
+
+    The rows of a single path have its `plan` and `usage`. Rows that were sorted or merged have `keys` and `ranks`.
+    """
 
     pairs: Sequence[Found]
     rows: Sequence[object]
+    plan: Plan | None = None
+    usage: Usage | None = None
+    keys: Sequence[bytes] | None = None
+    ranks: Sequence[bytes] | None = None
+
+    def encoded_keys(self) -> Sequence[bytes]:
+        """Return the keys of the rows."""
+        if self.keys is None and self.plan is not None:
+            self.keys = keys_of_rows(self.plan, self.pairs)
+        return self.keys or ()
 
     def only(self, wanted: Iterable[object]) -> Loaded:
         """Return the rows at the places where `wanted` is true."""
         wanted = list(wanted)
-        return Loaded(list(itertools.compress(self.pairs, wanted)), list(itertools.compress(self.rows, wanted)))
+        return self._with(lambda column: list(itertools.compress(column, wanted)))
+
+    def between(self, start: int, end: int | None) -> Loaded:
+        """Return a slice of the rows."""
+        return self._with(operator.itemgetter(slice(start, end)))
+
+    def _with(self, choose: Callable[[Sequence[Any]], Sequence[Any]]) -> Loaded:
+        keys, ranks = self.keys and choose(self.keys), self.ranks and choose(self.ranks)
+        return Loaded(choose(self.pairs), choose(self.rows), self.plan, self.usage, keys, ranks)
+
+
+END: Final = Loaded((), ())
 
 
 def _existing(pairs: Sequence[Found], rows: Sequence[object]) -> Loaded:

@@ -5,15 +5,17 @@ batch get has the keys of all. Twenty queries by an index thus take two trips: t
 
 The queries are coroutines that one task resumes in turn. Tasks of their own would not do, because a transaction runs
 one operation at a time.
+
+`in_lockstep` runs queries to their ends. `SideBySide` is for the steps of one query, which go on page by page.
 """
 
 from __future__ import annotations
 
 import types
 from collections.abc import Callable, Coroutine, Generator, Mapping, Sequence
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, Generic, NamedTuple, TypeVar
 
-from pytikv.model.queries.running.ranges import Job, Reads
+from pytikv.model.queries.running.reads import Job, Reads, Stake
 
 T = TypeVar("T")
 
@@ -61,6 +63,63 @@ async def _next_answers(reads: Reads, stops: Sequence[_Stop]) -> Mapping[int, ob
         return {}
     found = await reads.read([key for keys in asking.values() for key in keys])
     return {at: {key: found[key] for key in keys if key in found} for at, keys in asking.items()}
+
+
+def paused_reads(reads: Reads, stake: Stake | None) -> Reads:
+    """Return the reads for a step that `SideBySide` will run."""
+    return reads.as_jobs(_run, stake)
+
+
+class SideBySide(Generic[T]):
+    """Calls a function again and again, and pauses it at each request. It must read through `paused_reads`."""
+
+    def __init__(self, function: Callable[[], Coroutine[Any, Any, T]]) -> None:
+        self._function = function
+        self._call: Coroutine[Any, Any, T] | None = None
+        self._stop: _Stop | None = None
+
+    @property
+    def is_idle(self) -> bool:
+        """Whether no call is under way, and no result waits."""
+        return self._call is None
+
+    @property
+    def has_result(self) -> bool:
+        """Whether the call has ended."""
+        return isinstance(self._stop, _Result)
+
+    @property
+    def result(self) -> T:
+        """What the call has returned."""
+        assert isinstance(self._stop, _Result)
+        value: T = self._stop.value
+        return value
+
+    def take(self) -> T:
+        """Return the result, and let `advance` begin another call."""
+        value = self.result
+        self._call = self._stop = None
+        return value
+
+    async def advance(self) -> None:
+        """Run up to the next request or to the result, unless the call stands at one."""
+        if self._stop is None:
+            self._call = self._call or self._function()
+            self._stop = await _resume(self._call, None)
+
+    @staticmethod
+    async def send(reads: Reads, calls: Sequence[SideBySide[T]]) -> None:
+        """Send the requests at which some calls stand."""
+        waiting = {call: call._stop.jobs for call in calls if isinstance(call._stop, _Jobs)}  # noqa: SLF001
+        if waiting:
+            await reads.run([job for jobs in waiting.values() for job in jobs])
+        for call in waiting:
+            call._stop = None  # noqa: SLF001
+
+    def close(self) -> None:
+        """Give up the call that is under way."""
+        if self._call is not None:
+            self._call.close()
 
 
 async def _run(jobs: Sequence[Job]) -> None:

@@ -41,6 +41,10 @@ class OpenRange:
             self._bytes = sum([len(key) + len(value) for key, value in self._page])
         return self._bytes
 
+    def fetched_bytes(self) -> int:
+        """Return the size of the pairs of the last fetch."""
+        return sum([len(key) + len(value) for key, value in self._page[len(self._page) - self.last_fetched :]])
+
     def rank(self) -> tuple[bytes, bytes]:
         """Return `Plan.rank` of the next pair."""
         if not self._at:

@@ -29,7 +29,7 @@ async def _noted(pages: RowPages[R], work: _Work[T]) -> T:
         return await work
     finally:
         if (record := current_record()) is not None and table_of(record) is not None:
-            index = pages.plan.index and pages.plan.index.name
+            index = pages.main_plan.index_name
             record.note(index=index, rows_read=pages.rows_read - read, rows_returned=pages.rows_returned - returned)
 
 

@@ -1,44 +1,37 @@
-"""Run a plan and return its rows in pages. Nothing is read before the first page is requested.
+"""Run a query and return its rows in pages. Nothing is read before the first page is requested.
 
-Each page goes through four steps:
-
-1. `ranges` reads the next stored pairs: rows, or entries of an index.
-2. `loading` turns them into rows, and reads only what `shortcuts` asks for.
-3. `filtering` drops the rows that the ranges could not exclude. If no index gives the order, `sorting` collects them.
-4. The rows are counted against the offset and the limit, and get the form that the caller wants.
-
-If each pair is known to be a row of the result, an offset and a count need only the first step.
-
-Every step works on a whole page, because a Python call for each row would cost more than decoding the row.
+This is the top of the steps in `steps`. It settles on a plan, makes the steps, and applies the offset and the limit.
 """
 
 from __future__ import annotations
 
-import functools
 from collections.abc import Sequence
 from typing import Final, Generic, TypeVar, cast
 
-from pytikv.client.txn.for_tables.access import Reader, has_writes, reads_newest
-from pytikv.client.txn.transaction import AsyncTransaction
+from pytikv.client.txn.for_tables.access import Reader
 from pytikv.model.queries.language.query import Query
+from pytikv.model.queries.language.subqueries import Results
 from pytikv.model.queries.planning.plans import Plan
-from pytikv.model.queries.planning.shortcuts import Needs, may_drop_rows, needed_groups, needs_of
-from pytikv.model.queries.running.filtering import Filter
-from pytikv.model.queries.running.loading import Loaded, Loader, keys_of_rows, rereads_rows
-from pytikv.model.queries.running.narrowing import narrowed
-from pytikv.model.queries.running.page_sizes import MAX_FETCHED, paging_for
-from pytikv.model.queries.running.ranges import KeysAlong, Reads, StoredPages
-from pytikv.model.queries.running.settling import settled
-from pytikv.model.queries.running.sorting import SortedRow, Sorter
-from pytikv.model.queries.running.ties import TiesByKey
-from pytikv.model.queries.running.usage import Usage, followed, for_needs
+from pytikv.model.queries.planning.positions import mark_at, mark_of_rank, position_of
+from pytikv.model.queries.planning.shortcuts import needs_of
+from pytikv.model.queries.planning.trees import Tree
+from pytikv.model.queries.running.building import Builder
+from pytikv.model.queries.running.loading import END, Loaded
+from pytikv.model.queries.running.page_sizes import Demand
+from pytikv.model.queries.running.path_run import PathRun, trusts_entries
+from pytikv.model.queries.running.ranks import ranks_of
+from pytikv.model.queries.running.reads import Reads
+from pytikv.model.queries.running.settling import settled, tree_of
+from pytikv.model.queries.running.sorting import Sort, Sorting
+from pytikv.model.queries.running.steps import Fields, Matching, Step
+from pytikv.model.queries.running.usage import Usage
+from pytikv.model.queries.running.waste import MIN_WASTE, report_waste
 from pytikv.model.rows.by_key import Rows
 from pytikv.model.storage.walk import Found
 
 R = TypeVar("R")
 
 _ALL_ROWS: Final = Query()
-_END: Final = Loaded((), ())
 
 
 class RowPages(Generic[R]):
@@ -47,19 +40,12 @@ class RowPages(Generic[R]):
     Args:
         txn: What the rows are read from.
         rows: The table's rows.
-        plan: The ranges and filters.
+        plan: The ranges and filters, or the choices.
         query: Gives `offset`, `limit`, `where` and `fields`. Its other parts are in the plan.
         after: The position of the last row of an earlier page; see `take`. The offset lies before it.
         reads_all: Whether the caller will take all rows of the query.
-        reads: Those of another query, if this one reads the rows that are related to its rows.
+        reads: Those of another query, if this one is a part of it.
     """
-
-    needs: Needs
-    """What is read of each row. It is known after the first read."""
-    _loader: Loader[R]
-    _filter: Filter
-    _may_drop_rows: bool
-    _size: int
 
     def __init__(
         self,
@@ -76,8 +62,10 @@ class RowPages(Generic[R]):
         self.schema = rows.schema
         self.plan = plan
         """After the first read, this is another plan if the given one has subqueries or an unbuilt index."""
-        self.rows_read = 0
-        """The number of stored rows or index entries that were looked at."""
+        self.runs: Sequence[PathRun[R]] = ()
+        """The paths that were read. There are several if the plan has choices."""
+        self.results: Results = {}
+        """If the plan still waits for subqueries: those that were read whole."""
         self.rows_returned = 0
         self._rows = rows
         self._query = query
@@ -86,8 +74,8 @@ class RowPages(Generic[R]):
         self._to_skip = query.offset if after is None else 0
         self._reads_all = reads_all
         self._reads = reads
-        self._stored: StoredPages | TiesByKey | None = None
-        self._sorted: list[SortedRow] = []
+        self._tree: Tree | None = None
+        self._step: Step | None = None
         self._usage: Usage | None = None
 
     @property
@@ -98,22 +86,24 @@ class RowPages(Generic[R]):
         return self._reads
 
     @property
+    def rows_read(self) -> int:
+        """The number of stored rows or index entries that were looked at."""
+        return sum([run.rows_read for run in self.runs])
+
+    @property
+    def main_plan(self) -> Plan:
+        """The plan that has given the most rows of the result."""
+        run = max(self.runs, key=lambda one: (one.is_used, one.rows_found), default=None)
+        return self.plan if run is None else run.plan
+
+    @property
     def is_done(self) -> bool:
         """Whether the query has begun, and it is known without a request that no row is left."""
-        if self._stored is None:
-            return False
-        if self._left == 0:
-            return True
-        is_done = self._stored.is_done
-        if is_done and self._usage is not None:
-            self._usage.took(())
-        return is_done
+        return self._step is not None and (self._left == 0 or self._step.is_done)
 
     async def next_page(self) -> Sequence[object]:
-        """Return the next rows. There are none only at the end."""
-        page = await self._next_rows()
-        self.rows_returned += len(page.rows)
-        return page.rows
+        """Return the next rows. There are none only at the end. Raises SchemaError if the index is not built."""
+        return (await self._next_rows()).rows
 
     def one_by_one(self, results: Sequence[object]) -> Sequence[object]:
         """Return a result for each row of the last page, for an iterator whose caller may stop at any of them."""
@@ -125,14 +115,12 @@ class RowPages(Generic[R]):
 
     async def next_keys(self) -> Sequence[bytes]:
         """Like `next_page`, but return the encoded keys of the rows."""
-        page = await self._next_rows()
-        self.rows_returned += len(page.rows)
-        return keys_of_rows(self.plan, page.pairs)
+        return (await self._next_rows()).encoded_keys()
 
     async def rest(self) -> list[object]:
         """Return all rows that are left."""
         rows: list[object] = []
-        while not self.is_done and (page := await self.next_page()):
+        while not self.is_done and (page := (await self._next_rows()).rows):
             rows += page
         return rows
 
@@ -143,28 +131,31 @@ class RowPages(Generic[R]):
         self._reads_all = True
         pairs: list[Found] = []
         rows: list[object] = []
-        while self._left:
-            page = await self._next_rows()
-            if not page.rows:
-                break
+        last = END
+        while self._left and (page := await self._next_rows()).rows:
+            if len(rows) < count:
+                last = page.between(0, count - len(rows))
             pairs += page.pairs
             rows += page.rows
 
-        has_more = len(rows) > count
+        position = self._position_after(last) if len(rows) > count else None
         del pairs[count:], rows[count:]
-        self.rows_returned += len(rows)
-        return pairs, rows, self._position_of(pairs[-1]) if has_more else None
+        self.rows_returned = len(rows)
+        return pairs, rows, position
 
-    def _position_of(self, pair: Found) -> bytes:
-        if self.plan.sort is None:
-            return pair[0][self.plan.head_size :]
-        return next(one.position for one in reversed(self._sorted) if one.pair is pair)
+    def _position_after(self, page: Loaded) -> bytes | None:
+        """Return the position that the last row of a page has in the fixed plan."""
+        plan, tree = self.plan, self._tree
+        if tree is None or tree.order is None:
+            return page.pairs[-1][0][plan.head_size :] if page.ranks is None else page.ranks[-1]
+        (rank,) = ranks_of(page.between(-1, None), tree.order)
+        return position_of(plan, {**tree.constants, **mark_of_rank(plan.layout, tree.order, rank)}, tree.order)
 
     async def count(self) -> int:
         """Return the number of rows. The query must have `fields=()`."""
         self._reads_all = True
-        await self._begin(is_counting=True)
-        if self.needs.keys_only:
+        step = await self._begin(counts=True)
+        if isinstance(step, PathRun) and step.needs.keys_only:
             while pairs := await self.next_stored():
                 self.accept(len(pairs))
         else:
@@ -178,33 +169,48 @@ class RowPages(Generic[R]):
     def is_direct(self) -> bool:
         """Whether each pair of `next_stored` is the main value of a row of the result, unless that has expired."""
         plan, query = self.plan, self._query
-        if plan.has_subqueries or plan.sort is not None or query.offset:
+        if plan.has_subqueries or plan.choices is not None or plan.sort is not None or query.offset:
             return False
         return plan.index is None and not plan.filters and query.where is None
+
+    async def next_stored(self) -> Sequence[Found]:
+        """Return the next stored rows or entries of a single path, and none at the end."""
+        if self._left == 0:
+            return []
+        if self._step is None:
+            await self._begin()
+        return await self.runs[0].next_stored()
 
     def accept(self, count: int) -> int:
         """Count rows that the caller has made of `next_stored` as returned. Return how many are within the limit."""
         if self._left is not None:
             count = min(count, self._left)
             self._left -= count
+        self.runs[0].returned(count)
         self.rows_returned += count
         return count
 
     async def decoded(self, pairs: Sequence[Found]) -> Sequence[object]:
         """Return the rows of some pairs of `next_stored` that meet all conditions."""
-        page = await self._loader.load(pairs)
-        return self._filter.in_form(self._filter.matching(page).rows)
+        return (await self.runs[0].decoded(pairs)).rows
 
-    # --- the four steps -----------------------------------------------------------------------------------------------
+    # --- the offset and the limit -------------------------------------------------------------------------------------
 
     async def _next_rows(self) -> Loaded:
-        while (page := await self._next_in_order()).rows:
+        if self._left == 0:
+            return END
+        step = self._step or await self._begin()
+        while (page := await step.next_page()).rows:
             page = self._within_slice(page)
             if page.rows:
-                if self._usage is not None:
-                    self._usage.returned(page.pairs)
-                return page if self._query.fields is None else Loaded(page.pairs, self._filter.in_form(page.rows))
-        return _END
+                break
+        self.rows_returned += len(page.rows)
+        self._usage = page.usage
+        if page.usage is not None:
+            page.usage.returned(page.pairs)
+        if self._query.rules.tries_paths and self.rows_read >= MIN_WASTE:
+            self._report_waste()
+        return page
 
     def _within_slice(self, page: Loaded) -> Loaded:
         """Count a page against the offset and the limit, and return its rows between them."""
@@ -213,132 +219,53 @@ class RowPages(Generic[R]):
         if self._left is not None:
             end = min(end, start + self._left)
             self._left -= end - start
-        if end - start == len(page.rows):
-            return page
-        return Loaded(page.pairs[start:end], page.rows[start:end])
+        return page if end - start == len(page.rows) else page.between(start, end)
 
-    async def _next_in_order(self) -> Loaded:
-        page = await self._next_matching()
-        if self.plan.sort is None or not page.rows:
-            return page
-        # A narrower plan was chosen for few rows, and its cursor must go on working when they become more.
-        query = self._query._replace(max_sorted=None) if self.plan.is_narrower else self._query
-        sorter = Sorter(self._rows.records, query, self._filter.read, self._after, self._rows_wanted())
-        while page.rows:
-            sorter.add(page.pairs, page.rows, keys_of_rows(self.plan, page.pairs))
-            page = await self._next_matching()
-        self._sorted = sorter.result()
-        return Loaded([one.pair for one in self._sorted], [one.row for one in self._sorted])
-
-    async def _next_matching(self) -> Loaded:
-        # The filters may drop a whole page, but an empty result means the end.
-        while pairs := list(await self.next_stored(MAX_FETCHED)):
-            page = await self._loader.load(pairs)
-            if self._may_drop_rows:
-                page = self._filter.matching(page)
-            if page.rows:
-                return page
-        return _END
-
-    async def next_stored(self, most: int | None = None) -> Sequence[Found]:
-        """Return up to `most` stored rows or entries (None: a page of the scan), and none at the end.
-
-        Raises SchemaError if the index is not built.
-        """
-        if self._left == 0:
-            return []
-        stored = self._stored or await self._begin()
-        pairs = await stored.next_page(self._pairs_wanted() or most)
-        self._size = min(MAX_FETCHED, 2 * self._size)
-
-        # Without a fixed timestamp, the page may come from an index that was dropped meanwhile.
-        if self.plan.index is not None and reads_newest(self.txn):
-            await self._rows.catalog.require(self.txn, self.plan.index.name)
-        self.rows_read += len(pairs)
-        if self._usage is not None:
-            self._usage.took(pairs)
-        return pairs
-
-    def _rows_wanted(self) -> int | None:
-        return None if self._left is None else self._to_skip + self._left
-
-    def _pairs_wanted(self) -> int | None:
-        """Return how many stored pairs to work on next. None: all that the scan has."""
-        wanted = self._rows_wanted()
-        if wanted is not None and self.plan.sort is None:
-            # Without filters, each pair is a row, so the limit says how many are needed.
-            return self._size if self._may_drop_rows else min(wanted, MAX_FETCHED)
-        if self.needs.keys_only or self.needs.from_entries:
-            return None
-        # Fetching rows or groups takes a request, which is wasted if the caller stops early.
-        fetches = self.plan.index is not None or bool(self.schema.groups)
-        return self._size if fetches else None
+    def _report_waste(self) -> None:
+        read = max(run.rows_read for run in self.runs)
+        report_waste(self._rows, self.plan, read, self.rows_returned + self._query.offset)
 
     # --- the beginning ------------------------------------------------------------------------------------------------
 
-    async def _begin(self, *, is_counting: bool = False) -> StoredPages | TiesByKey:
-        """Settle on a plan, decide what to read of each row, and prepare the scans."""
-        txn, rows, query = self.txn, self._rows, self._query
-        plan = self.plan = await settled(txn, rows, self.plan, is_resumed=self._after is not None)
-        if self._after is None and query.is_select:
-            plan = self.plan = await narrowed(self.reads, rows, plan, query)
-        reads, self._usage = followed(self.reads, plan)
-        self.needs = needs_of(rows, plan, query, trusts_entries=trusts_entries(txn))
-        keys_only = is_counting and self.needs.keys_only
-        reads = for_needs(reads, rows, plan, self.needs, counts_keys=keys_only)
-        self._may_drop_rows = may_drop_rows(rows, plan, query)
-        self._loader = Loader(txn, rows, plan, self.needs, reads)
-        self._filter = Filter(rows.records, plan, query, self.needs, txn)
+    async def _begin(self, *, counts: bool = False) -> Step:
+        """Settle on a plan, and make its steps."""
+        rows, query, after = self._rows, self._query, self._after
+        plan = self.plan = await settled(self.txn, rows, self.plan, is_resumed=after is not None, reads=self.reads)
+        tree = self._tree = plan.choices and await tree_of(self.txn, rows, plan)
+        wanted = None if self._left is None else self._to_skip + self._left
 
-        if plan.sort is not None:
-            self._reads_all = True
-            self._stored = self._open(reads, None, None, keys_only=False)
-        elif self._to_skip and pairs_are_rows(txn, rows, plan, query):
-            self._stored = await self._open_after_offset(reads, keys_only=keys_only)
+        if plan.sort is not None and (tree is None or tree.order is None):
+            sorting = Sorting(plan.sort, query.fields, after, wanted, plan.max_sorted)
+            found = self._finder(sorting.fields_needed(rows.records), Demand(), None)
+            self._step = Sort(found, rows.records, sorting)
+            return self._step
+
+        demand = Demand(wanted, self._reads_all or self._to_skip > 0, counts and tree is None, query.where is not None)
+        step = self._finder(query.fields, demand, after)
+        if self._to_skip and isinstance(step, PathRun) and _pairs_are_rows(self.txn, rows, step.plan, query):
+            self._to_skip -= await step.skip(self._to_skip)
+        self._step = step
+        return step
+
+    def _finder(self, fields: Fields, demand: Demand, after: bytes | None) -> Step:
+        """Return the step that finds the rows which meet all conditions."""
+        query, tree, function = self._query, self._tree, self._query.where
+        if function is not None:
+            query = query._replace(where=None, fields=None)
+        elif fields != query.fields:
+            query = query._replace(fields=fields)
+
+        step: Step
+        if tree is None:
+            step = run = PathRun(self.reads, self._rows, self.plan, query, demand, after)
+            self.runs = (run,)
         else:
-            self._stored = self._open(reads, self._after, self._rows_wanted(), keys_only=keys_only)
-        return self._stored
-
-    async def _open_after_offset(self, reads: Reads, *, keys_only: bool) -> StoredPages | TiesByKey:
-        """Skip the pairs of the offset without reading their rows."""
-        # By the key the pairs are the rows, so a scan of keys alone first finds the place.
-        is_separate = self.plan.index is None and not keys_only
-        wanted = self._to_skip if is_separate else self._rows_wanted()
-        stored = self._open(reads, None, wanted, keys_only=keys_only or is_separate)
-        position = None
-        while self._to_skip and (pairs := await stored.next_page(min(self._to_skip, MAX_FETCHED))):
-            self._to_skip -= len(pairs)
-            self.rows_read += len(pairs)
-            position = self._position_of(pairs[-1])
-        if is_separate and not stored.is_done:
-            return self._open(reads, position, self._left, keys_only=False)
-        return stored
-
-    def _open(
-        self, reads: Reads, after: bytes | None, wanted: int | None, *, keys_only: bool
-    ) -> StoredPages | TiesByKey:
-        plan = self.plan
-        paging = paging_for(plan, wanted, reads_all=self._reads_all or self._to_skip > 0, keys_only=keys_only)
-        self._size = min(paging.first, MAX_FETCHED)
-        along = None if keys_only else self._groups_along()
-        open_pages = functools.partial(StoredPages, reads, keys_only=keys_only, along=along)
-        if plan.ties is None:
-            return open_pages(plan, after, paging)
-        return TiesByKey(open_pages, plan, plan.ties, after, paging)
-
-    def _groups_along(self) -> KeysAlong | None:
-        """Return the function that gives the keys of the groups that are needed with a row's main value, if any."""
-        if self.plan.index is not None or not self.schema.groups or rereads_rows(self.txn, self._rows, self.needs):
-            return None
-        layout, groups = self._rows.layout, needed_groups(self._rows, self.needs)
-        return lambda row_key: [layout.group_key(layout.encoded_of_row(row_key), group) for group in groups]
+            mark = None if after is None else mark_at(self.plan, after, tree.order or ())
+            builder = Builder(self._rows, tree, query, demand, mark)
+            step, self.runs, self.results = builder.step(tree.root, self.reads), builder.runs, builder.results
+        return step if function is None else Matching(step, function, self._rows.records, fields)
 
 
-def trusts_entries(txn: Reader) -> bool:
-    """Tell whether each entry stands for a row. A pessimistic transaction may see outdated ones; see `Loader`."""
-    return not (isinstance(txn, AsyncTransaction) and txn.is_pessimistic and has_writes(txn))
-
-
-def pairs_are_rows(txn: Reader, rows: Rows[R], plan: Plan, query: Query) -> bool:
+def _pairs_are_rows(txn: Reader, rows: Rows[R], plan: Plan, query: Query) -> bool:
     """Tell whether it is known without reading the rows that each stored pair of a plan is one of the result."""
     return needs_of(rows, plan, query._replace(fields=()), trusts_entries=trusts_entries(txn)).keys_only

@@ -3,29 +3,23 @@
 The ranges are opened in *waves*, whose requests leave together. Ranges that are single keys are one batch get, and each
 other range is a scan. The first wave has about as many ranges as the query needs rows, and later waves grow unless
 their pairs are large. When a scan needs another page, the scans that will soon need one fetch theirs too.
-
-All reads see the writes that the transaction had made when the query began. Otherwise a loop that updates its rows
-would meet them again in a later range.
 """
 
 from __future__ import annotations
 
 import collections
-import copy
-import functools
 import itertools
-from collections.abc import Awaitable, Callable, Coroutine, Sequence
-from typing import Any, Final
+from collections.abc import Callable, Sequence
+from typing import Final
 
 from pytikv.client.pages import LARGE_PAGE_BYTES, Paging
-from pytikv.client.txn.for_tables.access import ParallelReads, Part, Reader, Unused, batch_get_as_of, reads_single_keys
-from pytikv.client.txn.transaction import AsyncTransaction
+from pytikv.client.txn.for_tables.access import ParallelReads
 from pytikv.model.queries.planning.density import MAX_ENTRIES, Density
 from pytikv.model.queries.planning.plans import Plan
 from pytikv.model.queries.running.bridges import Bridge
 from pytikv.model.queries.running.merging import OpenGroup, OpenRange
+from pytikv.model.queries.running.reads import Reads
 from pytikv.model.storage.layout import Span
-from pytikv.model.storage.stored_rows import Read
 from pytikv.model.storage.walk import Found
 
 FIRST_PAGE: Final = 32
@@ -42,62 +36,6 @@ _EARLY_PAIRS_OF_RANGE: Final = 256
 
 KeysAlong = Callable[[bytes], Sequence[bytes]]
 """Returns the other keys that will be needed if a key exists."""
-Job = Callable[[], Coroutine[Any, Any, object]]
-Run = Callable[[Sequence[Job]], Awaitable[None]]
-
-
-class Reads:
-    """What all reads of one query share."""
-
-    __slots__ = ("along", "has_points", "is_direct", "own", "parallel", "read", "run", "txn")
-
-    def __init__(self, txn: Reader) -> None:
-        self.txn = txn
-        self.is_direct = True
-        """False for the reads of `through`."""
-        self.parallel = ParallelReads(txn)
-        self.own = self.parallel.own
-        """The transaction's writes before the query. None for a snapshot."""
-        self.along: dict[bytes, bytes | None] = {}
-        """What the last wave has read for its `KeysAlong`. None: the key does not exist."""
-        # Such a snapshot has no fixed moment, so it refuses the scans of a query, whatever their ranges are.
-        self.has_points = not reads_single_keys(txn)
-        self.run: Run = self.parallel.run
-        """Runs jobs that use `parallel`."""
-        self.read: Read = txn.batch_get
-        """Reads keys, outside of such a job."""
-        if self.own is not None and isinstance(txn, AsyncTransaction):
-            self.read = functools.partial(batch_get_as_of, txn, self.own)
-
-    def apart(self, unused: Callable[[], Unused]) -> Reads:
-        """Return reads that a serializable transaction notes separately, and of which `unused` may take some back."""
-        other = copy.copy(self)
-        other.parallel = self.parallel.apart(unused)
-        # What is read in another way, together with other queries, always counts.
-        if self.is_direct and isinstance(self.txn, AsyncTransaction) and other.parallel.own is not None:
-            other.read = functools.partial(batch_get_as_of, self.txn, other.parallel.own)
-        return other
-
-    def for_part(self, part: Part, *, scans_rows: bool) -> Reads:
-        """Return reads of a serializable transaction that use only a part of each row's values.
-
-        `scans_rows`: whether the query's ranges hold rows. Entries of an index count whole.
-        """
-        other, parallel = copy.copy(self), self.parallel.for_part(part)
-        # Another query must not take values from here, since it may use more of them.
-        other.along = {}
-        if scans_rows:
-            other.parallel = parallel
-        if self.is_direct and isinstance(self.txn, AsyncTransaction) and parallel.own is not None:
-            other.read = functools.partial(batch_get_as_of, self.txn, parallel.own)
-        return other
-
-    def through(self, run: Run, read: Read) -> Reads:
-        """Return the reads for a further query, which sees the same writes and sends its requests in another way."""
-        other = copy.copy(self)
-        other.run, other.read, other.along = run, read, {}
-        other.is_direct = False
-        return other
 
 
 class _Keys:
@@ -127,6 +65,7 @@ class StoredPages:
     ) -> None:
         self._reads = reads.parallel
         self._run = reads.run
+        self._stake = reads.stake
         self._read_along = reads.along
         self._plan = plan
         self._paging = paging
@@ -135,7 +74,7 @@ class StoredPages:
         self._points = plan.points if reads.has_points else frozenset[bytes]()
         self._waiting = plan.following(after)[::-1]
         self._open: collections.deque[OpenGroup] = collections.deque()
-        self._density = plan.density if reads.own is None else None
+        self._density = plan.density if reads.own is None and reads.stake is None else None
         self._bridges: dict[OpenGroup, Bridge] = {}
         """The open groups whose scans may leave a rest."""
 
@@ -186,7 +125,7 @@ class StoredPages:
         """Open the next ranges, and fetch their first pages."""
         self._read_along.clear()
         wave = self._next_wave()
-        for are_keys, run in itertools.groupby(wave, self._is_key):
+        for are_keys, run in itertools.groupby(wave, self._is_key) if self._points else [(False, iter(wave))]:
             if are_keys:
                 keys = [span.head + span.start for (span,) in run]
                 self._open.append(OpenGroup([OpenRange(_Keys(self._reads, keys, self._along, self._read_along))]))
@@ -196,7 +135,7 @@ class StoredPages:
                 self._open_values(self._density, [span for group in run for span in group], wave)
 
         ranges = [one for group in self._open for one in group.ranges]
-        await self._run([one.fetch for one in ranges])
+        await self._fetch(ranges)
         if self._density is not None:
             self._density.learn(self._entries_per_value())
         if self._waiting:
@@ -214,7 +153,7 @@ class StoredPages:
         keys = scans = 0
         while self._waiting and keys < self._most_keys and scans < self._most_scans:
             wave.append(group := self._waiting.pop())
-            if self._is_key(group):
+            if self._points and self._is_key(group):
                 keys += 1
             else:
                 scans += len(group)
@@ -271,7 +210,12 @@ class StoredPages:
         due = self._open[0].running_low()
         if len(self._open) > 1:
             due += self._early(_EARLY_PAIRS if most is None or self._paging.wanted is None else most)
-        await self._run([one.fetch for one in due])
+        await self._fetch(due)
+
+    async def _fetch(self, ranges: Sequence[OpenRange]) -> None:
+        await self._run([one.fetch for one in ranges])
+        if self._stake is not None:
+            self._stake.spend(len(ranges), sum([one.fetched_bytes() for one in ranges]))
 
     def _early(self, pairs: int) -> list[OpenRange]:
         """Return the ranges of later groups that fetch a page now, as far as the next `pairs` pairs may reach."""

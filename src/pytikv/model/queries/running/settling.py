@@ -2,51 +2,50 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
 from typing import TypeVar
 
 from pytikv.client.txn.for_tables.access import Reader
 from pytikv.model.errors import SchemaError
+from pytikv.model.queries.language.binding import with_results
 from pytikv.model.queries.language.query import Query
-from pytikv.model.queries.language.subqueries import Results, Use, bound, innermost_first, subqueries_of
+from pytikv.model.queries.language.subqueries import subqueries_in
 from pytikv.model.queries.planning.plans import Plan
+from pytikv.model.queries.planning.trees import Tree
+from pytikv.model.queries.running.lookups import read_whole
+from pytikv.model.queries.running.reads import Reads
 from pytikv.model.rows.by_key import Rows
 
 R = TypeVar("R")
 
 
-async def with_subqueries(txn: Reader, plan: Plan) -> Plan:
-    """Return a plan with the results of its subqueries, if it waits for any."""
-    if plan.pending is None:
+async def with_subqueries(txn: Reader, plan: Plan, reads: Reads | None = None) -> Plan:
+    """Return a plan with the results of its subqueries, unless it has the choice not to read them."""
+    if plan.pending is None or plan.choices is not None:
         return plan
     subqueries, plan_with, changes_rows = plan.pending
-    return plan_with(await _results(txn, subqueries, changes_rows))
+    return plan_with(await read_whole(reads or Reads(txn), subqueries, changes_rows))
 
 
-async def with_results(txn: Reader, query: Query) -> Query:
-    """Like `with_subqueries`, for a query from which many plans will be made."""
-    results = await _results(txn, subqueries_of(query.conditions), query.changes_rows)
-    return query._replace(conditions=tuple([bound(condition, results) for condition in query.conditions]))
+async def with_subqueries_read(reads: Reads, query: Query) -> Query:
+    """Return a query with the results of the subqueries that can be read, for when many plans will be made of it."""
+    uses = [use for use in subqueries_in(query) if use.condition.can_read]
+    return with_results(query, await read_whole(reads, uses, query.changes_rows)) if uses else query
 
 
-async def _results(txn: Reader, uses: Iterable[Use], changes_rows: bool) -> Results:
-    """Read subqueries from the inside out, so that their depth takes no room on the stack."""
-    results: dict[Use, Sequence[object]] = {}
-    for use in innermost_first(uses):
-        results[use] = await use.read(txn, results, changes_rows)
-    return results
-
-
-async def settled(txn: Reader, rows: Rows[R], plan: Plan, *, is_resumed: bool) -> Plan:
+async def settled(txn: Reader, rows: Rows[R], plan: Plan, *, is_resumed: bool, reads: Reads | None = None) -> Plan:
     """Return the plan to run. `is_resumed`: the query begins at a position. Raises SchemaError."""
-    plan = await with_subqueries(txn, plan)
+    if plan.pending is not None:
+        plan = await with_subqueries(txn, plan, reads)
     if plan.index is None:
         await rows.catalog.require_table(txn)
     elif is_resumed:
         # The position belongs to this index, so no other one will do.
         await rows.catalog.require(txn, plan.index.name)
     else:
+        # The next best plan may have to read its subqueries.
         plan = await _usable_plan(txn, rows, plan)
+        if plan.pending is not None:
+            plan = await with_subqueries(txn, plan, reads)
     return plan
 
 
@@ -73,3 +72,33 @@ async def _usable(txn: Reader, rows: Rows[R], plan: Plan, *, asks_again: bool) -
         plan = other
     await rows.catalog.require_table(txn)
     return plan
+
+
+async def tree_of(txn: Reader, rows: Rows[R], plan: Plan) -> Tree | None:
+    """Return the choices of a settled plan that need only built indexes. None if the plan itself must run.
+
+    Raises SchemaError if a union needs an index that is not built.
+    """
+    assert plan.choices is not None
+    tree = plan.choices(frozenset(await _unbuilt(txn, rows, plan, asks_again=False)))
+    if tree is not None or not plan.is_stand_in:
+        return tree
+    errors = await _unbuilt(txn, rows, plan, asks_again=True)
+    tree = plan.choices(frozenset(errors))
+    if tree is None:
+        raise next(iter(errors.values()))
+    return tree
+
+
+async def _unbuilt(txn: Reader, rows: Rows[R], plan: Plan, *, asks_again: bool) -> dict[str, SchemaError]:
+    """Return the error for each index that a query might use, but that is not built."""
+    assert plan.shape is not None
+    fields = {*plan.searches, *(part.field for part in plan.shape.order), *rows.schema.key_fields}
+    errors = {}
+    for name, index in rows.schema.indexes.items():
+        if index.where is None and index.parts[0].field in fields:
+            try:
+                await rows.catalog.require(txn, name, asks_again=asks_again)
+            except SchemaError as error:
+                errors[name] = error.with_traceback(None)
+    return errors

@@ -1,77 +1,98 @@
-"""Sort the rows of a query in memory, for `allow_sort`. No I/O.
+"""The step that sorts rows in memory.
 
-A row's *position* is the key that its entry would have in an index with the query's order. So the rows come in the same
-order as with that index, and a cursor can hold the position.
+A row's *rank* is the key that its entry would have in an index with the query's order. So the rows come in the same
+order as with that index, and a cursor can hold the rank.
 """
 
 from __future__ import annotations
 
 import operator
-from collections.abc import Callable, Sequence
-from typing import Final, Generic, NamedTuple, TypeVar
+from collections.abc import Sequence
+from typing import Any, Final, NamedTuple
 
 from pytikv._dates import datetime
 from pytikv.errors import InvalidArgument
 from pytikv.model.errors import shown
-from pytikv.model.queries.language.query import Query
+from pytikv.model.queries.running.loading import END, Loaded
+from pytikv.model.queries.running.ranks import RankedRow, page_of
+from pytikv.model.queries.running.steps import Fields, Outlook, Step, in_form, reader_of_fields
 from pytikv.model.records.classes import Records
 from pytikv.model.storage.table_schema import Part
 from pytikv.model.storage.tuples import Desc, encode
 
-R = TypeVar("R")
-
-_position: Final = operator.itemgetter(0)
+_rank: Final = operator.itemgetter(0)
 
 
-class SortedRow(NamedTuple):
-    """A row with its position, and the stored pair by which it was found."""
+class Sorting(NamedTuple):
+    """Which rows a `Sort` returns."""
 
-    position: bytes
-    pair: tuple[bytes, bytes]
-    row: object
+    order: Sequence[Part]
+    fields: Fields
+    """The form in which it returns them."""
+    after: bytes | None
+    """The rank of the last row of an earlier page."""
+    wanted: int | None
+    """How many rows are kept. None: all."""
+    max_rows: int | None = None
+    """More rows than these raise RowError."""
+
+    def fields_needed(self, records: Records[Any]) -> Fields:
+        """Return the form in which it takes rows."""
+        sorted_by = [part.field for part in self.order]
+        if self.fields is None or not records.fields.keys() >= set(sorted_by):
+            return None
+        return tuple(dict.fromkeys([*self.fields, *sorted_by]))
 
 
-class Sorter(Generic[R]):
-    """Collects rows, and keeps the first `wanted` (None: all) that follow `after`. `read` takes a field from a row."""
+class Sort:
+    """Collects all rows of a step, and returns them as one page."""
 
-    def __init__(
-        self,
-        records: Records[R],
-        query: Query,
-        read: Callable[[object, str], object],
-        after: bytes | None,
-        wanted: int | None,
-    ) -> None:
+    def __init__(self, inner: Step, records: Records[Any], sorting: Sorting) -> None:
+        self._inner = inner
         self._records = records
-        self._order = query.order
-        self._most = query.max_sorted
-        self._read = read
-        self._after = after or b""
-        self._wanted = wanted
+        self._sorting = sorting
+        self._given = sorting.fields_needed(records)
         self._seen = 0
-        self._kept: list[SortedRow] = []
+        self._kept: list[RankedRow] = []
+        self.is_done = False
 
-    def add(self, pairs: Sequence[tuple[bytes, bytes]], rows: Sequence[object], encoded_keys: Sequence[bytes]) -> None:
-        """Take a page of rows. Raises RowError if there are too many, or a value has no order."""
-        self._seen += len(rows)
-        if self._most is not None and self._seen > self._most:
+    def outlook(self) -> Outlook:
+        """See `Step`."""
+        return self._inner.outlook()._replace(rows_held=len(self._kept))
+
+    async def next_page(self) -> Loaded:
+        """See `Step`. Raises RowError if there are too many rows, or a value has no order."""
+        if self.is_done:
+            return END
+        while not self._inner.is_done and (page := await self._inner.next_page()).rows:
+            self._add(page)
+        page, self._kept = page_of(self._best()), []
+        page.rows = in_form(self._records, page.rows, self._given, self._sorting.fields)
+        self.is_done = True
+        return page
+
+    def _add(self, page: Loaded) -> None:
+        order, _, after, wanted, most = self._sorting
+        self._seen += len(page.rows)
+        if most is not None and self._seen > most:
             raise self._records.error(
-                f"has more than {self._most} rows to sort for this query: add a condition, declare an index with its "
+                f"has more than {most} rows to sort for this query: add a condition, declare an index with its "
                 "order, or raise max_rows of allow_sort"
             )
-        columns = [self._column(part, rows) for part in self._order]
-        positions = map(b"".join, zip(*columns, encoded_keys, strict=True))
-        self._kept += [one for one in map(SortedRow, positions, pairs, rows) if one.position > self._after]
-        if self._wanted is not None and len(self._kept) > 2 * self._wanted:
-            self._kept = self.result()
+        keys = page.encoded_keys()
+        ranks = map(b"".join, zip(*[self._column(part, page.rows) for part in order], keys, strict=True))
+        rows = map(RankedRow, ranks, keys, page.pairs, page.rows)
+        self._kept += [row for row in rows if after is None or row.rank > after]
+        if wanted is not None and len(self._kept) > 2 * wanted:
+            self._kept = self._best()
 
-    def result(self) -> list[SortedRow]:
-        """Return the rows that are kept, in their order."""
-        return sorted(self._kept, key=_position)[: self._wanted]
+    def _best(self) -> list[RankedRow]:
+        return sorted(self._kept, key=_rank)[: self._sorting.wanted]
 
     def _column(self, part: Part, rows: Sequence[object]) -> list[bytes]:
+        read = reader_of_fields(self._records, self._given)
         convert = self._records.key_converter(part.field)
-        return [self._encoded(part, convert(self._read(row, part.field))) for row in rows]
+        return [self._encoded(part, convert(read(row, part.field))) for row in rows]
 
     def _encoded(self, part: Part, value: object) -> bytes:
         # No index can hold a time without a zone, but such times have an order among themselves.

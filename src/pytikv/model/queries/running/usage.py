@@ -16,7 +16,7 @@ from typing import Any, TypeVar
 from pytikv.client.txn.for_tables.access import CountedPage, Progress, Unused, existence
 from pytikv.model.queries.planning.plans import Plan
 from pytikv.model.queries.planning.shortcuts import Needs
-from pytikv.model.queries.running.ranges import Reads
+from pytikv.model.queries.running.reads import Reads
 from pytikv.model.queries.running.ties import following_with_ties
 from pytikv.model.rows.by_key import Rows
 from pytikv.model.storage.entry_pages import EntryPage
@@ -27,7 +27,7 @@ T = TypeVar("T")
 
 def followed(reads: Reads, plan: Plan) -> tuple[Reads, Usage | None]:
     """Return the `Reads` for a query's own rows, and its `Usage`. The usage is None if no read can be left out."""
-    if reads.own is None or reads.own.reads is None or plan.sort is not None:
+    if reads.own is None or reads.own.reads is None:
         return reads, None
     # Related rows are read through `reads` too, and may lie in the same ranges.
     usage = Usage(plan)

@@ -86,35 +86,36 @@ class AtomicChange(Generic[R]):
         if named is not None:
             # These rows need no search, so a pessimistic transaction judges only their newest versions.
             await self._rows.catalog.require_table(txn)
-            return await self._accepted(txn, plan, named, _no_more_keys)
+            return await self._accepted(txn, Judge(self._rows, plan, query, txn), named, _no_more_keys)
 
         # Others may have changed the first rows since the search. The next ones then take their places.
         judges_newer_rows = txn.is_pessimistic or reads_newest(txn)
         search = query._replace(limit=None) if judges_newer_rows and query.limit else query
         pages = RowPages(txn, self._rows, plan, search, reads_all=search.limit == query.limit)
         first = await noted(pages, pages.next_keys())
-        return await self._accepted(txn, pages.plan, first, lambda: noted(pages, pages.next_keys()))
+        judge = Judge(self._rows, pages.plan, query, txn, pages.results)
+        return await self._accepted(txn, judge, first, lambda: noted(pages, pages.next_keys()))
 
     async def _judge_again(self, txn: AsyncTransaction, keys: Sequence[bytes]) -> None:
         """Raise WriteConflict unless the rows, which are locked now, meet the newest results of the subqueries."""
         plan = await with_subqueries(txn, self._plan)
         judge = Judge(self._rows, plan, self._query, txn)
-        for key, record in zip(keys, await self._rows.load(txn, keys, txn.batch_get_for_update), strict=True):
-            if record is None or not judge.accepts(record):
+        verdicts = await judge.verdicts(await self._rows.load(txn, keys, txn.batch_get_for_update))
+        for key, is_accepted in zip(keys, verdicts, strict=True):
+            if not is_accepted:
                 raise judge.outdated(key)
 
     def _named_keys(self, plan: Plan) -> list[bytes] | None:
         """Return the encoded keys of the rows if the query names each by its whole key."""
         spans = [span for group in plan.spans for span in group]
-        if plan.index is not None or not all(span.start in plan.points for span in spans):
+        if plan.index is not None or plan.pending is not None or not all(span.start in plan.points for span in spans):
             return None
         return [self._rows.layout.encoded_of_row(span.head + span.start) for span in spans]
 
     async def _accepted(
-        self, txn: AsyncTransaction, plan: Plan, found: Sequence[bytes], next_keys: _NextKeys
+        self, txn: AsyncTransaction, judge: Judge[R], found: Sequence[bytes], next_keys: _NextKeys
     ) -> list[bytes]:
         """Judge the rows `found` and those that follow, up to the limit. It locks no more rows than it must."""
-        judge = Judge(self._rows, plan, self._query, txn)
         limit, most_bytes = self._query.limit, max_txn_bytes(txn)
         chosen: dict[bytes, int] = {}
         size_bytes = at = 0

@@ -30,6 +30,7 @@ class Writes:
             raise read_only(queries.rows.schema.name)
         self._rows = queries.rows
         self._planner = queries.planner
+        self._chooser = queries.chooser
         self._given = query._replace(changes_rows=True)
         self._query = self._given.in_any_order()
 
@@ -68,12 +69,12 @@ class Writes:
     def _planned(self, query: Query) -> tuple[Plan, Query]:
         """Return a plan and its query. A limit without an order takes any rows if no path has the key's order."""
         try:
-            return self._planner.plan(query), query
+            return self._chooser.plan(query._replace(fields=())), query
         except RowError:
             if query.limit is None or query.order or query.offset:
                 raise
         query = query._replace(takes_any_rows=True)
-        return self._planner.plan(query), query
+        return self._chooser.plan(query._replace(fields=())), query
 
     def backfill(self, db: object, function: Callable[[Any], object], pace: Pace, report: OnProgress | None) -> object:
         """See `Select.backfill`."""

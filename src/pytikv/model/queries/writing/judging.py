@@ -10,37 +10,58 @@ A subquery's result is as old as the snapshot, so it cannot judge a newer versio
 from __future__ import annotations
 
 import functools
+import itertools
 from collections.abc import Sequence
 from typing import Generic, TypeVar
 
 from pytikv.client.txn.for_tables.access import is_strict, reads_newest
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import WriteConflict
+from pytikv.model.queries.language.conditions import Condition
 from pytikv.model.queries.language.misfits import watched
 from pytikv.model.queries.language.query import Query
+from pytikv.model.queries.language.subqueries import Results
 from pytikv.model.queries.planning.plans import Plan
 from pytikv.model.queries.planning.shortcuts import may_drop_rows
+from pytikv.model.queries.running.lookups import Lookups
+from pytikv.model.queries.running.reads import Reads
 from pytikv.model.rows.by_key import NewRow, Rows
 
 R = TypeVar("R")
 
 
 class Judge(Generic[R]):
-    """The conditions of one query. Its plan must have the results of its subqueries."""
+    """The conditions of one query. Subqueries that its plan still has are asked, unless they are among `results`."""
 
-    def __init__(self, rows: Rows[R], plan: Plan, query: Query, txn: AsyncTransaction) -> None:
+    def __init__(
+        self, rows: Rows[R], plan: Plan, query: Query, txn: AsyncTransaction, results: Results | None = None
+    ) -> None:
         self._rows = rows
         self._plan = plan
-        self._conditions = watched(plan.conditions, rows.records, query, strict=is_strict(txn))
+        conditions = plan.conditions if plan.pending is None else query.conditions
+        self._conditions = watched(conditions, rows.records, query, strict=is_strict(txn))
         self._where = query.where
+        asks = plan.pending is not None or plan.asks_subqueries
+        self._lookups = Lookups(Reads(txn), query, results) if asks else None
         # If the ranges of the key alone decide, even a row that cannot be read is changed.
-        self._needs_records = plan.index is not None or may_drop_rows(rows, plan, query)
+        self._needs_records = asks or plan.index is not None or may_drop_rows(rows, plan, query)
 
     def accepts(self, record: R) -> bool:
-        """Tell whether a record meets all conditions."""
+        """Tell whether a record meets all conditions of a query without subqueries."""
+        return self._meets(self._conditions, record)
+
+    async def verdicts(self, records: Sequence[R | None]) -> list[bool]:
+        """Tell for each record whether it exists and meets all conditions."""
+        conditions = self._conditions
+        if self._lookups is not None:
+            existing = [record for record in records if record is not None]
+            conditions = await self._lookups.bound_for(conditions, existing, self._rows.records.get)
+        return [record is not None and self._meets(conditions, record) for record in records]
+
+    def _meets(self, conditions: Sequence[Condition], record: R) -> bool:
         index = self._plan.index
         read = functools.partial(self._rows.records.get, record)
-        if not all(condition.matches(read) for condition in self._conditions):
+        if not all(condition.matches(read) for condition in conditions):
             return False
         if self._where is not None and not self._where(record):
             return False
@@ -64,8 +85,7 @@ class Judge(Generic[R]):
         if not keys:
             return {}
         if self._needs_records:
-            records = zip(keys, await rows.load(txn, keys, read), strict=True)
-            keys = [key for key, record in records if record is not None and self.accepts(record)]
+            keys = list(itertools.compress(keys, await self.verdicts(await rows.load(txn, keys, read))))
         else:
             await read([place for key in keys for place in rows.stored.places(key)])
 

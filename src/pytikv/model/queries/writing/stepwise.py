@@ -23,7 +23,8 @@ from pytikv.model.queries.language.formulas import Assignments
 from pytikv.model.queries.language.query import Query
 from pytikv.model.queries.planning.plans import Plan
 from pytikv.model.queries.running.loading import keys_of_rows
-from pytikv.model.queries.running.ranges import Reads, StoredPages
+from pytikv.model.queries.running.ranges import StoredPages
+from pytikv.model.queries.running.reads import Reads
 from pytikv.model.queries.running.settling import settled
 from pytikv.model.queries.writing.judging import Judge, entries_in
 from pytikv.model.records.contents import Contents

@@ -1,0 +1,223 @@
+"""Plan a `Select`: find all ways to its rows that may be the cheapest. No I/O.
+
+The ways are the paths of `rivals`, a union for each condition with `|`, and for each subquery the choice between
+reading it whole and asking it about the rows that another path finds. Whether a query can run depends on its form
+alone, and never on the data.
+
+The *fixed* plan is the one that `Planner` prefers. It need not be the one that runs, but cursors are made for it, so
+they do not depend on the data either.
+"""
+
+from __future__ import annotations
+
+import functools
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from typing import Final, Generic, NamedTuple, TypeVar
+
+from pytikv.model.errors import RowError
+from pytikv.model.queries.language.binding import with_lists_joined, with_results
+from pytikv.model.queries.language.conditions import AllOf, AnyOf, Condition, NoneOf
+from pytikv.model.queries.language.query import Query
+from pytikv.model.queries.language.subqueries import Results, Use, subqueries_in, subqueries_of
+from pytikv.model.queries.planning.planner import Planner
+from pytikv.model.queries.planning.plans import FIRST_KEYS, Plan
+from pytikv.model.queries.planning.trees import AfterSubqueries, Node, Tree, Union, gives_order, trial_of
+from pytikv.model.storage.table_schema import Part
+
+R = TypeVar("R")
+
+MAX_ARMS: Final = 64
+"""A longer chain of `|` over several fields is only a filter."""
+_MAX_LEADING: Final = 4
+"""With more subqueries, they are either all read or all asked."""
+_NOTHING: Final = frozenset[str]()
+
+
+class _Task(NamedTuple):
+    """A query that is being planned, and the indexes that it must not use."""
+
+    query: Query
+    left_out: frozenset[str]
+
+
+class Chooser(Generic[R]):
+    """Plans the queries of one table with all their choices. Threads may share it."""
+
+    def __init__(self, planner: Planner[R], key_fields: Sequence[str]) -> None:
+        self._planner = planner
+        self._key_fields = frozenset(key_fields)
+
+    def plan(self, query: Query, left_out: frozenset[str] = _NOTHING) -> Plan:
+        """Return the fixed plan, which has `choices` if another way may be cheaper. Raises RowError."""
+        if not query.rules.tries_paths or query.named is not None or query.anchor:
+            return self._planner.plan(query)
+        try:
+            plan = self._planner.plan(query, left_out)
+        except RowError:
+            plan = self._planner.whole_table(query)
+            if self._tree(query, plan.sort is not None, False, left_out) is None:
+                raise
+            plan.is_stand_in = True
+
+        if plan.is_stand_in or self._has_choices(query, plan):
+            plan.choices = functools.partial(self._tree, query, plan.sort is not None, not plan.is_stand_in)
+        if plan.pending is not None:
+            plan.pending = plan.pending._replace(plan_with=functools.partial(self._with_results, query, left_out))
+        if plan.index is not None:
+            plan.fallback = functools.partial(self._without, query, left_out, plan.index.name)
+        return plan
+
+    def _with_results(self, query: Query, left_out: frozenset[str], results: Results) -> Plan:
+        return _whatever_the_values(self.plan, with_results(query, results), left_out)
+
+    def _without(self, query: Query, left_out: frozenset[str], index: str) -> Plan | None:
+        try:
+            return self.plan(query, left_out | {index})
+        except RowError:
+            return None
+
+    def _has_choices(self, query: Query, plan: Plan) -> bool:
+        if plan.pending is not None:
+            return len(list(self._options(_Task(query, _NOTHING)))) > 1
+        if _is_few_keys(plan):
+            return False
+        if query.has_results and with_lists_joined(query).conditions != query.conditions:
+            return True
+        return plan.has_rivals or any(map(_may_divide, query.conditions))
+
+    # --- trees --------------------------------------------------------------------------------------------------------
+
+    def _tree(self, query: Query, sorts: bool, is_allowed: bool, left_out: frozenset[str]) -> Tree | None:
+        """Return all ways to the rows, or None if the query cannot run.
+
+        Args:
+            query: The query.
+            sorts: Whether the fixed plan sorts its rows.
+            is_allowed: Whether the fixed plan may run. If not, another way must be allowed.
+            left_out: The indexes that are not built.
+        """
+        options = list(self._options(_Task(query, left_out)))
+        if not options or not (is_allowed or self._may_replace_plan(query, options, left_out)):
+            return None
+        root = trial_of(options)
+        if not query.needs_order or (sorts and not gives_order(root)):
+            return Tree(root, None, {})
+        constants = self._planner.constants(query)
+        return Tree(root, self._deciding(query.order, constants), constants)
+
+    def _may_replace_plan(self, query: Query, options: Sequence[Node], left_out: frozenset[str]) -> bool:
+        """Tell whether a query may run although it has no fixed plan."""
+        if any(_is_allowed_union(query, option) for option in options):
+            return True
+        readable = [use for use in subqueries_in(query) if use.condition.can_read]
+        try:
+            self._planner.plan(with_lists_joined(with_results(query, dict.fromkeys(readable, ()))), left_out)
+        except RowError:
+            return False
+        return True
+
+    def _deciding(self, order: Sequence[Part], constants: Mapping[str, object]) -> tuple[Part, ...]:
+        """Return those parts of an order that can tell two rows apart."""
+        known = set(constants)
+        parts = []
+        for part in order:
+            if part.field not in known and not known >= self._key_fields:
+                parts.append(part)
+                known.add(part.field)
+        return tuple(parts)
+
+    def _options(self, task: _Task) -> Iterator[Node]:
+        """Yield an option for each useful set of subqueries to read whole."""
+        readable = [use for use in subqueries_in(task.query) if use.condition.can_read]
+        for read in _sets_to_read(readable):
+            if not read:
+                yield from self._without_subqueries(task)
+                continue
+            preview = self._after_results(task, dict.fromkeys(read, ()))
+            if preview:
+                node_with = functools.partial(self._node_with, task)
+                yield AfterSubqueries(read, node_with, trial_of(preview), len(read) == len(readable))
+
+    def _after_results(self, task: _Task, results: Results) -> list[Node]:
+        return self._without_subqueries(task._replace(query=with_results(task.query, results)))
+
+    def _node_with(self, task: _Task, results: Results) -> Node:
+        options = self._after_results(task, results)
+        if options:
+            return trial_of(options)
+        return _whatever_the_values(self._planner.plan, with_results(task.query, results), task.left_out)
+
+    def _without_subqueries(self, task: _Task) -> list[Node]:
+        """Return the options that read no subquery whole."""
+        if task.query.has_results:
+            task = task._replace(query=with_lists_joined(task.query))
+        plans = self._planner.rivals(task.query, task.left_out)
+        for plan in plans:
+            if _is_few_keys(plan):
+                return [plan]
+        unions = [self._union(task, one) for one in task.query.conditions if _may_divide(one)]
+        return [*plans, *filter(None, unions)]
+
+    def _union(self, task: _Task, divided: Condition) -> Union | None:
+        """Return a union with an arm for each term of `a | b`, or None if a term has no path."""
+        assert isinstance(divided, AnyOf)
+        others = [one for one in task.query.conditions if one is not divided]
+        arms = []
+        for at, term in enumerate(divided.parts):
+            own = term.parts if isinstance(term, AllOf) else (term,)
+            earlier = [NoneOf(divided.parts[:at])] if at else []
+            query = task.query._replace(conditions=(*others, *own, *earlier))
+            fields = frozenset(subject.field for subject in term.subjects())
+            plans = self._planner.rivals(query, task.left_out, one_of=fields)
+            if not plans:
+                return None
+            few = [plan for plan in plans if _is_few_keys(plan)]
+            arms.append(few[0] if few else trial_of(plans))
+        return Union(arms)
+
+
+def _whatever_the_values(plan: Callable[[Query, frozenset[str]], Plan], query: Query, left_out: frozenset[str]) -> Plan:
+    """Plan a query with the results of its subqueries. Its form has passed, so many values must not make it fail."""
+    try:
+        return plan(query, left_out)
+    except RowError:
+        return plan(query._replace(scan=True), left_out)
+
+
+def _is_few_keys(plan: Plan) -> bool:
+    """Tell whether a plan reads so few single keys that no other one is worth a request."""
+    if len(plan.points) > FIRST_KEYS:
+        return False
+    return all(span.start in plan.points for group in plan.spans for span in group)
+
+
+def _may_divide(condition: Condition) -> bool:
+    """Tell whether a union of the terms of a condition may do what one path cannot."""
+    if not isinstance(condition, AnyOf) or len(condition.parts) > MAX_ARMS or subqueries_of([condition]):
+        return False
+    # One path searches the terms on a single field.
+    return len({subject.field for subject in condition.subjects()}) > 1
+
+
+def _is_allowed_union(query: Query, option: Node) -> bool:
+    """Tell whether an option makes a query legal that has no fixed plan."""
+    nodes = [option]
+    if isinstance(option, AfterSubqueries):
+        nodes = getattr(option.preview, "options", [option.preview])
+    unions = [node for node in nodes if isinstance(node, Union)]
+    return any(query.max_sorted is not None or _sorts_few(union) for union in unions)
+
+
+def _sorts_few(union: Union) -> bool:
+    return all(gives_order(arm) or (isinstance(arm, Plan) and 0 < len(arm.points) <= FIRST_KEYS) for arm in union.arms)
+
+
+def _sets_to_read(readable: Sequence[Use]) -> Iterator[list[Use]]:
+    """Yield all subqueries, then each alone, and then none. Those that cannot be asked are in every set."""
+    needed = [use for use in readable if not use.condition.can_ask]
+    optional = [use for use in readable if use.condition.can_ask]
+    yield list(readable)
+    if 1 < len(optional) <= _MAX_LEADING:
+        yield from ([*needed, use] for use in optional)
+    if optional:
+        yield needed

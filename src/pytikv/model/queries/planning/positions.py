@@ -1,0 +1,100 @@
+"""Translate a place in the order of a query from one plan to another. No I/O.
+
+A *rank* is the position that `running.sorting` gives a row: its encoded values of the order, and then its encoded key.
+Ranks are the same for all paths. A *mark* is what a position tells about its row: some values, by their fields.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping, Sequence
+from typing import Final
+
+from pytikv.model.queries.planning.plans import Plan
+from pytikv.model.storage.layout import End, Layout
+from pytikv.model.storage.table_schema import Part
+from pytikv.model.storage.tuples import Desc, decode_first, encode
+
+Mark = Mapping[str, object]
+
+_AFTER_ALL: Final = b"\xff"
+"""No encoded part and no text begins with this byte."""
+
+
+def mark_at(plan: Plan, position: bytes, order: Sequence[Part]) -> Mark:
+    """Return the values of the order and of the key that a position of a plan has."""
+    if plan.sort is not None:
+        return mark_of_rank(plan.layout, plan.sort, position)
+    fields = {*plan.layout.schema.key_fields, *(part.field for part in order)}
+    return plan.layout.values_in(plan.index, position, fields)
+
+
+def mark_of_rank(layout: Layout, order: Sequence[Part], rank: bytes) -> Mark:
+    """Return the values in a rank."""
+    if rank.endswith(_AFTER_ALL) and (mark := _mark_of_open_rank(order, rank)) is not None:
+        return mark
+    values, encoded_key = decode_first(rank, len(order))
+    return _by_fields(order, values) | layout.values_in(None, encoded_key, layout.schema.key_fields)
+
+
+def _mark_of_open_rank(order: Sequence[Part], rank: bytes) -> Mark | None:
+    """Return the values in a rank that `rank_of` has ended early. None if it is another rank."""
+    for count in range(len(order) + 1):
+        values, rest = decode_first(rank, count)
+        if rest == _AFTER_ALL:
+            return _by_fields(order, values)
+    return None
+
+
+def _by_fields(order: Sequence[Part], values: Sequence[object]) -> dict[str, object]:
+    plain = [value.value if isinstance(value, Desc) else value for value in values]
+    return dict(zip([part.field for part in order], plain, strict=False))
+
+
+def rank_of(layout: Layout, order: Sequence[Part], mark: Mark, encoded_key: bytes | None = None) -> bytes:
+    """Return the rank of a mark. A mark lacks values only where the earlier ones belong to a single row."""
+    rank = b""
+    for part in order:
+        if part.field not in mark:
+            return rank + _AFTER_ALL
+        value = mark[part.field]
+        rank += encode((Desc(value) if part.is_descending else value,))
+    return rank + (encoded_key or _encoded_key(layout, mark) or _AFTER_ALL)
+
+
+def _encoded_key(layout: Layout, mark: Mark) -> bytes | None:
+    fields = layout.schema.key_fields
+    if not mark.keys() >= set(fields):
+        return None
+    return layout.encoded_key([mark[field] for field in fields])
+
+
+def position_of(plan: Plan, mark: Mark, order: Sequence[Part]) -> bytes | None:
+    """Return the position of a plan after which the rows follow a mark. None if the mark lacks the row's key."""
+    layout, index = plan.layout, plan.index
+    if plan.sort is not None:
+        return rank_of(layout, plan.sort, mark)
+    encoded_key = _encoded_key(layout, mark)
+    if index is None:
+        return encoded_key
+
+    known = _known_values(plan, mark, {part.field for part in order})
+    is_exclusive = index.is_unique and None not in known.values()
+    if encoded_key is None and not is_exclusive:
+        return None
+    # The row must not come again, whatever it has in the parts that the order ignores.
+    is_reversed = plan.reverse if plan.ties is None else plan.ties.reverse
+    values = [known.get(field, End.FIRST if is_reversed else End.LAST) for field in index.fields]
+    return layout.position_of(index, values, None if is_exclusive else encoded_key)
+
+
+def _known_values(plan: Plan, mark: Mark, ordered: Collection[str]) -> dict[str, object]:
+    """Return the values of an index that the row of a mark is known to have."""
+    assert plan.index is not None
+    known = {field: mark[field] for field in plan.index.fields if field in mark and field != plan.index.each}
+    for at, field in enumerate(plan.index.fields):
+        search = plan.searches.get(field)
+        is_merged = at < plan.merged and (bool(plan.ignored) or plan.has_subqueries)
+        if field not in known and field not in ordered and not is_merged and search is not None and search.values:
+            # Several values can leave a single range, because text keys have none for None.
+            known[field] = max(search.values, key=lambda value: value is not None)
+    return known

@@ -1,0 +1,67 @@
+"""Find the paths that may be the cheapest for a query. Which of them is, only the data can tell. No I/O.
+
+A path is left out if another one is as good whatever the data: it searches the same conditions or more, it gives the
+order if the first one does, and it needs no rows if the first one needs none.
+"""
+
+from __future__ import annotations
+
+import dataclasses
+from collections.abc import Mapping
+from typing import Any, NamedTuple
+
+from pytikv.model.queries.planning.paths import PathChoice
+from pytikv.model.queries.planning.plans import IndexFacts
+from pytikv.model.queries.planning.shapes import AccessPath, Shape
+
+
+class _Merits(NamedTuple):
+    searched: frozenset[str]
+    gives_order: bool
+    needs_no_rows: bool
+
+    def include(self, other: _Merits) -> bool:
+        if self.gives_order < other.gives_order or self.needs_no_rows < other.needs_no_rows:
+            return False
+        return self.searched >= other.searched
+
+
+def rivals_of(
+    choice: PathChoice[Any], shape: Shape, facts: Mapping[str | None, IndexFacts], fixed: AccessPath | None
+) -> list[AccessPath]:
+    """Return the paths to try. `fixed` is the result of `choice.best`, which is preferred to an equal path."""
+    paths = [_with_order(choice, path) for path in choice.paths()]
+    paths = [path for path in paths if path.served or _may_stop_early(choice, shape, path)]
+    paths.sort(key=choice.rank, reverse=True)
+    if fixed is not None:
+        paths.insert(0, fixed)
+
+    kept: list[tuple[AccessPath, _Merits]] = []
+    for path in paths:
+        merits = _merits(shape, path, facts[None if path.index is None else path.index.name])
+        if shape.one_of and merits.searched.isdisjoint(shape.one_of):
+            continue
+        if not any(others.include(merits) for _, others in kept):
+            kept = [(other, others) for other, others in kept if not merits.include(others)]
+            kept.append((path, merits))
+    return [path for path, _ in kept]
+
+
+def _with_order(choice: PathChoice[Any], path: AccessPath) -> AccessPath:
+    return choice.ordering.arrange(path) or dataclasses.replace(path, needs_sort=True)
+
+
+def _may_stop_early(choice: PathChoice[Any], shape: Shape, path: AccessPath) -> bool:
+    """Tell whether a path that searches nothing is worth a try, because it gives the order of a query with a limit."""
+    is_wanted = bool(choice.ordering.parts) or (shape.scan and shape.breaks_ties)
+    return shape.has_limit and is_wanted and not path.needs_sort
+
+
+def _merits(shape: Shape, path: AccessPath, facts: IndexFacts) -> _Merits:
+    searched = frozenset(part.field for part in path.parts[: path.served])
+    needs_no_rows = False
+    if shape.fields is not None and not shape.has_function:
+        filtered = {field for field, _ in shape.kinds} - searched
+        sorted_by = [part.field for part in shape.order] if path.needs_sort else []
+        needs_no_rows = facts.held.issuperset([*shape.fields, *filtered, *sorted_by])
+    return _Merits(searched, not path.needs_sort, needs_no_rows)

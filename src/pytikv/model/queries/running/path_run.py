@@ -1,0 +1,201 @@
+"""The step that runs one plan. Each of its pages is made in three stages:
+
+1. `ranges` reads the next stored pairs: rows, or entries of an index.
+2. `loading` turns them into rows, and reads only what `shortcuts` asks for.
+3. `filtering` drops the rows that the ranges could not exclude, and `lookups` those that a subquery excludes.
+
+If each pair is known to be a row of the result, an offset and a count need only the first stage.
+"""
+
+from __future__ import annotations
+
+import functools
+from collections.abc import Sequence
+from typing import Generic, TypeVar
+
+from pytikv.client.txn.for_tables.access import Reader, has_writes, reads_newest
+from pytikv.client.txn.transaction import AsyncTransaction
+from pytikv.model.queries.language.query import Query
+from pytikv.model.queries.planning.plans import FIRST_KEYS, Plan
+from pytikv.model.queries.planning.shortcuts import may_drop_rows, needed_groups, needs_of
+from pytikv.model.queries.running.filtering import Filter
+from pytikv.model.queries.running.loading import END, Loaded, Loader, rereads_rows
+from pytikv.model.queries.running.lookups import Lookups
+from pytikv.model.queries.running.page_sizes import MAX_FETCHED, Demand, paging_for
+from pytikv.model.queries.running.ranges import KeysAlong, StoredPages
+from pytikv.model.queries.running.reads import Reads
+from pytikv.model.queries.running.steps import MAX_HELD, Outlook, in_form, reader_of_fields
+from pytikv.model.queries.running.ties import TiesByKey
+from pytikv.model.queries.running.usage import followed, for_needs
+from pytikv.model.rows.by_key import Rows
+from pytikv.model.storage.walk import Found
+
+R = TypeVar("R")
+
+
+class PathRun(Generic[R]):
+    """The rows of a plan that follow the position `after`, in the order of its path and in the form `query.fields`."""
+
+    def __init__(
+        self, reads: Reads, rows: Rows[R], plan: Plan, query: Query, demand: Demand, after: bytes | None
+    ) -> None:
+        txn = self._txn = reads.txn
+        self.plan = plan
+        self.rows_read = 0
+        """The number of stored rows or index entries that were looked at."""
+        self.rows_found = 0
+        self.needs = needs_of(rows, plan, query, trusts_entries=trusts_entries(txn))
+        self._rows = rows
+        self._query = query
+        self._demand = demand
+        self._after = after
+        self._keys_only = demand.counts and self.needs.keys_only
+        self._stake = reads.stake
+        self._may_drop_rows = may_drop_rows(rows, plan, query)
+        self._wanted = demand.rows
+
+        self._lookups = Lookups(reads, query) if plan.asks_subqueries else None
+        reads, self.usage = followed(reads, plan)
+        self._reads = for_needs(reads, rows, plan, self.needs, counts_keys=self._keys_only)
+        self._loader = Loader(txn, rows, plan, self.needs, self._reads)
+        self._filter = Filter(rows.records, plan, query, reader_of_fields(rows.records, self.needs.fields), txn)
+
+        self._stored: StoredPages | TiesByKey | None = None
+        self._size = 0
+        self._ahead: list[Found] = []
+        """In a race: the pairs that were read before their turn, to learn where the ranges end."""
+        self._in_work = 0
+
+    @property
+    def is_done(self) -> bool:
+        """See `Step`."""
+        is_done = self._stored is not None and not self._ahead and self._stored.is_done
+        if is_done and self.usage is not None:
+            self.usage.took(())
+        return is_done
+
+    @property
+    def is_used(self) -> bool:
+        """Whether the result rests on this path. That of a race rests on some of its options."""
+        return self._stake is None or not self._stake.is_void()
+
+    async def next_page(self) -> Loaded:
+        """See `Step`."""
+        # The filters may drop a whole page, but an empty result means the end.
+        while pairs := list(await self.next_stored(MAX_FETCHED)):
+            self._in_work = len(pairs)
+            page = await self.decoded(pairs)
+            self._in_work = 0
+            if page.rows:
+                self.returned(len(page.rows))
+                return page
+        return END
+
+    def returned(self, count: int) -> None:
+        """Note that the caller needs so many rows fewer."""
+        self.rows_found += count
+        if self._wanted is not None:
+            self._wanted -= count
+
+    def outlook(self) -> Outlook:
+        """See `Step`."""
+        if self._stored is None or self._lookups is not None:
+            return Outlook()
+        left = self._in_work + len(self._ahead) if self._fetches_rows() else 0
+        return Outlook(left if self._stored.is_done else None, left if self._demand.takes_all else 0)
+
+    async def decoded(self, pairs: Sequence[Found]) -> Loaded:
+        """Return the rows of some pairs of `next_stored` that meet all conditions."""
+        page = await self._loader.load(pairs)
+        if self._may_drop_rows:
+            page = self._filter.matching(page)
+        if self._lookups is not None and page.rows:
+            page = await self._filter.confirmed(page, self._lookups)
+        page.rows = in_form(self._rows.records, page.rows, self.needs.fields, self._query.fields)
+        page.plan, page.usage = self.plan, self.usage
+        return page
+
+    # --- stored pairs -------------------------------------------------------------------------------------------------
+
+    async def next_stored(self, most: int | None = None) -> Sequence[Found]:
+        """Return up to `most` stored rows or entries (None: a page of the scan), and none at the end."""
+        if self._stored is None:
+            self._stored = self._open(self._after, self._demand, keys_only=self._keys_only)
+        most = self._pairs_wanted() or most
+        if self._stake is not None:
+            pairs = await self._next_in_race(self._stored, most)
+        else:
+            pairs = await self._stored.next_page(most)
+            self.rows_read += len(pairs)
+        self._size = min(MAX_FETCHED, 2 * self._size)
+
+        # Without a fixed timestamp, the page may come from an index that was dropped meanwhile.
+        if self.plan.index is not None and reads_newest(self._txn):
+            await self._rows.catalog.require(self._txn, self.plan.index.name)
+        if self.usage is not None:
+            self.usage.took(pairs)
+        return pairs
+
+    async def _next_in_race(self, stored: StoredPages | TiesByKey, most: int | None) -> Sequence[Found]:
+        """Read ahead of the rows. If all are needed, the cheap keys alone can show which path has fewer."""
+        ahead = MAX_HELD if self._demand.takes_all and self._fetches_rows() and not self._lookups else 1
+        if not self._ahead:
+            while len(self._ahead) < ahead and not stored.is_done:
+                pairs = await stored.next_page(self.rows_read + FIRST_KEYS + 1)
+                self._ahead += pairs
+                self.rows_read += len(pairs)
+        taken = self._ahead[:most]
+        del self._ahead[:most]
+        return taken
+
+    def _fetches_rows(self) -> bool:
+        return self.plan.index is not None and not self.needs.from_entries
+
+    def _pairs_wanted(self) -> int | None:
+        """Return how many stored pairs to work on next. None: all that the scan has."""
+        if self._wanted is not None:
+            # Without filters, each pair is a row, so the limit says how many are needed.
+            is_exact = self._wanted > 0 and not (self._may_drop_rows or self._demand.drops_rows)
+            return min(self._wanted, MAX_FETCHED) if is_exact else self._size
+        if self.needs.keys_only or self.needs.from_entries:
+            return None
+        # Fetching rows or groups takes a request, which is wasted if the caller stops early.
+        fetches = self.plan.index is not None or bool(self._rows.schema.groups) or self._lookups is not None
+        return self._size if fetches else None
+
+    async def skip(self, count: int) -> int:
+        """Skip up to `count` pairs at the beginning without reading their rows, and return their number."""
+        # By the key the pairs are the rows, so a scan of keys alone first finds the place.
+        is_separate = self.plan.index is None and not self._keys_only
+        demand = self._demand._replace(rows=count) if is_separate else self._demand
+        stored = self._stored = self._open(None, demand, keys_only=self._keys_only or is_separate)
+        position = None
+        while self.rows_read < count and (pairs := await stored.next_page(min(count - self.rows_read, MAX_FETCHED))):
+            self.rows_read += len(pairs)
+            position = pairs[-1][0][self.plan.head_size :]
+        self.returned(self.rows_read)
+        if is_separate and not stored.is_done:
+            self._stored = self._open(position, self._demand._replace(rows=self._wanted), keys_only=False)
+        return self.rows_read
+
+    def _open(self, after: bytes | None, demand: Demand, *, keys_only: bool) -> StoredPages | TiesByKey:
+        plan = self.plan
+        paging, self._size = paging_for(plan, demand, keys_only=keys_only, is_racing=self._stake is not None)
+        along = None if keys_only else self._groups_along()
+        open_pages = functools.partial(StoredPages, self._reads, keys_only=keys_only, along=along)
+        if plan.ties is None:
+            return open_pages(plan, after, paging)
+        return TiesByKey(open_pages, plan, plan.ties, after, paging)
+
+    def _groups_along(self) -> KeysAlong | None:
+        """Return the function that gives the keys of the groups that are needed with a row's main value, if any."""
+        rows = self._rows
+        if self.plan.index is not None or not rows.schema.groups or rereads_rows(self._txn, rows, self.needs):
+            return None
+        layout, groups = rows.layout, needed_groups(rows, self.needs)
+        return lambda row_key: [layout.group_key(layout.encoded_of_row(row_key), group) for group in groups]
+
+
+def trusts_entries(txn: Reader) -> bool:
+    """Tell whether each entry stands for a row. A pessimistic transaction may see outdated ones; see `Loader`."""
+    return not (isinstance(txn, AsyncTransaction) and txn.is_pessimistic and has_writes(txn))

@@ -1,0 +1,168 @@
+"""Run all options of a trial side by side, until one ends or the caller has enough rows.
+
+TiKV has no statistics, so only reading can tell which path is the cheapest. The options send their requests together,
+and each doubles its pages. One that has received more bytes than the others waits for them. So k options receive at
+most 2k times the bytes of the best one, plus their first pages.
+
+Rows are returned as soon as any option finds them, each row once. An option wins early if it is narrow, and one leaves
+early if it has more rows to fetch than another has in all.
+
+A serializable transaction depends only on the options whose rows the caller's knowledge rests on.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+
+from pytikv.model.errors import RowError
+from pytikv.model.queries.planning.plans import FIRST_KEYS
+from pytikv.model.queries.running.loading import Loaded
+from pytikv.model.queries.running.lockstep import SideBySide, paused_reads
+from pytikv.model.queries.running.ranks import ranks_of
+from pytikv.model.queries.running.reads import Reads, Stake
+from pytikv.model.queries.running.steps import MAX_HELD, Outlook, Step
+from pytikv.model.storage.table_schema import Part
+
+
+class _Runner:
+    """One option of a race."""
+
+    def __init__(self, reads: Reads, make: Callable[[Reads], Step]) -> None:
+        self.stake = Stake(reads.stake)
+        self.step = make(paused_reads(reads, self.stake))
+        self.run = SideBySide(self.step.next_page)
+        self.rows_found = 0
+
+
+class Race:
+    """The rows of some options. All give them in `order`, or in any order if that is None."""
+
+    def __init__(self, reads: Reads, options: Sequence[Callable[[Reads], Step]], order: Sequence[Part] | None) -> None:
+        self._reads = reads
+        self._order = order
+        self._runners = [_Runner(reads, make) for make in options]
+        self._stakes = [runner.stake for runner in self._runners]
+        self._lead = lead_allowed(len(options))
+        self._rows_given = 0
+        self._keys_given: set[bytes] = set()
+        self._last_rank: bytes | None = None
+
+    @property
+    def is_done(self) -> bool:
+        """See `Step`."""
+        winner, *others = self._runners
+        if others or not winner.run.is_idle or not winner.step.is_done:
+            return False
+        self._rely_on_only(winner)
+        return True
+
+    def outlook(self) -> Outlook:
+        """See `Step`."""
+        outlooks = [runner.step.outlook() for runner in self._runners]
+        left = min([one.rows_left for one in outlooks if one.rows_left is not None], default=None)
+        return Outlook(left, min(one.rows_at_least for one in outlooks), min(one.rows_held for one in outlooks))
+
+    async def next_page(self) -> Loaded:
+        """See `Step`."""
+        while True:
+            await self._advance()
+            if len(self._runners) > 1:
+                self._keep([self._runners[at] for at in still_running(self._outlooks())])
+            ready = [runner for runner in self._runners if runner.run.has_result]
+            if not ready:
+                await self._send()
+                continue
+            # An option that has ended makes the others needless.
+            runner = min(ready, key=lambda one: bool(one.run.result.rows))
+            page = runner.run.take()
+            if not page.rows:
+                self._keep([runner])
+                self._rely_on_only(runner)
+                return page
+            if (page := self._new_rows(runner, page)).rows:
+                return page
+
+    def _outlooks(self) -> list[Outlook]:
+        return [runner.step.outlook() for runner in self._runners]
+
+    async def _advance(self) -> None:
+        """Let each option work until it needs the store or has rows."""
+        for runner in self._runners:
+            try:
+                await runner.run.advance()
+            except RowError:
+                # If the row that it could not read belongs to the result, the other options fail too.
+                if len(self._runners) == 1:
+                    raise
+                self._keep([other for other in self._runners if other is not runner])
+
+    async def _send(self) -> None:
+        """Send the requests of the options that are not ahead of the others."""
+        most = self._lead * min(runner.stake.spent for runner in self._runners)
+        await SideBySide.send(self._reads, [runner.run for runner in self._runners if runner.stake.spent <= most])
+
+    def _keep(self, runners: list[_Runner]) -> None:
+        for runner in self._runners:
+            if runner not in runners:
+                runner.run.close()
+        self._runners = runners
+        if len(runners) == 1:
+            runners[0].stake.counts = True
+
+    def _rely_on_only(self, runner: _Runner) -> None:
+        for stake in self._stakes:
+            stake.counts = stake is runner.stake
+
+    # --- each row once ------------------------------------------------------------------------------------------------
+
+    def _new_rows(self, runner: _Runner, page: Loaded) -> Loaded:
+        """Return the rows of a page that no option has given before."""
+        runner.rows_found += len(page.rows)
+        page = self._not_among_keys(page) if self._order is None else self._after_last_rank(page, self._order)
+        if not page.rows:
+            return page
+        runner.stake.counts = True
+        if self._order is not None:
+            # This option has found all earlier rows too.
+            self._rely_on_only(runner)
+        self._rows_given += len(page.rows)
+        if self._rows_given > MAX_HELD:
+            self._keep([max(self._runners, key=lambda one: one.rows_found / (1 + one.stake.spent))])
+        return page
+
+    def _not_among_keys(self, page: Loaded) -> Loaded:
+        given = self._keys_given
+        if given:
+            page = page.only([key not in given for key in page.encoded_keys()])
+        if len(self._runners) > 1:
+            given.update(page.encoded_keys())
+        return page
+
+    def _after_last_rank(self, page: Loaded, order: Sequence[Part]) -> Loaded:
+        last = self._last_rank
+        if last is not None:
+            page = page.only([rank > last for rank in ranks_of(page, order)])
+        if page.rows:
+            is_open = len(self._runners) > 1
+            self._last_rank = ranks_of(page.between(-1, None), order)[0] if is_open else None
+        return page
+
+
+def lead_allowed(options: int) -> float:
+    """Return how many times the bytes of the most frugal option another one may have before it waits.
+
+    A request at most doubles the bytes of its option. The others then have 2k - 1 times the bytes of the best one.
+    """
+    return (2 * options - 1) / (2 * options - 2)
+
+
+def still_running(outlooks: Sequence[Outlook]) -> list[int]:
+    """Return the places of the options that may still be the cheapest."""
+    ended = {at: one.rows_left for at, one in enumerate(outlooks) if one.rows_left is not None}
+    places = list(range(len(outlooks)))
+    if ended:
+        best = min(ended, key=ended.__getitem__)
+        if ended[best] <= FIRST_KEYS:
+            return [best]
+        places = [at for at in places if at == best or outlooks[at].rows_at_least < ended[best]]
+    return [at for at in places if outlooks[at].rows_held <= MAX_HELD] or places[:1]

@@ -1,0 +1,136 @@
+"""How the steps of one query reach the store.
+
+All reads see the writes that the transaction had made when the query began. Otherwise a loop that updates its rows
+would meet them again in a later range.
+"""
+
+from __future__ import annotations
+
+import copy
+import functools
+from collections.abc import Awaitable, Callable, Coroutine, Mapping, Sequence
+from typing import Any, Final
+
+from pytikv.client.txn.for_tables.access import ParallelReads, Part, Reader, Unused, batch_get_as_of, reads_single_keys
+from pytikv.client.txn.transaction import AsyncTransaction
+from pytikv.model.storage.stored_rows import Read
+
+Job = Callable[[], Coroutine[Any, Any, object]]
+Run = Callable[[Sequence[Job]], Awaitable[None]]
+
+_RESPONSE_BYTES: Final = 64
+"""About what a response takes without its pairs. An option that finds nothing must still use up its budget."""
+
+
+class Stake:
+    """What one option of a race has received, and whether the result depends on it. `outer`: that of a race above."""
+
+    __slots__ = ("_outer", "counts", "spent")
+
+    def __init__(self, outer: Stake | None) -> None:
+        self._outer = outer
+        self.spent = 0
+        self.counts = False
+
+    def spend(self, responses: int, size: int) -> None:
+        """Note some responses whose keys and values have `size` bytes."""
+        self.spent += size + responses * _RESPONSE_BYTES
+        if self._outer is not None:
+            self._outer.spend(responses, size)
+
+    def is_void(self) -> bool:
+        """Tell whether the result is independent of all that the option has read."""
+        return not self.counts or (self._outer is not None and self._outer.is_void())
+
+
+class Reads:
+    """What all reads of one query share."""
+
+    __slots__ = ("_bind", "along", "has_points", "own", "parallel", "read", "run", "stake", "txn")
+
+    def __init__(self, txn: Reader) -> None:
+        self.txn = txn
+        self.parallel = ParallelReads(txn)
+        self.own = self.parallel.own
+        """The transaction's writes before the query. None for a snapshot."""
+        self.along: dict[bytes, bytes | None] = {}
+        """What the last wave has read for its `KeysAlong`. None: the key does not exist."""
+        # Such a snapshot has no fixed moment, so it refuses the scans of a query, whatever their ranges are.
+        self.has_points = not reads_single_keys(txn)
+        self.stake: Stake | None = None
+        """Set within a race."""
+        self.run: Run = self.parallel.run
+        """Runs jobs that use `parallel`."""
+        self._bind: Callable[[ParallelReads], Read] | None = functools.partial(_direct_read, txn)
+        """Makes `read` for another `parallel`. None if `read` is shared with other queries, and then always counts."""
+        self.read: Read = _direct_read(txn, self.parallel)
+        """Reads keys, outside of such a job."""
+
+    def apart(self, unused: Callable[[], Unused]) -> Reads:
+        """Return reads that a serializable transaction notes separately, and of which `unused` may take some back."""
+        if self.stake is not None:
+            unused = functools.partial(_unless_void, self.stake, unused)
+        other = copy.copy(self)
+        other.parallel = self.parallel.apart(unused)
+        if self._bind is not None:
+            other.read = self._bind(other.parallel)
+        return other
+
+    def for_part(self, part: Part, *, scans_rows: bool) -> Reads:
+        """Return reads of a serializable transaction that use only a part of each row's values.
+
+        `scans_rows`: whether the query's ranges hold rows. Entries of an index count whole.
+        """
+        other, parallel = copy.copy(self), self.parallel.for_part(part)
+        # Another query must not take values from here, since it may use more of them.
+        other.along = {}
+        if scans_rows:
+            other.parallel = parallel
+        if self._bind is not None:
+            other.read = self._bind(parallel)
+        return other
+
+    def through(self, run: Run, read: Read) -> Reads:
+        """Return the reads for a further query, which sees the same writes and sends its requests in another way."""
+        other = copy.copy(self)
+        other.run, other.read, other.along, other._bind = run, read, {}, None  # noqa: SLF001 (it is a copy of this one)
+        return other
+
+    def as_jobs(self, run: Run, stake: Stake | None) -> Reads:
+        """Like `through`, but keys are read by jobs too, so each read is known to belong to its own step."""
+        bind = functools.partial(_read_by_job, run, stake)
+        other = self.through(run, bind(self.parallel))
+        other.stake, other._bind = stake, bind  # noqa: SLF001 (it is a copy of this one)
+        if stake is not None and self.own is not None and self.own.reads is not None:
+            return other.apart(Unused)
+        return other
+
+
+def _unless_void(stake: Stake, unused: Callable[[], Unused]) -> Unused:
+    return Unused(is_all=True) if stake.is_void() else unused()
+
+
+def _direct_read(txn: Reader, parallel: ParallelReads) -> Read:
+    if parallel.own is not None and isinstance(txn, AsyncTransaction):
+        return functools.partial(batch_get_as_of, txn, parallel.own)
+    return txn.batch_get
+
+
+def _read_by_job(run: Run, stake: Stake | None, parallel: ParallelReads) -> Read:
+    async def read(keys: Sequence[bytes]) -> dict[bytes, bytes]:
+        found: dict[bytes, bytes] = {}
+
+        async def job() -> None:
+            found.update(await parallel.get(list(dict.fromkeys(keys))))
+
+        if keys:
+            await run([job])
+        if stake is not None:
+            stake.spend(1, _size_of(found))
+        return found
+
+    return read
+
+
+def _size_of(pairs: Mapping[bytes, bytes]) -> int:
+    return sum(map(len, pairs)) + sum(map(len, pairs.values()))
