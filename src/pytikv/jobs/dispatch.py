@@ -151,7 +151,8 @@ class Dispatch:
         """Take the progress of a turn. Return whether the turn may go on."""
         self._tally.update(part)
         self._ledger.note(part)
-        if self._failure is None:
+        # The results of the steps that end after an error are in no ledger, so the caller must still get them.
+        if self._failure is None or results:
             self._on_step(results)
         return self._failure is None
 

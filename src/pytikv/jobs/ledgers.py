@@ -102,8 +102,8 @@ class FileLedger(MemoryLedger):
         super().__init__(label, identity)
         self._path = Path(path)
 
-    async def load(self) -> State | None:
-        """See `Ledger.load`."""
+    def read(self) -> State | None:
+        """Return the job in the file, whatever its identity is."""
         try:
             # What follows the last line break was cut off by a crash.
             lines = self._path.read_bytes().split(b"\n")[:-1]
@@ -114,22 +114,34 @@ class FileLedger(MemoryLedger):
             parts = {part.number: part for part in map(Part.from_json, map(json.loads, lines[1:]))}
         except (ValueError, TypeError, LookupError):
             raise InvalidArgument(f"{self._path} is not the file of a job: delete it, or choose another") from None
+        return State(record, [parts[number] for number in sorted(parts)])
+
+    async def load(self) -> State | None:
+        """See `Ledger.load`."""
+        state = self.read()
+        if state is None:
+            return None
+        record = state.record
         if (record.label.kind, record.identity) != (self.label.kind, self.identity):
             raise InvalidArgument(
                 f"{self._path} belongs to an unfinished {record.label.kind} of {record.label.subject} with other "
                 "arguments or data: repeat that call, or delete the file to start again"
             )
-        return State(record, [parts[number] for number in sorted(parts)])
+        return state
 
     async def begin(self, state: State, found: State | None) -> State:
         """See `Ledger.begin`."""
+        self.write(state)
+        return state
+
+    def write(self, state: State) -> None:
+        """Replace the file."""
         draft = self._path.with_name(self._path.name + ".new")
         with draft.open("w", encoding="utf-8") as file:
             file.writelines(json.dumps(one.to_json()) + "\n" for one in (state.record, *state.parts))
             file.flush()
             os.fsync(file.fileno())
         draft.replace(self._path)
-        return state
 
     def note(self, part: Part) -> None:
         """See `Ledger.note`."""
@@ -138,4 +150,8 @@ class FileLedger(MemoryLedger):
 
     async def close(self) -> None:
         """See `Ledger.close`."""
+        self.remove()
+
+    def remove(self) -> None:
+        """Delete the file."""
         self._path.unlink(missing_ok=True)

@@ -28,6 +28,10 @@ checkpoint then holds the last complete wave.
 *Ids and revisions.* A row replaces the stored one whatever its revision is, and gets a higher revision than that. If
 the table has `ids`, its sequence is moved past the ids of each wave, or gives the rows their ids if they have none.
 
+*Workers.* With an `executor`, the load is a job whose parts are the files (`files.file_sets`). Each worker writes
+waves as described above, and sends its report and its keys to the caller (`loading.parallel_load`). The positions of
+the parts are in the `checkpoint`, or without one in the store.
+
 *Pre-split.* `split=n` first reads the whole source to take a sample. It then splits the regions of the table, rows and
 each index, into n parts of about equal size, so that all stores have work from the first wave on. An embedded store has
 no regions to split.
@@ -36,24 +40,31 @@ no regions to split.
 from __future__ import annotations
 
 import functools
-from collections.abc import Callable, Collection, Coroutine, Iterable, Iterator, Mapping
+import os
+from collections.abc import Collection, Coroutine, Iterable, Iterator, Mapping
+from concurrent.futures import Executor
 from pathlib import Path
 from typing import Any, Final, NamedTuple, Protocol, TypeVar, overload
 
 from pytikv.client.arguments import check_count
 from pytikv.client.txn.blocking.client import TransactionClient
 from pytikv.client.txn.client import AsyncTransactionClient
-from pytikv.client.txn.for_tables.access import backend_of, core_of, is_strict
+from pytikv.client.txn.for_tables.access import backend_of, core_of
 from pytikv.client.txn.state.open_blocks import check_write
 from pytikv.errors import InvalidArgument, TikvError, WrongType  # noqa: F401 (for the hints of LoadReport)
+from pytikv.jobs.stored import forget_job
 from pytikv.model.errors import read_only
-from pytikv.model.files.releases import Allowed, Release
+from pytikv.model.files.file_sets import PartReader, find_files
+from pytikv.model.files.releases import Allowed
 from pytikv.model.files.row_source import Reading, row_source
-from pytikv.model.loading.deferred_fields import DeferredFields
-from pytikv.model.loading.loader import Loader, LoadReport, OnLoad, Refused, warn_of
-from pytikv.model.loading.losses import Losses
-from pytikv.model.storage.dispatch import listed
+from pytikv.model.loading.load_ledger import LoadLedger, PartStream, is_ledger
+from pytikv.model.loading.load_options import Load, LoadOptions
+from pytikv.model.loading.load_report import LoadReport, OnLoad, Refused, warn_of
+from pytikv.model.loading.loader import Loader
+from pytikv.model.loading.parallel_load import ParallelLoad, refuse_order
+from pytikv.model.storage.dispatch import in_client, listed
 from pytikv.model.table import ReflectedTable, Table
+from pytikv.model.upkeep.stored_loads import load_label
 
 __all__ = ["LoadReport", "Refused", "load"]
 
@@ -98,6 +109,7 @@ def load(
     reset_fields: bool | Collection[str] = False,
     keep_last: bool = False,
     defer_fields: Collection[str] = (),
+    executor: Executor | None = None,
 ) -> LoadReport: ...
 @overload
 def load(
@@ -124,6 +136,7 @@ def load(
     reset_fields: bool | Collection[str] = False,
     keep_last: bool = False,
     defer_fields: Collection[str] = (),
+    executor: Executor | None = None,
 ) -> Coroutine[Any, Any, LoadReport]: ...
 def load(
     db: Any,
@@ -149,15 +162,16 @@ def load(
     reset_fields: bool | Collection[str] = False,
     keep_last: bool = False,
     defer_fields: Collection[str] = (),
+    executor: Executor | None = None,
 ) -> Any:
     """Write rows into a table, replacing rows with the same keys. Bad rows are not raised: check `is_complete`.
 
     Args:
         db: The client.
         table: The table.
-        rows: Records, mappings by field name, a data frame, an Arrow stream, a folder of Parquet files, or the name of
-            a file: `.parquet`, `.xlsx`, `.xlsb`, `.xls`, `.ods`, or `.csv`, `.tsv`, `.json`, `.jsonl`, these also as
-            `.gz` or `.zip`; `-` is standard input.
+        rows: Records, mappings by field name, a data frame, an Arrow stream, a folder of Parquet files or of text
+            files, or the name of a file: `.parquet`, `.xlsx`, `.xlsb`, `.xls`, `.ods`, or `.csv`, `.tsv`, `.json`,
+            `.jsonl`, these also as `.gz` or `.zip`; `-` is standard input.
         format: "csv", "jsonl", "parquet", "xlsx", "xlsb", "xls", "ods", or "dump", the text format of PostgreSQL's
             `COPY` and MySQL's `INTO OUTFILE`. None: by the file's name and content.
         delimiter: Separator in CSV. None: detected.
@@ -181,55 +195,89 @@ def load(
         keep_last: Whether the source may have several rows with one key, of which the last is kept.
         defer_fields: Fields that get None in this load, also in stored rows, because their parents are not loaded yet.
             Load the source again without this argument after the parents.
+        executor: Lets its workers load the files of a folder and the row groups of Parquet files, in any order. They
+            must see the files under the same path. The same call continues after an interruption.
 
     Raises:
         IncompleteWrite: A strict client has stopped, at a bad row or before a loss that was not allowed.
-        InvalidArgument: The columns of the file do not fit the class, or rows that need ids have a `checkpoint`.
+        InvalidArgument: The columns of the file do not fit the class, or rows that need ids have a `checkpoint`
+            or an `executor`. With an `executor` also for `keep_last`, and for a table that refers to itself.
+        WorkerFailed: A worker has died.
         ConfigError: The format needs an extra that is not installed.
         OSError: The file cannot be read.
     """
     _check_arguments(db, table, rows, max_errors, split)
     reading = Reading(format, delimiter, columns, null, encoding, decimal, date_format, time_zone, sheet)
-    allowed = _Allowed(drop_columns, reset_fields, keep_last, defer_fields)
-    course = _Course(max_errors, checkpoint, split, max_bytes, concurrency, on_progress)
-    loader = _loader_of(db, table, rows, reading, allowed, course)
+    losses = _allowed("drop_columns", drop_columns), _allowed("reset_fields", reset_fields), keep_last
+    pace = max_errors, check_count("max_bytes", max_bytes), check_count("concurrency", concurrency, low=1, high=1024)
+    options = LoadOptions(*losses, listed("defer_fields", defer_fields), *pace)
+    report = LoadReport()
+    shared = Load(core_of(db), table, options, report, functools.partial(warn_of, report, table.name))
+    course = _Course(None if checkpoint is None else Path(checkpoint), split, on_progress)
+
+    if executor is not None:
+        return _load_in_parallel(db, shared, rows, reading, course, executor)
+    if _has_parts(rows, course.checkpoint):
+        return _load_parts(db, shared, str(rows), reading, course)
+    source = row_source(shared.release, rows, reading)
+    state = None if course.checkpoint is None else source.checkpoint(course.checkpoint, table.name, shared.note)
+    loader = Loader(shared, source, state, split, on_progress)
     return loader.run_blocking(db) if isinstance(db, TransactionClient) else loader.run()
 
 
-class _Allowed(NamedTuple):
-    """The arguments of `load` that let it leave something out."""
-
-    drop_columns: bool | Collection[str]
-    reset_fields: bool | Collection[str]
-    keep_last: bool
-    defer_fields: Collection[str]
-
-
 class _Course(NamedTuple):
-    """The arguments of `load` that say how it proceeds."""
+    """The arguments of `load` that concern only the caller."""
 
-    max_errors: int
-    checkpoint: str | Path | None
+    checkpoint: Path | None
     split: int
-    max_bytes: int
-    concurrency: int
     on_progress: OnLoad | None
 
 
-def _loader_of(db: Any, table: Table[Any], rows: Any, reading: Reading, allowed: _Allowed, course: _Course) -> Loader:
-    max_errors, checkpoint, split, max_bytes, concurrency, on_progress = course
-    report = LoadReport()
-    note = functools.partial(warn_of, report, table.name)
-    release = _release_of(table, note, allowed.drop_columns, allowed.reset_fields, strict=is_strict(db))
-    deferred = DeferredFields(table.rows, listed("defer_fields", allowed.defer_fields))
-    release.note_undroppable()
-    source = row_source(release, rows, reading)
-    state = None if checkpoint is None else source.checkpoint(Path(checkpoint), table.name, note)
-    core, wave_bytes = core_of(db), check_count("max_bytes", max_bytes)
-    losses = Losses(core, table.rows, release, keep_last=allowed.keep_last)
-    return Loader(
-        core, table, source, losses, concurrency, wave_bytes, max_errors, state, split, on_progress, report, deferred
-    )
+def _has_parts(rows: object, checkpoint: Path | None) -> bool:
+    """Tell whether a source is a folder, or a file whose load workers have begun."""
+    if not isinstance(rows, (str, Path)) or str(rows) == "-":
+        return False
+    return os.path.isdir(rows) or (checkpoint is not None and is_ledger(checkpoint))
+
+
+def _load_parts(db: Any, shared: Load, name: str, reading: Reading, course: _Course) -> Any:
+    files, found = find_files(name, reading, shared.release)
+    reader, place = PartReader(files, shared.release), shared.table.schema.place
+    label = load_label(place, str(files.top))
+    parts = reader.parts(found)
+    ledger = None if course.checkpoint is None else LoadLedger(course.checkpoint, place, files)
+    earlier = None if ledger is None else ledger.find(parts, shared.note, keeps_last=shared.options.keep_last)
+    stream = PartStream(files, reader, earlier or parts, ledger)
+    stream.exists = earlier is not None
+    loader = Loader(shared, stream.source, None if ledger is None else stream, course.split, course.on_progress)
+
+    # This load takes the place of one that workers have left unfinished.
+    if isinstance(db, TransactionClient):
+        in_client(db, forget_job, label.name)
+        return loader.run_blocking(db)
+
+    async def run() -> LoadReport:
+        await forget_job(db, label.name)
+        return await loader.run()
+
+    return run()
+
+
+def _load_in_parallel(db: Any, shared: Load, rows: Any, reading: Reading, course: _Course, executor: Any) -> Any:
+    if not isinstance(rows, (str, Path)) or str(rows) == "-" or (os.path.exists(rows) and not _is_stored(rows)):
+        raise InvalidArgument("workers read the rows themselves, so their load needs a file or a folder")
+    refuse_order(shared)
+    files, found = find_files(str(rows), reading, shared.release)
+    parts, ledger = PartReader(files, shared.release).parts(found), None
+    if course.checkpoint is not None:
+        ledger = LoadLedger(course.checkpoint, shared.table.schema.place, files)
+        ledger.find(parts, shared.note)
+    job = ParallelLoad(shared, files, parts, ledger, executor, course.split, course.on_progress)
+    return in_client(db, lambda _: job.run())
+
+
+def _is_stored(path: str | Path) -> bool:
+    return os.path.isfile(path) or os.path.isdir(path)
 
 
 def _check_arguments(db: object, table: Table[Any], rows: object, max_errors: int, split: int) -> None:
@@ -246,18 +294,3 @@ def _check_arguments(db: object, table: Table[Any], rows: object, max_errors: in
 
 def _allowed(name: str, given: Allowed) -> Allowed:
     return given if isinstance(given, bool) else listed(name, given)
-
-
-def _release_of(
-    table: Table[Any],
-    note: Callable[[str], None],
-    drop_columns: Allowed = False,
-    reset_fields: Allowed = False,
-    *,
-    strict: bool = False,
-) -> Release:
-    rows = table.rows
-    oldest = (rows.stored.upgrades or rows.codec).version
-    own = [one.owns[0] for one in rows.writer.way.participants if one.owns is not None]
-    allowed = _allowed("drop_columns", drop_columns), _allowed("reset_fields", reset_fields)
-    return Release(rows.records, note, rows.codec.renamed, oldest, table.schema.key_fields, own, *allowed, strict)

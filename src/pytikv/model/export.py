@@ -3,11 +3,12 @@
 
     report = export(db, users, "users.jsonl.gz")
 
-The table is read in parallel parts (see `regions`), each into a file in the working directory `.NAME.export` beside the
-target. The parts are then joined, and the target appears only when it is complete. If the target is a directory, each
-part becomes a file in it (`00000.jsonl`, ...). Rows are ordered by key within a shard.
+The table is read in parallel parts (see `regions`), by the caller or by the workers of an `executor`. Each part is
+written in pieces into the working directory `.NAME.export` beside the target. The pieces are then joined, and the
+target appears only when it is complete. If the target is a directory, each part becomes a file in it (`00000.jsonl`,
+...). Rows are ordered by key within a shard. An export writes nothing to the store.
 
-An interrupted export leaves the working directory. The same call then reads only the missing parts, at the same
+An interrupted export leaves the working directory. The same call then reads only the missing pieces, at the same
 timestamp. A GC barrier keeps that timestamp readable during the export, and for ten minutes after an interruption. If
 garbage collection has passed it nevertheless, the call starts again.
 
@@ -21,6 +22,7 @@ Standard output (``-``) is written row by row and cannot be resumed.
 from __future__ import annotations
 
 from collections.abc import Coroutine, Mapping
+from concurrent.futures import Executor
 from pathlib import Path
 from typing import Any, Final, overload
 
@@ -28,13 +30,12 @@ from pytikv.client.arguments import check_count
 from pytikv.client.txn.blocking.client import TransactionClient
 from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.errors import InvalidArgument
-from pytikv.model.files.arrow_input import require_pyarrow
-from pytikv.model.loading.export_formats import Files, TextFiles
 from pytikv.model.loading.export_report import ExportReport, OnExport
+from pytikv.model.loading.export_steps import FileForm
 from pytikv.model.loading.exporter import FileExport, export_to_stdout
 from pytikv.model.storage.dispatch import on_whole_table
 from pytikv.model.table import Table
-from pytikv.transfer.csv_writer import BY_NAME, CsvWriter, delimiter_for
+from pytikv.transfer.csv_writer import BY_NAME, delimiter_for
 from pytikv.transfer.dumper import names_folder
 from pytikv.transfer.formats import output_format
 
@@ -60,6 +61,7 @@ def export(
     concurrency: int = _CONCURRENCY,
     on_progress: OnExport | None = None,
     spreadsheet: bool = False,
+    executor: Executor | None = None,
 ) -> ExportReport: ...
 @overload
 def export(
@@ -75,6 +77,7 @@ def export(
     concurrency: int = _CONCURRENCY,
     on_progress: OnExport | None = None,
     spreadsheet: bool = False,
+    executor: Executor | None = None,
 ) -> Coroutine[Any, Any, ExportReport]: ...
 def export(
     db: Any,
@@ -89,6 +92,7 @@ def export(
     concurrency: int = _CONCURRENCY,
     on_progress: OnExport | None = None,
     spreadsheet: bool = False,
+    executor: Executor | None = None,
 ) -> Any:
     """Write all rows of a table, as of one timestamp, into a file.
 
@@ -106,12 +110,15 @@ def export(
         on_progress: Function that is called with the report as it grows.
         spreadsheet: Whether to put an apostrophe before each text of CSV that would run as a formula. A load keeps the
             apostrophe, so such a file is no copy of the data.
+        executor: Runs the parts, in place of `concurrency`. Its workers must see the directory that contains the
+            target, under the same path.
 
     Raises:
         InvalidArgument: The target belongs to an unfinished export of other data, or would keep old parts.
         RowError: A value would not be loaded back equal.
         ConfigError: Parquet needs the extra `arrow`.
         SnapshotTooOld: Garbage collection removed data of this timestamp.
+        WorkerFailed: A worker has died. The same call continues.
         OSError: The file cannot be written.
     """
     check_count("concurrency", concurrency, low=1, high=64)
@@ -119,20 +126,13 @@ def export(
     chosen = output_format(name, format)
     if spreadsheet and chosen != "csv":
         raise InvalidArgument(f"only CSV can be written for a spreadsheet, not {chosen}")
-    form: Files
-    if chosen == "parquet":
-        require_pyarrow("Parquet files")
-        from pytikv.model.arrow.parquet import ParquetFiles
-
-        form = ParquetFiles(table.rows, types)
-    else:
-        if types:
-            raise InvalidArgument(f"only Parquet has types of columns, not {chosen}")
-        csv = CsvWriter(delimiter_for(name, delimiter), null, spreadsheet=spreadsheet)
-        form = TextFiles(table.rows, chosen, csv, null, is_packed=name.lower().endswith(".gz"))
-        if name == "-":
-            return on_whole_table(
-                table.schema, "export", db, export_to_stdout, table, form, ts, on_progress, writes=False
-            )
+    if types and chosen != "parquet":
+        raise InvalidArgument(f"only Parquet has types of columns, not {chosen}")
+    if executor is not None and name == "-":
+        raise InvalidArgument("workers cannot write to standard output: name a file, or leave out executor")
+    form = FileForm(chosen, types, delimiter_for(name, delimiter), null, spreadsheet, name.lower().endswith(".gz"))
+    if name == "-":
+        files = form.text_files(table.rows)
+        return on_whole_table(table.schema, "export", db, export_to_stdout, table, files, ts, on_progress, writes=False)
     job = FileExport(table, form, Path(target), names_folder(name) or Path(target).is_dir(), on_progress)
-    return on_whole_table(table.schema, "export", db, job.run, ts, concurrency, writes=False)
+    return on_whole_table(table.schema, "export", db, job.run, ts, concurrency, executor, writes=False)

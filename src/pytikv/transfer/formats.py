@@ -30,7 +30,7 @@ def input_format(name: str, given: str | None, note: Callable[[str], None]) -> s
         raise InvalidArgument(f"format must be csv, dump, jsonl, parquet, xlsx, xlsb, xls or ods, not {given!r}")
     path = Path(name)
     if name != "-" and path.is_dir():
-        raise InvalidArgument(f"{name} is a folder: name a file. Only a table can be loaded from a folder, of Parquet")
+        raise InvalidArgument(f"{name} is a folder: name a file. Only a table can be loaded from a folder")
     is_file = name != "-" and path.is_file()
     if is_file and (found := _by_content(path)):
         return found

@@ -96,7 +96,7 @@ def test_an_interrupted_export_leaves_the_old_file_and_resumes(db, tmp_path):
     with pytest.raises(OSError, match="no space left"):
         export(db, sharded, target, concurrency=1, on_progress=fail)
     assert target.read_bytes() == b"old"
-    assert len(list(tmp_path.glob(".a.parquet.export/*parquet*"))) == 2
+    assert len(list(tmp_path.glob(".a.parquet.export/*/*parquet*"))) == 2
     load(db, sharded, made(10, start=100))
     with pytest.raises(InvalidArgument, match="unfinished export of other data"):
         export(db, sharded, target, types={"number": "int32"})

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import contextlib
 import csv
 import dataclasses
 import gzip
@@ -20,7 +19,6 @@ from pytikv.errors import InvalidArgument
 from pytikv.model import Table
 from pytikv.model.bulk import load
 from pytikv.model.export import export
-from pytikv.model.loading.exporter import FileExport
 from pytikv.model.regions import TablePart, regions, scan_part
 from tests.support.bulk_tables import flights, made, sharded
 from tests.support.model_drivers import DRIVERS
@@ -111,18 +109,9 @@ def test_a_killed_export_is_resumed(remote: Any, tmp_path: Path) -> None:
         flights.delete(txn, ("AX", 0))
     with pytest.raises(InvalidArgument, match="unfinished export of other data"):
         export(remote, sharded, target)
-    with contextlib.ExitStack() as stack:
-        read = []
-        original = FileExport._write_part
-        stack.callback(setattr, FileExport, "_write_part", original)
-
-        async def noted(self: Any, db: Any, part: Any, path: Path, report: Any) -> int:
-            read.append(int(path.stem))
-            return await original(self, db, part, path, report)
-
-        FileExport._write_part = noted
-        report = export(remote, flights, target)
-    assert min(read) >= 2
+    finished = []
+    report = export(remote, flights, target, on_progress=lambda report: finished.append(report.done_parts))
+    assert finished == list(range(3, report.parts + 1))
     assert report.rows == 200
     assert numbers(target.read_bytes()) == BY_KEY
 
@@ -251,16 +240,31 @@ def test_the_first_part_after_those_of_an_export_is_a_surplus_one(db, tmp_path):
         export(db, flights, tmp_path, format="csv")
 
 
-def test_an_export_of_an_earlier_version_is_resumed(db, tmp_path):
-    load(db, flights, made(2))
-    target, manifest = tmp_path / "out.csv", tmp_path / ".out.csv.export" / "manifest.json"
-    with pytest.raises(ZeroDivisionError):
-        export(db, flights, target, on_progress=lambda report: 1 / 0)
-    state = json.loads(manifest.read_text())
-    del state["store"], state["formulas"]
-    manifest.write_text(json.dumps(state))
-    report = export(db, flights, target, ts=state["ts"])
-    assert (report.rows, report.formulas, report.files) == (2, 0, [target])
+@pytest.mark.parametrize("is_first_release", [False, True])
+@pytest.mark.parametrize("name", ["out.csv", "out"])
+def test_an_export_of_an_earlier_version_is_resumed(db, tmp_path, is_first_release, name):
+    load(db, sharded, made(20))
+    (tmp_path / "out").mkdir()
+    whole = export(db, sharded, tmp_path / "out", format="csv")
+    header, *lines = whole.files[1].read_text().splitlines(keepends=True)
+    expected = [path.read_text().removeprefix(header) for path in whole.files]
+    parts = regions(db, sharded, ts=whole.ts)
+    state = {"table": sharded.name, "fingerprint": parts[0].fingerprint, "format": "csv", "ts": whole.ts}
+    state |= {"parts": [[one.head.hex(), one.start.hex(), one.end.hex()] for one in parts], "rows": {1: len(lines)}}
+    if not is_first_release:
+        state |= {"store": f"{db.cluster_id}/", "formulas": 3}
+    work = tmp_path / f".{name}.export"
+    work.mkdir()
+    (work / "manifest.json").write_text(json.dumps(state))
+    # The mark shows that the finished part is not read again.
+    expected[1] = "mark" + expected[1]
+    (work / "00001.csv").write_text(expected[1])
+    load(db, sharded, made(30))
+
+    report = export(db, sharded, tmp_path / name, format="csv")
+    assert (report.rows, report.formulas, report.ts) == (20, 0 if is_first_release else 3, whole.ts)
+    assert "".join(path.read_text().removeprefix(header) for path in report.files) == "".join(expected)
+    assert not work.exists()
 
 
 def test_parts_can_be_the_keys_of_a_dict(db):

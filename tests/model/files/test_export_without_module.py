@@ -14,9 +14,10 @@ from hypothesis import strategies as st
 
 import pytikv
 from pytikv.model import RowError, Table, apply
-from pytikv.model.bulk import _release_of, load
+from pytikv.model.bulk import load
 from pytikv.model.export import export
 from pytikv.model.files.row_source import Reading, row_source
+from pytikv.model.loading.load_options import release_of
 from pytikv.model.records.equality import is_kept
 from pytikv.model.records.hints import reachable
 from pytikv.transfer.readers import BadRow
@@ -49,7 +50,7 @@ def exported(db, name, folder, suffix):
 def read(table, file):
     """Return the records or bad rows of a file, and the notes."""
     notes = []
-    with row_source(_release_of(table, notes.append), file, Reading()).open() as opened:
+    with row_source(release_of(table, notes.append), file, Reading()).open() as opened:
         return [row if isinstance(row, BadRow) else row[1] for row in opened.rows], notes
 
 

@@ -4,6 +4,7 @@ import dataclasses
 import datetime
 import io
 import sys
+from pathlib import Path
 
 import pandas as pd
 import pyarrow as pa
@@ -12,9 +13,11 @@ from pyarrow import parquet
 
 from pytikv.errors import InvalidArgument
 from pytikv.model.files import arrow_input
+from pytikv.model.files.file_sets import PartReader, find_files
 from pytikv.model.files.parquet_folders import partitions_above
 from pytikv.model.files.releases import Release
 from pytikv.model.files.row_source import Reading, row_source
+from pytikv.model.loading.load_ledger import PartStream
 from pytikv.model.records.kinds import records_of
 
 
@@ -25,7 +28,12 @@ class Row:
 
 
 def source_of(rows, notes, cls=Row, **options):
-    return row_source(Release(records_of(cls, "row"), notes.append, {}, 0, ["id"], ["rev"]), rows, Reading(**options))
+    release = Release(records_of(cls, "row"), notes.append, {}, 0, ["id"], ["rev"])
+    if not isinstance(rows, Path) or not rows.is_dir():
+        return row_source(release, rows, Reading(**options))
+    files, found = find_files(str(rows), Reading(**options), release)
+    reader = PartReader(files, release)
+    return PartStream(files, reader, reader.parts(found), None).source
 
 
 def read(rows, cls=Row, **options):
@@ -49,12 +57,13 @@ def test_rows_are_numbered_through_all_pieces(tmp_path, monkeypatch):
         assert read(rows) == ({line: Row(10 * line, line) for line in range(1, 6)}, [])
 
 
-def test_the_progress_in_a_folder_is_the_share_of_its_rows(tmp_path):
+def test_the_progress_in_a_folder_is_the_share_of_the_rows_of_each_file(tmp_path):
     files = [saved(tmp_path / "a", id=[1], size=[1]), saved(tmp_path / "b", id=[None, 3, 4], size=[2, 3, 4])]
-    size = sum(file.stat().st_size for file in files)
+    first, second = (file.stat().st_size for file in files)
     with source_of(tmp_path, []).open() as opened:
-        assert (opened.size_bytes, opened.position()) == (size, 0)
-        assert [(line, opened.position()) for line, _ in opened.rows] == [(at, size * at // 4) for at in range(1, 5)]
+        assert (opened.size_bytes, opened.position()) == (first + second, 0)
+        positions = [(line, opened.position()) for line, _ in opened.rows]
+        assert positions == [(at + 1, first + second * at // 3) for at in range(4)]
     assert read(tmp_path)[0][2].startswith("row 1 of b: field 'id'")
     assert read(files[1], format="parquet")[0][1].startswith("field 'id'")
 

@@ -140,12 +140,13 @@ def test_a_refused_timestamp_leaves_nothing_behind(db, folder):
 def test_an_export_that_cannot_be_resumed_begins_again(db, folder, is_unix_time):
     with pytest.raises(ZeroDivisionError):
         export(db, members, folder / "out.csv", on_progress=lambda report: 1 / 0)
-    manifest = folder / ".out.csv.export" / "manifest.json"
-    held = json.loads(manifest.read_text())
+    ledger = folder / ".out.csv.export" / "job.jsonl"
+    record, *parts = ledger.read_text().splitlines(keepends=True)
+    held = json.loads(record)
     db.delete_gc_barrier(f"pytikv-export-{held['ts']}")
     members.put(db, Member("2", "Bo"))
     if is_unix_time:
-        manifest.write_text(json.dumps(held | {"ts": int(time.time())}))
+        ledger.write_text("".join([json.dumps(held | {"ts": int(time.time())}) + "\n", *parts]))
     else:
         collect_all(db)
     assert export(db, members, folder / "out.csv").rows == 2

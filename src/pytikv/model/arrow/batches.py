@@ -52,6 +52,11 @@ class BatchPages:
         self.next_batch = page_source(self._pages, "arrow", self._next_batch)
         """Returns the next batch, which is never empty, or None at the end."""
 
+    @property
+    def last_key(self) -> bytes | None:
+        """The stored key up to which the batches so far have read."""
+        return self._pages.last_key
+
     async def _next_batch(self) -> Any:
         decoder, pages = self._format.json_pages, self._pages
         if decoder is None or not pages.is_direct:

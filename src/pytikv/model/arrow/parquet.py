@@ -17,6 +17,7 @@ from pytikv.model.files.arrow_input import arrow_values
 from pytikv.model.files.read_back import ReadBack
 from pytikv.model.files.text_rows import TextRows
 from pytikv.model.files.typed_cells import typed_reader
+from pytikv.model.files.written import Written
 from pytikv.model.queries.language.query import Query
 from pytikv.model.queries.planning.plans import Plan
 from pytikv.model.rows.by_key import Reader, Rows
@@ -36,13 +37,15 @@ class ParquetFiles:
         self._read_back = ReadBack(rows.records, rows.schema.key_fields, "parquet")
         self.identity = f"parquet {hashlib.sha256(repr(list(self._schema)).encode()).hexdigest()[:16]}"
 
-    async def write(self, txn: Reader, plan: Plan, out: BinaryIO, tell: Callable[[int], None]) -> None:
-        """Write the rows of a part as a file of their own."""
+    async def write(self, txn: Reader, plan: Plan, out: BinaryIO, goes_on: Callable[[int], bool]) -> Written:
+        """Write some rows as a file of their own."""
         pages = BatchPages(txn, self._format, plan, Query(), self._check)
         with self._writing(out) as add:
             while (batch := await pages.next_batch()) is not None:
                 add(batch)
-                tell(batch.num_rows)
+                if not goes_on(batch.num_rows):
+                    return Written(pages.last_key)
+        return Written(None)
 
     def _check(self, records: Sequence[Any], batch: Any) -> None:
         records = self._read_back.sample(list(records))

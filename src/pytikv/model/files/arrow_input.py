@@ -37,6 +37,8 @@ class Frame(NamedTuple):
     names: Sequence[str]
     read: Callable[[Sequence[int]], Iterator[Columns]]
     rows: int | None = None
+    groups: Sequence[int] = ()
+    """The number of rows in each row group of a Parquet file."""
 
 
 def require_pyarrow(what: str) -> Any:
@@ -86,8 +88,11 @@ def _exact_stream(rows: Any) -> Any:
 
 
 @contextlib.contextmanager
-def open_parquet(name: str) -> Iterator[Frame]:
-    """Open a Parquet file. Only the columns that are used are read. Raises InvalidArgument, OSError."""
+def open_parquet(name: str, start: int = 0, stop: int | None = None) -> Iterator[Frame]:
+    """Open a Parquet file for its rows from `start` to before `stop`. Raises InvalidArgument, OSError.
+
+    Only the columns and the row groups that are used are read.
+    """
     require_pyarrow("Parquet files")
     from pyarrow import parquet
 
@@ -102,13 +107,29 @@ def open_parquet(name: str) -> Iterator[Frame]:
             )
             schema = file.schema_arrow
             has_int96 = schema.types != fine.schema_arrow.types
+            groups = [file.metadata.row_group(number).num_rows for number in range(file.num_row_groups)]
 
         def batches(names: list[str]) -> Iterator[tuple[Any, Any]]:
-            found = file.iter_batches(_PIECE_ROWS, columns=names, use_threads=False)
-            again = fine.iter_batches(_PIECE_ROWS, columns=names, use_threads=False)
+            found, again = (_between(one, groups, names, start, stop) for one in (file, fine))
             return zip(found, again if has_int96 else itertools.repeat(None), strict=False)
 
-        yield _of_batches(schema, batches, what, file.metadata.num_rows)
+        yield _of_batches(schema, batches, what, file.metadata.num_rows, start)._replace(groups=groups)
+
+
+def _between(file: Any, groups: Sequence[int], names: list[str], start: int, stop: int | None) -> Iterator[Any]:
+    """Yield the batches of a Parquet file that have the rows from `start` to before `stop`, and no others."""
+    firsts = list(itertools.accumulate(groups, initial=0))
+    end = firsts[-1] if stop is None else stop
+    used = [number for number in range(len(groups)) if firsts[number] < end and firsts[number + 1] > start]
+    if not used:
+        return
+    first = firsts[used[0]]
+    for batch in file.iter_batches(_PIECE_ROWS, row_groups=used, columns=names, use_threads=False):
+        if first >= end:
+            return
+        if first + batch.num_rows > start:
+            yield batch[max(start - first, 0) : end - first]
+        first += batch.num_rows
 
 
 @contextlib.contextmanager
@@ -124,13 +145,18 @@ def _refusing(what: str) -> Iterator[None]:
 # --- Arrow ------------------------------------------------------------------------------------------------------------
 
 
-def _of_batches(schema: Any, batches: Callable[[list[str]], Iterable[Any]], what: str, rows: int | None) -> Frame:
-    """`batches` yields each batch of some columns, and the same batch with INT96 times in nanoseconds, or None."""
+def _of_batches(
+    schema: Any, batches: Callable[[list[str]], Iterable[Any]], what: str, rows: int | None, first: int = 0
+) -> Frame:
+    """`batches` yields each batch of some columns, and the same batch with INT96 times in nanoseconds, or None.
+
+    `first` is the number of rows before the first batch.
+    """
     names, index = schema.names, _range_index(schema, rows)
 
     def read(used: Sequence[int]) -> Iterator[Columns]:
         stored = [at for at in used if at < len(names)]
-        done = 0
+        done = first
         with _refusing(what):
             for batch, fine in batches([names[at] for at in stored]):
                 for start in range(0, batch.num_rows, _PIECE_ROWS):

@@ -11,7 +11,7 @@ from typing import Any
 from pytikv.errors import InvalidArgument
 from pytikv.model.files.arrow_input import Frame, open_parquet
 from pytikv.model.files.columns import Numbered, RowReader
-from pytikv.model.files.parquet_folders import ParquetFile, Partitions
+from pytikv.model.files.parquet_folders import Partitions, SourceFile
 from pytikv.model.files.text_rows import AS_JSON, TextRows
 from pytikv.model.files.typed_cells import typed_reader
 from pytikv.transfer.csv_rows import FILE_NULLS, BadRow
@@ -35,9 +35,11 @@ def frame_reader(texts: TextRows[Any], names: Sequence[str], constants: Sequence
     return typed_reader(texts, columns, forms, has_null_texts=texts.nulls is not FILE_NULLS)
 
 
-def frame_rows(frame: Frame, reader: RowReader[Any], constants: Collection[Any] = ()) -> Iterator[Numbered | BadRow]:
-    """Yield the records of a frame, numbered from 1. `constants`: the one value of each further column."""
-    width, done = len(frame.names), 0
+def frame_rows(
+    frame: Frame, reader: RowReader[Any], constants: Collection[Any] = (), done: int = 0
+) -> Iterator[Numbered | BadRow]:
+    """Yield the records of a frame, numbered from `done` + 1. `constants`: the one value of each further column."""
+    width = len(frame.names)
     # Some column must be read, or nothing would count the rows.
     for values in frame.read([column.at for column in reader.columns if column.at < width] or [0]):
         columns = [values.get(at, itertools.repeat(None)) for at in range(width)]
@@ -47,43 +49,39 @@ def frame_rows(frame: Frame, reader: RowReader[Any], constants: Collection[Any] 
 
 
 class ParquetRows:
-    """The records of Parquet files, numbered through all of them. `above`: the columns in the path to all files.
+    """The records of Parquet files. `above`: the columns in the path to all files. `names_files`: there are several.
 
-    The columns of every file are checked first, so that a load does not stop half-way for them. A column of the file
-    takes precedence over that of a folder. Raises InvalidArgument, OSError.
+    A column of the file takes precedence over that of a folder. Raises InvalidArgument, OSError.
     """
 
-    def __init__(self, texts: TextRows[Any], files: Sequence[ParquetFile], above: Partitions) -> None:
-        self.size_bytes = sum(file.size_bytes for file in files)
+    def __init__(self, texts: TextRows[Any], above: Partitions, *, names_files: bool) -> None:
         self._texts = texts
         self._reader = functools.cache(functools.partial(frame_reader, texts))
-        self._files = files
+        self._names_files = names_files
         self._wanted = texts.wanted
         self._above = {name: text for name, text in above.items() if self._column(name) in self._wanted.known}
-        self._done = self._total = 0
         self._differing: set[str] = set()
-        self._check()
-
-    def position(self) -> int:
-        """Return the share of `size_bytes` that stands for the rows that were read."""
-        return self.size_bytes * self._done // (self._total or 1)
+        self.done = 0
+        """The number of rows of the latest file up to which it was read."""
 
     def _column(self, name: str) -> str:
         return self._wanted.columns_of([name])[0]
 
-    def _check(self) -> None:
+    def check(self, files: Sequence[SourceFile]) -> list[Sequence[int]]:
+        """Check the columns of all files, so that a load does not stop half-way for them. Return their row groups."""
         first_with: dict[frozenset[str], str] = {}
-        for file in self._files:
+        groups = []
+        for file in files:
             with open_parquet(str(file.path)) as frame:
                 constants, _ = self._partitions(file, frame)
             try:
                 self._reader(tuple(frame.names), tuple(constants))
             except InvalidArgument as error:
-                if len(self._files) == 1:
+                if not self._names_files:
                     raise
                 raise InvalidArgument(f"{file.name}: {error}") from None
+            groups.append(frame.groups)
             if frame.rows:
-                self._total += frame.rows
                 first_with.setdefault(frozenset(self._wanted.columns_of([*frame.names, *constants])), file.name)
             for name, text in constants.items():
                 if name not in file.partitions:
@@ -94,8 +92,9 @@ class ParquetRows:
         for column in filter(given.__contains__, self._wanted.known):
             if lacking := [name for columns, name in first_with.items() if column not in columns]:
                 self._texts.note(f"column {column!r} gets its default in files that lack it, such as {lacking[0]}")
+        return groups
 
-    def _partitions(self, file: ParquetFile, frame: Frame) -> tuple[Partitions, Partitions]:
+    def _partitions(self, file: SourceFile, frame: Frame) -> tuple[Partitions, Partitions]:
         """Return the columns that only the folders have, and by field those that the file has too."""
         stored = self._wanted.columns_of(frame.names)
         innermost = {self._column(name): (name, text) for name, text in (self._above | file.partitions).items()}
@@ -103,22 +102,23 @@ class ParquetRows:
         fields = self._texts.records.fields
         return constants, {name: text for name, (_, text) in innermost.items() if name in stored and name in fields}
 
-    def rows(self) -> Generator[Numbered | BadRow, None, None]:
-        """Yield the records, with one file open at a time."""
-        for file in self._files:
-            with open_parquet(str(file.path)) as frame:
-                constants, in_both = self._partitions(file, frame)
-                expected = self._values(in_both)
-                reader = self._reader(tuple(frame.names), tuple(constants))
-                for row in frame_rows(frame, reader, constants.values()):
-                    self._done += 1
-                    if isinstance(row, BadRow):
-                        where = f"row {row.line} of {file.name}: " if len(self._files) > 1 else ""
-                        yield BadRow(self._done, where + row.reason)
-                        continue
+    def rows(
+        self, file: SourceFile, before: int = 0, start: int = 0, stop: int | None = None
+    ) -> Generator[Numbered | BadRow, None, None]:
+        """Yield the records of a file from `start` to before `stop`. `before` is added to their numbers."""
+        self.done = start
+        with open_parquet(str(file.path), start, stop) as frame:
+            constants, in_both = self._partitions(file, frame)
+            expected = self._values(in_both)
+            reader = self._reader(tuple(frame.names), tuple(constants))
+            for row in frame_rows(frame, reader, constants.values(), before + start):
+                self.done += 1
+                if not isinstance(row, BadRow):
                     if expected:
                         self._compare(row[1], expected, file)
-                    yield self._done, row[1]
+                elif self._names_files:
+                    row = BadRow(row.line, f"row {self.done} of {file.name}: {row.reason}")
+                yield row
 
     def _values(self, partitions: Partitions) -> dict[str, Any]:
         """Convert the texts of fields. One that does not fit stays a text, and so differs from every row."""
@@ -128,7 +128,7 @@ class ParquetRows:
                 values[name] = self._texts.value(name, text) if text else text
         return values
 
-    def _compare(self, record: Any, expected: Mapping[str, Any], file: ParquetFile) -> None:
+    def _compare(self, record: Any, expected: Mapping[str, Any], file: SourceFile) -> None:
         for name, value in expected.items():
             if name not in self._differing and self._texts.records.get(record, name) != value:
                 self._differing.add(name)

@@ -1,4 +1,4 @@
-"""Find the Parquet files of a load, and the columns that the names of their folders hold.
+"""Find the files in the folder of a load, and the columns that the names of the folders hold for Parquet files.
 
 Hive, Spark, pandas, Polars and DuckDB write the rows of each value of a column into a folder `column=value`, and most
 of them leave the column out of the files. Names and values are percent-encoded.
@@ -15,40 +15,73 @@ from typing import Final, NamedTuple
 
 from pytikv.errors import InvalidArgument
 from pytikv.transfer.formats import is_parquet
+from pytikv.transfer.opening import guess_format
 
 Partitions = dict[str, str | None]
 """The texts of some columns. None is null."""
 
+_TEXTS: Final = ("csv", "dump", "jsonl")
 _NULL: Final = "__HIVE_DEFAULT_PARTITION__"
 _LOGS: Final = {"_delta_log": "Delta Lake", ".hoodie": "Hudi", "metadata/*.metadata.json": "Iceberg"}
 """A folder with such a log also has the files of deleted and replaced rows."""
 
 
-class ParquetFile(NamedTuple):
+class SourceFile(NamedTuple):
     """A file of a load. `name` and `partitions` begin below the folder that is loaded."""
 
     path: Path
     name: str
     size_bytes: int
+    changed_ns: int
     partitions: Partitions
 
 
-def parquet_files(source: str) -> list[ParquetFile]:
-    """Return a file, or all files in a folder in the order of their paths. Raises InvalidArgument, OSError."""
-    top = Path(source)
-    if not top.is_dir():
-        return [ParquetFile(top, top.name, top.stat().st_size, {})]
+def source_file(top: Path, path: Path) -> SourceFile:
+    """Return a file in the folder `top`, or the file `top` itself. Raises OSError."""
+    below, found = Path(path.name) if path == top else path.relative_to(top), path.stat()
+    return SourceFile(path, below.as_posix(), found.st_size, found.st_mtime_ns, _partitions(below.parent.parts))
+
+
+def folder_files(top: Path) -> list[SourceFile]:
+    """Return all files in a folder in the order of their paths. Raises InvalidArgument, OSError."""
     files = []
     for path in _walk(top, set()):
-        if not path.is_file() or not is_parquet(path):
-            raise InvalidArgument(
-                f"{path} is no complete Parquet file: a folder can be loaded only if all its files are"
-            )
-        below = path.relative_to(top)
-        files.append(ParquetFile(path, below.as_posix(), path.stat().st_size, _partitions(below.parent.parts)))
-    if not files:
-        raise InvalidArgument(f"the folder {source} has no Parquet files")
+        if not path.is_file():
+            raise _no_parquet(path)
+        files.append(source_file(top, path))
     return files
+
+
+def is_text_folder(files: Sequence[SourceFile], format: str | None) -> bool:
+    """Tell whether a folder has only CSV and JSON, by the given format or else by the names of its files."""
+    if format is not None and format not in ("parquet", *_TEXTS):
+        raise InvalidArgument(f"the format of a folder must be csv, dump, jsonl or parquet, not {format!r}")
+    if not files or format == "parquet":
+        return False
+    return all(not is_parquet(file.path) and (format is not None or _has_text_name(file)) for file in files)
+
+
+def _has_text_name(file: SourceFile) -> bool:
+    try:
+        return guess_format(str(file.path)) in _TEXTS
+    except InvalidArgument:
+        return False
+
+
+def check_parquet(folder: str, files: Sequence[SourceFile]) -> None:
+    """Raise InvalidArgument unless a folder has Parquet files, and no others."""
+    for file in files:
+        if not is_parquet(file.path):
+            raise _no_parquet(file.path)
+    if not files:
+        raise InvalidArgument(f"the folder {folder} has no Parquet files, and none of CSV or JSON")
+
+
+def _no_parquet(path: Path) -> InvalidArgument:
+    return InvalidArgument(
+        f"{path} is no complete Parquet file: a folder can be loaded only if all its files are, or if all are named "
+        "as CSV or JSON"
+    )
 
 
 def partitions_above(source: str) -> Partitions:
@@ -57,7 +90,7 @@ def partitions_above(source: str) -> Partitions:
     return _partitions((path if path.is_dir() else path.parent).parts)
 
 
-def fingerprint(files: Sequence[ParquetFile]) -> str:
+def fingerprint(files: Sequence[SourceFile]) -> str:
     """Return a short text that changes with the names and sizes of the files."""
     return hashlib.sha256(ascii([(file.name, file.size_bytes) for file in files]).encode()).hexdigest()[:12]
 

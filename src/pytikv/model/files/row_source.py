@@ -1,11 +1,13 @@
-"""The rows of a load: an iterable of records or mappings, a data frame or Arrow stream, a file or a folder."""
+"""The rows of a load: an iterable of records or mappings, a data frame or Arrow stream, or a file."""
 
 from __future__ import annotations
 
 import contextlib
 import functools
+import itertools
 import os
-from collections.abc import Callable, Generator, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Generator, Iterable, Iterator, Mapping
+from contextlib import AbstractContextManager
 from pathlib import Path
 from typing import Any, NamedTuple
 
@@ -14,12 +16,12 @@ from pytikv.calls.iterators import note_use
 from pytikv.errors import InvalidArgument, WrongType
 from pytikv.model.files.arrow_input import is_frame, open_frame
 from pytikv.model.files.column_forms import ColumnForms
-from pytikv.model.files.columns import Numbered, read_by_pieces, read_each
+from pytikv.model.files.columns import Numbered, Pieces, read_by_pieces, read_each
 from pytikv.model.files.frame_rows import ParquetRows, frame_reader, frame_rows
 from pytikv.model.files.json_objects import ObjectReader
 from pytikv.model.files.mappings import MappingReader
 from pytikv.model.files.notations import Form, date_order, decimal_mark, time_zone
-from pytikv.model.files.parquet_folders import ParquetFile, fingerprint, parquet_files, partitions_above
+from pytikv.model.files.parquet_folders import partitions_above, source_file
 from pytikv.model.files.releases import Release
 from pytikv.model.files.text_rows import TextRows
 from pytikv.model.files.text_values import has_dates
@@ -35,7 +37,7 @@ from pytikv.transfer.opening import Source, open_source
 from pytikv.transfer.readers import EmptyCells, read_csv
 from pytikv.transfer.workbooks import read_sheet
 
-__all__ = ["Numbered", "OpenedRows", "Reading", "RowStream", "row_source"]
+__all__ = ["Numbered", "OpenedRows", "Reading", "RowStream", "checked_format", "file_texts", "open_file", "row_source"]
 
 
 class Reading(NamedTuple):
@@ -66,60 +68,99 @@ class RowStream(NamedTuple):
     name: str
     open: Callable[[], contextlib.AbstractContextManager[OpenedRows]]
     file: str | None = None
+    locate: Callable[[BadRow], BadRow] | None = None
+    """Turns the line of a bad row into the one that users see, if the source has several files."""
 
     def checkpoint(self, path: Path, table: str, note: Note) -> Checkpoint:
         """Return the progress file of a load of these rows into a table."""
-        return Checkpoint(path, f"{self.name} into table {table!r}", file=self.file, note=note)
+        return Checkpoint(path, source_of_checkpoint(self.name, table), file=self.file, note=note)
 
 
-def row_source(release: Release, rows: Any, reading: Reading) -> RowStream:
-    """Return the source of a table's rows. `release.note` receives remarks about how it is read."""
+def source_of_checkpoint(name: str, table: str) -> str:
+    """Return the text by which a progress file knows its load."""
+    return f"{name} into table {table!r}"
+
+
+def file_texts(release: Release, reading: Reading) -> TextRows[Any]:
+    """Return the converter of the cells of files and frames."""
+    _note_zones(release, reading)
+    return TextRows(release.records, null=reading.null, form=_given_form(reading), release=release)
+
+
+def _note_zones(release: Release, reading: Reading) -> None:
     for name, field in release.records.fields.items() if reading.time_zone else ():
         if not has_dates(field) and datetime.datetime in reachable(field.hint):
             release.note(f"the time zone is not added to the times within field {name!r}: write them with an offset")
-    is_name = isinstance(rows, (str, Path))
-    if is_name or is_frame(rows):
-        texts = TextRows(release.records, null=reading.null, form=_given_form(reading), release=release)
-        if is_name:
-            return _file_source(texts, str(rows), reading)
-        return RowStream("a data frame", lambda: _opened_frame(texts, rows))
+
+
+def row_source(release: Release, rows: Any, reading: Reading) -> RowStream:
+    """Return the source of a table's rows. `release.note` receives remarks about how it is read.
+
+    `file_sets` reads folders.
+    """
+    if isinstance(rows, (str, Path)):
+        return _file_source(file_texts(release, reading), str(rows), reading)
+    if is_frame(rows):
+        return RowStream("a data frame", functools.partial(_opened_frame, file_texts(release, reading), rows))
+    _note_zones(release, reading)
     if not isinstance(rows, Iterable):
         raise WrongType(f"rows must be an iterable, a data frame or the name of a file, not {type(rows).__name__}")
     note_use(rows)
     return RowStream("an iterable", lambda: _opened_iterable(rows, release))
 
 
-def _file_source(texts: TextRows[Any], name: str, reading: Reading) -> RowStream:
-    is_folder = name != "-" and os.path.isdir(name) and reading.format in (None, "parquet")
-    format = "parquet" if is_folder else input_format(name, reading.format, texts.note)
+def checked_format(name: str, reading: Reading, note: Note) -> str:
+    """Return the format of a file. Raises InvalidArgument, OSError."""
+    format = input_format(name, reading.format, note)
     if reading.sheet is not None and format not in WORKBOOKS:
         raise InvalidArgument(f"{name} is not a workbook, so it has no sheet {reading.sheet!r}")
+    return format
+
+
+def _file_source(texts: TextRows[Any], name: str, reading: Reading) -> RowStream:
+    format = checked_format(name, reading, texts.note)
     place = os.path.abspath(name) if name != "-" else name
     if format == "parquet":
-        files = parquet_files(name)
-        # A checkpoint counts rows, so it must not outlive a change of the folder.
-        place = f"{place} (files {fingerprint(files)})" if is_folder else place
-        return RowStream(place, functools.partial(_opened_parquet, texts, name, files), name)
-    for column in texts.wanted.columns_of(list(partitions_above(name)) if name != "-" else []):
-        if column in texts.fields:
-            texts.note(f"the folder {column}=... is ignored: only Parquet files get columns from the names of folders")
-    opened = functools.partial(_opened_file, texts, name, format, reading)
+        return RowStream(place, functools.partial(_opened_parquet, texts, name), name)
+    opened = functools.partial(_opened_file, texts, name, format, reading, 0)
     return RowStream(place if reading.sheet is None else f"sheet {reading.sheet!r} of {place}", opened, name)
 
 
+def open_file(texts: TextRows[Any], name: str, reading: Reading, skip: int) -> AbstractContextManager[OpenedRows]:
+    """Open a text file or a workbook without its first `skip` rows. These are passed without converting them."""
+    return _opened_file(texts, name, checked_format(name, reading, texts.note), reading, skip)
+
+
 @contextlib.contextmanager
-def _opened_file(texts: TextRows[Any], name: str, format: str, reading: Reading) -> Iterator[OpenedRows]:
+def _opened_file(texts: TextRows[Any], name: str, format: str, reading: Reading, skip: int) -> Iterator[OpenedRows]:
+    for column in texts.wanted.columns_of(list(partitions_above(name)) if name != "-" else []):
+        if column in texts.fields:
+            texts.note(f"the folder {column}=... is ignored: only Parquet files get columns from the names of folders")
     if format in WORKBOOKS:
-        yield _sheet_rows(texts, name, format, reading)
+        yield _sheet_rows(texts, name, format, reading, skip)
     else:
         with contextlib.closing(open_source(name, reading.encoding)) as source:
             if source.note:
                 texts.note(source.note)
             if format == "jsonl":
-                with contextlib.closing(_json_rows(texts, source)) as rows:
+                with contextlib.closing(_json_rows(texts, source, skip)) as rows:
                     yield OpenedRows(rows, source.size_bytes, source.position)
             else:
-                yield OpenedRows(_csv_rows(texts, source, reading), source.size_bytes, source.position)
+                yield OpenedRows(_csv_rows(texts, source, reading, skip), source.size_bytes, source.position)
+
+
+def _without_first(pieces: Pieces, skip: int) -> Pieces:
+    """Yield pieces without their first rows. A bad row counts as one."""
+    rest = iter(pieces)
+    while skip and (piece := next(rest, None)) is not None:
+        if isinstance(piece, BadRow):
+            skip -= 1
+            continue
+        lines, rows = piece
+        if len(rows) > skip:
+            yield lines[skip:], rows[skip:]
+        skip = max(skip - len(rows), 0)
+    yield from rest
 
 
 @contextlib.contextmanager
@@ -131,10 +172,11 @@ def _opened_frame(texts: TextRows[Any], rows: Any) -> Iterator[OpenedRows]:
 
 
 @contextlib.contextmanager
-def _opened_parquet(texts: TextRows[Any], name: str, files: Sequence[ParquetFile]) -> Iterator[OpenedRows]:
-    source = ParquetRows(texts, files, partitions_above(name))
-    with contextlib.closing(source.rows()) as rows:
-        yield OpenedRows(rows, source.size_bytes, source.position)
+def _opened_parquet(texts: TextRows[Any], name: str) -> Iterator[OpenedRows]:
+    file, source = source_file(Path(name), Path(name)), ParquetRows(texts, partitions_above(name), names_files=False)
+    total = sum(source.check([file])[0])
+    with contextlib.closing(source.rows(file)) as rows:
+        yield OpenedRows(rows, file.size_bytes, lambda: file.size_bytes * source.done // (total or 1))
 
 
 def _given_form(reading: Reading) -> Form:
@@ -148,7 +190,7 @@ def _given_form(reading: Reading) -> Form:
         raise InvalidArgument(str(error)) from None
 
 
-def _csv_rows(texts: TextRows[Any], source: Source, reading: Reading) -> Iterator[Numbered | BadRow]:
+def _csv_rows(texts: TextRows[Any], source: Source, reading: Reading, skip: int) -> Iterator[Numbered | BadRow]:
     def opened(text: Source, tell: Note) -> tuple[Head, Iterator[Piece | BadRow]]:
         optional = [name for name, field in texts.records.fields.items() if allows_none(field)]
         return read_csv(text, texts.wanted, tell, reading.delimiter, reading.columns, texts.nulls, optional)
@@ -160,7 +202,7 @@ def _csv_rows(texts: TextRows[Any], source: Source, reading: Reading) -> Iterato
     head, pieces = opened(source, texts.note)
     pieces = texts.noting_ignored(head.columns, pieces)
     texts.note_missing(head.columns)
-    records = _empty_keys(texts).watched(head, pieces)
+    records = _without_first(_empty_keys(texts).watched(head, pieces), skip)
     detector = ColumnForms(texts.records, head.columns, texts.given)
     if source.again is None:
         return read_by_pieces(detector.checked(records), texts.columns(head.columns, detector.given))
@@ -174,18 +216,18 @@ def _empty_keys(texts: TextRows[Any]) -> EmptyCells:
     return EmptyCells(texts.release.text_keys if texts.release else (), texts.note)
 
 
-def _sheet_rows(texts: TextRows[Any], name: str, format: str, reading: Reading) -> OpenedRows:
+def _sheet_rows(texts: TextRows[Any], name: str, format: str, reading: Reading, skip: int) -> OpenedRows:
     sheet = read_sheet(name, format, texts.wanted, texts.note, sheet=reading.sheet, columns=reading.columns)
     columns = sheet.head.columns
     pieces = texts.noting_ignored(columns, sheet.pieces())
     texts.note_missing(columns)
     forms = ColumnForms(texts.records, columns, texts.given).of_file(sheet.pieces(), texts.note)
     reader = typed_reader(texts, columns, forms, has_null_texts=True)
-    pieces = _empty_keys(texts).watched(sheet.head, pieces)
-    return OpenedRows(read_by_pieces(pieces, reader), sheet.size_bytes, sheet.position)
+    rest = _without_first(_empty_keys(texts).watched(sheet.head, pieces), skip)
+    return OpenedRows(read_by_pieces(rest, reader), sheet.size_bytes, sheet.position)
 
 
-def _json_rows(texts: TextRows[Any], source: Source) -> Generator[Numbered | BadRow, None, None]:
+def _json_rows(texts: TextRows[Any], source: Source, skip: int) -> Generator[Numbered | BadRow, None, None]:
     detector = ColumnForms(texts.records, texts.fields, texts.given)
 
     @functools.cache
@@ -203,7 +245,7 @@ def _json_rows(texts: TextRows[Any], source: Source) -> Generator[Numbered | Bad
 
     reader = ObjectReader(texts, texts.note, forms)
     try:
-        yield from read_each(read_objects(source.text), reader)
+        yield from read_each(itertools.islice(read_objects(source.text), skip, None), reader)
     finally:
         reader.note_missing()
 

@@ -31,8 +31,7 @@ class ExportReport:
         done_parts: Number of finished parts, those of an earlier run included.
         rows: Number of exported rows.
         files: The files that were written. Empty for standard output.
-        formulas: Number of cells of CSV that a spreadsheet would run as formulas. After an interruption, some may
-            be counted twice.
+        formulas: Number of cells of CSV that a spreadsheet would run as formulas.
         notes: What a user of the files should know, such as that the rows are old. Each is logged as a warning.
     """
 
@@ -49,13 +48,6 @@ class ExportReport:
 
 
 OnExport = Callable[[ExportReport], None]
-
-
-def count_rows(report: ExportReport, on_progress: OnExport | None, count: int) -> None:
-    """Add exported rows to the report, and pass it to the caller's function."""
-    report.rows += count
-    if on_progress is not None:
-        on_progress(report)
 
 
 def with_notes(report: ExportReport, table: Table[Any], *, has_old_rows: bool) -> ExportReport:

@@ -2,33 +2,43 @@
 
 from __future__ import annotations
 
-import dataclasses
+import contextlib
 import functools
-import shutil
+import operator
 from collections.abc import Sequence
+from concurrent.futures import Executor
 from pathlib import Path
-from typing import Any, Final
+from typing import Any
 
-from pytikv.client.requests.by_region import run_bounded
 from pytikv.client.txn.client import AsyncTransactionClient
-from pytikv.client.txn.for_tables.access import backend_of
-from pytikv.client.txn.for_tables.barrier import AsyncHeldBarrier
-from pytikv.errors import InvalidArgument, SnapshotTooOld
+from pytikv.client.txn.for_tables.barrier import AsyncHeldBarrier, barrier_name
+from pytikv.errors import InvalidArgument, SnapshotTooOld, TikvError
+from pytikv.jobs.cutting import refine
+from pytikv.jobs.dispatch import Tally
+from pytikv.jobs.engine import Job
+from pytikv.jobs.parts import Part, totals
 from pytikv.model.errors import RowError
-from pytikv.model.loading.export_formats import Files, TextFiles
-from pytikv.model.loading.export_manifest import Manifest, read_manifest
-from pytikv.model.loading.export_report import ExportReport, OnExport, count_rows, with_notes
-from pytikv.model.regions import TablePart, part_plan, table_parts
+from pytikv.model.loading import export_steps
+from pytikv.model.loading.export_folder import ExportLedger, Identity, PartFiles, WorkFolder
+from pytikv.model.loading.export_formats import TextFiles
+from pytikv.model.loading.export_report import ExportReport, OnExport, with_notes
+from pytikv.model.loading.export_steps import ExportSteps, FileForm
+from pytikv.model.regions import part_plan, table_parts
 from pytikv.model.table import Table
-from pytikv.transfer.dumper import check_target, exported_file, replace_atomically, standard_output
-
-_MANIFEST: Final = "manifest.json"
+from pytikv.transfer.dumper import check_target, exported_file, standard_output, sync_directory
 
 
 async def export_to_stdout(
     db: AsyncTransactionClient, table: Table[Any], form: TextFiles, ts: int | None, on_progress: OnExport | None
 ) -> ExportReport:
     """Write the parts to standard output, one after another."""
+
+    def goes_on(rows: int) -> bool:
+        report.rows += rows
+        if on_progress is not None:
+            on_progress(report)
+        return True
+
     if ts is not None:
         await _check_timestamp(db, ts)
     async with AsyncHeldBarrier(db, "export", ts) as held:
@@ -36,12 +46,11 @@ async def export_to_stdout(
         report = ExportReport(parts[0].ts, len(parts))
         out = standard_output(form.format)
         form.join([], out)  # only the header
-        tell = functools.partial(count_rows, report, on_progress)
         for part in parts:
-            await form.write(db.snapshot(part.ts), part_plan(table, part), out, tell)
+            written = await form.write(db.snapshot(part.ts), part_plan(table, part), out, goes_on)
+            report.formulas += written.formulas
             report.done_parts += 1
     out.flush()
-    report.formulas = form.csv.formulas
     return with_notes(report, table, has_old_rows=False)
 
 
@@ -52,38 +61,87 @@ async def _check_timestamp(db: AsyncTransactionClient, ts: int) -> None:
         pass
 
 
-@dataclasses.dataclass
 class FileExport:
-    """One export into files. Its working directory has a manifest and one file for each finished part."""
+    """One export into files, as a job. `export_folder` describes its working directory."""
 
-    _table: Table[Any]
-    _form: Files
-    _target: Path
-    _is_folder: bool
-    _on_progress: OnExport | None
+    def __init__(
+        self, table: Table[Any], form: FileForm, target: Path, is_folder: bool, on_progress: OnExport | None
+    ) -> None:
+        self._table = table
+        self._form = form
+        self._files = form.files(table.rows)
+        self._target = target
+        self._is_folder = is_folder
+        self._on_progress = on_progress
+        # A worker may have another current directory.
+        self._folder = WorkFolder((target.parent / f".{target.name}.export").absolute(), self._files.suffix)
+        self._report = ExportReport(0, 0)
 
-    def __post_init__(self) -> None:
-        self._work = self._target.parent / f".{self._target.name}.export"
-
-    async def run(self, db: AsyncTransactionClient, ts: int | None, concurrency: int) -> ExportReport:
-        """Export the parts that are missing, and put all of them into the target."""
+    async def run(
+        self, db: AsyncTransactionClient, ts: int | None, concurrency: int, executor: Executor | None
+    ) -> ExportReport:
+        """Export the rows that are missing, and put all of them into the target."""
         if ts is not None:
             await _check_timestamp(db, ts)
         self._prepare_target()
-        manifest = await self._open(db, ts)
-        numbers, done = range(len(manifest.parts)), manifest.rows
-        report = ExportReport(manifest.parts[0].ts, len(numbers), len(done), sum(done.values()))
-        report.formulas = manifest.formulas
-        if refusal := await self._write_missing(db, manifest, report, concurrency):
-            # A correction of the row would not be visible at this timestamp, so the export cannot be resumed.
-            shutil.rmtree(self._work)
-            raise refusal
-        if self._is_folder:
-            report.files = [self._join([number], self._target / self._file(number).name) for number in numbers]
-        else:
-            report.files = [self._join(numbers, self._target)]
-        shutil.rmtree(self._work)
-        return with_notes(report, self._table, has_old_rows=manifest.is_continued and ts is None)
+        store = f"{db.cluster_id}/{db.config.keyspace or ''}"
+        identity = Identity(store, self._files.identity, self._table.name, self._table.schema.fingerprint)
+        ledger = ExportLedger(self._folder, identity, ts, functools.partial(_is_spoiled, db), self._refuse_surplus)
+        job = self._job(db, ledger, ts, concurrency, executor)
+        try:
+            await job.run()
+        except Exception as error:
+            if isinstance(error, RowError):
+                # A correction of the row would not be visible at this timestamp, so the export cannot be resumed.
+                ledger.discard()
+            if job.record.ts is not None and not ledger.has_job:
+                await _release(db, job.record.ts)
+            raise
+        return with_notes(self._report, self._table, has_old_rows=job.is_continued and ts is None)
+
+    def _job(
+        self, db: AsyncTransactionClient, ledger: ExportLedger, ts: int | None, jobs: int, executor: Executor | None
+    ) -> Job:
+        async def plan() -> list[Part]:
+            found = await table_parts(db, self._table, job.record.ts)
+            return [Part(number, one.head + one.start, one.head + one.end) for number, one in enumerate(found)]
+
+        async def finer(parts: list[Part]) -> list[Part]:
+            return await refine(db, self._table.rows.layout.ranges(None), parts, export_steps.PIECE_ROWS)
+
+        async def finish(parts: list[Part]) -> None:
+            assert job.record.ts is not None
+            self._count(job.record.ts, parts)
+            self._report.files = self._publish(job.record.ts, sorted(parts, key=operator.attrgetter("start")))
+
+        def tell(tally: Tally) -> None:
+            assert job.record.ts is not None
+            if self._on_progress is not None:
+                self._count(job.record.ts, tally.parts)
+                self._on_progress(self._report)
+
+        work = ExportSteps(self._table, self._form, self._folder, completes=self._is_folder).work
+        job = Job(
+            [db],
+            ledger,
+            work,
+            plan,
+            # Without workers, a directory gets one file for each region, however many are read at once.
+            refine=None if executor is None else finer,
+            finish=finish,
+            executor=executor,
+            jobs=jobs,
+            reads_from=db,
+            ts=ts,
+            writes=False,
+            on_progress=tell,
+        )
+        return job
+
+    def _count(self, ts: int, parts: Sequence[Part]) -> None:
+        report, sums = self._report, totals(parts)
+        report.ts, report.rows, report.formulas = ts, sums["rows"], sums["formulas"]
+        report.parts, report.done_parts = len(parts), sum(part.is_done for part in parts)
 
     def _prepare_target(self) -> None:
         # An error about a missing folder should name it, and not the working directory.
@@ -93,78 +151,49 @@ class FileExport:
         else:
             check_target(self._target)
 
-    async def _open(self, db: AsyncTransactionClient, ts: int | None) -> Manifest:
-        """Open the working directory of an earlier run, or create one."""
-        table, path = self._table, self._work / _MANIFEST
-        store = f"{db.cluster_id}/{db.config.keyspace or ''}"
-        if path.is_file():
-            held = read_manifest(path, store)
-            first = held.parts[0]
-            if held.store != store or not await _is_spoiled(db, first.ts):
-                wanted = (store, self._form.identity, table.name, table.schema.fingerprint)
-                if (held.store, held.format, first.table, first.fingerprint) == wanted and ts in (None, first.ts):
-                    return held
-                raise InvalidArgument(
-                    f"{self._work} belongs to an unfinished export of other data: finish or delete it"
-                )
-            shutil.rmtree(self._work)
-        manifest = Manifest(store, self._form.identity, await table_parts(db, table, ts))
-        self._refuse_surplus_parts(len(manifest.parts))
-        self._work.mkdir(exist_ok=True)
-        manifest.write(path)
-        return manifest
-
-    def _refuse_surplus_parts(self, parts: int) -> None:
+    def _refuse_surplus(self, parts: int) -> None:
         """Raise InvalidArgument if a target directory would keep old parts, which readers would take for new rows."""
-        for path in sorted(self._target.glob(f"{'[0-9]' * 5}.{self._form.suffix}")):
+        for path in sorted(self._target.glob(f"{'[0-9]' * 5}.{self._files.suffix}")):
             if int(path.name[:5]) >= parts:
                 raise InvalidArgument(
                     f"{path} is a part of an earlier export that this one would not replace: "
                     "delete the old parts, or name another directory"
                 )
 
-    async def _write_missing(
-        self, db: AsyncTransactionClient, manifest: Manifest, report: ExportReport, concurrency: int
-    ) -> RowError | None:
-        """Export the parts that have no file yet. Return the error about a row that cannot be exported."""
-        earlier_formulas = manifest.formulas
+    def _publish(self, ts: int, parts: Sequence[Part]) -> list[Path]:
+        """Put parts into the target in their order, and return its files. This can be repeated."""
+        written = [(self._folder.of_part(ts, part.number), part.counts.get("rows", 0)) for part in parts]
+        if not self._is_folder:
+            self._join(written, self._target)
+            return [self._target]
+        targets = [self._target / f"{number:05}.{self._files.suffix}" for number in range(len(parts))]
+        for (files, rows), target in zip(written, targets, strict=True):
+            if not _is_moved(files.complete(rows), target):
+                self._join([(files, rows)], target)
+        sync_directory(self._target)
+        return targets
 
-        async def one(number: int) -> None:
-            manifest.rows[number] = await self._write_part(db, manifest.parts[number], self._file(number), report)
-            report.done_parts += 1
-            if isinstance(self._form, TextFiles):
-                manifest.formulas = report.formulas = earlier_formulas + self._form.csv.formulas
-            manifest.write(self._work / _MANIFEST)
-
-        jobs = [functools.partial(one, number) for number in range(report.parts) if number not in manifest.rows]
-        async with AsyncHeldBarrier(db, "export", report.ts, resumable=True):
-            try:
-                if jobs:
-                    await run_bounded(backend_of(db).rt, jobs, concurrency)
-            except RowError as error:
-                return error
-        return None
-
-    async def _write_part(self, db: AsyncTransactionClient, part: TablePart, path: Path, report: ExportReport) -> int:
-        """Export one part into its file. Return the number of rows."""
-        count = 0
-
-        def counted(rows: int) -> None:
-            nonlocal count
-            count += rows
-            count_rows(report, self._on_progress, rows)
-
-        with replace_atomically(path) as out:
-            await self._form.write(db.snapshot(part.ts), part_plan(self._table, part), out, counted)
-        return count
-
-    def _file(self, number: int) -> Path:
-        return self._work / f"{number:05}.{self._form.suffix}"
-
-    def _join(self, numbers: Sequence[int], target: Path) -> Path:
+    def _join(self, written: Sequence[tuple[PartFiles, int]], target: Path) -> None:
         with exported_file(target) as out:
-            self._form.join(list(map(self._file, numbers)), out)
-        return target
+            self._files.join([piece for files, rows in written for piece in files.pieces(rows)], out)
+
+
+def _is_moved(file: Path, target: Path) -> bool:
+    """Try to give a file a new name. An existing target must keep its permissions and links, so it needs a copy."""
+    if target.is_symlink() or target.exists():
+        return False
+    try:
+        file.rename(target)
+    except OSError:
+        # The file is missing, or the target is on another file system.
+        return False
+    return True
+
+
+async def _release(db: AsyncTransactionClient, ts: int) -> None:
+    """Delete the barrier that a failed job has left for its next call. One that cannot be deleted expires."""
+    with contextlib.suppress(TikvError):
+        await db.delete_gc_barrier(barrier_name("export", ts))
 
 
 async def _is_spoiled(db: AsyncTransactionClient, ts: int) -> bool:

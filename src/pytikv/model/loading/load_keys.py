@@ -83,7 +83,7 @@ class LoadKeys(Generic[R]):
         if self._can_repeat:
             raise self._records.error(
                 "is not set, but a load that can be resumed may write a row twice: give each row its id, or load "
-                "without a progress file",
+                "without a progress file and without workers",
                 ids.field,
             )
         note(f"{ids.field!r} has its default in all of the first rows, so the rows count as new and get other ids")

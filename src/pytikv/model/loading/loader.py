@@ -3,36 +3,29 @@
 from __future__ import annotations
 
 import contextlib
-import dataclasses
 import itertools
-import logging
-from collections.abc import Callable, Coroutine, Generator, Iterator, Sequence
-from typing import Any, Final, NamedTuple
+from collections.abc import Coroutine, Generator, Iterator, Sequence
+from typing import Any, Final, Protocol
 
-from pytikv._pickles import loads_older_pickles
 from pytikv.calls.outcome import settle
 from pytikv.client.txn.batches.record_batches import Operation
 from pytikv.client.txn.blocking.client import TransactionClient
-from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.client.txn.for_tables.access import backend_of, runtime_of
-from pytikv.errors import IncompleteWrite, InvalidArgument, KeyExists, Outcome, TikvError, TransactionTooLarge
+from pytikv.errors import InvalidArgument, KeyExists, Outcome, TikvError, TransactionTooLarge
 from pytikv.model.batch import AsyncBatchWriter
 from pytikv.model.files.row_source import Numbered, OpenedRows, RowStream
 from pytikv.model.loading.cycles import Form, Wave, unique_conflicts, waves_of
-from pytikv.model.loading.deferred_fields import DeferredFields, advice_on_parent
+from pytikv.model.loading.deferred_fields import advice_on_parent
 from pytikv.model.loading.load_keys import LoadKeys
-from pytikv.model.loading.losses import Losses, Reset
+from pytikv.model.loading.load_options import Load
+from pytikv.model.loading.load_report import LoadReport, OnLoad, Refused
+from pytikv.model.loading.losses import Reset
 from pytikv.model.loading.plain_rows import Collected, Given, PlainRows, value_of
 from pytikv.model.loading.presplit import borders_of, sample_of
 from pytikv.model.loading.waiting_rows import Taken, WaitingRows
 from pytikv.model.storage.dispatch import recorded_in_client
-from pytikv.model.table import Table
-from pytikv.settings import strictness
-from pytikv.transfer.checkpoint import Checkpoint
 from pytikv.transfer.duplicates import Duplicates
 from pytikv.transfer.readers import BadRow
-
-logger: Final = logging.getLogger("pytikv.load")
 
 _MORE, _ALL, _STOP = object(), object(), object()
 
@@ -44,65 +37,6 @@ _DRAFTS_STAY: Final = (
     "the load has stopped within a large cycle of references, so some rows of that cycle are stored without their "
     "parents: correct any bad rows, and load the source again"
 )
-
-
-class Refused(NamedTuple):
-    """A row that was not written, and why. `line`: its last line in the file, or its number in an iterable."""
-
-    line: int
-    reason: str
-
-
-@loads_older_pickles
-@dataclasses.dataclass(slots=True)
-class LoadReport:
-    """The result of a load. It is updated during the load.
-
-    Attributes:
-        rows: Number of rows written.
-        skipped: Number of rows that an earlier run had written.
-        acknowledged: Number of rows, from the start of the source, that need not be read again.
-        errors: The refused rows, in order.
-        error: The error that stopped the load. An error of the store is NOT_APPLIED only if no row was written.
-        done_bytes: Number of bytes read from the file.
-        size_bytes: Size of the file, or None if unknown.
-        notes: Remarks on how the source was read, such as columns that match no field. Each is logged as a warning.
-        duplicates: Number of rows whose key an earlier row of the source had, without the skipped rows.
-    """
-
-    rows: int = 0
-    skipped: int = 0
-    acknowledged: int = 0
-    errors: list[Refused] = dataclasses.field(default_factory=list)
-    error: TikvError | None = None
-    is_complete: bool = False
-    seconds: float = 0.0
-    done_bytes: int = 0
-    size_bytes: int | None = None
-    notes: list[str] = dataclasses.field(default_factory=list)
-    duplicates: int = 0
-
-    def tell(self, note: str) -> None:
-        """Add a note, unless the report already has it."""
-        if note not in self.notes:
-            self.notes.append(note)
-
-    @property
-    def rows_per_second(self) -> float:
-        """Number of rows written per second."""
-        if not self.seconds:
-            return 0.0
-        return self.rows / self.seconds
-
-
-OnLoad = Callable[[LoadReport], None]
-
-
-def warn_of(report: LoadReport, table: str, note: str) -> None:
-    """Add a new note to a report, and log it at once, because the load may never return the report."""
-    if note not in report.notes:
-        report.tell(note)
-        logger.warning("the load into table %r: %s", table, note)
 
 
 class _Writer(AsyncBatchWriter):
@@ -120,66 +54,95 @@ class _Writer(AsyncBatchWriter):
         return any(count >= self._known_most for count in self._known.values())
 
 
-@dataclasses.dataclass(eq=False)
+class Progress(Protocol):
+    """Keeps the number of acknowledged rows, as `Checkpoint` does."""
+
+    exists: bool
+
+    def load(self) -> int:
+        """Return the number of an earlier run."""
+        ...
+
+    def save(self, acknowledged: int, *, now: bool = False) -> None:
+        """Store the number."""
+
+    def remove(self) -> None:
+        """Forget the load, because it is complete."""
+
+
 class Loader:
-    """One load, wave by wave. The source is read between calls to the client, so the source may use the client too."""
+    """Writes a source wave by wave. It is read between calls to the client, so the source may use the client too.
 
-    _db: AsyncTransactionClient
-    _table: Table[Any]
-    _source: RowStream
-    _losses: Losses
-    _concurrency: int
-    _wave_bytes: int
-    _max_errors: int
-    _state: Checkpoint | None
-    _split: int
-    _on_progress: OnLoad | None
-    report: LoadReport
-    _deferred: DeferredFields
-    _latest: dict[Any, int] = dataclasses.field(default_factory=dict)
-    """For each item of the wave, the position in `_added` of the row that the writer has."""
-    _duplicates: Duplicates = dataclasses.field(default_factory=Duplicates)
-    _passed: int = 0
-    _added: list[Taken] = dataclasses.field(default_factory=list)
-    """The rows of the wave with their lines, also those that a later row with the same key has displaced."""
-    _advice: tuple[int, str] | None = None
-    """The last line that lacks a parent in another table, and how to load it."""
-    _has_failed: bool = False
-    _has_drafts: bool = False
-    """Whether drafts were written, which the report does not count as rows."""
-    _is_resumed: bool = False
-    """Whether an earlier run may have written rows beyond the acknowledged ones."""
-    _sampled: bool = False
-    """Whether the source had rows when it was read for the split."""
-    _unreadable: InvalidArgument | None = None
-    """Why the rest of the source could not be read."""
+    Args:
+        load: The client, the table, the options and the report.
+        source: The rows.
+        state: Keeps the progress.
+        split: The number of regions to create first.
+        on_progress: Is called with the report after each wave.
+        duplicates: Gets the keys of each wave.
+        can_repeat: Whether the rows may be written again, although there is no `state`.
+        is_resumed: Whether that may have happened.
+    """
 
-    _held: list[Numbered] = dataclasses.field(default_factory=list)
-    """The row at which a wave ended, because it needs an id."""
-    _collected: list[Collected] = dataclasses.field(default_factory=list)
-    """The latest rows of the wave, which become plain rows together."""
-    _key_bytes: int = 0
-    """What the keys and entries of a row took in the last wave, on average. 0 if that wave had few rows."""
-
-    def __post_init__(self) -> None:
+    def __init__(
+        self,
+        load: Load,
+        source: RowStream,
+        state: Progress | None = None,
+        split: int = 0,
+        on_progress: OnLoad | None = None,
+        *,
+        duplicates: Duplicates | None = None,
+        can_repeat: bool = False,
+        is_resumed: bool = False,
+    ) -> None:
+        self._db, self._table, self.report, self._note = load.db, load.table, load.report, load.note
+        self._losses, self._deferred, self._ending = load.losses, load.deferred, load.ending
+        self._wave_bytes, self._max_errors = load.options.max_bytes, load.options.max_errors
+        self._source, self._state, self._split, self._on_progress = source, state, split, on_progress
+        self._duplicates = Duplicates() if duplicates is None else duplicates
+        self._is_resumed = is_resumed
+        """Whether an earlier run may have written rows beyond the acknowledged ones."""
         # The loader cuts the waves, not the writer, because it must know the line of each refused row.
         self._writer = _Writer(
-            self._db, max_items=None, max_bytes=1 << 62, concurrency=self._concurrency, expect_new=True
+            self._db, max_items=None, max_bytes=1 << 62, concurrency=load.options.concurrency, expect_new=True
         )
-        self._keys = LoadKeys(self._table.rows, can_repeat=self._state is not None)
+        self._keys = LoadKeys(self._table.rows, can_repeat=can_repeat or state is not None)
         self._waiting = WaitingRows(self._table.rows)
         self._plain = PlainRows(self._table.rows, self._prepare)
         self._began_s = backend_of(self._db).rt.now()
+
+        self._added: list[Taken] = []
+        """The rows of the wave with their lines, also those that a later row with the same key has displaced."""
+        self._latest: dict[Any, int] = {}
+        """For each item of the wave, the position in `_added` of the row that the writer has."""
+        self._held: list[Numbered] = []
+        """The row at which a wave ended, because it needs an id."""
+        self._collected: list[Collected] = []
+        """The latest rows of the wave, which become plain rows together."""
+        self._key_bytes = 0
+        """What the keys and entries of a row took in the last wave, on average. 0 if that wave had few rows."""
+        self._passed = 0
+        self._has_failed = False
+        self._sampled = False
+        """Whether the source had rows when it was read for the split."""
+        self._unreadable: InvalidArgument | None = None
+        """Why the rest of the source could not be read."""
 
     def run_blocking(self, db: TransactionClient) -> LoadReport:
         """Like `run`, in the calling thread."""
         with contextlib.closing(self._calls()) as calls:
             for call in calls:
                 runtime_of(db).run(call)
-        return self.report
+        return self._conclude()
 
     async def run(self) -> LoadReport:
         """Load all rows, and return the report."""
+        await self.write_all()
+        return self._conclude()
+
+    async def write_all(self) -> LoadReport:
+        """Like `run`, but leave the `Ending` to the caller."""
         with contextlib.closing(self._calls()) as calls:
             for call in calls:
                 await call
@@ -189,7 +152,7 @@ class Loader:
         """Read the source, and yield the calls to the client. Each must have ended before the next is asked for."""
         report, more = self.report, _MORE
         done = 0 if self._state is None else self._state.load()
-        self._is_resumed = self._state is not None and self._state.exists
+        self._is_resumed |= self._state is not None and self._state.exists
         # An earlier run has split the regions before it wrote its first row.
         if self._split and not done:
             with self._source.open() as opened:
@@ -252,51 +215,24 @@ class Loader:
             if drafts:
                 self._note(_DRAFTS_STAY)
 
-    def _note(self, note: str) -> None:
-        warn_of(self.report, self._table.name, note)
-
     def _end(self, more: object) -> None:
         report = self.report
         report.is_complete = more is _ALL and not self._has_failed
         report.error = report.error or self._unreadable
-        if report.duplicates and not self._losses.keep_last:
-            self._note(self._duplicates.note)
-        # The times of drafts are not those of the source.
-        if not self._deferred.names:
-            self._losses.note_kept_times()
-        elif report.rows:
-            self._note(self._deferred.note)
-        if self._advice is not None:
-            self._note(f"parents are missing: {self._advice[1]}")
-        if self._keys.fills and report.rows and (report.errors or not report.is_complete):
-            self._note("the written rows got new ids, so another load would add them again: leave them out of it")
         report.seconds = backend_of(self._db).rt.now() - self._began_s
         if self._state is not None:
             if report.is_complete:
                 self._state.remove()
             else:
                 self._state.save(report.acknowledged, now=True)
-        if not report.is_complete:
-            self._report_stop()
-        elif report.errors:
-            logger.warning("the load into table %r %s", self._table.name, _shortfall(report))
 
-    def _report_stop(self) -> None:
-        done, text = self.report, f"the load into table {self._table.name!r} {_shortfall(self.report)}"
-        kept = ". The written rows stay" if done.rows else ""
-        outcome = None if done.error is None else done.error.outcome
-        error = IncompleteWrite(text + self._advice_on_stop() + kept, result=done, outcome=outcome)
-        error.__cause__ = done.error
-        settle(error, done.rows + self._has_drafts)
-        strict = self._db.config.strict
-        strictness.report(strictness.Hazard.INCOMPLETE_LOAD, error, strict=strict, text=text, log=logger)
-
-    def _advice_on_stop(self) -> str:
-        if self.report.error is not None:
-            return ""
-        if self._advice is not None and self._advice[0] == self.report.errors[-1].line:
-            return f". To store the parent, {self._advice[1]}. To skip such rows, pass max_errors=..."
-        return ". Correct the row, or pass max_errors=... to skip bad rows"
+    def _conclude(self) -> LoadReport:
+        report = self.report
+        if report.duplicates and not self._losses.keep_last:
+            self._note(self._duplicates.note)
+        self._ending.has_new_ids = self._keys.fills
+        self._ending.conclude()
+        return report
 
     def _fill(self, rows: Iterator[Numbered | BadRow]) -> object:
         """Add rows until the wave is full.
@@ -342,8 +278,13 @@ class Loader:
 
     def _may_skip(self, row: BadRow) -> bool:
         """Report a bad row, and tell whether the load goes on."""
-        self.report.errors.append(Refused(*row))
+        self.report.errors.append(self._located(row))
         return len(self.report.errors) <= self._max_errors
+
+    def _located(self, row: BadRow | Refused) -> Refused:
+        if self._source.locate is None:
+            return Refused(*row)
+        return Refused(*self._source.locate(BadRow(*row)))
 
     def _may_be_plain(self) -> bool:
         if not self._key_bytes or self._keys.fills or self._deferred.names or self._writer.has_met_rows:
@@ -441,7 +382,7 @@ class Loader:
         written = self._writer.result.written
         errors = await self._flush()
         if wave.form is Form.DRAFTS:
-            self._has_drafts = self._has_drafts or self._writer.result.written > written
+            self._ending.has_drafts = self._ending.has_drafts or self._writer.result.written > written
             self._writer.result.written = written
         self._end_wave(errors, self._refusals_of_waiting(errors))
         if errors and wave.form is not Form.WHOLE and not self._has_failed:
@@ -472,12 +413,15 @@ class Loader:
         """Add the result of a wave to the report, and set `_has_failed` if the load must stop."""
         report = self.report
         report.rows, report.seconds = self._writer.result.written, backend_of(self._db).rt.now() - self._began_s
-        report.errors += refused
-        report.errors.sort()
+        report.errors += map(self._located, sorted(refused))
+        # The lines of several files do not tell their order.
+        if self._source.locate is None:
+            report.errors.sort()
         self._losses.count_kept_times(self._added[at].operation for at in self._latest.values() if at not in errors)
         for at, error in errors.items():
             if advice := advice_on_parent(self._table.rows, error):
-                self._advice = max(self._advice or (0, ""), (self._added[at].line, advice))
+                line = self._located(BadRow(self._added[at].line, "")).line
+                self._ending.advice = max(self._ending.advice or (0, ""), (line, advice))
         self._added = []
         self._latest.clear()
         for _, error in sorted(errors.items()):
@@ -490,7 +434,7 @@ class Loader:
 
     def _fail(self, error: TikvError, is_in_doubt: bool = False) -> None:
         # The error must say that the load as a whole has written rows, even if its own transaction has not.
-        settle(error, self.report.rows + self._has_drafts + is_in_doubt)
+        settle(error, self.report.rows + self._ending.has_drafts + is_in_doubt)
         self.report.error, self._has_failed = error, True
 
     def _tell_progress(self) -> None:
@@ -526,15 +470,3 @@ def _key_bytes(wave: Sequence[Taken]) -> int:
 def _is_refusal(error: TikvError) -> bool:
     """Tell whether an error is the fault of one row. Any other error ends the load."""
     return not error.retryable and isinstance(error, _REFUSALS)
-
-
-def _shortfall(report: LoadReport) -> str:
-    """Say what a load has not written, and why."""
-    counts = f"rows written: {report.rows:,}, bad rows: {len(report.errors):,}"
-    if report.error is not None:
-        return f"has stopped ({counts}): {report.error}"
-    if report.is_complete:
-        line, reason = report.errors[0]
-        return f"has skipped bad rows ({counts}), the first in line {line}: {reason}"
-    line, reason = report.errors[-1]
-    return f"has stopped at a bad row ({counts}), in line {line}: {reason}"

@@ -44,7 +44,7 @@ class Losses:
         self._time_field = next((one.field for one in rows.writer.way.participants if isinstance(one, Updated)), "")
         # True allows what the source lacks. It does not say that the times of the source are meant.
         self._may_backdate = not isinstance(allowed, bool) and self._time_field in allowed
-        self._kept_times = 0
+        self.kept_times = 0
         self.given: Mapping[str, Any] | None = None
         """What the source gives for its latest row, if that row may reset a stored value."""
 
@@ -80,16 +80,16 @@ class Losses:
     def count_kept_times(self, written: Iterable[Operation]) -> None:
         """Count the written rows whose update time differs from the one in the source."""
         if self._time_field:
-            self._kept_times += sum(operation.row.is_time_kept for operation in written)
+            self.kept_times += sum(operation.row.is_time_kept for operation in written)
 
     def note_kept_times(self) -> None:
         """Report the rows that `count_kept_times` has counted, if there are any."""
-        if self._kept_times:
+        if self.kept_times:
             allowed = self._release.reset_fields
             needed = list(dict.fromkeys([*(() if isinstance(allowed, bool) else allowed), self._time_field]))
             self._release.note(
                 f"unchanged rows that kept their time, although the source has an earlier {self._time_field!r}: "
-                f"{self._kept_times:,}. To backdate them, load them again and pass reset_fields={needed!r}"
+                f"{self.kept_times:,}. To backdate them, load them again and pass reset_fields={needed!r}"
             )
 
     def check_wave(self, duplicates: int) -> None:

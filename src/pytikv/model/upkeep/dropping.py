@@ -30,6 +30,7 @@ from pytikv.model.rows.by_key import Rows
 from pytikv.model.storage.walk import Found, OnProgress, Pace, Walk, repeatable
 from pytikv.model.upkeep.footprint import Footprint, footprint
 from pytikv.model.upkeep.referred import links_in_use
+from pytikv.model.upkeep.stored_loads import forget_loads
 from pytikv.model.upkeep.table_job import TableJob
 
 
@@ -61,6 +62,7 @@ class _Drop(TableJob):
         for link in await links_in_use(await self._db.snapshot(), self._declaration):
             if link.child != self._place:
                 raise link_refusals.parent_in_use(link, "dropped")
+        await forget_loads(self._db, self._place)
         await self._linking.remove_all()
         await self._transitions.retire(_live_indexes)
         deleted = await Walk(self._db, self._pace, self._on_progress).run(self._row_ranges, self._delete_rows)

@@ -12,6 +12,7 @@ from pytikv.model.errors import RowError
 from pytikv.model.references.declaration import nullable_fields
 from pytikv.model.storage.walk import Found, Progress, Walk
 from pytikv.model.upkeep.referred import links_in_use
+from pytikv.model.upkeep.stored_loads import forget_loads
 from pytikv.model.upkeep.table_job import TableJob
 
 
@@ -26,6 +27,7 @@ class Truncation(TableJob):
                 raise link_refusals.parent_in_use(link, "truncated")
         for link in filter(self._nullable, links):
             await self._clear(link)
+        await forget_loads(self._db, self._schema.place)
 
         async def step(txn: AsyncTransaction, found: Sequence[Found], position: bytes | None) -> int:
             return await self._rows.writer.delete_at(txn, [row_key for row_key, _ in found])

@@ -29,6 +29,11 @@ _ATTEMPTS: Final = 10
 logger: Final = logging.getLogger("pytikv")
 
 
+def barrier_name(purpose: str, ts: int | None) -> str:
+    """Return the name of a held barrier."""
+    return f"pytikv-{purpose}-{ts}"
+
+
 class AsyncHeldBarrier:
     """Keeps the data of `ts` (None: now) readable during an `async with` block, which gets the timestamp.
 
@@ -47,7 +52,7 @@ class AsyncHeldBarrier:
 
     @property
     def _name(self) -> str:
-        return f"pytikv-{self._purpose}-{self._ts}"
+        return barrier_name(self._purpose, self._ts)
 
     async def __aenter__(self) -> Timestamp:
         ts = await self._set_now() if self._ts is None else await self._set(self._ts)

@@ -91,6 +91,11 @@ class RowPages(Generic[R]):
         return sum([run.rows_read for run in self.runs])
 
     @property
+    def last_key(self) -> bytes | None:
+        """The stored key up to which a single path was read, once a page was returned."""
+        return self.runs[0].last_key
+
+    @property
     def main_plan(self) -> Plan:
         """The plan that has given the most rows of the result."""
         run = max(self.runs, key=lambda one: (one.is_used, one.rows_found), default=None)

@@ -43,6 +43,8 @@ class PathRun(Generic[R]):
         self.plan = plan
         self.rows_read = 0
         """The number of stored rows or index entries that were looked at."""
+        self.last_key: bytes | None = None
+        """The stored key of the last pair that `next_stored` has returned."""
         self.rows_found = 0
         self.needs = needs_of(rows, plan, query, trusts_entries=trusts_entries(txn))
         self._rows = rows
@@ -128,6 +130,8 @@ class PathRun(Generic[R]):
             pairs = await self._stored.next_page(most)
             self.rows_read += len(pairs)
         self._size = min(MAX_FETCHED, 2 * self._size)
+        if pairs:
+            self.last_key = pairs[-1][0]
 
         # Without a fixed timestamp, the page may come from an index that was dropped meanwhile.
         if self.plan.index is not None and reads_newest(self._txn):

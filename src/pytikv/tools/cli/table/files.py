@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import dataclasses
+import functools
 import logging
 from typing import TYPE_CHECKING, Annotated, Literal
 
@@ -14,9 +15,13 @@ from pytikv.tools.cli.failures import FAILED, INTERRUPTED, USAGE, Failure, fail,
 from pytikv.tools.cli.file_options import FORMAT, CsvFlags, InputFlags, delimiter_of, print_loaded
 from pytikv.tools.cli.options import check_at, command
 from pytikv.tools.cli.session import transaction_client
-from pytikv.tools.cli.table.modules import NameArgument, ReadFlags, TableFlags, find_table
+from pytikv.tools.cli.table.modules import NameArgument, ReadFlags, TableFlags, find_table, find_tables
+from pytikv.tools.cli.workers import WorkerFlags
 
 if TYPE_CHECKING:
+    from concurrent.futures import Executor
+    from contextlib import AbstractContextManager
+
     from pytikv.model.bulk import LoadReport
 
 
@@ -25,8 +30,8 @@ _SILENT = logging.NullHandler()
 _SourceArgument = Annotated[
     str,
     typer.Argument(
-        help="File (.parquet, .xlsx, .xlsb, .xls, .ods; .csv, .jsonl, also .gz or .zip) or folder of Parquet files. "
-        "- reads standard input."
+        help="File (.parquet, .xlsx, .xlsb, .xls, .ods; .csv, .jsonl, also .gz or .zip) or folder of Parquet or "
+        "text files. - reads standard input."
     ),
 ]
 
@@ -88,6 +93,7 @@ def load(
     ] = 0,
     jobs: Annotated[int, typer.Option(min=1, max=1024, help="Number of transactions at once.")] = 8,
     losses: LossFlags = LossFlags(),
+    workers: WorkerFlags = WorkerFlags(),
     flags: TableFlags = TableFlags(),
 ) -> None:
     """Write the rows of a CSV, JSON or Parquet file or a workbook into a table, with all indexes.
@@ -98,6 +104,9 @@ def load(
 
     With ?strict=true in the URL, the load stops before it drops a column, resets a stored value or meets a key twice,
     unless a flag allows that.
+
+    With --processes or --dask, the files of a folder are loaded at once, and the same command continues after an
+    interruption.
     """
     from pytikv.introspection.collector import fewer_collections
     from pytikv.model.bulk import load as load_rows
@@ -108,9 +117,10 @@ def load(
     with (
         fewer_collections(),
         transaction_client(flags.url) as db,
+        _executor(workers, flags) as executor,
         output.task(f"load {name}", known=file != "-") as update,
     ):
-        written = 0
+        written, is_resumable = 0, reading.resume is not None or executor is not None
 
         def tell(report: LoadReport) -> None:
             nonlocal written
@@ -137,14 +147,20 @@ def load(
                 reset_fields=losses.reset_field or False,
                 keep_last=losses.keep_last,
                 defer_fields=losses.defer_field or (),
+                executor=executor,
             )
         except IncompleteWrite as error:
             report = error.result
         except KeyboardInterrupt:
-            how = "run the same command again to resume" if reading.resume else _NOT_RESUMABLE
+            how = "run the same command again to resume" if is_resumable else _NOT_RESUMABLE
             output.note(f"interrupted: rows up to {written:,} are safely written; {how}")
             raise typer.Exit(INTERRUPTED) from None
-    _finish(report, resumable=reading.resume is not None, as_json=flags.as_json)
+    _finish(report, resumable=is_resumable, as_json=flags.as_json)
+
+
+def _executor(workers: WorkerFlags, flags: TableFlags) -> AbstractContextManager[Executor | None]:
+    """Provide the executor. New processes import the tables as the command has."""
+    return workers.executor(functools.partial(find_tables, flags.tables) if flags.tables else None)
 
 
 def _finish(report: LoadReport, *, resumable: bool, as_json: bool) -> None:
@@ -196,6 +212,7 @@ def export(
     ] = None,
     at: Annotated[int | None, typer.Option(metavar="TIMESTAMP", help="Timestamp of the data. Default: now.")] = None,
     jobs: Annotated[int, typer.Option(min=1, max=64, help="Number of parts to read at once.")] = 4,
+    workers: WorkerFlags = WorkerFlags(),
     flags: ReadFlags = ReadFlags(),
 ) -> None:
     """Write all rows of a table, as of one timestamp, into a file. The file appears only when it is complete.
@@ -209,7 +226,11 @@ def export(
     logging.getLogger("pytikv.export").addHandler(_SILENT)
     check_at(at)
     table = flags.table(name)
-    with flags.connect() as db, output.task(f"export {name}", known=True) as update:
+    with (
+        flags.connect() as db,
+        _executor(workers, flags) as executor,
+        output.task(f"export {name}", known=True) as update,
+    ):
         report = export_rows(
             db,
             table,
@@ -221,6 +242,7 @@ def export(
             types=_types(types or []),
             ts=at,
             concurrency=jobs,
+            executor=executor,
             on_progress=lambda now: update(total=now.parts, completed=now.done_parts, detail=f"{now.rows:,} rows"),
         )
     for note in report.notes:

@@ -1,0 +1,182 @@
+"""The files of a load as the parts of a job: a folder, or a single file for workers.
+
+A text file is one part. A Parquet file is cut at its row groups. The position of a part is its count of rows, bad ones
+included. Its `notes` have the row of its file at which it begins (`first`), the rows of all earlier Parquet files
+(`before`), its share of the file's size (`bytes`), and the size and time of the file (`stamp`).
+"""
+
+from __future__ import annotations
+
+import contextlib
+import dataclasses
+import itertools
+import os
+import re
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from pathlib import Path
+from typing import Any, Final
+
+from pytikv.errors import InvalidArgument
+from pytikv.jobs.cutting import MAX_PARTS
+from pytikv.jobs.parts import Part
+from pytikv.model.files.frame_rows import ParquetRows
+from pytikv.model.files.parquet_folders import (
+    SourceFile,
+    check_parquet,
+    fingerprint,
+    folder_files,
+    is_text_folder,
+    partitions_above,
+    source_file,
+)
+from pytikv.model.files.releases import Release
+from pytikv.model.files.row_source import Numbered, OpenedRows, Reading, checked_format, file_texts, open_file
+from pytikv.transfer.csv_rows import BadRow
+
+PART_ROWS = 50_000
+"""Small row groups are joined until a part has this many rows."""
+
+_LINES: Final = 10**12
+"""While a folder of text files is loaded, the line of a row has the number of its file in front."""
+_LINE_IN_TEXT: Final = re.compile(r"(?<=in line )\d{13,}")
+
+
+def rows_of(part: Part) -> int:
+    """Return the position of a part."""
+    return part.counts.get("rows", 0)
+
+
+@dataclasses.dataclass(frozen=True)
+class FileSet:
+    """Where the files are, and how they are read. It stays small, because each task of a worker carries it."""
+
+    top: Path
+    reading: Reading
+    is_folder: bool
+    is_parquet: bool
+    is_many: bool
+    name: str
+    """Identifies the source in a progress file."""
+
+    @property
+    def has_own_lines(self) -> bool:
+        """Whether each file counts its lines anew. The rows of Parquet files are numbered through all of them."""
+        return self.is_folder and not self.is_parquet
+
+    def file(self, name: str) -> SourceFile:
+        """Return the file of a part. Raises OSError."""
+        return source_file(self.top, self.top / name if self.is_folder else self.top)
+
+    def first_line(self, part: Part) -> int:
+        """Return what is added to the lines of a part's file."""
+        return (part.number + 1) * _LINES if self.has_own_lines else 0
+
+    def locator(self, parts: Iterable[Part]) -> Callable[[BadRow], BadRow] | None:
+        """Return `RowStream.locate` for the rows of some parts."""
+        names = {part.number + 1: part.name for part in parts}
+
+        def shown(found: re.Match[str]) -> str:
+            number, line = divmod(int(found[0]), _LINES)
+            return f"{line} of {names[number]}"
+
+        def locate(row: BadRow) -> BadRow:
+            number, line = divmod(row.line, _LINES)
+            return BadRow(line, f"{names[number]}: {_LINE_IN_TEXT.sub(shown, row.reason)}")
+
+        return locate if self.has_own_lines else None
+
+
+def find_files(name: str, reading: Reading, release: Release) -> tuple[FileSet, list[SourceFile]]:
+    """Return the files of a folder, or a single file. Raises InvalidArgument, OSError."""
+    top = Path(os.path.abspath(name))
+    is_folder = top.is_dir()
+    if not is_folder:
+        files = [source_file(top, top)]
+        is_parquet = checked_format(name, reading, release.note) == "parquet"
+        place = str(top) if reading.sheet is None else f"sheet {reading.sheet!r} of {top}"
+        return FileSet(top, reading, is_folder, is_parquet, False, place), files
+
+    if reading.sheet is not None:
+        raise InvalidArgument(f"{name} is not a workbook, so it has no sheet {reading.sheet!r}")
+    files = folder_files(Path(name))
+    is_parquet = not is_text_folder(files, reading.format)
+    if is_parquet:
+        check_parquet(name, files)
+    # A text file is corrected in place, so only its name counts. Its `stamp` shows the change.
+    known = files if is_parquet else [file._replace(size_bytes=0) for file in files]
+    return FileSet(top, reading, is_folder, is_parquet, len(files) > 1, f"{top} (files {fingerprint(known)})"), files
+
+
+class PartReader:
+    """Reads the parts of a `FileSet` for one release, in one task at a time."""
+
+    def __init__(self, files: FileSet, release: Release) -> None:
+        self._files = files
+        self._texts = file_texts(release, files.reading)
+        self._parquet = ParquetRows(self._texts, partitions_above(str(files.top)), names_files=files.is_many)
+
+    def parts(self, files: Sequence[SourceFile]) -> list[Part]:
+        """Return the parts of a new load. Raises InvalidArgument if the columns of a Parquet file do not fit."""
+        if not self._files.is_parquet:
+            return [_part(number, file, 0, file.size_bytes) for number, file in enumerate(files)]
+        groups = self._parquet.check(files)
+        least = max(PART_ROWS, sum(map(sum, groups)) // MAX_PARTS)
+        parts: list[Part] = []
+        before = 0
+        for file, sizes in zip(files, groups, strict=True):
+            rows = sum(sizes)
+            for first, end in itertools.pairwise(_borders(sizes, least)):
+                share = file.size_bytes * end // rows - file.size_bytes * first // rows
+                parts.append(_part(len(parts), file, end - first, share, first=first, before=before))
+            before += rows
+        return parts
+
+    @contextlib.contextmanager
+    def open(self, part: Part, start: int, stop: int | None = None) -> Iterator[OpenedRows]:
+        """Open the rows of a part from `start` to before `stop`. Raises InvalidArgument, OSError."""
+        file = self._files.file(part.name)
+        if _stamp(file) != part.notes["stamp"]:
+            raise InvalidArgument(f"{file.path} has changed during the load, or is another file for a worker")
+        if self._files.is_parquet:
+            first, end = part.notes["first"], part.size if stop is None else stop
+            with contextlib.closing(self._parquet.rows(file, part.notes["before"], first + start, first + end)) as rows:
+                yield OpenedRows(rows, None, lambda: part.notes["bytes"] * (self._parquet.done - first) // part.size)
+            return
+        with contextlib.ExitStack() as stack:
+            with self._naming(file):
+                opened = stack.enter_context(open_file(self._texts, str(file.path), self._files.reading, start))
+            found = itertools.islice(opened.rows, None if stop is None else stop - start)
+            yield opened._replace(rows=self._numbered(file, found, self._files.first_line(part)))
+
+    def _numbered(self, file: SourceFile, rows: Iterator[Numbered | BadRow], add: int) -> Iterator[Numbered | BadRow]:
+        with self._naming(file):
+            for row in rows:
+                yield BadRow(row.line + add, row.reason) if isinstance(row, BadRow) else (row[0] + add, row[1])
+
+    @contextlib.contextmanager
+    def _naming(self, file: SourceFile) -> Iterator[None]:
+        try:
+            yield
+        except InvalidArgument as error:
+            if not self._files.is_folder:
+                raise
+            raise InvalidArgument(f"{file.name}: {error}") from None
+
+
+def _borders(sizes: Sequence[int], least: int) -> list[int]:
+    """Return the rows at which the parts of a file begin, and then its end. An empty file has no part."""
+    borders = [0]
+    total = sum(sizes)
+    for end in itertools.accumulate(sizes):
+        if end - borders[-1] >= least or (end == total and end > borders[-1]):
+            borders.append(end)
+    return borders
+
+
+def _part(number: int, file: SourceFile, rows: int, size_bytes: int, **notes: Any) -> Part:
+    return Part(number, name=file.name, size=rows, notes={"bytes": size_bytes, "stamp": _stamp(file), **notes})
+
+
+def _stamp(file: SourceFile) -> list[int]:
+    # Machines that share a file may see its time with another precision.
+    return [file.size_bytes, file.changed_ns // 1000]

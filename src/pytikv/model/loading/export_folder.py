@@ -1,0 +1,179 @@
+"""The working directory of an export: the ledger of its job, and the pieces that its parts have written.
+
+    .NAME.export/job.jsonl                    the ledger
+    .NAME.export/TS-00003/0-20000.csv         a *piece*: these rows of part 3, without a header
+    .NAME.export/TS-00003/all-31415.csv       the complete file of that part, if the target is a directory
+
+At one timestamp, the name of a piece determines its content. So it does no harm if a step runs twice, or if a worker
+of a killed run writes its piece late.
+"""
+
+from __future__ import annotations
+
+import json
+import re
+import shutil
+from collections.abc import Awaitable, Callable
+from pathlib import Path
+from typing import Final, NamedTuple
+
+from pytikv.errors import InvalidArgument
+from pytikv.jobs.ledgers import FileLedger, State
+from pytikv.jobs.parts import Label, Part, Record
+
+_LEDGER: Final = "job.jsonl"
+_MANIFEST: Final = "manifest.json"
+"""What versions up to 0.3.0 have in place of the ledger."""
+_PIECE: Final = re.compile(r"(\d+)-(\d+)\.")
+
+
+class PartFiles(NamedTuple):
+    """The files of one part in the working directory."""
+
+    folder: Path
+    suffix: str
+
+    def piece(self, first: int, end: int) -> Path:
+        """Return the file for the rows from `first` to before `end`."""
+        return self.folder / f"{first}-{end}.{self.suffix}"
+
+    def complete(self, rows: int) -> Path:
+        """Return the file for all rows with their header."""
+        return self.folder / f"all-{rows}.{self.suffix}"
+
+    def pieces(self, rows: int) -> list[Path]:
+        """Return pieces that have each of the first `rows` rows once. Raises InvalidArgument if one is missing."""
+        names = [path.name for path in self.folder.glob("*")]
+        firsts = {int(found[2]): int(found[1]) for found in map(_PIECE.match, names) if found}
+        # A piece begins where another one has ended, so the way backwards never leads into a dead end.
+        chain, end = [], rows
+        while end:
+            if end not in firsts:
+                raise InvalidArgument(
+                    f"{self.folder} lacks rows that were exported: all workers must write to the same file system. "
+                    f"Delete {self.folder.parent} to start again"
+                )
+            chain.append(self.piece(firsts[end], end))
+            end = firsts[end]
+        return chain[::-1]
+
+
+class WorkFolder(NamedTuple):
+    """The working directory of an export, whose files have `suffix`."""
+
+    path: Path
+    suffix: str
+
+    def of_part(self, ts: int, number: int) -> PartFiles:
+        """Return the files of a part."""
+        return PartFiles(self.path / f"{ts}-{number:05}", self.suffix)
+
+
+class Identity(NamedTuple):
+    """What must be equal for an export to continue another one."""
+
+    store: str
+    """The cluster and keyspace. In another store, the timestamp would show other rows or none."""
+    format: str
+    table: str
+    fingerprint: str
+
+
+class ExportLedger(FileLedger):
+    """The ledger in a working directory.
+
+    `ts`: the timestamp that the caller has asked for. `is_spoiled` tells whether one can no longer be read. `admit`
+    gets the number of parts before anything is written, and may refuse it.
+    """
+
+    def __init__(
+        self,
+        folder: WorkFolder,
+        identity: Identity,
+        ts: int | None,
+        is_spoiled: Callable[[int], Awaitable[bool]],
+        admit: Callable[[int], None],
+    ) -> None:
+        label = Label(f"export:{identity.table}", "export", f"table {identity.table}", table=identity.table)
+        super().__init__(folder.path / _LEDGER, label, json.dumps(identity))
+        self._folder = folder
+        self._store = identity.store
+        self._ts = ts
+        self._is_spoiled = is_spoiled
+        self._admit = admit
+
+    @property
+    def has_job(self) -> bool:
+        """Whether another call could continue."""
+        return self._path.exists() or (self._folder.path / _MANIFEST).exists()
+
+    async def load(self) -> State | None:
+        """See `Ledger.load`. Raises InvalidArgument for an export of other data."""
+        state = self.read() or self._read_manifest()
+        if state is None:
+            return None
+        record = state.record
+        assert record.ts is not None
+        if Identity(*json.loads(record.identity)).store == self._store and await self._is_spoiled(record.ts):
+            return None
+        if record.identity != self.identity or self._ts not in (None, record.ts):
+            path = self._folder.path
+            raise InvalidArgument(f"{path} belongs to an unfinished export of other data: finish or delete it")
+        return state
+
+    async def begin(self, state: State, found: State | None) -> State:
+        """See `Ledger.begin`."""
+        if found is None or len(found.parts) != len(state.parts):
+            self._admit(len(state.parts))
+        if found is None:
+            self.discard()
+            self._folder.path.mkdir()
+        elif not self._path.exists():
+            self._adopt_files(found)
+        await super().begin(state, found)
+        (self._folder.path / _MANIFEST).unlink(missing_ok=True)
+        return state
+
+    async def close(self) -> None:
+        """See `Ledger.close`."""
+        self.discard()
+
+    def discard(self) -> None:
+        """Delete the working directory."""
+        # The ledger goes first, because it must not outlive a piece.
+        for name in (_LEDGER, _MANIFEST):
+            (self._folder.path / name).unlink(missing_ok=True)
+        if self._folder.path.exists():
+            shutil.rmtree(self._folder.path)
+
+    def _read_manifest(self) -> State | None:
+        path = self._folder.path / _MANIFEST
+        if not path.is_file():
+            return None
+        try:
+            held = json.loads(path.read_bytes())
+            parts = [_part_of(number, *map(bytes.fromhex, borders)) for number, borders in enumerate(held["parts"])]
+            formulas = held.get("formulas", 0)
+            for number, rows in held["rows"].items():
+                part = parts[int(number)]
+                parts[part.number] = part.moved(part.end, is_done=True, rows=int(rows), formulas=formulas)
+                formulas = 0
+            # The first releases named no store.
+            identity = Identity(held.get("store", self._store), held["format"], held["table"], held["fingerprint"])
+            return State(Record(self.label, json.dumps(identity), ts=int(held["ts"])), parts)
+        except (ValueError, LookupError, TypeError, AttributeError) as error:
+            raise InvalidArgument(f"{path} is not a valid export manifest: {error}") from None
+
+    def _adopt_files(self, state: State) -> None:
+        """Make the file of each part that a manifest calls finished its only piece."""
+        assert state.record.ts is not None
+        for part in state.parts:
+            file = self._folder.path / f"{part.number:05}.{self._folder.suffix}"
+            if part.counts.get("rows") and file.exists():
+                files = self._folder.of_part(state.record.ts, part.number)
+                files.folder.mkdir(exist_ok=True)
+                file.replace(files.piece(0, part.counts["rows"]))
+
+
+def _part_of(number: int, head: bytes, start: bytes, end: bytes) -> Part:
+    return Part(number, head + start, head + end)

@@ -1,0 +1,62 @@
+"""The arguments of a load as plain values, which a worker can get, and the objects that are made of them."""
+
+from __future__ import annotations
+
+import dataclasses
+from collections.abc import Callable, Collection
+from typing import Any
+
+from pytikv.client.txn.client import AsyncTransactionClient
+from pytikv.model.files.releases import Allowed, Release
+from pytikv.model.loading.deferred_fields import DeferredFields
+from pytikv.model.loading.load_report import Ending, LoadReport
+from pytikv.model.loading.losses import Losses
+from pytikv.model.table import Table
+
+
+@dataclasses.dataclass(frozen=True)
+class LoadOptions:
+    """What a load may leave out, and how it writes. `bulk.load` describes the fields."""
+
+    drop_columns: Allowed
+    reset_fields: Allowed
+    keep_last: bool
+    defer_fields: Collection[str]
+    max_errors: int
+    max_bytes: int
+    concurrency: int
+
+
+@dataclasses.dataclass
+class Load:
+    """What the parts of one load share within a process. `note` adds a remark to the report."""
+
+    db: AsyncTransactionClient
+    table: Table[Any]
+    options: LoadOptions
+    report: LoadReport
+    note: Callable[[str], None]
+
+    def __post_init__(self) -> None:
+        options, rows, strict = self.options, self.table.rows, self.db.config.strict
+        self.release = release_of(self.table, self.note, options.drop_columns, options.reset_fields, strict=strict)
+        self.deferred = DeferredFields(rows, options.defer_fields)
+        self.release.note_undroppable()
+        self.losses = Losses(self.db, rows, self.release, keep_last=options.keep_last)
+        self.ending = Ending(self.table.name, self.report, self.losses, self.deferred, strict)
+
+
+def release_of(
+    table: Table[Any],
+    note: Callable[[str], None],
+    drop_columns: Allowed = False,
+    reset_fields: Allowed = False,
+    *,
+    strict: bool = False,
+) -> Release:
+    """Return the release that loads rows into a table."""
+    rows = table.rows
+    oldest = (rows.stored.upgrades or rows.codec).version
+    own = [one.owns[0] for one in rows.writer.way.participants if one.owns is not None]
+    key = table.schema.key_fields
+    return Release(rows.records, note, rows.codec.renamed, oldest, key, own, drop_columns, reset_fields, strict)

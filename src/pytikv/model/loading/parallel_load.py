@@ -1,0 +1,243 @@
+"""The caller's side of a load with workers: it runs the job, sums up the reports of the steps, and compares their keys.
+
+The positions are in the progress file, or without one in the store. A stored job is continued only by a call with the
+same arguments and unchanged files, because nobody has asked for it.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import dataclasses
+import hashlib
+import itertools
+from concurrent.futures import Executor
+
+from pytikv.calls.outcome import settle
+from pytikv.client.txn.for_tables.access import backend_of
+from pytikv.client.txn.reads.restores import last_restore
+from pytikv.errors import InvalidArgument, TikvError
+from pytikv.jobs.crews import check_workers
+from pytikv.jobs.dispatch import Tally
+from pytikv.jobs.engine import Job
+from pytikv.jobs.ledgers import Ledger, MemoryLedger
+from pytikv.jobs.parts import Part, totals
+from pytikv.jobs.stored import StoreLedger, forget_job
+from pytikv.model.errors import shown
+from pytikv.model.files.file_sets import FileSet, PartReader, rows_of
+from pytikv.model.loading.load_ledger import LoadLedger, PartStream
+from pytikv.model.loading.load_options import Load
+from pytikv.model.loading.load_report import LoadReport, OnLoad
+from pytikv.model.loading.load_steps import LONGEST_STEP_S, LoadSteps, Step
+from pytikv.model.loading.presplit import borders_of, sample_of
+from pytikv.model.loading.shared_keys import Shared, SharedKeys
+from pytikv.model.storage.layout import given_key
+from pytikv.model.storage.tuples import prefix_range
+from pytikv.model.upkeep.stored_loads import load_label
+from pytikv.settings import strictness
+
+STEP_ROWS = 1_000_000
+"""The most rows of a step, whose keys a worker keeps in memory."""
+
+
+class _Stop(Exception):
+    """Ends the job. The report says why."""
+
+
+def _digest(value: object) -> str:
+    return hashlib.sha256(ascii(value).encode()).hexdigest()
+
+
+def refuse_order(load: Load) -> None:
+    """Raise InvalidArgument if the result of a load depends on the order of its rows, which workers do not keep."""
+    if load.options.keep_last:
+        raise InvalidArgument(
+            "workers load the rows in any order, so none is the last: leave out keep_last or executor"
+        )
+    for link in load.table.rows.catalog.declaration.parents:
+        if link.target.place == link.child and set(link.fields).isdisjoint(load.deferred.names):
+            raise InvalidArgument(
+                f"table {load.table.name!r} refers to itself by {link.name!r}, so a worker could meet a row before "
+                "another one has written its parent: leave out executor"
+            )
+
+
+@dataclasses.dataclass
+class ParallelLoad:
+    """One call of a load with an executor. `_parts` are those of a new job."""
+
+    _load: Load
+    _files: FileSet
+    _parts: list[Part]
+    _progress: LoadLedger | None
+    _executor: Executor
+    _split: int
+    _on_progress: OnLoad | None
+
+    def __post_init__(self) -> None:
+        self._db, self._report = self._load.db, self._load.report
+        self._label = load_label(self._load.table.schema.place, str(self._files.top))
+        self._keys = SharedKeys()
+        self._has_stopped = False
+        self._has_shared_key = False
+        self._began_s = backend_of(self._db).rt.now()
+
+    async def run(self) -> LoadReport:
+        """Load all rows, and return the report."""
+        ledger = await self._ledger()
+        found = await ledger.load()
+        steps = LoadSteps(self._load.table, self._files, self._load.options, found is not None, STEP_ROWS)
+        earlier = self._parts if found is None else found.parts
+        job = self._job(steps, ledger)
+        self._begin_report(earlier)
+        try:
+            with contextlib.closing(self._keys), contextlib.suppress(_Stop):
+                await self._prepare(steps, earlier)
+                await self._write(job)
+                self._report.is_complete = True
+        except TikvError as error:
+            settle(error, self._report.rows)
+            raise
+        # It is unknown which of the two rows is stored, so after a correction all files must be loaded again.
+        if self._has_shared_key:
+            await self._forget()
+        return self._end_report()
+
+    async def _ledger(self) -> Ledger:
+        if self._progress is not None:
+            await forget_job(self._db, self._label.name)
+            return self._progress
+        schema = self._load.table.schema
+        # A restore replaces the rows, but leaves the job as it is.
+        restored = await last_restore(await self._db.snapshot(), [prefix_range(schema.place.head)])
+        shaping = (schema.fingerprint, restored, self._files, tuple(self._load.options.defer_fields))
+        identity = _digest((shaping, [(part.name, part.notes) for part in self._parts]))
+        return StoreLedger(self._db, self._label, identity, replaces=True)
+
+    async def _forget(self) -> None:
+        if self._progress is not None:
+            self._progress.remove()
+        else:
+            await forget_job(self._db, self._label.name)
+
+    async def _prepare(self, steps: LoadSteps, earlier: list[Part]) -> None:
+        """Do what comes before the first row: the checks, and then the split or the look at the earlier rows."""
+        try:
+            self._load.losses.check_wave(0)
+        except InvalidArgument as error:
+            self._report.error = error
+            raise _Stop from None
+        if self._report.skipped:
+            await self._recall(steps, earlier)
+        elif self._split:
+            await check_workers(backend_of(self._db).rt, [self._db], self._executor, steps)
+            stream = PartStream(self._files, PartReader(self._files, self._load.release), self._parts, None)
+            with stream.source.open() as opened:
+                sample = sample_of(opened.rows)
+            await self._db.split(borders_of(self._load.table, sample, self._split), scatter=True)
+
+    async def _recall(self, steps: LoadSteps, earlier: list[Part]) -> None:
+        """Read the keys of the rows that earlier runs have written, because later rows may repeat them."""
+
+        async def plan() -> list[Part]:
+            return [
+                Part(at, name=part.name, size=part.size, notes={**part.notes, **_recalled(part)})
+                for at, part in enumerate(filter(rows_of, earlier))
+            ]
+
+        ledger = MemoryLedger(self._label)
+        job = Job([self._db], ledger, steps.recall, plan, executor=self._executor, writes=False, on_result=self._take)
+        await job.run()
+
+    def _job(self, steps: LoadSteps, ledger: Ledger) -> Job:
+        async def plan() -> list[Part]:
+            return self._parts
+
+        job = Job([self._db], ledger, steps.write, plan, executor=self._executor, turn_s=LONGEST_STEP_S)
+        job.on_result, job.on_progress = self._take, self._tell
+        return job
+
+    async def _write(self, job: Job) -> None:
+        try:
+            await job.run()
+        finally:
+            self._count(job.tally)
+
+    def _take(self, step: Step) -> None:
+        """Add a step to the report. Raises _Stop."""
+        report, ending = self._report, self._load.ending
+        if step.report is not None:
+            report.rows += step.report.rows
+            report.errors += step.report.errors
+            report.duplicates += step.report.duplicates
+            report.error = report.error or step.report.error
+            for note in step.report.notes:
+                self._load.note(note)
+            ending.advice = step.advice or ending.advice
+            self._load.losses.kept_times += step.kept_times
+            self._has_stopped |= not step.report.is_complete or len(report.errors) > self._load.options.max_errors
+        if step.keys is not None and (shared := self._keys.add(step.part, step.keys)):
+            report.duplicates += 0 if step.report is None else shared.keys
+            self._report_shared(step.part, shared)
+        if self._has_stopped:
+            raise _Stop
+
+    def _report_shared(self, part: int, shared: Shared) -> None:
+        layout = self._load.table.rows.layout
+        key = layout.key_of_row(layout.row_key(shared.key[len(layout.unsharded_key(b"")) :]))
+        names = " and ".join(dict.fromkeys(self._parts[number].name for number in sorted((shared.earlier, part))))
+        text = (
+            f"the source has several rows with the key {shown(given_key(key))}, in {names}, and any of them may be "
+            "stored: remove the others, or pass keep_last=True in place of executor"
+        )
+        try:
+            strictness.report(strictness.Hazard.DUPLICATE_KEY, InvalidArgument(text), strict=self._db.config.strict)
+        except InvalidArgument as error:
+            self._report.error = self._report.error or error
+            self._has_stopped = self._has_shared_key = True
+
+    def _begin_report(self, earlier: list[Part]) -> None:
+        report, sums = self._report, totals(earlier)
+        report.size_bytes = sum(part.notes["bytes"] for part in earlier)
+        report.skipped, report.acknowledged = sums["rows"], _acknowledged(earlier)
+        if report.skipped and self._progress is None:
+            self._load.note(f"this run continues the unfinished job {self._label.name!r}, and skips its rows")
+        if sums["bad"]:
+            self._load.note(f"bad rows that earlier runs have skipped: {sums['bad']:,}")
+
+    def _count(self, tally: Tally) -> None:
+        report = self._report
+        report.seconds = backend_of(self._db).rt.now() - self._began_s
+        if tally.parts:
+            report.acknowledged = _acknowledged(tally.parts)
+            report.done_bytes = sum(_bytes_read(part) for part in tally.parts)
+
+    def _tell(self, tally: Tally) -> None:
+        if self._on_progress is not None:
+            self._count(tally)
+            self._on_progress(self._report)
+
+    def _end_report(self) -> LoadReport:
+        report = self._report
+        if not self._files.has_own_lines:
+            report.errors.sort()
+        if report.error is not None:
+            settle(report.error, report.rows)
+        if report.duplicates:
+            self._load.note(f"rows with a duplicate key: {report.duplicates:,}. Of those with one key, any one is kept")
+        self._load.ending.conclude()
+        return report
+
+
+def _recalled(part: Part) -> dict[str, int]:
+    return {"number": part.number, "acknowledged": rows_of(part)}
+
+
+def _acknowledged(parts: list[Part]) -> int:
+    """Return the number of rows from the start of the source that need not be read again."""
+    finished = list(itertools.takewhile(lambda part: part.is_done, parts))
+    return sum(map(rows_of, parts[: len(finished) + 1]))
+
+
+def _bytes_read(part: Part) -> int:
+    size_bytes: int = part.notes["bytes"]
+    return size_bytes if part.is_done else part.counts.get("bytes", 0)

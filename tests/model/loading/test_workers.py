@@ -1,0 +1,422 @@
+"""Loads and exports with workers end with the same data as without, however they are interrupted."""
+
+from __future__ import annotations
+
+import asyncio
+import concurrent.futures
+import dataclasses
+import gzip
+import json
+import os
+import signal
+import subprocess
+import sys
+from pathlib import Path
+
+import pyarrow as pa
+import pyarrow.parquet as pq
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+import pytikv
+from pytikv.errors import IncompleteWrite, InvalidArgument
+from pytikv.jobs.errors import JobCancelled, WorkerFailed
+from pytikv.jobs.stored import cancel_job
+from pytikv.model import Ref, RowError, Sequence, Table
+from pytikv.model.bulk import load
+from pytikv.model.export import export
+from pytikv.model.files import file_sets
+from pytikv.model.files.parquet_folders import fingerprint, folder_files
+from pytikv.model.loading import export_steps, parallel_load
+from pytikv.model.loading.shared_keys import SharedKeys, pack_keys
+from pytikv.model.upkeep.dropping import drop_table
+from tests.jobs.counting import call, process_pool, stored_jobs
+from tests.jobs.test_engine import Inline
+from tests.model.loading.worked_items import Item, die_at, items
+from tests.support.paths import ROOT
+
+FORMATS = ["parquet", "csv", "jsonl"]
+ITEMS = [Item(number, f"n{number}") for number in range(90)]
+
+
+class Stop(Exception):
+    pass
+
+
+def stop_at(rows):
+    def on_progress(report):
+        if report.rows >= rows:
+            raise Stop
+
+    return on_progress
+
+
+class OneByOne(concurrent.futures.ThreadPoolExecutor):
+    def __init__(self):
+        super().__init__(1)
+
+
+@pytest.fixture(autouse=True)
+def small_steps(monkeypatch):
+    monkeypatch.setattr(file_sets, "PART_ROWS", 15)
+    monkeypatch.setattr(parallel_load, "STEP_ROWS", 7)
+    monkeypatch.setattr(export_steps, "PIECE_ROWS", 10)
+
+
+@pytest.fixture
+def pool():
+    with concurrent.futures.ThreadPoolExecutor(3) as pool:
+        yield pool
+
+
+@pytest.fixture
+def served(new_place):
+    return new_place("served v2")
+
+
+def save(folder, format, *files):
+    """Write a file for each list of records, by default three with all items."""
+    folder.mkdir(exist_ok=True)
+    for number, records in enumerate(files or (ITEMS[:30], ITEMS[30:60], ITEMS[60:])):
+        rows, path = [dataclasses.asdict(one) for one in records], folder / f"{number}.{format}"
+        if format == "parquet":
+            pq.write_table(pa.Table.from_pylist(rows), path, row_group_size=10)
+        elif format == "jsonl":
+            path.write_text("".join(json.dumps(row) + "\n" for row in rows))
+        else:
+            path.write_text("id,name\n" + "".join(f"{row['id']},{row['name']}\n" for row in rows))
+    return folder
+
+
+def stored(db):
+    assert items.check(db).is_sound
+    return list(items.query(db.snapshot()))
+
+
+# --- loads ------------------------------------------------------------------------------------------------------------
+
+
+@pytest.mark.parametrize("format", FORMATS)
+@pytest.mark.parametrize("is_file", [False, True])
+def test_workers_load_every_row_once(new_place, pool, tmp_path, format, is_file):
+    source = save(tmp_path, format, ITEMS) / f"0.{format}" if is_file else save(tmp_path, format)
+    with new_place().connect(strict=True) as db:
+        report = load(db, items, source, executor=pool)
+        assert (report.rows, report.acknowledged, report.duplicates, report.notes) == (90, 90, 0, [])
+        assert (report.is_complete, report.done_bytes) == (True, report.size_bytes)
+        assert (stored(db), stored_jobs(db)) == (ITEMS, [])
+
+
+def test_an_asyncio_client_loads_and_exports_with_workers(served, pool, tmp_path):
+    async def main():
+        async with pytikv.AsyncTransactionClient.connect(served.url) as db:
+            assert (await load(db, items, save(tmp_path / "in", "csv"), executor=pool, split=2)).rows == 90
+            assert (await export(db, items, f"{tmp_path}/out/", format="csv", executor=pool)).rows == 90
+            assert (await load(db, items, tmp_path / "out")).rows == 90
+
+    asyncio.run(main())
+
+
+@pytest.mark.parametrize("format", FORMATS)
+@pytest.mark.parametrize(("first", "second"), [(True, True), (True, False), (False, True), (False, False)])
+def test_a_progress_file_serves_loads_with_and_without_workers(db, pool, tmp_path, format, first, second):
+    folder, state = save(tmp_path / "in", format), tmp_path / "state"
+    with pytest.raises(Stop):
+        load(
+            db,
+            items,
+            folder,
+            checkpoint=state,
+            max_bytes=400,
+            executor=pool if first else None,
+            on_progress=stop_at(35),
+        )
+    written = len(stored(db))
+    assert 35 <= written < 90
+    report = load(db, items, folder, checkpoint=state, executor=pool if second else None)
+    assert (report.skipped, report.rows, report.duplicates, report.is_complete) == (written, 90 - written, 0, True)
+    assert (stored(db), state.exists()) == (ITEMS, False)
+
+
+def test_without_a_progress_file_the_store_keeps_the_positions_of_unchanged_files(db, pool, tmp_path):
+    def interrupted():
+        with pytest.raises(Stop):
+            load(db, items, tmp_path, executor=pool, on_progress=stop_at(20))
+        (job,) = stored_jobs(db)
+        return job
+
+    save(tmp_path, "parquet")
+    job = interrupted()
+    assert (job.units, job.units + job.units_left) == (len(stored(db)), 90)
+    report = load(db, items, tmp_path, executor=pool)
+    assert (report.skipped, stored(db), stored_jobs(db)) == (job.units, ITEMS, [])
+    assert job.label.name in report.notes[0]
+
+    interrupted()
+    changed = [Item(one.id, one.name.upper()) for one in ITEMS]
+    os.utime(save(tmp_path, "parquet", changed[:30], changed[30:60], changed[60:]) / "0.parquet", (1, 1))
+    assert (load(db, items, tmp_path, executor=pool).skipped, stored(db)) == (0, changed)
+
+    interrupted()
+    assert (load(db, items, tmp_path).rows, stored_jobs(db)) == (90, [])
+
+
+@pytest.mark.parametrize(
+    "emptying", [items.truncate, lambda db: call(db, drop_table, items.rows)], ids=["truncate", "drop"]
+)
+def test_a_stored_load_does_not_outlive_its_rows(db, pool, tmp_path, emptying):
+    with pytest.raises(Stop):
+        load(db, items, save(tmp_path, "csv"), executor=pool, on_progress=stop_at(20))
+    emptying(db)
+    assert (load(db, items, tmp_path, executor=pool).skipped, stored(db)) == (0, ITEMS)
+
+
+def test_a_load_can_be_cancelled(db, tmp_path):
+    def cancel(report):
+        for job in other.submit(stored_jobs, db).result():
+            other.submit(call, db, cancel_job, job.label.name).result()
+
+    with OneByOne() as pool, OneByOne() as other, pytest.raises(JobCancelled):
+        load(db, items, save(tmp_path, "csv"), executor=pool, on_progress=cancel)
+    assert len(stored(db)) < 90
+
+
+@pytest.mark.parametrize("has_workers", [False, True])
+def test_a_load_that_an_earlier_version_has_left_continues(db, pool, tmp_path, has_workers):
+    folder, state = save(tmp_path / "in", "parquet"), tmp_path / "state"
+    source = f"{folder} (files {fingerprint(folder_files(folder))}) into table 'worked_item'"
+    state.write_text(json.dumps({"source": source, "acknowledged": 47, "stamp": None}))
+    report = load(db, items, folder, checkpoint=state, executor=pool if has_workers else None)
+    assert (report.skipped, stored(db), state.exists()) == (47, ITEMS[47:], False)
+
+
+def test_workers_continue_the_load_of_one_file_and_the_caller_theirs(db, tmp_path):
+    file, state = save(tmp_path, "csv", ITEMS) / "0.csv", tmp_path / "state"
+    with pytest.raises(Stop):
+        load(db, items, file, checkpoint=state, max_bytes=400, on_progress=stop_at(20))
+    with OneByOne() as pool, pytest.raises(Stop):
+        load(db, items, file, checkpoint=state, executor=pool, on_progress=stop_at(20))
+    assert load(db, items, file, checkpoint=state).skipped > 40
+    assert stored(db) == ITEMS
+
+
+@pytest.mark.parametrize("format", ["parquet", "csv"])
+@pytest.mark.parametrize("is_resumed", [False, True])
+def test_a_strict_load_finds_a_key_that_two_files_share(new_place, tmp_path, format, is_resumed):
+    save(tmp_path, format, ITEMS[:30], ITEMS[30:60], [*ITEMS[60:], Item(3, "other")])
+    with new_place().connect(strict=True) as db, OneByOne() as pool:
+        if is_resumed:
+            with pytest.raises(Stop):
+                load(db, items, tmp_path, executor=pool, on_progress=stop_at(1))
+        with pytest.raises(IncompleteWrite, match=f"key 3, in 0.{format} and 2.{format}"):
+            load(db, items, tmp_path, executor=pool)
+        # The corrected file does not have the key, so the other one must be loaded again.
+        assert stored_jobs(db) == []
+        report = load(db.with_options(strict=False), items, tmp_path, executor=pool)
+        assert (report.is_complete, report.duplicates) == (True, 1)
+        assert "any one is kept" in report.notes[0]
+
+
+def test_a_step_that_runs_twice_repeats_no_key(served, tmp_path):
+    with served.connect(strict=True) as db:
+        assert load(db, items, save(tmp_path, "jsonl"), executor=Inline(2)).rows == 90
+        assert stored(db) == ITEMS
+
+
+@given(st.lists(st.sets(st.binary(max_size=1), min_size=1, max_size=4), max_size=12))
+def test_shared_keys_are_those_of_a_set(steps):
+    keys, parts = SharedKeys(), {}
+    for number, step in enumerate(steps):
+        known = sorted(step & parts.keys())
+        assert keys.add(number, pack_keys(step)) == ((len(known), known[0], parts[known[0]]) if known else None)
+        parts |= dict.fromkeys(step, number)
+    keys.close()
+
+
+@pytest.mark.parametrize("has_workers", [False, True])
+def test_a_bad_row_names_its_text_file_and_a_corrected_file_is_loaded_again(db, pool, tmp_path, has_workers):
+    folder = save(tmp_path / "in", "csv", ITEMS[:30], [*ITEMS[30:50], Item("x", "y")], [*ITEMS[60:], Item(99, "n60")])
+    options = {"checkpoint": tmp_path / "state", "executor": pool if has_workers else None, "max_bytes": 400}
+    report = load(db, items, folder, **options)
+    assert not report.is_complete
+    assert (22, "1.csv") in [(line, reason.split(": ")[0]) for line, reason in report.errors]
+
+    (folder / "1.csv").write_text((save(tmp_path / "good", "csv") / "1.csv").read_text())
+    report = load(db, items, folder, max_errors=1, **options)
+    assert (report.is_complete, stored(db)) == (True, ITEMS)
+    assert "1.csv has changed" in report.notes[0]
+    assert [(line, reason.split(": ")[0]) for line, reason in report.errors] == [(32, "2.csv")]
+
+
+def test_the_bad_rows_of_all_workers_count_together(db, pool, tmp_path):
+    save(tmp_path, "jsonl", *([Item("x", "y"), one] for one in ITEMS[:4]))
+    assert not load(db, items, tmp_path, executor=pool, max_errors=3).is_complete
+    call(db, cancel_job, stored_jobs(db)[0].label.name)
+    report = load(db, items, tmp_path, executor=pool, max_errors=4)
+    assert (report.is_complete, len(report.errors), report.rows) == (True, 4, 4)
+
+
+@dataclasses.dataclass
+class Node:
+    id: int | None = None
+    parent: int | None = None
+
+
+def test_what_workers_cannot_do_is_refused_before_anything_is_written(db, pool, tmp_path):
+    save(tmp_path, "csv")
+    tree = Table("worked_tree", Node, key="id", index=["parent"], refs={"parent": Ref("worked_tree")})
+    for table, source, options, words in [
+        (items, tmp_path, {"keep_last": True}, "none is the last"),
+        (items, ITEMS, {}, "needs a file or a folder"),
+        (items, "-", {}, "needs a file or a folder"),
+        (tree, tmp_path, {}, "refers to itself"),
+        (items, tmp_path, {"executor": Inline()}, "embedded store"),
+    ]:
+        with pytest.raises(InvalidArgument, match=words):
+            load(db, table, source, **{"executor": pool} | options)
+    with pytest.raises(pytikv.errors.WrongType, match="must be a concurrent"):
+        load(db, items, tmp_path, executor=4, split=2)
+    with pytest.raises(InvalidArgument, match="standard output"):
+        export(db, items, "-", executor=pool)
+    assert (stored(db), stored_jobs(db)) == ([], [])
+
+    (tmp_path / "nodes.jsonl").write_text('{"parent": 1}\n')
+    numbered = Table("worked_node", Node, key="id", ids=Sequence("worked_node"))
+    with pytest.raises(RowError, match="without workers"):
+        load(db, numbered, tmp_path / "nodes.jsonl", executor=pool)
+
+
+# --- exports ----------------------------------------------------------------------------------------------------------
+
+
+def holds_back_gc(db):
+    now = db.current_timestamp()
+    db.gc(0)
+    return db.gc_state().txn_safe_point < now - (1 << 18)
+
+
+def exported(files):
+    rows = []
+    for path in files:
+        if path.suffix == ".parquet":
+            rows += pq.read_table(path).to_pylist()
+        else:
+            data = path.read_bytes()
+            rows += map(json.loads, (gzip.decompress(data) if path.suffix == ".gz" else data).splitlines())
+    return [Item(**row) for row in rows]
+
+
+@pytest.mark.parametrize(
+    ("name", "format"), [("out/", "jsonl"), ("out/", "parquet"), ("out.jsonl.gz", None), ("out.parquet", None)]
+)
+@pytest.mark.parametrize("is_first", [False, True])
+def test_an_export_continues_within_a_part_with_other_workers(db, pool, tmp_path, name, format, is_first, monkeypatch):
+    monkeypatch.setattr(export_steps, "PIECE_ROWS", 100)
+    many = [Item(number, f"n{number}") for number in range(700)]
+    load(db, items, many)
+    target, executors = f"{tmp_path}/{name}", [pool, None] if is_first else [None, pool]
+    with pytest.raises(Stop):
+        export(db, items, target, format=format, executor=executors[0], on_progress=stop_at(1))
+    items.put(db, Item(699, "later"))
+    seen = []
+    report = export(db, items, target, format=format, executor=executors[1], on_progress=lambda r: seen.append(r.rows))
+    assert (exported(report.files), report.rows) == (many, 700)
+    assert seen[0] > 100
+    assert (len(report.files) > 1) == name.endswith("/")
+    assert ([path.name for path in tmp_path.iterdir()], holds_back_gc(db)) == ([name.rstrip("/")], False)
+
+
+def test_an_export_whose_steps_run_twice_has_each_row_once_and_writes_nothing_to_the_store(served, tmp_path):
+    with served.connect() as db:
+        load(db, items, ITEMS)
+        before = list(db.snapshot().scan())
+        assert exported(export(db, items, tmp_path, format="jsonl", executor=Inline(2)).files) == ITEMS
+        assert list(db.snapshot().scan()) == before
+
+
+def test_an_export_that_cannot_begin_leaves_no_barrier(db, tmp_path):
+    with pytest.raises(InvalidArgument, match="embedded store"):
+        export(db, items, tmp_path / "out.csv", executor=Inline())
+    assert (list(tmp_path.iterdir()), holds_back_gc(db)) == ([], False)
+
+
+def test_a_lost_piece_is_noticed(db, tmp_path):
+    load(db, items, ITEMS)
+    with pytest.raises(Stop):
+        export(db, items, tmp_path / "out.csv", on_progress=stop_at(1))
+    next(tmp_path.glob(".out.csv.export/*/0-*")).unlink()
+    with pytest.raises(InvalidArgument, match="lacks rows that were exported"):
+        export(db, items, tmp_path / "out.csv")
+
+
+# --- processes --------------------------------------------------------------------------------------------------------
+
+
+@pytest.mark.long
+def test_a_load_and_an_export_continue_after_a_worker_is_killed(served, tmp_path):
+    folder, out = save(tmp_path / "in", "jsonl"), f"{tmp_path}/out/"
+    with served.connect(strict=True) as db:
+        for job in (
+            lambda **how: load(db, items, folder, **how),
+            lambda **how: export(db, items, out, format="csv", **how),
+        ):
+            with process_pool(1) as pool:
+                pool.submit(die_at, "n80").result()
+                with pytest.raises(WorkerFailed):
+                    job(executor=pool)
+            with process_pool(1) as pool:
+                report = job(executor=pool)
+            assert report.notes
+        assert stored(db) == ITEMS
+        items.truncate(db)
+        load(db, items, out)
+        assert stored(db) == ITEMS
+
+
+CALLER = """
+import concurrent.futures, os, signal, sys
+import pytikv
+from pytikv.model.bulk import load
+from pytikv.model.export import export
+from pytikv.model.loading import export_steps, parallel_load
+from tests.model.loading.worked_items import items
+
+def die(report):
+    if report.rows >= 30:
+        os.kill(os.getpid(), signal.SIGKILL)
+
+url, action, path = sys.argv[1:]
+parallel_load.STEP_ROWS, export_steps.PIECE_ROWS = 7, 10
+how = {"executor": concurrent.futures.ThreadPoolExecutor(1), "on_progress": die, "format": "jsonl"}
+{"load": load, "export": export}[action](pytikv.TransactionClient.connect(url), items, path, **how)
+"""
+
+
+@pytest.mark.long
+def test_a_load_and_an_export_continue_after_the_caller_is_killed(served, pool, tmp_path):
+    def killed(action, path):
+        done = subprocess.run([sys.executable, "-c", CALLER, served.url, action, path], cwd=ROOT, timeout=120)
+        assert done.returncode == -signal.SIGKILL
+
+    with served.connect(strict=True) as db:
+        killed("load", save(tmp_path / "in", "jsonl"))
+        assert load(db, items, tmp_path / "in", format="jsonl", executor=pool).skipped >= 30
+        assert stored(db) == ITEMS
+        killed("export", f"{tmp_path}/out/")
+        items.delete(db, 89)
+        assert exported(export(db, items, tmp_path / "out", format="jsonl").files) == ITEMS
+
+
+@pytest.mark.long
+def test_the_commands_load_and_export_with_processes(served, tmp_path):
+    def command(*words):
+        options = ["--tables", "tests.model.loading.worked_items", "--url", served.url, "--processes", "1", "--json"]
+        call = [sys.executable, "-m", "pytikv", "table", *words, *options]
+        return subprocess.run(call, cwd=ROOT, timeout=120, capture_output=True, text=True)
+
+    loading = ["load", items.name, str(save(tmp_path / "in", "csv"))]
+    assert "leave out --keep-last, or --processes" in command(*loading, "--keep-last").stderr
+    assert json.loads(command(*loading).stdout)["rows"] == 90
+    done = command("export", items.name, f"{tmp_path}/out/", "--format", "jsonl")
+    assert exported(map(Path, json.loads(done.stdout)["files"])) == ITEMS
