@@ -72,3 +72,12 @@ async def counted(work: Callable[..., Awaitable[T]], /, *args: Any, **options: A
     """Call and await `work` in a `WriteCount`."""
     with WriteCount():
         return await work(*args, **options)
+
+
+async def uncounted(work: Awaitable[T]) -> T:
+    """Await `work`, whose writes change no data, and so do not count for the outcome of the call."""
+    token = _current.set(None)
+    try:
+        return await work
+    finally:
+        reset_variable(token)

@@ -12,7 +12,7 @@ from pytikv.model.queries.language.query import Query
 from pytikv.model.queries.language.spelling import spelled_part
 from pytikv.model.queries.per_table import Queries
 from pytikv.model.queries.running.accumulation import Totals
-from pytikv.model.storage.dispatch import AsyncReadable, Readable, reading
+from pytikv.model.storage.dispatch import AsyncReadable, Readable, reading_long
 
 __all__ = ["Grouped"]
 
@@ -49,4 +49,6 @@ class Grouped:
         query: Query = self._select._query  # noqa: SLF001 (as above)
         checked = checked_aggregates(queries.types, aggregates, self._groups)
         totals = Totals("group_by", checked, self._groups, self._max_groups)
-        return reading(queries.rows.schema, "aggregate", txn, queries.grouping.groups, query.in_any_order(), totals)
+        return reading_long(
+            queries.rows.schema, "aggregate", txn, queries.grouping.groups, query.in_any_order(), totals
+        )

@@ -40,7 +40,7 @@ from pytikv.model.queries.running.reads import Reads
 from pytikv.model.queries.writing.returning import Returning
 from pytikv.model.records.values import ValueType
 from pytikv.model.references.relations import Relations
-from pytikv.model.storage.dispatch import AsyncReadable, AsyncWritable, Readable, Work, Writable, reading
+from pytikv.model.storage.dispatch import AsyncReadable, AsyncWritable, Readable, Work, Writable, reading, reading_long
 from pytikv.model.storage.tuples import Desc
 from pytikv.model.storage.walk import BATCH, OnProgress, Pace, Progress
 
@@ -298,7 +298,7 @@ class Select(Subquery, Generic[T]):
     def count(self, txn: AsyncReadable) -> Coroutine[Any, Any, int]: ...
     def count(self, txn: object) -> object:
         """Return the number of rows that `all` would return, so `limit` and `offset` apply. It needs no order."""
-        return self._read("count", txn, self._queries.count, self._query.for_counting())
+        return self._read_long("count", txn, self._queries.count, self._query.for_counting())
 
     @overload  # generated
     def count_by(self, txn: Readable, field: str | Column) -> dict[Any, int]: ...
@@ -312,7 +312,7 @@ class Select(Subquery, Generic[T]):
         check_choice(self._queries.rows.records, "count_by", (field,), takes_properties=True)
         self._refuse_distinct("count_by")
         name = name_of(self._queries.columns[name_of(field)])
-        return self._read("count_by", txn, self._queries.grouping.count_by, self._query.in_any_order(), name)
+        return self._read_long("count_by", txn, self._queries.grouping.count_by, self._query.in_any_order(), name)
 
     @overload  # generated
     def aggregate(self, txn: Readable, /, **aggregates: Aggregate) -> dict[str, Any]: ...
@@ -328,7 +328,7 @@ class Select(Subquery, Generic[T]):
 
         self._refuse_distinct("aggregate")
         totals = Totals("aggregate", checked_aggregates(self._queries.types, aggregates))
-        return self._read("aggregate", txn, self._queries.grouping.aggregate, self._query.in_any_order(), totals)
+        return self._read_long("aggregate", txn, self._queries.grouping.aggregate, self._query.in_any_order(), totals)
 
     @overload  # generated
     def page(self, txn: Readable, cursor: str | None = None) -> Page[T]: ...
@@ -382,6 +382,9 @@ class Select(Subquery, Generic[T]):
 
     def _read(self, operation: str, txn: object, work: Work[object], *args: object) -> object:
         return reading(self._queries.rows.schema, operation, txn, work, *args)
+
+    def _read_long(self, operation: str, txn: object, work: Work[object], *args: object) -> object:
+        return reading_long(self._queries.rows.schema, operation, txn, work, *args)
 
     async def _finish(self, reads: Reads, rows: Sequence[Any]) -> Sequence[Any]:
         """Turn rows into results."""

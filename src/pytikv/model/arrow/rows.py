@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 import functools
-from collections.abc import AsyncIterator, Callable, Iterator, Mapping
+from collections.abc import AsyncIterator, Callable, Coroutine, Iterator, Mapping
 from typing import TYPE_CHECKING, Any, TypeVar
 
 from pytikv.client.txn.blocking.client import Snapshot, TransactionClient
 from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.client.txn.for_tables.access import core_of, has_one_timestamp, runtime_of
+from pytikv.client.txn.gc.long_reads import LongRead
 from pytikv.client.txn.snapshot import AsyncSnapshot
 from pytikv.errors import InvalidArgument, WrongType
 from pytikv.model.arrow.exported import ExportedBatches
@@ -42,6 +43,10 @@ class _Source:
     def __repr__(self) -> str:
         return f"<{type(self).__name__} {', '.join(f'{field.name}: {field.type}' for field in self._schema)}>"
 
+    def _reading(self) -> Callable[[], Coroutine[Any, Any, Any]]:
+        """Begin a reading, and return the function that gives its next batch."""
+        return functools.partial(LongRead().during, self._start().next_batch, is_last=False)
+
     def _table(self, batches: list[Any]) -> Any:
         return require_pyarrow("Arrow streams").Table.from_batches(batches, self._schema)
 
@@ -61,8 +66,8 @@ class ArrowRows(_Source):
 
     def batches(self) -> Iterator[Any]:
         """Iterate over the rows as `pyarrow.RecordBatch`es. Raises RowError if a value does not fit its column."""
-        pages = self._start()
-        while (batch := runtime_of(self._snapshot).run(pages.next_batch())) is not None:
+        next_batch = self._reading()
+        while (batch := runtime_of(self._snapshot).run(next_batch())) is not None:
             yield batch
 
     def read_all(self) -> Any:
@@ -91,8 +96,8 @@ class AsyncArrowRows(_Source):
 
     async def batches(self) -> AsyncIterator[Any]:
         """Iterate over the rows as `pyarrow.RecordBatch`es. Raises RowError if a value does not fit its column."""
-        pages = self._start()
-        while (batch := await pages.next_batch()) is not None:
+        next_batch = self._reading()
+        while (batch := await next_batch()) is not None:
             yield batch
 
     async def read_all(self) -> Any:

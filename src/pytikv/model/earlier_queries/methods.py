@@ -30,6 +30,7 @@ from pytikv.model.storage.dispatch import (
     Readable,
     on_whole_table,
     reading,
+    reading_long,
 )
 from pytikv.model.storage.walk import BATCH, OnProgress, Progress
 
@@ -185,7 +186,7 @@ class EarlierQueries(Generic[R]):
         It reads the rows themselves only if a filter needs them, or if a validator may change the indexed values.
         """
         query = self._parser.parse("count", conditions, keywords, is_strict(txn))
-        return reading(self.rows.schema, "count", txn, self.queries.count, query)
+        return reading_long(self.rows.schema, "count", txn, self.queries.count, query)
 
     @overload  # generated
     def page(

@@ -17,6 +17,7 @@ The functions that take a table and the name of an operation also record it for 
 
 from __future__ import annotations
 
+import functools
 from collections.abc import AsyncIterator, Callable, Coroutine, Iterable, Iterator, Sequence
 from typing import TYPE_CHECKING, Any, Final, TypeVar
 
@@ -34,6 +35,7 @@ from pytikv.client.txn.for_tables.access import (
     telemetry_of,
     unwrap,
 )
+from pytikv.client.txn.gc.long_reads import LongRead
 from pytikv.client.txn.retries.escalation import run_escalating
 from pytikv.client.txn.snapshot import AsyncSnapshot
 from pytikv.client.txn.state.open_blocks import check_read, check_write
@@ -157,6 +159,11 @@ def reading(table: TableSchema, operation: str, txn: object, work: Work[T], *arg
     if isinstance(txn, AsyncSnapshot):
         return recorded(table, operation, txn, work, *args) if is_observed(txn) else work(txn, *args)
     return reading(table, operation, reader_of(txn), work, *args)
+
+
+def reading_long(table: TableSchema, operation: str, txn: object, work: Work[T], *args: object) -> Any:
+    """Like `reading`, for `work` that may scan so much that it needs a GC barrier."""
+    return reading(table, operation, txn, functools.partial(LongRead().during, work), *args)
 
 
 def writing(

@@ -23,6 +23,7 @@ from pytikv.client.pieces import after_piece
 from pytikv.client.requests.by_region import Piece
 from pytikv.client.requests.call import RegionStale
 from pytikv.client.scanning import Scan
+from pytikv.client.txn.gc.long_reads import current_long_read
 from pytikv.client.txn.reads.restores import RECORD_PREFIX, hides_records
 from pytikv.client.txn.reads.snapshot_reader import SnapshotReader
 from pytikv.client.txn.state.conditions import OWN_STORE
@@ -90,6 +91,8 @@ class _SnapshotPages:
     async def read(self, span: Span, limit: int, max_bytes: int | None, is_ahead: bool) -> Page:
         reader = self._reader
         backend, context = reader.backend, reader.context
+        if (long_read := current_long_read()) is not None and long_read.is_due(self.rt.now()):
+            await long_read.hold(backend, reader.start_ts)
         call = backend.call()
         call.limit_response(max_bytes)
         while True:
