@@ -40,24 +40,26 @@ def cases(url: str, folder: Path) -> dict[str, loop.Case]:
     def source(suffix: str, n: int) -> Path:
         path = folder / f"{uuid.uuid4().hex}.{suffix}"
         with pytikv.TransactionClient.connect("embedded://:memory:") as local:
-            load(local, table := _new_table(), _members(n))
+            load(local, table := new_table(), members(n))
             export(local, table, path)
         return path
 
     def run(suffix: str, n: int) -> None:
-        rows = source(suffix, n) if suffix else _members(n)
-        assert load(db, _new_table(), rows).rows == n
+        rows = source(suffix, n) if suffix else members(n)
+        assert load(db, new_table(), rows).rows == n
 
     return {suffix or "records": functools.partial(run, suffix) for suffix in ("", "csv", "jsonl", "parquet")}
 
 
-def _new_table() -> Table[Member]:
+def new_table() -> Table[Member]:
+    """Return a table with a new name."""
     name = f"member_{uuid.uuid4().hex[:6]}"
     return Table(name, Member, key="id", unique=["email"], index=["city"], expires="until")
 
 
 @functools.cache
-def _members(n: int) -> list[Member]:
+def members(n: int) -> list[Member]:
+    """Return the same `n` records in every process."""
     rng = random.Random(1)
     return [
         Member(
