@@ -326,6 +326,8 @@ def test_a_wasteful_query_is_logged_once_with_the_index_to_declare(db, orders, c
     with caplog.at_level(logging.WARNING, "pytikv"):
         assert orders.select(status="paid").count(db) == 1485
         assert orders.select(status="paid", customer=7).count(db) == 5
+        assert len(list(orders.select(lambda order: order.id >= 1200, tenant=1).iter(db))) == 300
+        assert len(orders.select(status="paid", deleted=None).all(db)) == 1485
         assert caplog.messages == []
         for note in ("secret", "other"):
             assert orders.select(status="paid", note=note).all(db) == []

@@ -127,6 +127,7 @@ class RowPages(Generic[R]):
         rows: list[object] = []
         while not self.is_done and (page := (await self._next_rows()).rows):
             rows += page
+        self._report_waste()
         return rows
 
     async def take(self, count: int) -> tuple[list[Found], list[object], bytes | None]:
@@ -213,7 +214,7 @@ class RowPages(Generic[R]):
         self._usage = page.usage
         if page.usage is not None:
             page.usage.returned(page.pairs)
-        if self._query.rules.tries_paths and self.rows_read >= MIN_WASTE:
+        if not page.rows or self._left == 0:
             self._report_waste()
         return page
 
@@ -227,8 +228,10 @@ class RowPages(Generic[R]):
         return page if end - start == len(page.rows) else page.between(start, end)
 
     def _report_waste(self) -> None:
-        read = max(run.rows_read for run in self.runs)
-        report_waste(self._rows, self.plan, read, self.rows_returned + self._query.offset)
+        """Judge a query that has ended. What the losers of a race have read is no sign of a missing index."""
+        if self._query.rules.tries_paths and self.rows_read >= MIN_WASTE:
+            read = sum([run.rows_read for run in self.runs if run.is_used])
+            report_waste(self._rows, self.plan, read, self.rows_returned + self._query.offset)
 
     # --- the beginning ------------------------------------------------------------------------------------------------
 
