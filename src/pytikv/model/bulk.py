@@ -39,6 +39,7 @@ no regions to split.
 
 from __future__ import annotations
 
+import dataclasses
 import functools
 import os
 from collections.abc import Collection, Coroutine, Iterable, Iterator, Mapping
@@ -184,7 +185,7 @@ def load(
             zone, so they cannot be in keys.
         sheet: Name or number (from 1) of the sheet in a workbook. None: the only one with the needed columns.
         max_errors: Number of bad rows to skip.
-        checkpoint: File that stores the progress, so that the same call continues after an interruption.
+        checkpoint: File that stores the progress, so that the same call continues. The rows must have their ids.
         split: Number of regions to create before loading, 0 for none. The rows are then read twice.
         max_bytes: Size of the rows that are written together.
         concurrency: Number of transactions at once, 1 to 1024.
@@ -195,42 +196,59 @@ def load(
         keep_last: Whether the source may have several rows with one key, of which the last is kept.
         defer_fields: Fields that get None in this load, also in stored rows, because their parents are not loaded yet.
             Load the source again without this argument after the parents.
-        executor: Lets its workers load the files of a folder and the row groups of Parquet files, in any order. They
-            must see the files under the same path. The same call continues after an interruption.
+        executor: Its workers load files and row groups of Parquet in any order, so not with `keep_last`, new ids or a
+            table that refers to itself. They must see the same paths. The same call continues after an interruption.
 
     Raises:
         IncompleteWrite: A strict client has stopped, at a bad row or before a loss that was not allowed.
-        InvalidArgument: The columns of the file do not fit the class, or rows that need ids have a `checkpoint`
-            or an `executor`. With an `executor` also for `keep_last`, and for a table that refers to itself.
+        InvalidArgument: The columns do not fit the class, or the load allows no `checkpoint` or no `executor`.
         WorkerFailed: A worker has died.
         ConfigError: The format needs an extra that is not installed.
         OSError: The file cannot be read.
     """
-    _check_arguments(db, table, rows, max_errors, split)
     reading = Reading(format, delimiter, columns, null, encoding, decimal, date_format, time_zone, sheet)
-    losses = _allowed("drop_columns", drop_columns), _allowed("reset_fields", reset_fields), keep_last
-    pace = max_errors, check_count("max_bytes", max_bytes), check_count("concurrency", concurrency, low=1, high=1024)
-    options = LoadOptions(*losses, listed("defer_fields", defer_fields), *pace)
-    report = LoadReport()
-    shared = Load(core_of(db), table, options, report, functools.partial(warn_of, report, table.name))
-    course = _Course(None if checkpoint is None else Path(checkpoint), split, on_progress)
-
-    if executor is not None:
-        return _load_in_parallel(db, shared, rows, reading, course, executor)
-    if _has_parts(rows, course.checkpoint):
-        return _load_parts(db, shared, str(rows), reading, course)
-    source = row_source(shared.release, rows, reading)
-    state = None if course.checkpoint is None else source.checkpoint(course.checkpoint, table.name, shared.note)
-    loader = Loader(shared, source, state, split, on_progress)
-    return loader.run_blocking(db) if isinstance(db, TransactionClient) else loader.run()
+    options = LoadOptions(drop_columns, reset_fields, keep_last, defer_fields, max_errors, max_bytes, concurrency)
+    return _load(db, table, rows, reading, options, _Course(checkpoint, split, on_progress, executor))
 
 
 class _Course(NamedTuple):
     """The arguments of `load` that concern only the caller."""
 
-    checkpoint: Path | None
+    checkpoint: str | Path | None
     split: int
     on_progress: OnLoad | None
+    executor: Executor | None
+
+    @property
+    def progress_file(self) -> Path | None:
+        return None if self.checkpoint is None else Path(self.checkpoint)
+
+
+def _load(db: Any, table: Table[Any], rows: Any, reading: Reading, options: LoadOptions, course: _Course) -> Any:
+    _check_arguments(db, table, rows, options.max_errors, course.split)
+    report = LoadReport()
+    shared = Load(core_of(db), table, _checked(options), report, functools.partial(warn_of, report, table.name))
+    if course.executor is not None:
+        return _load_in_parallel(db, shared, rows, reading, course)
+    if _has_parts(rows, course.progress_file):
+        return _load_parts(db, shared, str(rows), reading, course)
+
+    source = row_source(shared.release, rows, reading)
+    state = None if course.progress_file is None else source.checkpoint(course.progress_file, table.name, shared.note)
+    loader = Loader(shared, source, state, course.split, course.on_progress)
+    return loader.run_blocking(db) if isinstance(db, TransactionClient) else loader.run()
+
+
+def _checked(options: LoadOptions) -> LoadOptions:
+    """Return the options with tuples in place of other collections. Raises WrongType, InvalidArgument."""
+    check_count("max_bytes", options.max_bytes)
+    check_count("concurrency", options.concurrency, low=1, high=1024)
+    return dataclasses.replace(
+        options,
+        drop_columns=_allowed("drop_columns", options.drop_columns),
+        reset_fields=_allowed("reset_fields", options.reset_fields),
+        defer_fields=listed("defer_fields", options.defer_fields),
+    )
 
 
 def _has_parts(rows: object, checkpoint: Path | None) -> bool:
@@ -245,7 +263,7 @@ def _load_parts(db: Any, shared: Load, name: str, reading: Reading, course: _Cou
     reader, place = PartReader(files, shared.release), shared.table.schema.place
     label = load_label(place, str(files.top))
     parts = reader.parts(found)
-    ledger = None if course.checkpoint is None else LoadLedger(course.checkpoint, place, files)
+    ledger = None if course.progress_file is None else LoadLedger(course.progress_file, place, files)
     earlier = None if ledger is None else ledger.find(parts, shared.note, keeps_last=shared.options.keep_last)
     stream = PartStream(files, reader, earlier or parts, ledger)
     stream.exists = earlier is not None
@@ -263,16 +281,17 @@ def _load_parts(db: Any, shared: Load, name: str, reading: Reading, course: _Cou
     return run()
 
 
-def _load_in_parallel(db: Any, shared: Load, rows: Any, reading: Reading, course: _Course, executor: Any) -> Any:
+def _load_in_parallel(db: Any, shared: Load, rows: Any, reading: Reading, course: _Course) -> Any:
+    assert course.executor is not None
     if not isinstance(rows, (str, Path)) or str(rows) == "-" or (os.path.exists(rows) and not _is_stored(rows)):
         raise InvalidArgument("workers read the rows themselves, so their load needs a file or a folder")
     refuse_order(shared)
     files, found = find_files(str(rows), reading, shared.release)
     parts, ledger = PartReader(files, shared.release).parts(found), None
-    if course.checkpoint is not None:
-        ledger = LoadLedger(course.checkpoint, shared.table.schema.place, files)
+    if course.progress_file is not None:
+        ledger = LoadLedger(course.progress_file, shared.table.schema.place, files)
         ledger.find(parts, shared.note)
-    job = ParallelLoad(shared, files, parts, ledger, executor, course.split, course.on_progress)
+    job = ParallelLoad(shared, files, parts, ledger, course.executor, course.split, course.on_progress)
     return in_client(db, lambda _: job.run())
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import dataclasses
 import functools
 import logging
-from typing import TYPE_CHECKING, Annotated, Literal
+from typing import TYPE_CHECKING, Annotated, Any, Literal
 
 import typer
 
@@ -27,6 +27,9 @@ if TYPE_CHECKING:
 
 _NOT_RESUMABLE = "with --resume FILE, a load can be resumed, unless the table gives the rows their ids"
 _SILENT = logging.NullHandler()
+_SplitOption = Annotated[
+    int, typer.Option(metavar="REGIONS", min=0, max=1024, help="Number of regions to create before loading.")
+]
 _SourceArgument = Annotated[
     str,
     typer.Argument(
@@ -79,6 +82,15 @@ class LossFlags:
         typer.Option(metavar="NAME", help="A reference that gets None, until a load after its parents fills it."),
     ] = None
 
+    def arguments(self) -> dict[str, Any]:
+        """Return the arguments of `pytikv.model.bulk.load`."""
+        return {
+            "drop_columns": self.drop_column or False,
+            "reset_fields": self.reset_field or False,
+            "keep_last": self.keep_last,
+            "defer_fields": self.defer_field or (),
+        }
+
 
 @command("pytikv table load flight flights.csv.zip --null NA --max-errors 100 --resume state")
 def load(
@@ -88,9 +100,7 @@ def load(
     reading: InputFlags = InputFlags(),
     cells: CellFlags = CellFlags(),
     max_errors: Annotated[int, typer.Option(min=0, help="Number of bad rows to report and skip.")] = 0,
-    split: Annotated[
-        int, typer.Option(metavar="REGIONS", min=0, max=1024, help="Number of regions to create before loading.")
-    ] = 0,
+    split: _SplitOption = 0,
     jobs: Annotated[int, typer.Option(min=1, max=1024, help="Number of transactions at once.")] = 8,
     losses: LossFlags = LossFlags(),
     workers: WorkerFlags = WorkerFlags(),
@@ -105,8 +115,7 @@ def load(
     With ?strict=true in the URL, the load stops before it drops a column, resets a stored value or meets a key twice,
     unless a flag allows that.
 
-    With --processes or --dask, the files of a folder are loaded at once, and the same command continues after an
-    interruption.
+    With --processes or --dask, the files of a folder are loaded at once, and the same command can resume.
     """
     from pytikv.introspection.collector import fewer_collections
     from pytikv.model.bulk import load as load_rows
@@ -143,10 +152,7 @@ def load(
                 split=split,
                 concurrency=jobs,
                 on_progress=tell,
-                drop_columns=losses.drop_column or False,
-                reset_fields=losses.reset_field or False,
-                keep_last=losses.keep_last,
-                defer_fields=losses.defer_field or (),
+                **losses.arguments(),
                 executor=executor,
             )
         except IncompleteWrite as error:
