@@ -60,6 +60,7 @@ def only_sources_are_witnessed(monkeypatch, witness):
 def make_parts_small(monkeypatch):
     monkeypatch.setattr(parts, "PART_BYTES", 600)
     monkeypatch.setattr(parts, "BLOCK_PAIRS", 16)
+    monkeypatch.setattr(parts, "STEP_PAIRS", 16)
     monkeypatch.setattr(writer, "SAVE_EVERY_S", 0)
 
 

@@ -13,13 +13,13 @@ import pytest
 
 import pytikv
 from pytikv.backup import BackupDamaged, BackupError
-from pytikv.backup.folder.chains import Chains
+from pytikv.backup.folder.chains import Chains, parts_ahead
 from pytikv.backup.folder.claims import Claim
 from pytikv.backup.folder.folders import Entry, Folder
 from pytikv.backup.folder.locations import path_mistake, url_mistake, without_secrets
 from pytikv.backup.format import manifests, parts
 from pytikv.backup.format.manifests import MANIFEST, Manifest
-from pytikv.backup.job import Job
+from pytikv.backup.job import Piece
 from tests.backup.test_formats import PART, PLAN
 
 
@@ -207,7 +207,8 @@ def test_spare_jobs_write_up_to_three_parts_while_the_next_is_read(monkeypatch, 
             yield parts.Block(end, [], [], [])
 
     place.write = write
-    written = Chains(place, PLAN, read, Job(jobs, None, None), None).complete([])
+    steps = Chains(place, PLAN.id, None, parts_ahead(jobs, 1)).steps(Piece(0, PLAN.regions[0], {}), read)
+    written = [step.result.part for step in steps if step.result]
     assert [part.span.end for part in written] == ends
     assert max(unwritten) <= ahead
     assert len(set(writers) - {threading.current_thread()}) == ahead

@@ -244,7 +244,7 @@ def test_an_export_of_a_table_holds_the_same_barrier(data, tmp_path, monkeypatch
     "step", ["marking.Markers.change", "marking.Markers.remove", "reader.HeldBarrier.__exit__", "writer.Writer.write"]
 )
 def test_an_error_after_the_first_change_never_says_that_nothing_was_written(data, monkeypatch, step):
-    def fail(*args):
+    def fail(*args, **options):
         raise pytikv.InvalidArgument("refused")
 
     monkeypatch.setattr(f"pytikv.backup.store.{step}", fail)

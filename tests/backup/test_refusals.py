@@ -15,6 +15,7 @@ import zstandard
 
 import pytikv
 from pytikv.backup import BackupDamaged, BackupError, VerifyFailed, backup, copy, restore, unfinished, verify
+from pytikv.backup.markers import MARKER_PREFIX
 from tests.backup.conftest import Data, make_parts_small
 
 pytestmark = pytest.mark.usefixtures("small_parts")
@@ -67,7 +68,7 @@ def test_a_flipped_bit_in_a_part(data, saved):
     part.write_bytes(good[:50] + bytes([good[50] ^ 1]) + good[51:])
     target = refused(data, saved, f"{part.name} is damaged: its SHA-256 is wrong")
     first = json.loads((saved / "manifest.json").read_bytes())["content"]["parts"][0]
-    assert len(data.txn(target)) == first["pairs"] + len(unfinished(target))
+    assert sum(not key.startswith(MARKER_PREFIX) for key in data.txn(target)) == first["pairs"]
     part.write_bytes(good)
     assert restore(saved, target).continued
     verify(saved, target)

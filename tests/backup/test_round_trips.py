@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import dataclasses
-import functools
 import shutil
 import threading
 import time
@@ -268,7 +267,7 @@ def test_large_values_are_read_and_written_few_at_a_time(data, move):
     assert max(map(int.__sub__, sizes[1:], sizes)) < 7_000_000 + 2 * parts.BLOCK_BYTES
 
 
-def test_the_rate_is_kept_and_progress_tells_the_time_left(data, folder, monkeypatch):
+def test_verify_keeps_the_rate_and_tells_the_time_left(data, folder, monkeypatch):
     clock = [0.0]
 
     class Waits(threading.Event):
@@ -281,13 +280,12 @@ def test_the_rate_is_kept_and_progress_tells_the_time_left(data, folder, monkeyp
     source = data.new()
     data.put(source, {bytes([n]): b"x" * 99 for n in range(200)})
     seen = []
-    for run in (functools.partial(backup, source), verify):
-        assert all(each.seconds_left is None for each in seen)
-        seen.clear()
-        report = run(
-            folder, kind="txn", rate=1000, jobs=1, on_progress=lambda now: seen.append(dataclasses.replace(now))
-        )
-        assert (report.seconds, report.rate) == pytest.approx((20, 1000))
+    monkeypatch.setattr(parts, "BLOCK_PAIRS", 2)
+    backup(source, folder, kind="txn", on_progress=lambda now: seen.append(now.seconds_left))
+    assert set(seen) == {None}
+    seen.clear()
+    report = verify(folder, rate=1000, jobs=1, on_progress=lambda now: seen.append(dataclasses.replace(now)))
+    assert (report.seconds, report.rate) == pytest.approx((20, 1000))
     half = next(each for each in seen if each.pairs >= 100)
     assert half.seconds_left == pytest.approx(10, rel=0.1)
 

@@ -14,13 +14,14 @@ from pytikv.backup.follow import following, other_writers
 from pytikv.backup.follow.mirror import Mirror
 from pytikv.backup.follow.notes import FollowerNote, Standing
 from pytikv.backup.follow.steps import Step
+from pytikv.backup.format import parts
 from pytikv.backup.format.parts import Block
 from pytikv.backup.job import Job
 from pytikv.backup.markers import MARKER_PREFIX, Event
 from pytikv.backup.plan.entry import Entry
 from pytikv.backup.plan.requests import Scope
 from pytikv.backup.spans import Span
-from pytikv.backup.store import clocks, comparing, occupancy, reader, writer
+from pytikv.backup.store import blocks, clocks, comparing, occupancy, reader, writer
 from pytikv.backup.store.marking import Markers
 from pytikv.backup.store.stores import open_store, patiently
 from pytikv.errors import CommitUndetermined, InvalidArgument, TikvError, UnsupportedByServer
@@ -38,6 +39,10 @@ MARKER = Unfinished("copy", "source", [TXN], "id", run="first")
 def store(request, data):
     with open_store(data.new(getattr(request, "param", "")), must_exist=True) as opened:
         yield opened
+
+
+def write(run, span, given):
+    run.write(lambda out, stores, piece: out.steps(stores[0], piece, given), [(span, None)])
 
 
 def job(jobs=1, rate=None):
@@ -162,9 +167,9 @@ def test_a_key_that_changes_all_the_time_is_saved_with_its_last_value_and_expiry
 )
 def test_expiry_times_may_shift_by_30_seconds_and_expired_keys_be_gone(clock, saved, found, problem):
     clock.install(comparing, at=1000)
-    blocks = [] if found is None else [Block(b"", [b"k"], [b"v"], [found])]
+    stored = [] if found is None else [Block(b"", [b"k"], [b"v"], [found])]
     assert (
-        dict(comparing.differences(Block(b"", [b"k"], [b"v"], [saved]), blocks, "backup", "store")).get(b"k") == problem
+        dict(comparing.differences(Block(b"", [b"k"], [b"v"], [saved]), stored, "backup", "store")).get(b"k") == problem
     )
 
 
@@ -184,13 +189,15 @@ def test_of_two_written_raw_keys_only_the_expired_ones_may_be_gone(store, clock,
 
 
 def test_raw_pairs_are_written_with_the_time_that_they_have_left(store, clock):
-    clock.install(writer, occupancy, at=1000)
+    clock.install(writer, blocks, occupancy, at=1000)
     work = job(8)
     run = writer.Writer(store, Entry(replace(MARKER, spans=[RAW]), continues=False), work)
     with run.finishing():
         run.begin(None, [])
-        run.write(
-            RAW, [Block(b"c", [b"a", b"b"], [b"v"] * 2, [1, 0]), Block(b"", [b"c", b"d"], [b"v"] * 2, [1000, 9000])]
+        write(
+            run,
+            RAW,
+            [Block(b"c", [b"a", b"b"], [b"v"] * 2, [1, 0]), Block(b"", [b"c", b"d"], [b"v"] * 2, [1000, 9000])],
         )
     assert store.raw.batch_get_ttl([b"a", b"b", b"c", b"d"]) == {b"b": None, b"d": pytest.approx(8000, abs=500)}
     assert (work.report.raw_pairs, work.report.expired, run.marker.expiring, run.marker.payload) == (2, 2, 1, 4)
@@ -214,7 +221,7 @@ def test_progress_is_saved_once_a_second_and_when_the_run_stops(store, clock):
     with contextlib.suppress(KeyboardInterrupt), run.finishing():
         run.begin(None, [])
         for key in (b"a", b"b", b"c", b"d"):
-            run.write(Span("txn", key, key + b"z"), [Block(key + b"z", [key], [b"v"], [])])
+            write(run, Span("txn", key, key + b"z"), [Block(key + b"z", [key], [b"v"], [])])
             saved += [marker.txn_pairs for marker in Markers(store, [TXN]).find()]
             clock.sleep(0.5)
         raise KeyboardInterrupt
@@ -223,11 +230,12 @@ def test_progress_is_saved_once_a_second_and_when_the_run_stops(store, clock):
 
 
 def test_a_large_value_gets_a_transaction_of_its_own(store, monkeypatch):
-    monkeypatch.setattr(writer, "PAGE_BYTES", 6)
+    monkeypatch.setattr(blocks, "PAGE_BYTES", 6)
+    monkeypatch.setattr(parts, "BLOCK_BYTES", 6)
     run = writer.Writer(store, Entry(MARKER, continues=False), job())
     run.begin(None, [])
-    blocks = [Block(b"d", [b"a", b"b", b"c"], [b"v"] * 3, []), Block(b"", [b"d", b"e", b"f"], [b"v", b"v", b"vv"], [])]
-    run.write(TXN, blocks)
+    both = [Block(b"d", [b"a", b"b", b"c"], [b"v"] * 3, []), Block(b"", [b"d", b"e", b"f"], [b"v", b"v", b"vv"], [])]
+    write(run, TXN, both)
     a, b, c, d, e, f = (store.txn.mvcc(bytes([key])).versions[0].commit_ts for key in b"abcdef")
     assert a == b == c < d == e < f
 

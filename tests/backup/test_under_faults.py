@@ -121,8 +121,8 @@ from pytikv.backup.store import reader
 from pytikv.backup.store import writer
 from pytikv.tools.cli import main
 parts.PART_BYTES, parts.BLOCK_PAIRS, writer.SAVE_EVERY_S = 600, 8, 0.005
-advance = job.Job.advance
-job.Job.advance = lambda self, kind, pairs, size: (pairs and os.write(1, b"."), advance(self, kind, pairs, size))
+count = job.Job.count
+job.Job.count = lambda self, kind, pairs, size: (pairs and os.write(1, b"."), count(self, kind, pairs, size))
 main()
 """
 

@@ -1,4 +1,7 @@
-"""Runs the tasks of a backup, restore, verify or copy in threads, limits their rate and counts their progress."""
+"""One run of a backup, restore, verify or copy: its limits and its report.
+
+`store/passes.py` has the data moved, as a job of `pytikv.jobs`. The threads of `Job.run` only compare and read files.
+"""
 
 from __future__ import annotations
 
@@ -8,8 +11,8 @@ import logging
 import math
 import threading
 from collections.abc import Callable, Iterable, Sequence
-from concurrent.futures import FIRST_EXCEPTION, ThreadPoolExecutor, wait
-from typing import Final, NamedTuple, TypeVar
+from concurrent.futures import FIRST_EXCEPTION, Executor, ThreadPoolExecutor, wait
+from typing import Any, Final, NamedTuple, TypeVar
 
 from pytikv._pickles import loads_older_pickles
 from pytikv.backup.format.manifests import File
@@ -17,6 +20,7 @@ from pytikv.backup.format.parts import Part
 from pytikv.backup.spans import Kind, Span
 from pytikv.client.arguments import check_count
 from pytikv.errors import InvalidArgument, WrongType
+from pytikv.jobs.crews import check_executor
 from pytikv.rt.clock import monotonic
 from pytikv.types import Timestamp
 
@@ -131,6 +135,25 @@ def _amount(parts: Sequence[Part]) -> Amount:
     return Amount(sum(part.pairs for part in parts), sum(part.payload for part in parts))
 
 
+class Piece(NamedTuple):
+    """What a pass is to do: `span` is what is left of the piece `number`, after so many `steps` with a `rest`."""
+
+    number: int
+    span: Span
+    detail: Any = None
+    steps: int = 0
+
+
+class Step(NamedTuple):
+    """What a pass has done to a block. From `rest` on, another process could go on. `result` is for the caller."""
+
+    kind: Kind
+    pairs: int
+    size: int
+    rest: Span | None = None
+    result: Any = None
+
+
 class _Stopped(Exception):
     """Ends a task because another task failed."""
 
@@ -138,7 +161,10 @@ class _Stopped(Exception):
 class Job:
     """One run. Raises InvalidArgument and WrongType for the arguments that all four operations share."""
 
-    def __init__(self, jobs: int, rate: float | None, on_progress: OnProgress | None) -> None:
+    def __init__(
+        self, jobs: int, rate: float | None, on_progress: OnProgress | None, executor: Executor | None = None
+    ) -> None:
+        self.executor = check_executor(executor)
         self.jobs = check_count("jobs", jobs, low=1, high=64)
         if rate is not None and (isinstance(rate, bool) or not isinstance(rate, (int, float))):
             raise WrongType(f"rate must be a number of bytes per second, not {type(rate).__name__}")
@@ -156,6 +182,10 @@ class Job:
         self._stop = threading.Event()
         self._began = self._expected_at = self._free_at = monotonic()
         self._moved = Amount()
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        # A worker needs only the limits.
+        return Job, (self.jobs, self.rate, None)
 
     def describe(self, ts: int | None, files: Sequence[Part | File]) -> None:
         """Put the timestamp and the parts of a backup into the report."""
@@ -199,23 +229,29 @@ class Job:
                 due = now + STEP_EVERY_S
                 self._on_progress(dataclasses.replace(self.report, step=name, step_pairs=done.pairs, seconds_left=None))
 
-        step = Job(self.jobs, None, show)
+        step = Job(self.jobs, None, show, self.executor)
         step.check = self.check
         return step
 
-    def advance(self, kind: Kind, pairs: int, size: int) -> None:
-        """Count work that a task has done, then wait as long as the rate requires."""
+    def count(self, kind: Kind, pairs: int, size: int) -> None:
+        """Count work that is done, and report it."""
         self.check()
         with self._lock:
             self.report.add(kind, pairs, size)
             self._moved = Amount(self._moved.pairs + pairs, self._moved.size + size)
-            now = self._measure()
+            self._measure()
+            if self._on_progress is not None and not self._stop.is_set():
+                self._on_progress(self.report)
+
+    def advance(self, kind: Kind, pairs: int, size: int) -> None:
+        """Count work that a task of `run` has done, then wait as long as the rate requires."""
+        self.count(kind, pairs, size)
+        with self._lock:
+            now = monotonic()
             if self.rate is not None:
                 # After a pause, the tasks may catch up on one second at most.
                 self._free_at = max(self._free_at, now - 1) + size / self.rate
             pause = self._free_at - now
-            if self._on_progress is not None and not self._stop.is_set():
-                self._on_progress(self.report)
         if self._stop.wait(max(pause, 0)):
             raise _Stopped
 

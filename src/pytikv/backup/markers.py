@@ -132,6 +132,11 @@ def hash_of(spans: Sequence[Span]) -> bytes:
     return hashlib.sha256(msgspec.json.encode(spans)).hexdigest()[:16].encode()
 
 
+def job_name(marker: Unfinished) -> str:
+    """Return the name of a run among the jobs of its target."""
+    return f"{marker.operation}:{hash_of(marker.spans)[:8].decode()}"
+
+
 def state_of(marker: Unfinished | None) -> State:
     """Return the state that the stored fields stand for."""
     if marker is None:

@@ -27,10 +27,16 @@ def confirm_version(client: RawClient | TransactionClient) -> None:
 
 def scan_pages(
     view: RawClient | Snapshot, start: bytes, end: bytes, limit: int | None, batch_size: BatchSize
-) -> Callable[[], list[Pair]]:
+) -> Callable[[], Sequence[Pair]]:
     """Return a function that returns the next page of a scan. The function may be called again after an error."""
     pages = view._core._scan(start, end, limit, False, False, batch_size)
-    return lambda: list(view._rt.run(pages.next_page()))
+    return lambda: view._rt.run(pages.next_page())
+
+
+def put_all(txn: Transaction, pairs: Mapping[bytes, bytes]) -> None:
+    """Like `batch_put`, for keys and values that are known to be bytes, so that no pair is looked at alone."""
+    if not txn._core._write_at_once(pairs):
+        txn.batch_put(pairs)
 
 
 def last_restore(snapshot: Snapshot, ranges: Sequence[tuple[bytes, bytes]]) -> int:

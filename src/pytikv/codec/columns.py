@@ -68,6 +68,13 @@ class Pairs(Sequence[tuple[bytes, bytes]]):
         )
 
 
+def keys_of(pairs: Sequence[tuple[bytes, bytes]]) -> list[bytes]:
+    """Return the keys of some pairs. For `Pairs`, no tuple is made."""
+    if isinstance(pairs, Pairs):
+        return list(map(itemgetter(slice(pairs._prefix_size, None)), pairs._columns.keys[:]))
+    return [key for key, _ in pairs]
+
+
 def values_of(pairs: Sequence[tuple[bytes, bytes]]) -> Sequence[bytes]:
     """Return the values of some pairs. For `Pairs`, no key or tuple is made."""
     if isinstance(pairs, Pairs):

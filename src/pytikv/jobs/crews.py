@@ -22,6 +22,7 @@ from pytikv.jobs import worker
 from pytikv.jobs.errors import WorkerFailed
 from pytikv.jobs.parts import Part
 from pytikv.jobs.turns import Ended, Order, Turn, Work
+from pytikv.rt.caller import CallerRuntime
 from pytikv.rt.interface import Runtime
 from pytikv.rt.shared import SharedFuture
 
@@ -80,9 +81,8 @@ class _Caller:
 class _Pool:
     """Submits each turn to an executor, by calling `task`."""
 
-    lanes = _LANES
-
-    def __init__(self, rt: Runtime, task: Callable[[Order], Future[Ended]], writes: bool) -> None:
+    def __init__(self, rt: Runtime, task: Callable[[Order], Future[Ended]], writes: bool, lanes: int = _LANES) -> None:
+        self.lanes = lanes
         self._rt = rt
         self._task = task
         self._writes = writes
@@ -171,11 +171,13 @@ async def hired(
         yield _Caller(rt, clients, work, jobs)
         return
     async with contextlib.AsyncExitStack() as stack:
+        lanes = _LANES
         if executor is None:
+            lanes = jobs
             executor = stack.enter_context(ThreadPoolExecutor(jobs, "pytikv-job"))
         if shares_memory(executor):
             shared = [await rt.run_blocking(stack.enter_context, blocking_client(one)) for one in clients]
-            pool = _Pool(rt, _in_thread(executor, shared, work), writes)
+            pool = _Pool(rt, _in_thread(executor, shared, work), writes, lanes)
             stack.push_async_callback(pool.end)
         else:
             parcel = worker.pack(executor, clients, work)
@@ -204,3 +206,10 @@ async def check_workers(rt: Runtime, clients: Sequence[Any], executor: Executor 
     if executor is not None:
         async with hired(rt, clients, needed, executor, 1, writes=False):
             pass
+
+
+def check_workers_blocking(clients: Sequence[Any], executor: Executor | None, needed: Any) -> None:
+    """Like `check_workers`, for blocking clients."""
+    if executor is not None:
+        with contextlib.closing(CallerRuntime()) as rt:
+            rt.run(check_workers(rt, clients, executor, needed))

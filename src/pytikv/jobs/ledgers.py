@@ -138,7 +138,8 @@ class FileLedger(MemoryLedger):
         """Replace the file."""
         draft = self._path.with_name(self._path.name + ".new")
         with draft.open("w", encoding="utf-8") as file:
-            file.writelines(json.dumps(one.to_json()) + "\n" for one in (state.record, *state.parts))
+            file.write(json.dumps(state.record.to_json()) + "\n")
+            file.writelines(json.dumps(part.to_json()) + "\n" for part in state.parts)
             file.flush()
             os.fsync(file.fileno())
         draft.replace(self._path)

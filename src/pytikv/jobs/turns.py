@@ -95,7 +95,8 @@ class Turn:
 
 Work = Callable[[Turn], Awaitable[None] | None]
 """A coroutine function or a blocking one, such as a bound method. For other processes it must be picklable, and must
-not hold a client. A worker unpickles it once, and its threads may share it."""
+not hold a client. A worker unpickles it once, and its threads may share it. If it is a context manager,
+the worker keeps it entered for as long as its clients are open."""
 
 
 def check_rate(rate: object, unit: str) -> float | None:

@@ -85,6 +85,9 @@ class _Unpacked:
     def __init__(self, pickled: bytes) -> None:
         try:
             addresses, self.work = pickle.loads(pickled)
+        except TikvError as error:
+            error.add_note("This error is from a worker of the executor, which must reach the files of the job.")
+            raise
         except Exception as error:
             raise InvalidArgument(
                 f"a worker cannot load the job ({type(error).__name__}: {error}): it needs the same modules as the "
@@ -92,6 +95,8 @@ class _Unpacked:
             ) from error
         with contextlib.ExitStack() as stack:
             self.clients = [stack.enter_context(_connect(address)) for address in addresses]
+            if isinstance(self.work, contextlib.AbstractContextManager):
+                stack.enter_context(self.work)
             self._stack = stack.pop_all()
         self.turns = 0
         self.timer: threading.Timer | None = None

@@ -21,6 +21,15 @@ def parse_duration(text: str) -> float | None:
     return sum(float(number) * _UNITS_S[unit] for number, unit in parts)
 
 
+def parse_rate(text: str) -> float | None:
+    """Read a number per second, such as `5000`, `500kB` or `20MiB/s`. Return None for any other text."""
+    match = re.fullmatch(r"(\d+(?:\.\d+)?) ?(?:([kmg])(i?))?b?(?:/s)?", text.strip(), re.IGNORECASE)
+    if match is None:
+        return None
+    power = "kmg".index(match[2].lower()) + 1 if match[2] else 0
+    return float(match[1]) * float(1024 if match[3] else 1000) ** power
+
+
 def size_text(size_bytes: float) -> str:
     """Format a number of bytes, in powers of 1000.
 

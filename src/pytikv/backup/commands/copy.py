@@ -5,21 +5,27 @@ from __future__ import annotations
 import contextlib
 import hashlib
 import time
+from collections.abc import Sequence
+from concurrent.futures import Executor
+from functools import partial
+from itertools import repeat
 
 from pytikv.backup.errors import BackupError, ChangesLost
 from pytikv.backup.follow.following import Follower
 from pytikv.backup.follow.mirror import Mirror
 from pytikv.backup.follow_options import Follow, follow_options
-from pytikv.backup.job import Job, OnProgress, Report, logger, warn
+from pytikv.backup.job import Job, OnProgress, Piece, Report, logger, warn
 from pytikv.backup.markers import State, Unfinished, state_of
 from pytikv.backup.moments import show
 from pytikv.backup.plan.entry import Entry, judge_age, plan_copy
 from pytikv.backup.plan.requests import JOBS, Scope
 from pytikv.backup.plan.table_search import all_tables, lost_sequences, refuse_cut_tables
 from pytikv.backup.spans import Kind, Span, of_kind
+from pytikv.backup.store.blocks import BlockWriter
 from pytikv.backup.store.clocks import wait_for_clock
 from pytikv.backup.store.marking import Markers
 from pytikv.backup.store.occupancy import observe_target
+from pytikv.backup.store.passes import Steps, try_workers
 from pytikv.backup.store.reader import Reader, copying
 from pytikv.backup.store.references import References
 from pytikv.backup.store.stores import Store, open_store
@@ -45,6 +51,7 @@ def copy(
     replace: bool = False,
     allow_old: bool = False,
     follow: bool | Follow = False,
+    executor: Executor | None = None,
 ) -> Report:
     """Copy a keyspace into another keyspace, like `backup` and `restore` without files.
 
@@ -60,7 +67,7 @@ def copy(
     options = follow_options(follow)
     check_flag("replace", replace)
     check_flag("allow_old", allow_old)
-    job = Job(jobs, rate, on_progress)
+    job = Job(jobs, rate, on_progress, executor)
     with contextlib.ExitStack() as stack:
         origin = stack.enter_context(open_store(source, must_exist=True))
         follower = None if options is None else Follower(origin, scope, options, job)
@@ -98,6 +105,7 @@ def _warn_of_sequences(origin: Store, spans: list[Span]) -> None:
 
 def _copy_snapshot(origin: Store, store: Store, entry: Entry, follower: Follower | None, job: Job) -> Unfinished:
     """Write the source's data at one timestamp, and return the marker."""
+    try_workers(job, [store, origin])
     writer, spans = Writer(store, entry, job), entry.marker.spans
     tasks = [span for region in origin.regions(spans) for span in entry.left(region)]
     raw = of_kind("raw", tasks)
@@ -112,10 +120,15 @@ def _copy_snapshot(origin: Store, store: Store, entry: Entry, follower: Follower
         writer.begin(reader.ts, tasks)
         if follower and not entry.continues:
             follower.note.hold(ts)
-        job.run(lambda span: writer.write(span, reader.read(span)), tasks)
+        writer.write(partial(_copy_steps, reader.ts, job), zip(tasks, repeat(None)), sources=[origin])
         if follower:
             follower.note.hold(ts)
     return writer.marker
+
+
+def _copy_steps(ts: Timestamp | None, job: Job, blocks: BlockWriter, stores: Sequence[Store], piece: Piece) -> Steps:
+    target, origin = stores
+    return blocks.steps(target, piece, Reader(origin, [piece.span], ts, job).read(piece.span))
 
 
 def _follower_id(store: Store, marker: Unfinished) -> str:

@@ -4,12 +4,14 @@ from __future__ import annotations
 
 import contextlib
 from collections.abc import Iterator, Mapping, Sequence
+from concurrent.futures import Executor
+from functools import partial
 from typing import Any, Final, Literal
 
 from pytikv.backup.errors import BackupDamaged, PartsLost
 from pytikv.backup.folder.archives import Source
 from pytikv.backup.folder.folders import Folder
-from pytikv.backup.job import Job, OnProgress, Report, warn
+from pytikv.backup.job import Job, OnProgress, Piece, Report, Step, warn
 from pytikv.backup.moments import Moment
 from pytikv.backup.plan import restore_plan
 from pytikv.backup.plan.moment_plan import Choice, LogFacts, choose_moment, looks_for_begun
@@ -19,19 +21,23 @@ from pytikv.backup.plan.routes import Route, Task
 from pytikv.backup.plan.table_search import label, lost_sequences, refuse_cut_tables, table_at, tables_in
 from pytikv.backup.plan.tables import find_table, lost_indexes, places_in
 from pytikv.backup.spans import Kind, joined
+from pytikv.backup.store.blocks import BlockWriter
 from pytikv.backup.store.marking import unfinished
 from pytikv.backup.store.occupancy import observe_target
+from pytikv.backup.store.passes import Steps, run_pass, try_workers
 from pytikv.backup.store.references import References
 from pytikv.backup.store.reviews import Reviews
-from pytikv.backup.store.stores import Store, open_store
+from pytikv.backup.store.stores import LARGE_AT_ONCE, Store, open_store
 from pytikv.backup.store.tables import raise_sequences, write_catalogs
-from pytikv.backup.store.writer import FOR_DAMAGE, LARGE_AT_ONCE, Writer
+from pytikv.backup.store.writer import FOR_DAMAGE, Writer
 from pytikv.client.base import ConnectTarget
 from pytikv.model.upkeep.footprint import Footprint, Place
 
 _FOR_CUT_TABLE: Final = (
     "restore it with --table {name}, or add --allow-partial and then run `pytikv table check --tables MODULE --repair`"
 )
+_STRIPES: Final = 64
+"""The workers of an executor write at so many places at once, so that they load all stores."""
 _FOR_SEGMENT: Final = "add --skip-damaged to restore the later changes without those of this file"
 
 
@@ -55,11 +61,11 @@ def restore(
     identity: Location | None = None,
     allow_partial: bool = False,
     to: Moment | Literal["latest"] | None = None,
+    executor: Executor | None = None,
 ) -> Report:
     """Write a backup into a store that has no data in the backup's range. No program may use that range meanwhile.
 
-    A restore is not atomic. The function `unfinished` reports an incomplete restore, and repeating the call continues
-    that restore.
+    A restore is not atomic. The function `unfinished` reports an incomplete one, and the same call continues it.
 
     Args:
         source: The folder of the backup: a path, or a URL of fsspec.
@@ -81,6 +87,7 @@ def restore(
         identity: For an encrypted backup: the path of an age identity file, or the secret key itself.
         allow_partial: Restore a range although it has only a part of a table. That table then needs a repair.
         to: Restore this moment of the backup's log: a timestamp, a datetime with a zone, or "latest" for its end.
+        executor: Its workers write, in place of `jobs` threads. They must reach the store, the folder and `identity`.
 
     Raises:
         BackupDamaged: A file is missing or damaged. Nothing of a damaged part is written.
@@ -103,12 +110,12 @@ def restore(
         allow_partial=allow_partial,
         to=to,
     )
-    return run_restore(request, on_progress)
+    return run_restore(request, on_progress, executor)
 
 
-def run_restore(request: RestoreRequest, on_progress: OnProgress | None) -> Report:
+def run_restore(request: RestoreRequest, on_progress: OnProgress | None, executor: Executor | None = None) -> Report:
     """Carry out a request of `restore` or of the command line."""
-    job = Job(request.scope.jobs, request.scope.rate, on_progress)
+    job = Job(request.scope.jobs, request.scope.rate, on_progress, executor)
     with Folder(request.source, request.storage_options) as folder:
         return _restore_from(folder, request, job)
 
@@ -123,9 +130,10 @@ def _restore_from(folder: Folder, request: RestoreRequest, job: Job) -> Report:
             selection = _fit(selection, store, source)
             target = observe_target(store, selection.spans, [move.restored for move in selection.moves])
             plan = restore_plan.plan_restore(request, backup, selection, target)
+            try_workers(job, [store], [source, folder])
             writer = Writer(store, plan.entry, job)
             with _advising_on_damage(request):
-                _check(plan, source, writer, job)
+                _check(plan, source, store, writer, job)
             if target.identity != backup.manifest.plan.origin.identity:
                 _warn_of_sequences(selection, source)
             references = References(store, selection.spans, plan.moves)
@@ -196,20 +204,29 @@ def _fit(selection: Selection, store: Store, source: Source) -> Selection:
     return Selection([Route(span) for span in store.spans_to_write(selection.spans, source.has_data)])
 
 
-def _check(plan: RestorePlan, source: Source, writer: Writer, job: Job) -> None:
+def _check(plan: RestorePlan, source: Source, store: Store, writer: Writer, job: Job) -> None:
     """Do the checks that need the contents of parts."""
-
-    def check(task: Task) -> None:
-        # A part is checked as a whole before its first block.
-        next(source.read_task(task), None)
-        step.advance(task.span.kind, task.part.pairs, 0)
-
     writer.refuse_expiry(block for task in plan.tasks if task.part.expiring for block in source.read_task(task))
     writer.refuse_changes((task.span, source.read_task(task)) for task in plan.tasks)
     if plan.has_large_values:
         job.jobs = min(job.jobs, LARGE_AT_ONCE)
     step = job.step("reading the backup")
-    step.run(check, plan.checks)
+    pieces = [(task.span, task) for task in plan.checks]
+    run_pass(
+        step, [store], partial(_check_steps, source), pieces, source.skipped.update, opened=[source, source.folder]
+    )
+
+
+def _check_steps(source: Source, stores: Sequence[Store], piece: Piece) -> Steps:
+    task: Task = piece.detail
+    # A part is checked as a whole before its first block.
+    next(source.read_task(task), None)
+    yield Step(task.span.kind, task.part.pairs, 0, result=_skipped(source, task))
+
+
+def _skipped(source: Source, task: Task) -> dict[Task, str] | None:
+    """Return what the caller must add to its own `skipped`, which a worker does not share."""
+    return {task: source.skipped[task]} if task in source.skipped else None
 
 
 def _saved_tables(source: Source, selection: Selection) -> Iterator[Footprint]:
@@ -240,13 +257,30 @@ def _write(plan: RestorePlan, source: Source, writer: Writer, references: Refere
     # The parts do not tell how much a log adds.
     if not has_log:
         job.expect((task.part, task.source) for task in plan.tasks)
-    job.run(lambda task: writer.write(task.span, source.read_task(task)), restore_plan.spread(plan.tasks, job.jobs))
-    for task in plan.tasks:
-        if task in source.skipped:
-            writer.write_remains(task.span, source.read_log(task))
+    tasks = restore_plan.spread(plan.tasks, job.jobs if job.executor is None else _STRIPES)
+    pieces = [(task.span, task) for task in tasks]
+    size = sum(part.payload for part in {task.part for task in tasks})
+    steps = partial(_write_steps, source)
+    writer.write(steps, pieces, source.skipped.update, opened=[source, source.folder], size=size)
+    for task in _skipped_writes(plan, source):
+        writer.write_remains(task.span, source.read_log(task))
     references.lose(_lost_tables(plan, source), is_any=bool(source.unknown))
     for key, value in write_catalogs(writer, plan.moves, references):
         job.report.add("txn", 1, len(key) + len(value))
+
+
+def _write_steps(source: Source, blocks: BlockWriter, stores: Sequence[Store], piece: Piece) -> Steps:
+    task: Task = piece.detail._replace(span=piece.span)
+    yield from blocks.steps(stores[0], piece, source.read_task(task))
+    if (skipped := _skipped(source, task)) is not None:
+        yield Step(task.span.kind, 0, 0, result=skipped)
+
+
+def _skipped_writes(plan: RestorePlan, source: Source) -> list[Task]:
+    """Return the tasks of the plan that were skipped, or their rests if a worker found the damage half-way."""
+    ends = {(task.part, task.route, task.span.end) for task in plan.tasks}
+    skipped = [task for task in source.skipped if (task.part, task.route, task.span.end) in ends]
+    return sorted(skipped, key=lambda task: task.span)
 
 
 def _lost_tables(plan: RestorePlan, source: Source) -> list[Place]:

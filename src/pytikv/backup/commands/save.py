@@ -11,14 +11,16 @@ import dataclasses
 import datetime
 import hashlib
 import uuid
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
+from concurrent.futures import Executor
+from functools import partial
 from typing import Any, Literal
 
 from msgspec.structs import replace
 
 from pytikv._version import __version__
 from pytikv.backup.errors import BackupError
-from pytikv.backup.folder.chains import Chains
+from pytikv.backup.folder.chains import Chains, Link, found_by_region, parts_ahead
 from pytikv.backup.folder.claims import Claim
 from pytikv.backup.folder.documents import read_outline
 from pytikv.backup.folder.encryption import Recipients
@@ -29,14 +31,15 @@ from pytikv.backup.follow_options import Follow, follow_options
 from pytikv.backup.format import logs, manifests
 from pytikv.backup.format.manifests import MANIFEST, PLAN, Manifest, Plan
 from pytikv.backup.format.parts import Part
-from pytikv.backup.job import Job, OnProgress, Report, logger, warn
+from pytikv.backup.job import Job, OnProgress, Piece, Report, logger, warn
 from pytikv.backup.moments import Moment, to_timestamp
 from pytikv.backup.plan.backup_plan import log_start, plan_to_continue
 from pytikv.backup.plan.requests import JOBS, Location, Scope
 from pytikv.backup.plan.table_search import lost_sequences, refuse_cut_tables
 from pytikv.backup.spans import Kind, Span
 from pytikv.backup.store import clocks
-from pytikv.backup.store.reader import copying
+from pytikv.backup.store.passes import Steps, run_pass, try_workers
+from pytikv.backup.store.reader import Reader, copying
 from pytikv.backup.store.stores import Store, open_store
 from pytikv.client.base import ConnectTarget
 from pytikv.errors import InvalidArgument, SnapshotTooOld
@@ -59,6 +62,7 @@ def backup(
     at: Moment | None = None,
     encrypt_to: str | Iterable[str] | None = None,
     follow: bool | Follow = False,
+    executor: Executor | None = None,
 ) -> Report:
     """Save a keyspace while programs use it: transactional data at one timestamp, raw data with its expiry times.
 
@@ -83,6 +87,7 @@ def backup(
         encrypt_to: Public keys of age or SSH, each of whose identities decrypts the backup. Needs the extra `age`.
         follow: After the full backup, keep writing the commits into the folder's log, for `restore(to=...)`. The call
             returns after `Follow.stop`, and the same call continues the log. Raw data is refused without `kind="txn"`.
+        executor: Its workers save the regions, in place of `jobs` threads. They must reach the store and the folder.
 
     Raises:
         BackupError: The folder holds something else or cannot be written, another backup has taken it over, or the
@@ -90,11 +95,10 @@ def backup(
         ChangesLost: The log cannot go on without a gap. Begin a new backup.
         SnapshotTooOld: Garbage collection has passed the backup's timestamp. Start over, or choose a later `at`.
     """
-    named = None if kind == "auto" else kind
-    scope = Scope(prefix=prefix, start=start, end=end, kind=named, rate=rate, jobs=jobs)
+    scope = Scope(prefix=prefix, start=start, end=end, kind=None if kind == "auto" else kind, rate=rate, jobs=jobs)
     options = follow_options(follow)
     ts = None if at is None else to_timestamp(at)
-    job = Job(jobs, rate, on_progress)
+    job = Job(jobs, rate, on_progress, executor)
     recipients = None if encrypt_to is None else Recipients(encrypt_to)
     with contextlib.ExitStack() as stack:
         folder = stack.enter_context(Folder(destination, storage_options))
@@ -116,6 +120,7 @@ def backup(
 
 def _save(run: _Run, at: Timestamp | None, *, start_over: bool) -> None:
     """Make the full backup, and warn of what it lacks."""
+    try_workers(run.job, [run.source], [run.folder])
     _warn_of_cut_tables(run.source, run.spans)
     parts = run.save(at, start_over=start_over)
     if not run.job.report.pairs:
@@ -181,6 +186,11 @@ def _now(precision: str) -> str:
     return datetime.datetime.now(datetime.UTC).isoformat(timespec=precision)
 
 
+def _save_steps(chains: Chains, ts: int | None, job: Job, stores: Sequence[Store], piece: Piece) -> Steps:
+    reader = Reader(stores[0], [piece.span], None if ts is None else Timestamp(ts), job)
+    return chains.steps(piece, reader.read)
+
+
 @dataclasses.dataclass
 class _Run:
     """One run of a backup. Raises BackupError if the folder cannot take it."""
@@ -199,23 +209,41 @@ class _Run:
         """Complete the backup, and return its parts."""
         plan = self._to_continue(at) if self._claim.is_used and not start_over else None
         self.job.report.continued = plan is not None
-        encrypt = self.recipients.encrypt if self.recipients else None
         try:
             with copying(self.source, self.spans, "backup", plan.ts if plan else at, self.job) as reader:
                 if plan is None:
                     plan = self._begin(reader.ts)
                 else:
                     self._resume(plan)
-                parts = Chains(self.folder, plan, reader.read, self.job, encrypt).complete(self._claim.parts)
+                parts = self._complete(plan)
                 if self.follower is not None:
                     self.follower.note.hold(plan.ts or 0)
         except SnapshotTooOld as error:
             if at is None:
                 raise
             raise clocks.collected(self.source, at, has_begun=self._claim.is_used or plan is not None) from error
+        if self.job.executor is not None:
+            self._claim.remove_drafts(parts)
         self._claim.finish(self._encode(Manifest(plan, parts, _now("microseconds"))), parts)
         self.job.describe(plan.ts, parts)
         return parts
+
+    def _complete(self, plan: Plan) -> list[Part]:
+        """Write what the folder does not hold yet. Return all parts in order."""
+
+        def add(link: Link) -> None:
+            by_region[link.region].append(link.part)
+            if not link.is_new:
+                job.report.add(link.part.span.kind, link.part.pairs, link.part.payload)
+
+        job, found = self.job, found_by_region(self._claim.parts)
+        by_region: list[list[Part]] = [[] for _ in plan.regions]
+        encrypt = self.recipients.encrypt if self.recipients else None
+        ahead = parts_ahead(job.jobs, len(plan.regions)) if job.executor is None else 0
+        steps = partial(_save_steps, Chains(self.folder, plan.id, encrypt, ahead), plan.ts, job)
+        pieces = [(region, found.get(number, {})) for number, region in enumerate(plan.regions)]
+        run_pass(job, [self.source], steps, pieces, add, opened=[self.folder])
+        return [part for chain in by_region for part in chain]
 
     def _to_continue(self, at: Timestamp | None) -> Plan | None:
         """Return the plan of the unfinished backup, or None if it must begin again. Raises BackupError."""

@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import contextlib
 import functools
 from collections.abc import Iterator
+from typing import Any
 
 from msgspec.structs import replace
 
@@ -21,7 +23,7 @@ from pytikv.backup.format.parts import Block, Cipher, Part, as_damage, unpack
 from pytikv.backup.job import Job, logger
 from pytikv.backup.moments import show
 from pytikv.backup.plan.moment_plan import LogFacts
-from pytikv.backup.plan.requests import Location
+from pytikv.backup.plan.requests import JOBS, Location
 from pytikv.backup.plan.routes import PartIndex, Task
 from pytikv.backup.spans import Span
 from pytikv.client.pages import Pair
@@ -201,9 +203,14 @@ class Source(Archive):
 
     def __init__(self, folder: Folder, identity: Location | None, job: Job, *, skip_damaged: bool) -> None:
         super().__init__(folder, identity, job, skip_damaged=skip_damaged)
+        self._identity = identity
         self.skipped: dict[Task, str] = {}
         self._index = PartIndex(self.parts)
         self._last: tuple[Part, list[Block] | str] | None = None
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        moment = None if self.overlay is None else self.ts
+        return _open_again, (self.folder, self._identity, self.skip_damaged, self.plan.id, moment)
 
     def read_task(self, task: Task) -> Iterator[Block]:
         """Iterate over the blocks of a task. Raises BackupDamaged before the first one."""
@@ -267,3 +274,19 @@ class Source(Archive):
         if isinstance(self._last[1], str):
             raise BackupDamaged(self._last[1])
         return self._last[1]
+
+
+def _open_again(
+    folder: Folder, identity: Location | None, skip_damaged: bool, backup_id: str, ts: int | None
+) -> Source:
+    """Open the backup of a restore in a worker, which reads the log up to `ts` for itself."""
+    with contextlib.ExitStack() as undo:
+        undo.callback(folder.close)
+        source = Source(folder, identity, Job(JOBS, None, None), skip_damaged=skip_damaged)
+        undo.callback(source.close)
+        if source.plan.id != backup_id or (ts is not None and (source.log is None or source.log.end < ts)):
+            raise BackupError(f"{folder} does not hold the backup that is being restored")
+        if ts is not None:
+            source.move_to(ts)
+        undo.pop_all()
+    return source

@@ -1,109 +1,125 @@
 """Writes each region of a plan as a chain of parts.
 
-A run that continues checks the parts that exist, and reads on where each chain ends.
+The parts are the positions of a backup. A run that continues checks those that exist, and reads on where a chain ends.
 """
 
 from __future__ import annotations
 
-from collections import defaultdict, deque
-from collections.abc import Callable, Iterable, Iterator, Mapping
+import contextlib
+from collections import deque
+from collections.abc import Callable, Generator, Iterable, Iterator, Mapping, Sequence
 from concurrent.futures import Future, ThreadPoolExecutor
-from typing import Final
+from typing import Any, Final, NamedTuple
 
-from pytikv.backup.errors import BackupDamaged
+from pytikv.backup.errors import BackupDamaged, BackupError
 from pytikv.backup.folder.folders import Folder
-from pytikv.backup.format.manifests import Plan
+from pytikv.backup.format.manifests import PLAN
 from pytikv.backup.format.parts import MAX_PART_BYTES, Block, Cipher, Part, PartBuilder, stem_of, unpack
-from pytikv.backup.job import Job
-from pytikv.backup.spans import Span
+from pytikv.backup.job import Piece, Step
+from pytikv.backup.spans import Kind, Span
 
 ReadSpan = Callable[[Span], Iterator[Block]]
 """Iterates over the blocks of a span of the source."""
+Found = Mapping[str, Sequence[str]]
+"""The files that earlier runs have left of one region, by their names without the hash."""
 
 _MAX_AHEAD: Final = 3
 
 
-class Chains:
-    """The parts of each region of a plan, by the region's position."""
+class Link(NamedTuple):
+    """The result of a step: the next part of a region. `is_new` is false if an earlier run has written it."""
 
-    def __init__(self, folder: Folder, plan: Plan, read: ReadSpan, job: Job, encrypt: Cipher | None) -> None:
-        self._folder = folder
-        self._plan = plan
-        self._read_span = read
-        self._job = job
-        self._encrypt = encrypt
-        self._parts: list[list[Part]] = [[] for _ in plan.regions]
+    region: int
+    part: Part
+    is_new: bool
 
-    def complete(self, names: Iterable[str]) -> list[Part]:
-        """Write what the files `names` do not hold yet. Return all parts in order."""
-        by_stem: dict[str, list[str]] = defaultdict(list)
-        for name in sorted(names):
-            by_stem[stem_of(name)].append(name)
-        regions = range(len(self._parts))
-        if by_stem:
-            self._job.run(lambda region: self._adopt(region, by_stem), regions)
-        for part in self._all():
-            self._job.report.add(part.span.kind, part.pairs, part.payload)
-        left = [(region, rest) for region in regions if (rest := self._rest(region))]
-        # Jobs that have no region of their own compress and write parts, while the next parts are read.
-        ahead = min(self._job.jobs // max(len(left), 1) - 1, _MAX_AHEAD)
-        self._job.run(lambda task: self._extend(*task, ahead), left)
-        return self._all()
 
-    def _all(self) -> list[Part]:
-        return [part for chain in self._parts for part in chain]
+def found_by_region(names: Iterable[str]) -> dict[int, Found]:
+    """Sort the names of parts by the positions of their regions in the plan."""
+    found: dict[int, dict[str, list[str]]] = {}
+    for name in sorted(names):
+        region = name.split("-")[1]
+        if name.endswith(".zst") and region.isdecimal():
+            found.setdefault(int(region), {}).setdefault(stem_of(name), []).append(name)
+    return dict(found)
 
-    def _stem(self, region: int, number: int) -> str:
-        return f"{self._plan.regions[region].kind}-{region:06}-{number:06}"
 
-    def _rest(self, region: int) -> Span | None:
-        span, chain = self._plan.regions[region], self._parts[region]
-        if not chain:
-            return span
-        return span.after(chain[-1].span.end)
+def parts_ahead(jobs: int, regions: int) -> int:
+    """Jobs that have no region of their own compress and write parts, while the next parts are read."""
+    return max(min(jobs // max(regions, 1) - 1, _MAX_AHEAD), 0)
 
-    def _adopt(self, region: int, by_stem: Mapping[str, list[str]]) -> None:
-        """Add the sound parts of earlier runs to a chain, as far as they follow each other."""
-        while (rest := self._rest(region)) is not None:
-            names = by_stem.get(self._stem(region, len(self._parts[region])), ())
-            sound = filter(None, map(self._examine, names))
-            part = next((part for part in sound if part.span.start == rest.start), None)
-            if part is None:
-                return
-            self._parts[region].append(part)
-            # This ends the task if another task has failed.
-            self._job.advance(rest.kind, 0, 0)
+
+class Chains(NamedTuple):
+    """Writes the parts of the backup with an id. Up to `ahead` parts of a region are stored in the background."""
+
+    folder: Folder
+    backup_id: str
+    encrypt: Cipher | None = None
+    ahead: int = 0
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        return _in_worker, tuple(self)
+
+    def steps(self, piece: Piece, read: ReadSpan) -> Generator[Step, None, None]:
+        """Complete the chain of a region. The piece has the region's number, and what was `Found` as its detail."""
+        rest: Span | None = piece.span
+        number = piece.steps
+        while rest is not None and (part := self._adopt(piece, number, rest)) is not None:
+            rest, number = rest.after(part.span.end), number + 1
+            yield Step(piece.span.kind, 0, 0, rest, Link(piece.number, part, is_new=False))
+        if rest is not None:
+            yield from self._extend(piece.number, number, rest, read)
+
+    def _adopt(self, piece: Piece, number: int, rest: Span) -> Part | None:
+        """Return a sound part of an earlier run that begins where `rest` does."""
+        found: Found = piece.detail
+        sound = filter(None, map(self._examine, found.get(_stem(rest.kind, piece.number, number), ())))
+        return next((part for part in sound if part.span.start == rest.start), None)
 
     def _examine(self, name: str) -> Part | None:
         try:
-            return unpack(name, self._folder.read(name, MAX_PART_BYTES), self._plan.id)[0]
+            return unpack(name, self.folder.read(name, MAX_PART_BYTES), self.backup_id)[0]
         except (ValueError, BackupDamaged):
             return None
 
-    def _extend(self, region: int, rest: Span, ahead: int) -> None:
-        """Read the rest of a region. Up to `ahead` parts are stored in the background meanwhile."""
-        chain = self._parts[region]
-        pending: deque[Future[Part]] = deque()
-        with ThreadPoolExecutor(max(ahead, 1), "pytikv-backup") as pool:
-            for number, builder in enumerate(self._read(rest), len(chain)):
-                if ahead < 1:
-                    chain.append(self._store(self._stem(region, number), builder))
-                    continue
-                if len(pending) == ahead:
-                    chain.append(pending.popleft().result())
-                pending.append(pool.submit(self._store, self._stem(region, number), builder))
-        chain += [future.result() for future in pending]
+    def _extend(self, region: int, number: int, rest: Span, read: ReadSpan) -> Iterator[Step]:
+        def stored(part: Part) -> Step:
+            return Step(rest.kind, 0, 0, rest.after(part.span.end), Link(region, part, is_new=True))
 
-    def _read(self, rest: Span) -> Iterator[PartBuilder]:
-        builder = PartBuilder(self._plan.id, rest)
-        for block in self._read_span(rest):
-            builder.add(block)
-            if builder.is_full or block.end == rest.end:
-                yield builder
-                builder = PartBuilder(self._plan.id, Span(rest.kind, block.end, rest.end))
-            self._job.advance(rest.kind, len(block.keys), block.size)
+        pending: deque[Future[Part]] = deque()
+        builder = PartBuilder(self.backup_id, rest)
+        with ThreadPoolExecutor(max(self.ahead, 1), "pytikv-backup") as pool:
+            for block in read(rest):
+                builder.add(block)
+                step = Step(rest.kind, len(block.keys), block.size)
+                if builder.is_full or block.end == rest.end:
+                    stem = _stem(rest.kind, region, number)
+                    if not self.ahead:
+                        step = stored(self._store(stem, builder))._replace(pairs=step.pairs, size=step.size)
+                    else:
+                        if len(pending) == self.ahead:
+                            yield stored(pending.popleft().result())
+                        pending.append(pool.submit(self._store, stem, builder))
+                    builder, number = PartBuilder(self.backup_id, Span(rest.kind, block.end, rest.end)), number + 1
+                yield step
+        for future in pending:
+            yield stored(future.result())
 
     def _store(self, stem: str, builder: PartBuilder) -> Part:
-        part, data = builder.finish(stem, self._encrypt)
-        self._folder.write(part.file, data)
+        part, data = builder.finish(stem, self.encrypt)
+        self.folder.write(part.file, data)
         return part
+
+
+def _in_worker(folder: Folder, backup_id: str, encrypt: Cipher | None, ahead: int) -> Chains:
+    """Raise BackupError if the folder's name leads a worker to another place, such as a disk of its own."""
+    with contextlib.ExitStack() as undo:
+        undo.callback(folder.close)
+        if not folder.has(PLAN):
+            raise BackupError(f"a worker does not find the backup that was begun in {folder}: use a shared folder")
+        undo.pop_all()
+    return Chains(folder, backup_id, encrypt, ahead)
+
+
+def _stem(kind: Kind, region: int, number: int) -> str:
+    return f"{kind}-{region:06}-{number:06}"

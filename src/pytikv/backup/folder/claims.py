@@ -17,7 +17,7 @@ from pytikv.backup.folder.folders import TEMPORARY, Folder, Unreadable, final_na
 from pytikv.backup.format import manifests
 from pytikv.backup.format.logs import is_log_file
 from pytikv.backup.format.manifests import MANIFEST, MAX_MANIFEST_BYTES, PLAN, Label, Plan
-from pytikv.backup.format.parts import PART_NAME, Part
+from pytikv.backup.format.parts import PART_NAME, Part, stem_of
 
 VOLUME_FILES = frozenset({"lost+found"})
 
@@ -77,6 +77,12 @@ class Claim:
             raise self._complete()
         self._remove([*self._temporary, *self.parts])
         self.parts = set()
+
+    def remove_drafts(self, parts: Sequence[Part]) -> None:
+        """Delete the temporary files that killed workers have left of these parts."""
+        stems = {stem_of(part.file) for part in parts}
+        names = filter(TEMPORARY.fullmatch, self._folder.files())
+        self._remove([name for name in names if stem_of(final_name(name)) in stems])
 
     def finish(self, manifest: bytes, parts: Sequence[Part]) -> None:
         """Write the manifest. Return only if a restore would find it, and all of `parts`."""

@@ -39,6 +39,9 @@ class Recipients:
         self.texts = [text.strip() for text in texts]
         self._keys = [_recipient(text, number) for number, text in enumerate(self.texts, 1)]
 
+    def __reduce__(self) -> tuple[Any, ...]:
+        return Recipients, (self.texts,)
+
     def encrypt(self, data: bytes) -> bytes:
         """Return an age file that each recipient's identity decrypts."""
         return bytes(_pyrage().encrypt(data, self._keys))

@@ -6,7 +6,6 @@ Every failure becomes a BackupError whose text has no secret from the URL.
 from __future__ import annotations
 
 import contextlib
-import copy
 import datetime
 import errno
 import os
@@ -93,6 +92,11 @@ class Folder:
             self._fs, self._root = LocalFileSystem(), os.path.abspath(os.path.expanduser(text))
             self._mistake = path_mistake(text, fsspec.available_protocols())
         self._is_local = isinstance(self._fs, LocalFileSystem)
+        self._given = (self._root if self._is_local else text, options)
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        # A worker has a connection and a working directory of its own.
+        return Folder, self._given, {"name": self.name, "_root": self._root}
 
     def __str__(self) -> str:
         return self.name
@@ -101,6 +105,10 @@ class Folder:
         return self
 
     def __exit__(self, *_: object) -> None:
+        self.close()
+
+    def close(self) -> None:
+        """Close the connection."""
         if isinstance(self._fs, GuardedFileSystem):
             self._fs.close()
 
@@ -137,8 +145,9 @@ class Folder:
         return self._at(self.path(name), f"{self._root}/{name}")
 
     def _at(self, name: str, root: str) -> Folder:
-        other = copy.copy(self)
-        vars(other).update(name=name, _root=root)
+        # Unlike a pickle or a copy, it shares the connection.
+        other = object.__new__(Folder)
+        vars(other).update(vars(self), name=name, _root=root)
         return other
 
     def entries(self) -> dict[str, Entry]:
@@ -163,6 +172,15 @@ class Folder:
     def files(self) -> dict[str, int]:
         """Return the size of each entry by its name."""
         return {name: entry.size for name, entry in self.entries().items()}
+
+    def has(self, name: str) -> bool:
+        """Return whether there is such a file."""
+        with self._reporting("read", self.path(name)):
+            try:
+                self._fs.info(f"{self._root}/{name}")
+            except FileNotFoundError:
+                return False
+        return True
 
     def read(self, name: str, limit: int) -> bytes:
         """Return a file. Raises BackupDamaged if it is missing, has more than `limit` bytes, or is `Unreadable`."""

@@ -1,6 +1,6 @@
 """Parts: the files that hold the pairs of a backup. `docs/reference/backup.md` describes their format.
 
-A part holds *blocks*. A block is what one request reads and one transaction writes.
+A part holds *blocks*. A block is what one request reads.
 """
 
 from __future__ import annotations
@@ -11,7 +11,7 @@ import io
 import operator
 import re
 from bisect import bisect_left
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from typing import Annotated, Final
 
 import msgspec
@@ -25,6 +25,8 @@ from pytikv.errors import format_key
 
 BLOCK_BYTES: Final = 1 << 20
 BLOCK_PAIRS: Final = 1024
+STEP_PAIRS: Final = 8192
+"""Small blocks are written and checked together, up to so many pairs and `BLOCK_BYTES`. That saves requests."""
 PART_BYTES: Final = 4 << 20
 """A part ends with the block that brings the part to this size, before compression."""
 MAX_PART_BYTES: Final = 64 << 20
@@ -43,7 +45,7 @@ PartSize = Annotated[int, Meta(ge=0, le=MAX_PART_BYTES)]
 Cipher = Callable[[bytes], bytes]
 
 
-class Block(msgspec.Struct, array_like=True):
+class Block(msgspec.Struct, array_like=True, dict=True):
     """All pairs from the end of the previous block up to `end`, in key order.
 
     `expires` has the Unix time at which each key expires (0: never). `expires` is empty if no key expires.
@@ -56,8 +58,12 @@ class Block(msgspec.Struct, array_like=True):
 
     @property
     def size(self) -> int:
-        """The bytes of keys and values."""
-        return sum(map(len, self.keys)) + sum(map(len, self.values))
+        """The bytes of keys and values. The block must not grow after the first use."""
+        # Unlike `cached_property` in Python 3.11, this takes no lock that all blocks share.
+        known: dict[str, int] = vars(self)
+        if "size" not in known:
+            known["size"] = sum(map(len, self.keys)) + sum(map(len, self.values))
+        return known["size"]
 
     @property
     def expiring(self) -> int:
@@ -79,6 +85,34 @@ class Block(msgspec.Struct, array_like=True):
         """Return the pairs at the positions `wanted`."""
         expires = [self.expires[at] for at in wanted] if self.expires else []
         return Block(self.end, [self.keys[at] for at in wanted], [self.values[at] for at in wanted], expires)
+
+
+def joined_blocks(blocks: Iterable[Block]) -> Iterator[Block]:
+    """Join neighbouring blocks of transactional pairs, up to `STEP_PAIRS` and `BLOCK_BYTES`."""
+    held: list[Block] = []
+    pairs = size = 0
+    for block in blocks:
+        if held and (pairs + len(block.keys) > STEP_PAIRS or size + block.size > BLOCK_BYTES):
+            yield _as_one(held, size)
+            held, pairs, size = [], 0, 0
+        held.append(block)
+        pairs += len(block.keys)
+        size += block.size
+        # Reading on before a full block is written would double the memory for large values.
+        if pairs >= STEP_PAIRS or size >= BLOCK_BYTES:
+            yield _as_one(held, size)
+            held, pairs, size = [], 0, 0
+    if held:
+        yield _as_one(held, size)
+
+
+def _as_one(blocks: list[Block], size: int) -> Block:
+    whole = Block(blocks[-1].end, [], [], [])
+    for block in blocks:
+        whole.keys += block.keys
+        whole.values += block.values
+    vars(whole)["size"] = size
+    return whole
 
 
 class Part(msgspec.Struct, frozen=True, omit_defaults=True):

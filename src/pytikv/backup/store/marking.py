@@ -11,12 +11,13 @@ from __future__ import annotations
 
 import queue
 from collections.abc import Callable, Sequence
-from typing import Final, TypeVar
+from typing import Final, NamedTuple, TypeVar
 
 import msgspec
 from msgspec.structs import replace
 
 from pytikv.backup.errors import BackupError, TakenOver
+from pytikv.backup.job import Job
 from pytikv.backup.markers import MARKER_PREFIX, Event, Unfinished, hash_of, in_state, next_state
 from pytikv.backup.spans import KINDS, Kind, Span, check_kind, meet
 from pytikv.backup.store.stores import Store, is_missing, open_store, patiently
@@ -36,7 +37,9 @@ T = TypeVar("T")
 RAW_LEASE_S: Final = 10.0
 """Raw writes cannot depend on the marker. A run sends them for at most so long after it has read the marker."""
 
-_LANES: Final = 64
+_LANES: Final = 256
+_THREAD_LANES: Final = 64
+"""The threads of a caller take only the lanes that every release locks when it takes over."""
 _MAX_ENTRY_BYTES: Final = 1 << 25
 _MAX_TXN_BYTES: Final = 1 << 40
 """Blocks and steps have their own limits."""
@@ -59,8 +62,9 @@ class Markers:
         self._store = store
         self._spans = spans
         self._kind: Kind = "txn" if store.holds_both else spans[0].kind
+        self.are_transactional = self._kind == "txn"
         self._lanes: queue.SimpleQueue[int] = queue.SimpleQueue()
-        for lane in range(_LANES):
+        for lane in range(_THREAD_LANES):
             self._lanes.put(lane)
 
     def find(self, ts: int | None = None) -> list[Unfinished]:
@@ -179,20 +183,24 @@ class Markers:
             # The follower's remedy for this error fits: it goes on from the position that the store has.
             raise BackupError(f"{self._store} was put back to an earlier state of the copy")
 
-    def transact(self, marker: Unfinished, work: Callable[[Transaction], T]) -> T:
-        """Call `work` in a transaction that commits only while the marker is ours. `work` may be repeated."""
+    def transact(self, marker: Unfinished, work: Callable[[Transaction], T], lane: int | None = None) -> T:
+        """Call `work` in a transaction that commits only while the marker is ours. `work` may be repeated.
+
+        Without a `lane`, it takes one that no other thread of this object has.
+        """
 
         def fenced(txn: Transaction) -> T:
             self._require(txn.get(marker.key), marker)
             result = work(txn)
-            txn.lock_keys([_lane_key(marker, lane)])
+            txn.lock_keys([_lane_key(marker, taken)])
             return result
 
-        lane = self._lanes.get()
+        taken = self._lanes.get() if lane is None else lane
         try:
             return patiently(lambda: self._store.txn.run(fenced, **write_options()))
         finally:
-            self._lanes.put(lane)
+            if lane is None:
+                self._lanes.put(taken)
 
     def guard(self, marker: Unfinished, write: Callable[[], T]) -> T:
         """Call `write`, which changes raw keys, within `RAW_LEASE_S` after a check of the marker. May repeat it."""
@@ -234,6 +242,31 @@ class Markers:
                 raise
 
         patiently(attempt)
+
+
+class Fence(NamedTuple):
+    """Lets the steps of a pass write only while the run has its marker. Raises TakenOver.
+
+    `markers` is None on an executor, whose workers cannot agree on lanes. The number of a piece then gives the lane.
+    """
+
+    marker: Unfinished
+    markers: Markers | None
+
+    @staticmethod
+    def of(markers: Markers, marker: Unfinished, job: Job) -> Fence:
+        """Return the fence for the passes of a run."""
+        return Fence(replace(marker, done=[]), markers if job.executor is None else None)
+
+    def transact(self, store: Store, number: int, work: Callable[[Transaction], T]) -> T:
+        """Like `Markers.transact`, for the piece `number`."""
+        if self.markers is not None:
+            return self.markers.transact(self.marker, work)
+        return Markers(store, self.marker.spans).transact(self.marker, work, number % _LANES)
+
+    def guard(self, store: Store, write: Callable[[], T]) -> T:
+        """Like `Markers.guard`."""
+        return Markers(store, self.marker.spans).guard(self.marker, write)
 
 
 def write_options() -> TransactionOptions:

@@ -6,18 +6,21 @@ import time
 import zlib
 from collections.abc import Iterable, Iterator, Sequence
 from functools import partial
-from typing import Final
+from itertools import repeat
+from typing import Final, NamedTuple
 
 from msgspec.structs import replace
 
 from pytikv.backup.errors import RangeChanged
+from pytikv.backup.format import parts
 from pytikv.backup.format.parts import BLOCK_PAIRS, Block
-from pytikv.backup.job import Job
+from pytikv.backup.job import Job, Piece, Step
 from pytikv.backup.markers import RESERVED, Unfinished
 from pytikv.backup.plan.entry import TargetFacts
 from pytikv.backup.plan.table_search import spans_of, text_tables
 from pytikv.backup.spans import KIND_NAMES, KINDS, Kind, Span, joined, pieces
-from pytikv.backup.store.marking import Markers
+from pytikv.backup.store.marking import Fence, Markers
+from pytikv.backup.store.passes import Steps, run_pass
 from pytikv.backup.store.reader import Reader
 from pytikv.backup.store.stores import Store, edge_key, patiently
 from pytikv.client.raw.blocking import RawClient
@@ -36,23 +39,40 @@ def _digest(block: Block) -> int:
     return sum(map(zlib.crc32, block.values, map(zlib.crc32, block.keys)))
 
 
-def counting(marker: Unfinished, span: Span, written: Block, expired: int) -> Unfinished:
+class Written(NamedTuple):
+    """What a marker counts of a block that was written into `span`."""
+
+    span: Span
+    pairs: int
+    size: int
+    digest: int
+    expiring: int
+    expired: int
+    last_expiry: int
+
+
+def summary(span: Span, live: Block, expired: int) -> Written:
+    """Sum up the pairs that were written. `expired` is the number of those that were left out."""
+    return Written(span, len(live.keys), live.size, _digest(live), live.expiring, expired, max(live.expires, default=0))
+
+
+def counting(marker: Unfinished, written: Written) -> Unfinished:
     """Return a marker that also counts a block."""
 
     def plus(total: int | None) -> int | None:
         # The markers of earlier releases have no digests.
-        return None if total is None else (total + _digest(written)) % _DIGEST_RANGE
+        return None if total is None else (total + written.digest) % _DIGEST_RANGE
 
-    marker = replace(marker, done=joined([*marker.done, span]), payload=marker.payload + written.size)
-    if span.kind == "txn":
-        return replace(marker, txn_pairs=marker.txn_pairs + len(written.keys), txn_digest=plus(marker.txn_digest))
+    marker = replace(marker, done=joined([*marker.done, written.span]), payload=marker.payload + written.size)
+    if written.span.kind == "txn":
+        return replace(marker, txn_pairs=marker.txn_pairs + written.pairs, txn_digest=plus(marker.txn_digest))
     return replace(
         marker,
-        raw_pairs=marker.raw_pairs + len(written.keys),
+        raw_pairs=marker.raw_pairs + written.pairs,
         raw_digest=plus(marker.raw_digest),
         expiring=marker.expiring + written.expiring,
-        expired=marker.expired + expired,
-        last_expiry=max([marker.last_expiry, *written.expires]),
+        expired=marker.expired + written.expired,
+        last_expiry=max(marker.last_expiry, written.last_expiry),
     )
 
 
@@ -92,22 +112,24 @@ def clear(store: Store, markers: Markers, marker: Unfinished, spans: Sequence[Sp
     It deletes key by key, because `delete_range` cannot depend on the marker: a run that was suspended would delete the
     data of its successor. Transactional keys also keep their old versions.
     """
+    regions = store.regions([rest for span in spans for rest in span.without(RESERVED)])
+    steps = partial(_delete_steps, Fence.of(markers, marker, job))
+    run_pass(job.step("deleting"), [store], steps, zip(regions, repeat(None)), writes=True)
 
-    def delete_some(kind: str, start: bytes, end: bytes) -> list[bytes]:
+
+def _delete_steps(fence: Fence, stores: Sequence[Store], piece: Piece) -> Steps:
+    def delete_some(start: bytes) -> list[bytes]:
         if kind == "txn":
-            return markers.transact(marker, lambda txn: delete_first(txn, start, end))
+            return fence.transact(store, piece.number, lambda txn: delete_first(txn, start, end))
         keys = patiently(lambda: [key for key, _ in store.raw.scan(start, end, limit=BLOCK_PAIRS, keys_only=True)])
-        markers.guard(marker, lambda: store.raw.batch_delete(keys))
+        fence.guard(store, lambda: store.raw.batch_delete(keys))
         return keys
 
-    def delete_all(span: Span) -> None:
-        start = span.start
-        while keys := delete_some(span.kind, start, span.end):
-            start = keys[-1] + b"\0"
-            step.advance(span.kind, len(keys), 0)
-
-    step = job.step("deleting")
-    step.run(delete_all, store.regions([rest for span in spans for rest in span.without(RESERVED)]))
+    store, kind, end = stores[0], piece.span.kind, piece.span.end
+    rest: Span | None = piece.span
+    while rest is not None and (keys := delete_some(rest.start)):
+        rest = rest.after(keys[-1] + b"\0")
+        yield Step(kind, len(keys), 0, rest)
 
 
 def own_keys(view: Transaction | Snapshot | RawClient, span: Span, block: Block) -> set[bytes]:
@@ -148,20 +170,23 @@ def refuse_strays(store: Store, span: Span, blocks: Iterable[Block]) -> None:
 
 def refuse_changes(store: Store, marker: Unfinished, spans: Sequence[Span], job: Job) -> None:
     """Read `spans`. Raises RangeChanged unless they have the pairs that the marker has counted, and no others."""
-    digests: dict[Kind, list[int]] = {kind: [] for kind in KINDS}
+
+    def add(counted: tuple[Kind, int]) -> None:
+        digests[counted[0]] += counted[1]
+
+    digests = dict.fromkeys(KINDS, 0)
     step = job.step("checking the range")
+    run_pass(step, [store], partial(_count_steps, step), zip(store.regions(spans), repeat(None)), add)
+    _compare(marker, "txn", step.report.txn_pairs, digests["txn"])
+    _compare(marker, "raw", step.report.raw_pairs, digests["raw"])
 
-    def count(region: Span) -> None:
-        total = 0
-        # A reader of its own has a new timestamp, which garbage collection does not pass so soon.
-        for block in Reader(store, [region], None, step).read(region, with_expiry=False):
-            total += _digest(block)
-            step.advance(region.kind, len(block.keys), 0)
-        digests[region.kind].append(total)
 
-    step.run(count, store.regions(spans))
-    _compare(marker, "txn", step.report.txn_pairs, sum(digests["txn"]))
-    _compare(marker, "raw", step.report.raw_pairs, sum(digests["raw"]))
+def _count_steps(job: Job, stores: Sequence[Store], piece: Piece) -> Steps:
+    span = piece.span
+    # A reader of its own has a new timestamp, which garbage collection does not pass so soon.
+    reader = Reader(stores[0], [span], None, job)
+    for block in reader.read(span, with_expiry=False, most=parts.STEP_PAIRS):
+        yield Step(span.kind, len(block.keys), 0, span.after(block.end), (span.kind, _digest(block)))
 
 
 def _compare(marker: Unfinished, kind: Kind, pairs: int, digest: int) -> None:

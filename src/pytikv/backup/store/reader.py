@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import contextlib
-import threading
 import time
 from collections.abc import Iterator, Sequence
 from functools import partial
@@ -22,6 +21,7 @@ from pytikv.client.connections.rpc_errors import AnswerTooLarge
 from pytikv.client.pages import Paging
 from pytikv.client.raw.blocking import RawClient
 from pytikv.client.txn.for_tables.barrier import HeldBarrier
+from pytikv.codec.columns import keys_of, values_of
 from pytikv.errors import SnapshotTooOld
 from pytikv.types import Timestamp
 
@@ -39,29 +39,29 @@ class Reader:
         self.spans = spans
         self.ts = ts
         self._views = {span.kind: store.view(span.kind, ts) for span in spans}
-        self._large = threading.Lock()
+        self._large = store.large_reads
         self._ttls = store.raw.with_options(priority="low") if "raw" in self._views and store.has_ttl() else None
         self._block_bytes = parts.BLOCK_BYTES
         if job.rate:
             # With a low rate, small blocks keep the load even.
             self._block_bytes = min(parts.BLOCK_BYTES, int(job.rate / job.jobs / 4) + 1)
 
-    def read(self, span: Span, pairs: int = 1, *, with_expiry: bool = True) -> Iterator[Block]:
+    def read(self, span: Span, pairs: int = 1, *, with_expiry: bool = True, most: int = 0) -> Iterator[Block]:
         """Iterate over the blocks of `span`. The last one ends where `span` does, and may be empty.
 
-        `pairs` is the size of the first request.
+        `pairs` is the size of the first request, and `most` that of the largest (0: a block of a backup).
         """
         ttls = self._ttls if with_expiry and span.kind == "raw" else None
-        for block in map(_without_reserved, self._blocks(span, pairs)):
+        for block in map(_without_reserved, self._blocks(span, pairs, most or parts.BLOCK_PAIRS)):
             yield self._with_expiry(ttls, block) if ttls and block.keys else block
 
-    def _blocks(self, span: Span, pairs: int) -> Iterator[Block]:
+    def _blocks(self, span: Span, pairs: int, most: int) -> Iterator[Block]:
         """Iterate over the pages of a scan. Large values are read singly, and by one thread at a time."""
         view, start = self._views[span.kind], span.start
         paging = Paging(
             pairs,
             long_after=0,
-            most=parts.BLOCK_PAIRS,
+            most=most,
             page_bytes=self._block_bytes,
             max_bytes=PAGE_BYTES,
             falls_back=False,
@@ -80,7 +80,7 @@ class Reader:
             if not page:
                 break
             start = page[-1][0] + b"\0"
-            yield Block(start, [key for key, _ in page], [value for _, value in page], [])
+            yield Block(start, keys_of(page), list(values_of(page)), [])
             if start == span.end:
                 return
             if is_large and len(page[0][1]) <= parts.BLOCK_BYTES:

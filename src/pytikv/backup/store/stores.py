@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import threading
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Any, Final, TypeVar, cast
@@ -24,6 +25,9 @@ from pytikv.settings.url import parse_target
 from pytikv.types import EVERYTHING, KeyRange
 
 T = TypeVar("T")
+
+LARGE_AT_ONCE: Final = 2
+"""So many threads write values of megabytes at once. Each needs several times the memory of its value."""
 
 _ATTEMPTS: Final = 3
 _TS_BYTES: Final = 8
@@ -80,24 +84,27 @@ class Store:
 
     def __init__(self, target: ConnectTarget, stack: contextlib.ExitStack) -> None:
         self._stack = stack
+        self._connecting = threading.Lock()
+        self.large_reads = threading.Lock()
+        self.large_writes = threading.Semaphore(LARGE_AT_ONCE)
         self._clients: dict[Kind, RawClient | TransactionClient] = {}
         self._only: Kind | None = None
         if isinstance(target, (TransactionClient, AsyncTransactionClient)):
             self._only = "txn"
         elif isinstance(target, (RawClient, AsyncRawClient)):
             self._only = "raw"
-        self._first: RawClient | TransactionClient
+        self.first: RawClient | TransactionClient
         if isinstance(target, (RawClient, TransactionClient)) and target.url == _PRIVATE:
             # No other client can open this store, so it has no data of the other kind.
-            self._first = target
+            self.first = target
         else:
             options = {"max_message_bytes": _MAX_RESPONSE_BYTES, **_without_haste(target)}
-            self._first = stack.enter_context(RawClient.connect(target, **options))
-        self._clients["raw" if isinstance(self._first, RawClient) else "txn"] = self._first
-        patiently(lambda: confirm_version(self._first))
-        config = self._first.config
+            self.first = stack.enter_context(RawClient.connect(target, **options))
+        self._clients["raw" if isinstance(self.first, RawClient) else "txn"] = self.first
+        patiently(lambda: confirm_version(self.first))
+        config = self.first.config
         cf = "" if config.cf == "default" else config.cf
-        self.origin = Origin(self._first.url, self._first.cluster_id, config.keyspace, config.api_version or 1, cf)
+        self.origin = Origin(self.first.url, self.first.cluster_id, config.keyspace, config.api_version or 1, cf)
         self.is_embedded = self.origin.url.startswith("embedded://")
         self.holds_both = self.origin.api_version == 2 and self.origin.url != _PRIVATE
 
@@ -115,10 +122,12 @@ class Store:
         return cast("TransactionClient", self.client("txn"))
 
     def client(self, kind: Kind) -> RawClient | TransactionClient:
-        """Return the client for a kind. The first use connects, and must not be in a task."""
-        if kind not in self._clients:
-            connect: Any = TransactionClient.connect if kind == "txn" else RawClient.connect
-            self._clients[kind] = self._stack.enter_context(connect(self._first, max_message_bytes=_MAX_RESPONSE_BYTES))
+        """Return the client for a kind. The first use connects."""
+        with self._connecting:
+            if kind not in self._clients:
+                connect: Any = TransactionClient.connect if kind == "txn" else RawClient.connect
+                client = connect(self.first, max_message_bytes=_MAX_RESPONSE_BYTES)
+                self._clients[kind] = self._stack.enter_context(client)
         return self._clients[kind]
 
     def transact(self, work: Callable[[Transaction], T]) -> T:

@@ -1,28 +1,28 @@
-"""Writes blocks into a store, for a restore or a copy, and keeps the marker that makes the run resumable."""
+"""Has a store written, for a restore or a copy, and keeps the marker that makes the run resumable."""
 
 from __future__ import annotations
 
 import contextlib
-import threading
 import time
 import uuid
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from functools import partial
-from typing import Final, TypeVar
+from typing import Any, Final, TypeVar
 
 from msgspec.structs import replace
 
 from pytikv.backup.errors import BackupDamaged, BackupError, RangeChanged, TakenOver
 from pytikv.backup.format.parts import Block
-from pytikv.backup.job import Job
-from pytikv.backup.markers import Event, State, Unfinished, state_of
+from pytikv.backup.job import Job, Piece
+from pytikv.backup.markers import Event, State, Unfinished, job_name, state_of
 from pytikv.backup.plan.entry import Entry, data_in_the_way
 from pytikv.backup.spans import KINDS, Kind, Span, of_kind
 from pytikv.backup.store import marking, occupancy
+from pytikv.backup.store.blocks import BlockWriter
 from pytikv.backup.store.clocks import wait_for_clock
-from pytikv.backup.store.marking import Markers
-from pytikv.backup.store.occupancy import clear
-from pytikv.backup.store.reader import PAGE_BYTES
+from pytikv.backup.store.marking import Fence, Markers
+from pytikv.backup.store.occupancy import Written, clear
+from pytikv.backup.store.passes import Opened, Steps, run_pass
 from pytikv.backup.store.stores import Store, patiently
 from pytikv.calls.current import deadline
 from pytikv.client.txn.blocking.client import Transaction
@@ -35,14 +35,14 @@ from pytikv.errors import (
     TikvError,
     format_key,
 )
+from pytikv.jobs.parts import Label
+from pytikv.jobs.summary import SummaryLedger, forget_summary
 from pytikv.rt.clock import monotonic
 from pytikv.types import Timestamp
 
 T = TypeVar("T")
 
 SAVE_EVERY_S: Final = 1.0
-LARGE_AT_ONCE: Final = 2
-"""So many threads write values of megabytes at once. Each needs several times the memory of its value."""
 FOR_DAMAGE: Final = "put a sound copy of the file in its place, or add --skip-damaged to do without it"
 
 _SPLITS_AT_ONCE: Final = 64
@@ -60,7 +60,7 @@ _ADVICE: Final[tuple[tuple[type[BaseException], str], ...]] = (
 
 
 class Writer:
-    """One run of a restore or a copy. Threads may share `write`.
+    """One run of a restore or a copy.
 
     It carries out `entry`, and changes nothing before `begin`. The end of `finishing` checks the whole range. Then
     it removes the marker, or gives it its first position if a follower goes on. Raises BackupError.
@@ -76,10 +76,9 @@ class Writer:
         self.again = "run it again"
         """How the advice of an error names the next run."""
         self._markers = Markers(store, entry.marker.spans)
-        self._lock = threading.Lock()
-        self._large = threading.Semaphore(LARGE_AT_ONCE)
         self._saved_at = self._alone_at = 0.0
         self._has_begun = self._is_writing = False
+        self._summary: SummaryLedger | None = None
         self._with_remains: Unfinished | None = None
         self._last_restore = entry.last_restore
         self.marker = entry.marker
@@ -171,7 +170,12 @@ class Writer:
             # Our own record must not look like that of another run.
             self._last_restore = self._markers.last_restore()
         clear(self._store, self._markers, marker, marker.spans, self._job)
+        self._forget_job(marker)
         self._markers.remove(marker, Event.WITHDRAW)
+
+    def _forget_job(self, marker: Unfinished) -> None:
+        if self._markers.are_transactional:
+            forget_summary(self._store.txn, job_name(marker))
 
     def _claim(self, marker: Unfinished) -> None:
         """Create the marker of a new run."""
@@ -210,67 +214,65 @@ class Writer:
         """Change keys outside the run's spans, in a transaction that commits only while the run has the marker."""
         return self._markers.transact(self.marker, work)
 
-    def write(self, span: Span, blocks: Iterable[Block]) -> None:
-        """Write the blocks of `span`, in order. Raises RangeChanged rather than overwrite a pair."""
-        write = self._write_txn if span.kind == "txn" else self._write_raw
-        for own, block in occupancy.with_spans(span, blocks):
-            with self._large if block.size > PAGE_BYTES else contextlib.nullcontext(), self._naming_changes():
-                written = write(own, block)
-            self._record(own, written, len(block.keys) - len(written.keys))
-            self._job.advance(span.kind, len(written.keys), written.size)
+    def write(
+        self,
+        steps: Callable[[BlockWriter, Sequence[Store], Piece], Steps],
+        pieces: Iterable[tuple[Span, Any]],
+        on_other: Callable[[Any], None] | None = None,
+        *,
+        sources: Sequence[Store] = (),
+        opened: Sequence[Opened] = (),
+        size: int = 0,
+    ) -> None:
+        """Run the pass that writes. Raises RangeChanged rather than overwrite a pair.
+
+        `steps` gets the target before the `sources`. The results that are not those of the `BlockWriter` go to
+        `on_other`. `size` estimates the bytes that are left, for `pytikv jobs`.
+        """
+
+        def take(result: Any) -> None:
+            if isinstance(result, Written):
+                self._record(result)
+            elif on_other is not None:
+                on_other(result)
+
+        # A rate asks for an even load, and so for small steps.
+        blocks = BlockWriter(Fence.of(self._markers, self.marker, self._job), joins=not self._job.rate)
+        stores = [self._store, *sources]
+        self._summary = ledger = self._ledger(size)
+        with self._naming_changes():
+            run_pass(self._job, stores, partial(steps, blocks), pieces, take, opened=opened, ledger=ledger, writes=True)
+
+    def _ledger(self, size: int) -> SummaryLedger | None:
+        """Return what lists the run among the jobs of the store. A store with only raw data has no such list."""
+        if not self._markers.are_transactional:
+            return None
+        marker = self.marker
+        label = Label(job_name(marker), marker.operation, f"from {marker.source}", "bytes")
+        return SummaryLedger(self._store.txn, label, size and marker.payload + size, lambda: self.marker.payload)
 
     def write_remains(self, span: Span, blocks: Iterable[Block]) -> None:
         """After the last `write`, write what is left of a damaged transactional span.
 
         The stored marker does not count it, so that a run which continues this one reads the span again.
         """
-        for own, block in occupancy.with_spans(span, blocks):
-            with self._naming_changes():
-                self._write_txn(own, block)
-            self._with_remains = occupancy.counting(self._with_remains or self.marker, own, block, 0)
-            self._job.advance(span.kind, len(block.keys), block.size)
+        with self._naming_changes():
+            writer = BlockWriter(Fence(self.marker, self._markers), joins=False)
+            for step in writer.steps(self._store, Piece(0, span), blocks):
+                self._with_remains = occupancy.counting(self._with_remains or self.marker, step.result)
+                self._job.advance(span.kind, step.pairs, step.size)
 
-    def _write_txn(self, span: Span, block: Block) -> Block:
-        def put(wanted: slice, txn: Transaction) -> None:
-            present = occupancy.own_keys(txn, span, block)
-            for key, value in zip(block.keys[wanted], block.values[wanted], strict=True):
-                if key not in present:
-                    txn.put(key, value)
-
-        # A large value is the last of its block. With other pairs in its request, it could exceed a Raft entry.
-        for wanted in (slice(-1), slice(-1, None)) if block.size > PAGE_BYTES else (slice(None),):
-            if block.keys[wanted]:
-                self.transact(partial(put, wanted))
-        return block
-
-    def _write_raw(self, span: Span, block: Block) -> Block:
-        """Write the pairs that have not expired, and return them."""
-
-        def put() -> None:
-            present = occupancy.own_keys(self._store.raw, span, block)
-            # An earlier attempt may have written a key that has expired by this clock, but not yet by the store's.
-            self._store.raw.batch_delete(present.difference(live.keys))
-            self._store.raw.batch_put(zip(live.keys, live.values, ttls, strict=True))
-
-        now, live = int(time.time()), block
-        if block.expires:
-            live = block.select([at for at, expires in enumerate(block.expires) if not 0 < expires <= now])
-        ttls = [expires and expires - now for expires in live.expires] or [0] * len(live.keys)
-        if block.keys:
-            self._markers.guard(self.marker, put)
-        return live
-
-    def _record(self, span: Span, written: Block, expired: int) -> None:
-        with self._lock:
-            self.marker = occupancy.counting(self.marker, span, written, expired)
-            if monotonic() >= self._saved_at + SAVE_EVERY_S:
-                self._markers.save(self.marker)
-                self._saved_at = monotonic()
+    def _record(self, written: Written) -> None:
+        self.marker = occupancy.counting(self.marker, written)
+        if monotonic() >= self._saved_at + SAVE_EVERY_S:
+            self._markers.save(self.marker)
+            self._saved_at = monotonic()
 
     # --- the end ------------------------------------------------------------------------------------------------------
 
     def _finish(self) -> None:
         self._markers.save(self.marker)
+        self._forget_job(self.marker)
         # The check must see the last raw writes of a run that may still be alive.
         time.sleep(max(self._alone_at - monotonic(), 0))
         checked_at = 0
@@ -291,14 +293,17 @@ class Writer:
             error.outcome = Outcome.UNDETERMINED
         if isinstance(error, TakenOver):
             error.add_note("this run has stopped, and the other one decides the result")
+            if self._summary is not None:
+                with deadline(_LAST_SAVE_S):
+                    self._summary.withdraw()
             return
         advice = next(advice for kind, advice in _ADVICE if isinstance(error, kind)).replace("run it again", self.again)
         error.add_note(f"the {self.marker.operation} into {self._store} is unfinished; {advice}")
         if self._is_writing:
             # Without this, the next run only takes longer.
             with contextlib.suppress(TikvError), deadline(_LAST_SAVE_S):
-                if monotonic() >= self._alone_at:
+                if monotonic() >= self._alone_at and self._job.executor is None:
                     self._markers.change(self.marker, Event.STOP, self.marker)
                 else:
-                    # The run before this one may still send raw writes.
+                    # The run before this one, or a worker that does not respond, may still send raw writes.
                     self._markers.save(self.marker)

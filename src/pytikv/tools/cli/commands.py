@@ -27,7 +27,15 @@ _PANELS: Final = {
         "backup.restore:copy",
     ],
     "Cluster": ["keyspace:keyspace", "topology:regions", "topology:stores", "config:config"],
-    "Operate": ["maintain:maintain", "doctor:doctor", "heat:heat", "bench:bench", "monitoring:monitoring", "k8s:k8s"],
+    "Operate": [
+        "maintain:maintain",
+        "jobs:jobs",
+        "doctor:doctor",
+        "heat:heat",
+        "bench:bench",
+        "monitoring:monitoring",
+        "k8s:k8s",
+    ],
     "Single servers": ["pd_server:pd_server", "tikv_server:tikv_server"],
 }
 """The headings of the help, each with the places of its commands, as `module:function`."""

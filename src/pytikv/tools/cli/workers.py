@@ -80,4 +80,4 @@ def _dask_executor(address: str) -> Iterator[Executor]:
         advice = "give the scheduler's address, such as tcp://127.0.0.1:8786"
         raise Failure(f"no Dask scheduler responds at {address}: {error}", advice=advice, code=CONNECTION) from None
     with client:
-        yield client.get_executor()
+        yield client.get_executor()  # type: ignore[no-untyped-call,unused-ignore]  # as above

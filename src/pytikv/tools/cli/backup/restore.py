@@ -23,6 +23,7 @@ from pytikv.tools.cli.backup.runs import (
 from pytikv.tools.cli.confirmation import YesOption, confirm_deletion
 from pytikv.tools.cli.failures import FAILED, USAGE, Failure
 from pytikv.tools.cli.options import DEFAULT_URL, JsonOption, UrlOption, command
+from pytikv.tools.cli.workers import WorkerFlags
 from pytikv.transfer.escape import escape
 
 if TYPE_CHECKING:
@@ -63,6 +64,7 @@ def restore(
     url: UrlOption = DEFAULT_URL,
     as_json: JsonOption = False,
     to: ToOption = None,
+    workers: WorkerFlags = WorkerFlags(),
 ) -> None:
     """Write a backup, or one of its tables, into a store that has no data there.
 
@@ -91,7 +93,8 @@ def restore(
         names = [_table_text(name, request.scope.prefix) for name in request.names.values()]
         confirm_deletion(" and ".join(names) or f"{scope.keys_text()} in the backup's range", url)
     try:
-        carry_out("restore", partial(run_restore, request), as_json=as_json)
+        with workers.executor() as executor:
+            carry_out("restore", partial(run_restore, request), as_json=as_json, executor=executor)
     except PartsLost as error:
         _show_losses(error, as_json=as_json)
         raise typer.Exit(FAILED) from None
@@ -159,6 +162,7 @@ def copy(
     start_over: StartOverOption = False,
     as_json: JsonOption = False,
     follower: FollowFlags = FollowFlags(),
+    workers: WorkerFlags = WorkerFlags(),
 ) -> None:
     """Copy a keyspace into another one, like backup and restore without files.
 
@@ -171,6 +175,6 @@ def copy(
         _refuse_empty(scope.prefix)
     if replace and not yes:
         confirm_deletion(scope.keys_text(), to_url)
-    with following(follower) as how:
+    with workers.executor() as executor, following(follower) as how:
         call = partial(copy, from_url, to_url, start_over=start_over, replace=replace, allow_old=allow_old, follow=how)
-        carry_out("copy", call, as_json=as_json, **scope.arguments())
+        carry_out("copy", call, as_json=as_json, executor=executor, **scope.arguments())

@@ -18,7 +18,7 @@ import typer
 from typer.core import TyperCommand
 
 from pytikv.errors import Outcome, TikvError
-from pytikv.settings.units import parse_duration, size_text
+from pytikv.settings.units import parse_duration, parse_rate, size_text
 from pytikv.tools.cli import output
 from pytikv.tools.cli.confirmation import keys_text
 from pytikv.tools.cli.failures import USAGE, Failure
@@ -29,7 +29,6 @@ if TYPE_CHECKING:
 
 _LOG_EVERY_S: Final = 10.0
 _LISTED_TIME: Final = re.compile(r"[0-9]{4}-[0-9]{2}-[0-9]{2} [0-9]{2}:[0-9]{2}:[0-9]{2}")
-_RATE: Final = re.compile(r"(\d+(?:\.\d+)?) ?(?:([kmg])(i?))?b?(?:/s)?", re.IGNORECASE)
 _DONE: Final = {"backup": "saved", "verify": "verified", "restore": "restored", "copy": "copied"}
 _ONCE: Final = {
     **dict.fromkeys(("prefix", "start", "end"), "run the command for each range"),
@@ -199,11 +198,10 @@ def log_moment(text: str | None) -> int | datetime.datetime | Literal["latest"] 
 
 
 def _rate(text: str) -> float:
-    match = _RATE.fullmatch(text.strip())
-    if match is None:
+    rate = parse_rate(text)
+    if rate is None:
         raise Failure(f"--rate must be a number of bytes such as 500kB or 20MB, not {text!r}", code=USAGE)
-    power = "kmg".index(match[2].lower()) + 1 if match[2] else 0
-    return float(match[1]) * float(1024 if match[3] else 1000) ** power
+    return rate
 
 
 def _logger(name: str, *, as_json: bool) -> Callable[[Report], None]:

@@ -22,6 +22,7 @@ from pytikv.tools.cli.backup.runs import (
 )
 from pytikv.tools.cli.failures import FAILED
 from pytikv.tools.cli.options import DEFAULT_URL, JsonOption, UrlOption, command
+from pytikv.tools.cli.workers import WorkerFlags
 
 
 @command(
@@ -48,6 +49,7 @@ def backup(
     url: UrlOption = DEFAULT_URL,
     as_json: JsonOption = False,
     follower: LogFlags = LogFlags(),
+    workers: WorkerFlags = WorkerFlags(),
 ) -> None:
     """Save a keyspace while programs use it: transactional data at one timestamp, raw data with its expiry times.
 
@@ -56,10 +58,10 @@ def backup(
     """
     from pytikv.backup import backup
 
-    with following(follower) as how:
+    with workers.executor() as executor, following(follower) as how:
         past = None if at is None else moment("--at", at)
         call = partial(backup, url, destination, start_over=start_over, at=past, encrypt_to=encrypt_to, follow=how)
-        carry_out("backup", call, as_json=as_json, **scope.arguments())
+        carry_out("backup", call, as_json=as_json, executor=executor, **scope.arguments())
 
 
 @command(

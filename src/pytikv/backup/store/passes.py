@@ -1,0 +1,152 @@
+"""Runs a *pass* over some spans as a job of `pytikv.jobs`: in the caller's threads, or on the run's executor.
+
+A pass saves, writes, deletes or checks. It is a picklable generator function, which gets the stores and a `Piece`, and
+yields a `Step` after each block. Only the caller takes the results of the steps, so only it changes the marker, the
+manifest and the report.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import threading
+from collections.abc import Callable, Generator, Iterable, Sequence
+from typing import Any, Final, Protocol, Self
+
+from pytikv.backup.job import Job, Piece, Step
+from pytikv.backup.spans import Span
+from pytikv.backup.store.stores import Store
+from pytikv.jobs import engine
+from pytikv.jobs.crews import check_workers_blocking
+from pytikv.jobs.ledgers import Ledger, MemoryLedger
+from pytikv.jobs.parts import Label, Part
+from pytikv.jobs.turns import Turn
+
+Steps = Generator[Step, None, None]
+Pass = Callable[[Sequence[Store], Piece], Steps]
+
+_THREAD_TURN_S: Final = 0.25
+"""With a rate, shorter turns would begin one after the other, and only one thread would work."""
+
+
+class Opened(Protocol):
+    """A folder or a backup that a pass uses. Its pickle opens it again, so each worker has one to close."""
+
+    def close(self) -> None:
+        """Close it."""
+
+
+class _Work:
+    """Gives a pass its turns. A worker process enters it as a context manager."""
+
+    def __init__(
+        self, steps: Pass, opened: Sequence[Opened], stores: Sequence[Store] = (), pauses: bool = False
+    ) -> None:
+        self._steps = steps
+        self._opened = opened
+        self._stores = stores
+        self._pauses = pauses
+        self._paused: dict[int, Steps] = {}
+        self._lock = threading.Lock()
+        self._stack = contextlib.ExitStack()
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        return _Work, (self._steps, self._opened)
+
+    def __enter__(self) -> Self:
+        for each in self._opened:
+            self._stack.callback(each.close)
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self._stack.close()
+
+    def __call__(self, turn: Turn) -> None:
+        part = turn.part
+        steps = self._paused.pop(part.number, None)
+        if steps is None:
+            piece = Piece(part.number, part.notes["span"], part.notes["detail"], part.counts.get("steps", 0))
+            steps = self._steps(self._connected(turn), piece)
+        try:
+            self._take_steps(turn, steps)
+        finally:
+            if part.number not in self._paused:
+                steps.close()
+
+    def _connected(self, turn: Turn) -> Sequence[Store]:
+        with self._lock:
+            self._stores = self._stores or [Store(client, self._stack) for client in turn.clients]
+        return self._stores
+
+    def _take_steps(self, turn: Turn, steps: Steps) -> None:
+        for step in steps:
+            part = turn.part
+            if step.rest is not None:
+                part = part.moved(step.rest.start, steps=1)._replace(notes={**part.notes, "span": step.rest})
+            turn.advance(part, step.size, step)
+            # The caller's threads keep a half-built file between turns, so they can report each block at once.
+            if self._pauses and (turn.is_over or turn.allowance is None):
+                self._paused[part.number] = steps
+                return
+            if turn.is_over and step.rest is not None:
+                return
+        turn.advance(turn.part._replace(is_done=True), 0)
+
+    def drop_paused(self) -> None:
+        """End the steps that an error has left between two turns."""
+        while self._paused:
+            self._paused.popitem()[1].close()
+
+
+def run_pass(
+    job: Job,
+    stores: Sequence[Store],
+    steps: Pass,
+    pieces: Iterable[tuple[Span, Any]],
+    on_result: Callable[[Any], None] | None = None,
+    *,
+    opened: Sequence[Opened] = (),
+    ledger: Ledger | None = None,
+    writes: bool = False,
+) -> None:
+    """Have each span done, with its detail. The first error stops the others and is raised.
+
+    `job` counts each step, after `on_result` has got its result. `opened` lists what `steps` has open.
+    """
+
+    async def plan() -> list[Part]:
+        return parts
+
+    def take(step: Step) -> None:
+        if on_result is not None and step.result is not None:
+            on_result(step.result)
+        job.count(step.kind, step.pairs, step.size)
+
+    parts = [Part(number, notes={"span": span, "detail": detail}) for number, (span, detail) in enumerate(pieces)]
+    if not parts:
+        return
+    is_local = job.executor is None
+    work = _Work(steps, opened, stores, pauses=is_local)
+    try:
+        engine.Job(
+            [store.first for store in stores],
+            ledger or MemoryLedger(Label("backup", "backup", unit="bytes")),
+            work,
+            plan,
+            executor=job.executor,
+            jobs=min(job.jobs, len(parts)),
+            rate=job.rate,
+            writes=writes,
+            turn_s=_THREAD_TURN_S if is_local else engine.TURN_S,
+            on_result=take,
+        ).run_blocking()
+    finally:
+        work.drop_paused()
+
+
+def _no_steps(stores: Sequence[Store], piece: Piece) -> Steps:
+    yield from ()
+
+
+def try_workers(job: Job, stores: Sequence[Store], opened: Sequence[Opened] = ()) -> None:
+    """Raise an error unless the workers of the run's executor reach the stores and can open the same files."""
+    check_workers_blocking([store.first for store in stores], job.executor, _Work(_no_steps, opened))
