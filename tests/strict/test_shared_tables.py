@@ -173,6 +173,15 @@ def test_a_migration_keeps_the_fields_of_another_service_even_if_that_is_idle(db
     assert "migrate keeps the fields 'credit'" in caplog.text
 
 
+def test_a_release_that_has_only_read_so_far_outlasts_the_apply_of_another_service(db):
+    profile, billing = services(db)
+    assert table(**profile, city=(str, "Oslo")).get(db, 1).city == "Oslo"
+    apply(db, [table(**billing)])
+    assert refused(db, table(**profile, city=(str, "Rome"))) == ["city"]
+    assert refused(db, table(**profile, city=(str, "Oslo"), street=(str, ""))) == []
+    assert refused(db, table(city=(str, "Oslo"))) == []
+
+
 def test_apply_gives_no_right_to_stop_another_service(db):
     profile, billing = services(db)
     partial = {"index": [Index("credit", name="owing", where=lambda row: row.credit < 0)]}

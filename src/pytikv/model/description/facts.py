@@ -30,7 +30,7 @@ RETIRED: Final = "retired"
 RETURNED: Final = "returned"
 """The state of a retired class that is in use again, by another service or after a rollback."""
 BESIDE: Final = "beside"
-"""The state of the class that another service has applied. Only the next release of that service retires it."""
+"""The state of a class of another service. Only an `apply` of that service retires it."""
 
 _MAX_CLASSES: Final = 12
 _ROOM_FOR_UNREVIEWED: Final = 4
@@ -129,8 +129,8 @@ class Facts(NamedTuple):
         return found
 
     def other_services(self, stored: Description) -> list[Description]:
-        """Return the classes that other services have applied."""
-        beside = self._replace(classes=tuple(one for one in self.classes if one.state == BESIDE))
+        """Return the classes with which other services write."""
+        beside = self._replace(classes=tuple(one for one in self.classes if (one.state, one.use) == (BESIDE, WRITES)))
         return [its for _, its in beside.described(stored)]
 
     def with_earlier(self, stored: Stored) -> Facts:
@@ -175,11 +175,11 @@ class Facts(NamedTuple):
         """Return the facts after a description has replaced the `stored` one, which may be the same."""
         older = [pair for pair in self.described(stored) if pair[0].state]
         newer = [pair for pair in self.described(stored) if not pair[0].state]
-        services = _other_services(stored, older, declared)
+        services = _other_services(stored, [pair for pair in older if pair[0].use == WRITES], declared)
         kept, code = list[KnownClass](), source_digest(declared)
         for one, its in [*older, (KnownClass.of(stored, WRITES), stored), *newer]:
-            # A reader has left nothing in the rows, and `memory` retires the names of an unreviewed class.
-            if one.code != code and one.use == WRITES and not _covers(declared, its):
+            # Of an unreviewed class, `memory` keeps the names.
+            if one.code != code and one.use != UNREVIEWED and not _covers(declared, its):
                 is_beside = one.state != RETIRED and any(_belongs_to(other, its, declared) for other in services)
                 kept.append(one._replace(state=BESIDE if is_beside else RETIRED))
         facts = self._with_classes(kept)

@@ -67,7 +67,7 @@ class Verdict:
         for one, description in facts.described(stored) if code != source_digest(stored) else ():
             if one.code != code and (has_unreviewed or one.use != UNREVIEWED):
                 others.append(_Other.of(description, declared, one.use, one.state))
-        self._applied = [described, *(one for one in others if one.state == BESIDE)]
+        self._applied = [described, *(one for one in others if (one.state, one.use) == (BESIDE, WRITES))]
         nearest = max(self._applied, key=lambda one: one.likeness)
         others = [one for one in others if one.state != RETIRED or _is_continued(one, nearest)]
         self._all = [*(one for one in others if one.state), described, *(one for one in others if not one.state)]
@@ -103,7 +103,7 @@ class Verdict:
 
     def _from(self, other: _Other, evidence: Evidence, compare: Compare) -> list[Difference]:
         if other is not self._stored:
-            rest = [one.description for one in self._all if one is not other]
+            rest = [one.description for one in self._all if one is not other and one.use == WRITES]
             memory = evidence.memory.seen_from(other.description, self._stored.description, rest)
             evidence = evidence._replace(memory=memory)
         found = [one for one in compare(other.description, self._declared, evidence) if self._counts(other, one)]
