@@ -17,7 +17,7 @@ from pytikv.client.base import client_config
 from pytikv.client.txn.for_tables.access import core_of, runtime_of
 from pytikv.jobs.ledgers import State
 from pytikv.jobs.parts import Label, Part, Record
-from pytikv.jobs.stored import StoreLedger, cancel_job
+from pytikv.jobs.stored import StoreLedger
 from pytikv.model import Table
 from pytikv.rt.aio import AioRuntime
 from pytikv.tools.cli.duty_flags import DutyFlags
@@ -186,10 +186,6 @@ def stalled_job(store, label=BACKFILL):
     store.monkeypatch.setattr(duties, "_STALLED_S", -1.0)
 
 
-def give_up_the_job(store, advice):
-    runtime_of(store.db).run(cancel_job(core_of(store.db), "slugs"))
-
-
 def stopped_restore(store):
     source, folder = f"embedded://:memory:{store.folder.name}", store.folder / "saved"
     with type(store.db).connect(source) as db:
@@ -236,7 +232,7 @@ FAULTS = {
     "full disk": Fault(disk_with(3), "disk_filling", ("TikvDiskFilling", "TikvDiskAlmostFull"), disk_with(50)),
     "index": Fault(half_built_index, "index_not_ready", ("TikvTableNotReady",)),
     "reference": Fault(unchecked_reference, "reference_not_ready", ("TikvTableNotReady",), is_stored=False),
-    "job": Fault(stalled_job, "job_stalled", ("TikvJobStalled",), give_up_the_job),
+    "job": Fault(stalled_job, "job_stalled", ("TikvJobStalled",)),
     "restore": Fault(stopped_restore, "restore_stalled", ("TikvRestoreStalled",)),
     "follower": Fault(stopped_follower, "follower_behind", ("TikvFollowerStalled",), follow_last),
     "backup": Fault(no_backup, "backup_old", ("TikvBackupOld",)),
