@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+import datetime
+import itertools
+import operator
 from collections.abc import Mapping, Sequence, Set
 from typing import Any, Final
 
@@ -10,35 +13,49 @@ from pytikv.model.records.classes import Records
 from pytikv.model.records.hints import is_record, member_hints
 
 _IMMUTABLE: Final = frozenset({type(None), bool, int, str, bytes})
+_UNCHANGING: Final = _IMMUTABLE | {float, datetime.datetime, datetime.date, datetime.time, datetime.timedelta}
 _MISSING: Final = object()
 
 
 class Contents:
     """What the fields of a record contain at one moment."""
 
-    __slots__ = ("_forms", "_record", "_records", "_values")
+    __slots__ = ("_forms", "_names", "_record", "_records", "_values")
 
     def __init__(self, records: Records[Any], record: object) -> None:
         self._records = records
         self._record = record
-        self._values = self._present_values()
-        self._forms = {name: _form(value) for name, value in self._values.items()}
+        self._names, self._values = self._present()
+        self._forms: dict[str, object] = {}
+        """Of the values that can change in place."""
+        if not _UNCHANGING.issuperset(map(type, self._values)):
+            pairs = zip(self._names, self._values, strict=True)
+            self._forms = {name: _form(value) for name, value in pairs if type(value) not in _UNCHANGING}
 
-    def _present_values(self) -> dict[str, object]:
-        values = {name: getattr(self._record, name, _MISSING) for name in self._records.fields}
-        values.update(self._records.extras(self._record))
-        return values
+    def _present(self) -> tuple[list[str], list[object]]:
+        """Return the names and the values of the fields, also of those that the class does not declare."""
+        names = list(self._records.fields)
+        values = list(map(getattr, itertools.repeat(self._record), names, itertools.repeat(_MISSING)))
+        if extras := self._records.extras(self._record):
+            return [*names, *extras], [*values, *extras.values()]
+        return names, values
 
     def changed(self) -> list[str]:
         """Return the fields that contain something else by now."""
-        forms = {name: _form(value) for name, value in self._present_values().items()}
-        if forms == self._forms:
-            return []
-        return [name for name in self._forms | forms if forms.get(name, _MISSING) != self._forms.get(name, _MISSING)]
+        names, values = self._present()
+        if names == self._names and all(map(operator.is_, values, self._values)):
+            now = dict(zip(names, values, strict=True)) if self._forms else {}
+            return [name for name, form in self._forms.items() if _form(now[name]) != form]
+        pairs = zip(self._names, self._values, strict=True)
+        old = {name: self._forms[name] if name in self._forms else _form(value) for name, value in pairs}
+        new = dict(zip(names, map(_form, values), strict=True))
+        return [name for name in old | new if new.get(name, _MISSING) != old.get(name, _MISSING)]
 
     def was_assigned(self, name: str) -> bool:
         """Tell whether a changed field holds another object, and was not only changed in place."""
-        return name in self._records.fields and getattr(self._record, name, _MISSING) is not self._values[name]
+        if name not in self._records.fields:
+            return False
+        return getattr(self._record, name, _MISSING) is not self._values[self._names.index(name)]
 
 
 def _form(value: Any) -> object:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import copy
+import functools
 import types
 import typing
 import warnings
@@ -20,10 +21,15 @@ R = TypeVar("R")
 
 
 class _Dataclass(RemadeRecords[R]):
+    @functools.cached_property
+    def _late(self) -> frozenset[str]:
+        """The fields that are no arguments of the class."""
+        return frozenset(name for name, field in self.fields.items() if not field.is_argument)
+
     def create(self, values: dict[str, Any]) -> R:
-        late = [name for name in values if not self.fields[name].is_argument]
-        if not late:
+        if self._late.isdisjoint(values):
             return self.cls(**values)
+        late = [name for name in values if name in self._late]
         record = self.cls(**{name: value for name, value in values.items() if name not in late})
         return self._assigned(record, {name: values[name] for name in late})
 

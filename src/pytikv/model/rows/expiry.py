@@ -112,6 +112,8 @@ class Expiry(Participant):
 
     def until(self, row: StoredRow) -> object:
         """Return the time of a stored row, even if its other fields do not fit the class. None if it is unreadable."""
+        if row.record is not None and isinstance(until := getattr(row.record, self.field, None), datetime.datetime):
+            return until
         try:
             return self._stored.field(row, self.field)
         except RowError:
@@ -179,7 +181,8 @@ class Expiry(Participant):
 
     def _give_way(self, write: Write[Any]) -> None:
         """Delete the rows that are written with a past time, if another row has or gets one of their unique values."""
-        past = [(row, new) for row, new in write.written() if self._is_past(write, new.record)]
+        now, field = time_at(write.now_ts), self.field
+        past = [(row, new) for row, new in write.written() if is_expired(getattr(new.record, field), now)]
         if not past:
             return
         wanted = collections.Counter(one.key for _, new in write.written() for one in new.entries if one.is_exclusive)

@@ -60,8 +60,9 @@ class Indexes(Participant):
         return [entry.key for row in write.rows if row.new for entry in row.new.entries if entry.is_exclusive]
 
     async def read_more(self, write: Write[Any], pending: Pending) -> None:
-        old = [row.old for row in write.rows if row.old is not None]
-        before = await OldEntries(write, pending).of(old) if old else {}
+        before = _untouched_entries(write) if write.kind == UPDATE and not write.duty.borrowed else {}
+        if old := [row.old for row in write.rows if row.old is not None and row.row_key not in before]:
+            before |= await OldEntries(write, pending).of(old)
         for index in write.duty.borrowed.values() if old else ():
             # The records of the rows lack the fields of this index.
             bare = [StoredRow(row.key, row.encoded_key, row.row_key, row.values[:1]) for row in old]
@@ -78,6 +79,25 @@ class Indexes(Participant):
         for row, new in write.written() if write.is_pessimistic else ():
             keys += [*row.deletes, *(key for key in new.puts if key not in row.kept)]
         await pending.fetch(write, keys)
+
+
+def _untouched_entries(write: Write[Any]) -> dict[bytes, list[Entry]]:
+    """Return the entries of the rows whose update has left all indexed fields alone, by the stored keys of the rows."""
+    layout = write.duty.layout
+    if layout.sees_records or write.encoder.can_drift or len(write.duty.ready) < len(layout.schema.indexes):
+        return {}
+    found = {}
+    for row in write.rows:
+        if row.new is None or row.old is None or (old := row.old.record) is None:
+            continue
+        new = row.new.record
+        for name in layout.indexed_fields:
+            # Equal values, such as 1 and 1.0, can have different entries.
+            if getattr(old, name) is not getattr(new, name):
+                break
+        else:
+            found[row.row_key] = row.new.entries
+    return found
 
 
 def _guard_kept_entries(write: Write[Any], pending: Pending) -> None:

@@ -21,6 +21,7 @@ Tables with text keys use `text_layout.TextLayout` instead.
 
 from __future__ import annotations
 
+import contextlib
 import dataclasses
 import enum
 import zlib
@@ -35,9 +36,11 @@ from pytikv.model.records.codecs import RowCodec
 from pytikv.model.storage.loose import Loose
 from pytikv.model.storage.place import GROUPS, NOTES, SWEEPS
 from pytikv.model.storage.table_schema import IndexSchema, Part, TableSchema, verdict
+from pytikv.model.storage.tuple_pages import cut, decode_column
 from pytikv.model.storage.tuples import Desc, decode, encode, encode_int, part_ends, prefix_range
 
 FIRST_SHARD: Final = 256  # from here on all shards take the same number of bytes
+_FEW_ROWS: Final = 8
 _INSTANT_BYTES: Final = 9
 _INT_ENDS: Final = (-(2**2048), 2**2048)
 """Ints with the lowest and the highest type code."""
@@ -132,6 +135,8 @@ class Layout:
         }
         self.sees_records = any(index.where or self.is_computed(index) for index in self._indexes)
         """Whether an index runs code of the program on a record."""
+        self.indexed_fields = tuple({name: None for one in self._indexes for name in (*one.fields, *one.covering)})
+        """The fields and properties that the entries of all indexes contain."""
         self._key_fields = schema.key_fields
         self._plain_keys = self._kinds_of_plain_keys()
         self._shards = shard_parts(schema.shards) if schema.shards else []
@@ -246,6 +251,17 @@ class Layout:
         key = decode(row_key[len(self._rows_head) + self._shard_bytes :])
         return key if self.is_key_plain else self._plain(key)
 
+    def keys_of_rows(self, row_keys: Sequence[bytes]) -> Sequence[tuple[Any, ...]]:
+        """Like `key_of_row`, for many rows."""
+        count = len(self.schema.key)
+        if len(row_keys) > _FEW_ROWS and not self.schema.is_text:
+            # A key of another shape is decoded on its own, which also gives the error for a damaged one.
+            with contextlib.suppress(InvalidArgument):
+                pieces = tuple((at, at + 1) for at in range(count))
+                columns = cut(row_keys, len(self._rows_head) + self._shard_bytes, count, pieces)
+                return list(zip(*map(decode_column, columns), strict=True))
+        return list(map(self.key_of_row, row_keys))
+
     def encoded_of_row(self, row_key: bytes) -> bytes:
         """Return the encoded key of the row stored at `row_key`."""
         return row_key[len(self._rows_head) + self._shard_bytes :]
@@ -319,6 +335,18 @@ class Layout:
             else:
                 found += [self._entry(index, record, one, encoded_key, key) for one in self._values(index, record)]
         return found
+
+    def single_entries(
+        self, index: IndexSchema, rows: Iterable[tuple[Any, bytes, tuple[Any, ...]]]
+    ) -> list[Entry] | None:
+        """Return the entry of each of many rows, given as the arguments of `entries`. Raises RowError.
+
+        Return None for an index in which a row can have more or fewer entries than one.
+        """
+        if index.where is not None or index.each is not None or self.schema.is_text:
+            return None
+        entry, pick = self._entry, self.pickers[index.name]
+        return [entry(index, record, pick(record), encoded_key, key) for record, encoded_key, key in rows]
 
     def entry_keys(self, name: str, record: Any, encoded_key: bytes, key: tuple[Any, ...]) -> list[bytes]:
         """Return the keys that a record's values have in an index. `record` needs only the fields of the index."""

@@ -24,14 +24,17 @@ class StepTooLarge(TransactionTooLarge):
     size_bytes = 0
 
 
-async def check_step(txn: AsyncTransaction) -> int:
+async def check_step(txn: AsyncTransaction, small: bytes | None = None) -> int:
     """Return the bytes that a watch needs for the writes of an open transaction. Raises StepTooLarge.
 
-    This reads the old values that the transaction has not read yet, except those of inserted keys.
+    This reads the old values that the transaction has not read yet, except those of inserted keys, and of the
+    keys with the prefix `small`, whose values have only a few bytes.
     """
     buffer = txn._buffer
     size_bytes = buffer.byte_count + CHANGE_BYTES * buffer.write_count
     replaced = [key for key, _, flags in buffer.items() if not flags & (UNWRITTEN | UNCHANGED | MUST_NOT_EXIST)]
+    if small is not None:
+        replaced = [key for key in replaced if not key.startswith(small)]
     if replaced and size_bytes <= STEP_BYTES:
         reader = await txn._reads().reader()
         size_bytes += sum(map(len, (await reader.batch_get(replaced)).values()))

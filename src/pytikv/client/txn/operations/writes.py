@@ -164,6 +164,9 @@ class TransactionWrites:
         """Lock distinct keys now and return what `wish` asks for. An optimistic transaction only marks them."""
         if self.pipeline is not None:
             raise InvalidArgument("a pipelined transaction cannot lock keys")
+        is_plain_mark = self.locks is None and not wish.is_shared and not wish.only_if_exists
+        if is_plain_mark and self.buffer.mark_new(keys, LOCKED):
+            return {}
         for key in keys:
             self.buffer.check(key, b"")
         if self.locks is None:

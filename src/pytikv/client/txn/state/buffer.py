@@ -31,7 +31,7 @@ import itertools
 import sys
 import weakref
 from bisect import bisect_left, insort
-from collections.abc import Container, Iterator, Mapping
+from collections.abc import Container, Iterator, Mapping, Sequence
 from typing import Any, Final
 
 from pytikv.errors import InvalidArgument, TransactionTooLarge, format_key
@@ -194,6 +194,25 @@ class WriteBuffer:
         flags = (old.flags & ~drop) | add
         if flags != old.flags:
             self._replace(key, old.value, flags)
+
+    def mark_new(self, keys: Sequence[bytes], flags: int) -> bool:
+        """Give flags to distinct keys that the buffer does not know yet.
+
+        Do nothing and return False if that needs more than one step, or if a limit may be exceeded.
+        """
+        if self._stages or self._views or not self._values.keys().isdisjoint(keys):
+            return False
+        longest = max(map(len, keys), default=0)
+        if longest > min(MAX_KEY_BYTES, self._max_entry_bytes, self._max_bytes - self.byte_count):
+            return False
+        values, marks = dict.fromkeys(keys, b""), dict.fromkeys(keys, UNWRITTEN | flags)
+        count = len(values)
+        # No call separates these steps, so that Ctrl-C leaves all of the keys or none.
+        self._values |= values
+        self._flags |= marks
+        self._unsorted += values
+        self._unwritten += count
+        return True
 
     def check(self, key: bytes, value: bytes) -> None:
         """Raise what `put` would raise."""

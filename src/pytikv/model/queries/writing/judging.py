@@ -60,9 +60,10 @@ class Judge(Generic[R]):
 
     def _meets(self, conditions: Sequence[Condition], record: R) -> bool:
         index = self._plan.index
-        read = functools.partial(self._rows.records.get, record)
-        if not all(condition.matches(read) for condition in conditions):
-            return False
+        if conditions:
+            read = functools.partial(self._rows.records.get, record)
+            if not all(condition.matches(read) for condition in conditions):
+                return False
         if self._where is not None and not self._where(record):
             return False
         # A named index may be partial.
