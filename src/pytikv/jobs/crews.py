@@ -17,7 +17,7 @@ from typing import Any, Final, Protocol, TypeVar
 from pytikv.calls.current import current_deadline
 from pytikv.calls.outcome import count_writes
 from pytikv.client.handover import blocking_client
-from pytikv.errors import DeadlineExceeded, WrongType
+from pytikv.errors import DeadlineExceeded
 from pytikv.jobs import worker
 from pytikv.jobs.errors import WorkerFailed
 from pytikv.jobs.parts import Part
@@ -145,14 +145,6 @@ class _Pool:
         self.stop()
         if running := [future for future in self._futures if not future.done()]:
             await self._rt.run_blocking(concurrent.futures.wait, running, _STOP_S)
-
-
-def check_executor(executor: object) -> Executor | None:
-    """Return the argument `executor`. Raises WrongType."""
-    if executor is None or isinstance(executor, Executor):
-        return executor
-    advice = ": pass client.get_executor()" if hasattr(executor, "get_executor") else ""
-    raise WrongType(f"executor must be a concurrent.futures.Executor, not {type(executor).__name__}{advice}")
 
 
 def shares_memory(executor: Executor | None) -> bool:

@@ -74,14 +74,14 @@ async def cut(db: AsyncTransactionClient, spans: Spans) -> list[Part]:
 
 
 async def refine(
-    db: AsyncTransactionClient, spans: Spans, parts: Sequence[Part], least_keys: int, unit: str = "rows"
+    db: AsyncTransactionClient, spans: Spans, parts: Sequence[Part], least_keys: int, unit: str = "rows", stage: int = 0
 ) -> list[Part]:
-    """Return the parts with the unfinished ones cut smaller, if there are too few of them for several workers.
+    """Return the parts with the unfinished ones of a stage cut smaller, if they are too few for several workers.
 
     A new part has at least `least_keys` keys, unless it is the last one of its region. The parts keep their numbers
     and their progress, and the new ones follow them in the list. `unit` names the count of keys in the parts.
     """
-    unfinished = [part for part in parts if not part.is_done]
+    unfinished = [part for part in parts if not part.is_done and part.stage == stage]
     if not 0 < len(unfinished) < ENOUGH_PARTS:
         return list(parts)
     snapshot = await db.snapshot(cache=False)
@@ -94,7 +94,7 @@ async def refine(
         sizes = [*[stride] * len(borders), count - stride * len(borders)]
         refined[part.number] = part._replace(end=ends[0], size=part.counts.get(unit, 0) + sizes[0])
         for start, end, size in zip(borders, ends[1:], sizes[1:], strict=True):
-            refined.append(Part(len(refined), start, end, size=size))
+            refined.append(Part(len(refined), start, end, part.name, size, stage=stage))
     return refined
 
 

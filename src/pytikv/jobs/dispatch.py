@@ -59,35 +59,42 @@ class Tally:
     Attributes:
         parts: All parts, as far as they are.
         counts: What the steps of this call have counted.
+        latest: The part of the latest report.
     """
 
     def __init__(self) -> None:
         self.parts: list[Part] = []
         self.counts = Counter[str]()
+        self.latest = Part(0)
         self._unfinished: list[tuple[bytes, int]] = []
+        self._finished_up_to = b""
 
-    def begin(self, parts: list[Part]) -> None:
-        """Take the parts that a ledger has."""
+    def begin(self, parts: list[Part], stage: int) -> None:
+        """Take the parts that a ledger has, when a stage begins."""
         self.parts = list(parts)
-        self._unfinished = sorted(((part.start, part.number) for part in parts), reverse=True)
+        self._unfinished = sorted(((part.start, part.number) for part in parts if part.stage == stage), reverse=True)
+        self._finished_up_to = b""
 
     def update(self, part: Part) -> None:
         """Take a part after some steps."""
         self.counts.update(part.counts)
         self.counts.subtract(self.parts[part.number].counts)
-        self.parts[part.number] = part
+        self.parts[part.number] = self.latest = part
 
     @property
-    def first_unfinished(self) -> Part | None:
-        """The unfinished part with the lowest keys. All keys before its `rest` are done."""
-        unfinished = self._unfinished
-        while unfinished and self.parts[unfinished[-1][1]].is_done:
-            unfinished.pop()
-        return self.parts[unfinished[-1][1]] if unfinished else None
+    def position(self) -> bytes | None:
+        """The key up to which all ranges of the present stage are done. Empty if there is none yet, None at the end."""
+        while self._unfinished:
+            part = self.parts[self._unfinished[-1][1]]
+            self._finished_up_to = part.position or self._finished_up_to
+            if not part.is_done:
+                return self._finished_up_to
+            self._unfinished.pop()
+        return None
 
 
 class Dispatch:
-    """Has the unfinished parts of a state done. `on_step` gets the results of each report, after the tally."""
+    """Has the lowest unfinished stage of a job done. `on_step` gets the results of each report, after the tally."""
 
     def __init__(
         self,
@@ -106,14 +113,16 @@ class Dispatch:
         self._tally = tally
         self._turn_s = turn_s
         self._on_step = on_step
-        self._waiting = sorted((part.start, part.number) for part in state.parts if not part.is_done)
+        unfinished = [part for part in state.parts if not part.is_done]
+        stage = min((part.stage for part in unfinished), default=0)
+        self._waiting = sorted((part.start, part.number) for part in unfinished if part.stage == stage)
         self._running = 0
         self._budget = Budget(state.record.rate, rt.now())
         self._poll_at = rt.now() + POLL_EVERY_S
         self._failure: BaseException | None = None
         self._last_in_line: SharedFuture[None] | None = None
         self._changed = SharedFuture[None]()
-        tally.begin(state.parts)
+        tally.begin(state.parts, stage)
 
     async def run(self) -> None:
         """Return when all parts are done, or raise the first error."""
@@ -182,7 +191,7 @@ class Dispatch:
                 _, number = heapq.heappop(self._waiting)
                 self._running += 1
                 part, slot = self._tally.parts[number], self._ledger.slot(number)
-                return Order(part, slot, self._record.ts, self._budget.grant(now), self._turn_s)
+                return Order(part, slot, self._record.ts, self._budget.grant(now), self._turn_s, self._record.rate)
             else:
                 wake_at = min(self._budget.free_at, self._poll_at) if has_room else self._poll_at
                 with contextlib.suppress(TimeoutError):

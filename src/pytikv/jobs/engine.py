@@ -12,17 +12,17 @@ from pytikv.client.arguments import check_count
 from pytikv.client.handover import runtime_of_client
 from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.client.txn.for_tables.barrier import AsyncHeldBarrier
-from pytikv.jobs.crews import Crew, check_executor, hired
+from pytikv.jobs.arguments import MAX_JOBS, check_executor, check_rate
+from pytikv.jobs.crews import Crew, hired
 from pytikv.jobs.dispatch import Dispatch, Tally
 from pytikv.jobs.errors import JobFinished
 from pytikv.jobs.ledgers import Ledger, MemoryLedger, State
 from pytikv.jobs.parts import Part, Record
-from pytikv.jobs.turns import Work, check_rate
+from pytikv.jobs.turns import Work
 from pytikv.rt.caller import CallerRuntime
 from pytikv.rt.interface import Runtime
 
 TURN_S: Final = 1.0
-MAX_JOBS: Final = 64
 
 
 @dataclasses.dataclass
@@ -34,6 +34,7 @@ class Job:
         ledger: Keeps the parts. If it has an unfinished job, this call continues it.
         work: Advances a part; see `Turn`.
         plan: Returns the parts of a new job, numbered from 0; see `cutting.cut` and `parts.file_parts`.
+        extend: Gets the parts of a continued job, and may append further ones.
         refine: Gets the parts of a new or continued job, and may cut them smaller, as `cutting.refine` does. Only a job
             with an executor or several `jobs` calls it.
         finish: Gets the parts when all are done, and does what must happen once. The ledger forgets the job afterwards,
@@ -60,6 +61,7 @@ class Job:
     work: Work
     plan: Callable[[], Awaitable[list[Part]]]
     _: dataclasses.KW_ONLY
+    extend: Callable[[list[Part]], list[Part]] | None = None
     refine: Callable[[list[Part]], Awaitable[list[Part]]] | None = None
     finish: Callable[[list[Part]], Awaitable[object]] | None = None
     executor: Executor | None = None
@@ -125,6 +127,8 @@ class Job:
 
     async def _begin(self, found: State | None) -> State:
         parts = await self.plan() if found is None else found.parts
+        if found is not None and self.extend is not None:
+            parts = self.extend(parts)
         if self.refine is not None and (self.executor is not None or self.jobs > 1):
             parts = await self.refine(parts)
         state = await self.ledger.begin(State(self.record._replace(rate=self.rate), parts), found)

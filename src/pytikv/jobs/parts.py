@@ -21,6 +21,7 @@ class Part(NamedTuple):
         counts: What the steps have counted so far. The count that `Label.unit` names measures the progress.
         notes: Whatever else the work must remember, as values of JSON.
         updated_ts: A timestamp of the last step. Only the ledger in the store sets it.
+        stage: The part begins when those of all lower stages are done.
     """
 
     number: int
@@ -33,6 +34,7 @@ class Part(NamedTuple):
     counts: Mapping[str, int] = {}
     notes: Mapping[str, Any] = {}
     updated_ts: int = 0
+    stage: int = 0
 
     def moved(self, position: bytes | None, *, is_done: bool = False, **counts: int) -> Part:
         """Return the part after a step, with the step's `counts` added."""
@@ -131,14 +133,15 @@ def totals(parts: Iterable[Part]) -> Counter[str]:
 
 
 def units_left(parts: Sequence[Part], unit: str) -> int | None:
-    """Estimate the units that remain, or return None. A part without a size is taken to be like the finished ones."""
-    finished = [part.counts.get(unit, 0) for part in parts if part.is_done]
-    usual = sum(finished) // max(len(finished), 1)
+    """Estimate the units that remain, or return None. A part without a size is like the finished ones of its stage."""
     left = 0
-    for part in parts:
-        if part.is_done:
-            continue
-        if not part.size and not usual:
-            return None
-        left += max((part.size or usual) - part.counts.get(unit, 0), 0)
+    for stage in {part.stage for part in parts if not part.is_done}:
+        own = [part for part in parts if part.stage == stage]
+        finished = [part.counts.get(unit, 0) for part in own if part.is_done]
+        usual = sum(finished) // max(len(finished), 1)
+        for part in own:
+            if not part.is_done and not part.size and not usual:
+                return None
+            if not part.is_done:
+                left += max((part.size or usual) - part.counts.get(unit, 0), 0)
     return left

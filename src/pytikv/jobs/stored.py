@@ -12,9 +12,10 @@ from typing import Final, NamedTuple, TypeVar
 
 from pytikv.client.txn.blocking.client import TransactionClient
 from pytikv.client.txn.client import AsyncTransactionClient
-from pytikv.client.txn.for_tables.access import backend_of, core_of, run_own, runtime_of, snapshot_at, write_all
+from pytikv.client.txn.for_tables.access import Reader, backend_of, core_of, run_own, runtime_of, snapshot_at, write_all
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import CommitUndetermined, InvalidArgument
+from pytikv.jobs.arguments import check_rate
 from pytikv.jobs.ledgers import State
 from pytikv.jobs.parts import Label, Part, Record, totals, units_left
 from pytikv.jobs.slots import (
@@ -28,7 +29,6 @@ from pytikv.jobs.slots import (
     record_key,
     still_running,
 )
-from pytikv.jobs.turns import check_rate
 from pytikv.types import Timestamp
 
 T = TypeVar("T")
@@ -160,6 +160,17 @@ async def forget_job(db: AsyncTransactionClient, name: str, run: int | None = No
         await _change(db, forget)
 
 
+async def forget_jobs(db: AsyncTransactionClient, is_void: Callable[[Label], bool]) -> None:
+    """Like `forget_job`, for all jobs whose labels pass a test."""
+    for record in await _read_records(snapshot_at(backend_of(db), None)):
+        if is_void(record.label):
+            await forget_job(db, record.label.name, record.run)
+
+
+async def _read_records(txn: Reader) -> list[Record]:
+    return [decode(key, value, Record.from_json) async for key, value in txn.scan_prefix(RECORDS)]
+
+
 class JobStatus(NamedTuple):
     """How far a stored job is.
 
@@ -218,7 +229,7 @@ async def list_jobs(db: AsyncTransactionClient) -> list[JobStatus]:
     """Return the unfinished jobs of a store, running or not, in the order of their names. Writes nothing."""
     now_ts = await db.current_timestamp()
     snapshot = snapshot_at(backend_of(db), now_ts)
-    records = [decode(key, value, Record.from_json) async for key, value in snapshot.scan_prefix(RECORDS)]
+    records = await _read_records(snapshot)
     return [_status(one, await read_parts(snapshot, one.run), now_ts) for one in records if not one.is_cancelled]
 
 

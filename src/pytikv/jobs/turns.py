@@ -2,13 +2,11 @@
 
 from __future__ import annotations
 
-import math
 from collections.abc import Awaitable, Callable, Sequence
 from typing import Any, NamedTuple
 
 from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.client.txn.for_tables.access import core_of
-from pytikv.errors import InvalidArgument, WrongType
 from pytikv.jobs.parts import Part
 from pytikv.jobs.slots import Slot
 
@@ -21,6 +19,7 @@ class Order(NamedTuple):
     ts: int | None
     allowance: int | None
     seconds: float
+    rate: float | None = None
 
 
 class Ended(NamedTuple):
@@ -42,6 +41,7 @@ class Turn:
         slot: Where each step stores the part, or None if the ledger is not in the store.
         ts: The timestamp at which all parts read, or None.
         allowance: The units that the rate allows for this turn, or None. No step should take many more.
+        rate: The present limit of the whole job, or None.
     """
 
     def __init__(
@@ -56,6 +56,7 @@ class Turn:
         self.slot = order.slot
         self.ts = order.ts
         self.allowance = order.allowance
+        self.rate = order.rate
         self._now = now
         self._ends_at = now() + order.seconds
         self._on_step = on_step
@@ -97,14 +98,3 @@ Work = Callable[[Turn], Awaitable[None] | None]
 """A coroutine function or a blocking one, such as a bound method. For other processes it must be picklable, and must
 not hold a client. A worker unpickles it once, and its threads may share it. If it is a context manager,
 the worker keeps it entered for as long as its clients are open."""
-
-
-def check_rate(rate: object, unit: str) -> float | None:
-    """Return a limit in units per second, or None. Raises WrongType, InvalidArgument."""
-    if rate is None:
-        return None
-    if isinstance(rate, bool) or not isinstance(rate, int | float):
-        raise WrongType(f"rate must be a number of {unit} per second, not {type(rate).__name__}")
-    if not 1 <= rate < math.inf:
-        raise InvalidArgument(f"rate must be at least 1 {unit.removesuffix('s')} per second, not {rate}")
-    return rate

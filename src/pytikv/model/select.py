@@ -12,6 +12,7 @@ It checks its arguments and collects them in a `Query`. The package `queries` do
 from __future__ import annotations
 
 from collections.abc import AsyncIterator, Callable, Coroutine, Iterator, Mapping, Sequence
+from concurrent.futures import Executor
 from typing import TYPE_CHECKING, Any, Generic, NoReturn, Protocol, TypeVar, TypeVarTuple, overload
 
 from pytikv.client.arguments import check_count
@@ -431,6 +432,8 @@ class Select(Subquery, Generic[T]):
         on_progress: OnProgress | None = None,
         jobs: int = 1,
         rate: float | None = None,
+        name: str | None = None,
+        executor: Executor | None = None,
     ) -> Progress: ...
     @overload
     def backfill(
@@ -442,6 +445,8 @@ class Select(Subquery, Generic[T]):
         on_progress: OnProgress | None = None,
         jobs: int = 1,
         rate: float | None = None,
+        name: str | None = None,
+        executor: Executor | None = None,
     ) -> Coroutine[Any, Any, Progress]: ...
     def backfill(
         self,
@@ -452,6 +457,8 @@ class Select(Subquery, Generic[T]):
         on_progress: OnProgress | None = None,
         jobs: int = 1,
         rate: float | None = None,
+        name: str | None = None,
+        executor: Executor | None = None,
     ) -> object:
         """Store the changes that `function` returns for each record, in many transactions. None leaves a row as it is.
 
@@ -460,9 +467,15 @@ class Select(Subquery, Generic[T]):
 
         The table may be in use, but rows that others write meanwhile may be missed. After an error, call it again: it
         starts from the beginning. A transaction may also be repeated, so `function` must be safe to apply twice, unless
-        the conditions exclude finished rows. They cannot have a subquery. The options are those of `Table.build_index`.
+        the conditions exclude finished rows. They cannot have a subquery.
+
+        With a `name`, the job keeps its positions in the store. The same call then continues after an interruption, and
+        each row is changed once. Such a job walks the table's key, and uses no index. When it has finished, the name is
+        free again. Until then, a call with this name and other conditions raises InvalidArgument.
+
+        The other options are those of `Table.build_index`.
         """
-        return self._writes("backfill").backfill(db, function, Pace(batch, jobs, rate), on_progress)
+        return self._writes("backfill").backfill(db, function, Pace(batch, jobs, rate, executor), on_progress, name)
 
     @overload  # generated
     def delete_in_steps(
@@ -473,6 +486,8 @@ class Select(Subquery, Generic[T]):
         on_progress: OnProgress | None = None,
         jobs: int = 1,
         rate: float | None = None,
+        name: str | None = None,
+        executor: Executor | None = None,
     ) -> Progress: ...
     @overload
     def delete_in_steps(
@@ -483,6 +498,8 @@ class Select(Subquery, Generic[T]):
         on_progress: OnProgress | None = None,
         jobs: int = 1,
         rate: float | None = None,
+        name: str | None = None,
+        executor: Executor | None = None,
     ) -> Coroutine[Any, Any, Progress]: ...
     def delete_in_steps(
         self,
@@ -492,9 +509,11 @@ class Select(Subquery, Generic[T]):
         on_progress: OnProgress | None = None,
         jobs: int = 1,
         rate: float | None = None,
+        name: str | None = None,
+        executor: Executor | None = None,
     ) -> object:
         """Delete any number of rows, in the way of `backfill`. Without a condition, the query needs `allow_scan`."""
-        return self._writes("delete_in_steps").delete_in_steps(db, Pace(batch, jobs, rate), on_progress)
+        return self._writes("delete_in_steps").delete_in_steps(db, Pace(batch, jobs, rate, executor), on_progress, name)
 
     def _writes(self, method: str) -> Writes:
         # The import is here because many programs write only by key.

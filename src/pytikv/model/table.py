@@ -26,7 +26,7 @@ from __future__ import annotations
 
 import inspect
 from collections.abc import Callable, Collection, Coroutine, Iterable, Mapping, Sequence
-from typing import TYPE_CHECKING, Any, Final, TypeVar, overload
+from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeVar, overload
 
 from pytikv.client.txn.blocking.client import Transaction, TransactionClient
 from pytikv.client.txn.client import AsyncTransactionClient
@@ -186,6 +186,7 @@ class Table(EarlierQueries[R], TableUpdates[R], TableUpkeep[R], TakesFields):
         self.rows.writer.add(References(self.references))
         self.rows.catalog.admission.ignored = IgnoredRules(self.rows.catalog.declaration, records, self._options)
         self.rows.catalog.comparisons.describe = describer(self.schema, records, row_codec, self._options)
+        self.rows.origin = _Origin(self.references, {"cls": cls, "version": version, **self._options}).reduce
 
     def __getstate__(self) -> dict[str, Any]:
         forget_decoders(self.cls)
@@ -453,6 +454,26 @@ class Table(EarlierQueries[R], TableUpdates[R], TableUpkeep[R], TakesFields):
     def delete_many(self, txn: object, keys: Iterable[object]) -> object:
         """Delete rows. Return how many existed."""
         return writing(self.schema, "delete_many", txn, self.rows.writer.delete, listed("keys", keys))
+
+
+class _Origin(NamedTuple):
+    """Lets another process declare a table again, with those that its references and cascades need."""
+
+    relations: Relations
+    arguments: dict[str, Any]
+
+    def reduce(self) -> tuple[Any, ...]:
+        """Return what `__reduce__` of the table's rows returns."""
+        forget_decoders(self.arguments["cls"])
+        family = self.relations.family()
+        own = [table for table in family if table.rows is self.relations.rows]
+        return _rows_of, (family, own[0] if own else self.arguments)
+
+
+def _rows_of(family: list[Table[Any]], own: Table[Any] | dict[str, Any]) -> Rows[Any]:
+    table = Table(**own) if isinstance(own, dict) else own
+    table.rows.relatives = [*family, table]
+    return table.rows
 
 
 class ReflectedTable(Table[dict[str, Any]]):

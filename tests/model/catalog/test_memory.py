@@ -473,7 +473,7 @@ def test_plan_does_not_advise_reading_all_rows_if_it_has_seen_one_without_the_fi
 def test_plan_reads_only_its_sample_and_knows_of_older_rows_outside_it(db, monkeypatch):
     old, new = filled(db, release()), release(version=2)
     apply(db, [new])
-    monkeypatch.setattr("pytikv.model.storage.walk.Walk.look", None)
+    monkeypatch.setattr("pytikv.model.storage.jobs.Walk.look", None)
     seen, look = [], Trial.look
     monkeypatch.setattr(Trial, "look", lambda trial, snapshot, rows: seen.extend(rows) or look(trial, snapshot, rows))
     assert (plan(db, [new], sample=4), len(seen)) == ([], 4)

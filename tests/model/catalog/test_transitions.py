@@ -17,7 +17,7 @@ from pytikv.model.catalog.leases import Leases
 from pytikv.model.catalog.transitions import Transitions
 from pytikv.model.storage.dispatch import in_client
 from pytikv.model.upkeep.dropping import drop_table
-from pytikv.model.upkeep.table_job import note_position, require, revise
+from pytikv.model.upkeep.table_job import require, revise
 from tests.model.catalog.test_memory import CENTS, NAME, edit_catalog, filled, release
 from tests.support.direct_writes import write_pairs, write_row_only
 from tests.support.expiry import Clock
@@ -118,7 +118,7 @@ def test_a_build_that_another_one_overtakes_leaves_no_position(db, other):
     filled(db, release(NAME), 6)
     new = release(NAME, index=["name"])
     done = new.build_index(db, "name", batch=2, on_progress=lambda _: new.build_index(other, "name"))
-    assert (done.rows, done.changed, new.count(db, name=""), catalog(db, new)["work"]) == (6, 2, 6, {})
+    assert (done.rows, done.changed, new.count(db, name=""), catalog(db, new)["work"]) == (2, 2, 6, {})
     again = new.build_index(db, "name")
     assert (again.rows, again.changed, again.position) == (0, 0, None)
 
@@ -297,15 +297,15 @@ def test_a_shared_read_is_repeated_if_its_view_has_ended_or_was_revoked(db, monk
     in_client(db, check)
 
 
-def test_a_step_writes_the_catalog_row_only_if_it_gets_further(db):
+def test_a_step_writes_the_catalog_row_only_if_it_changes(db):
     table = filled(db, release(), 1)
 
     async def reach(txn, position):
-        is_written = await revise(table.rows.catalog, txn, lambda row: note_position(row, "walk", position))
+        is_written = await revise(table.rows.catalog, txn, lambda row: row.work.update(position))
         assert is_written == has_writes(txn)
         return is_written
 
-    for position, wanted in [(None, False), (b"b", True), (b"a", False), (b"c", True)]:
+    for position, wanted in [({}, False), ({"a": b"b"}, True), ({"a": b"b"}, False), ({"a": b"c"}, True)]:
         assert in_client(db, lambda core, at: core.run(reach, at), position) == wanted
 
 

@@ -1,15 +1,19 @@
 """The steps of a walk: their pace, their spans, and their size after a failure."""
 
+import contextlib
 import dataclasses
+import functools
 import math
 
 import pytest
 
 from pytikv.client.txn.batches.step_size import STEP_BYTES, StepTooLarge
 from pytikv.errors import CommitUndetermined, InvalidArgument, TransactionTooLarge, WriteConflict, WrongType
+from pytikv.jobs.parts import Label
+from pytikv.jobs.stored import StoreLedger
 from pytikv.model.storage.dispatch import in_client
-from pytikv.model.storage.jobs import Jobs, Pace, Stepped, behind, up_to
-from pytikv.model.storage.walk import Progress, Steps, Walk, batches, until_determined
+from pytikv.model.storage.jobs import Pass, Walk
+from pytikv.model.storage.walk import Pace, Progress, Steps, batches, behind, until_determined
 
 SPANS = [(b"a", b"d"), (b"e", b"h")]
 
@@ -40,8 +44,7 @@ def test_a_pace_beyond_its_limits_is_refused():
 
 
 def test_a_key_divides_spans_and_belongs_to_the_first_part():
-    assert behind(SPANS, None) == up_to(SPANS, None) == SPANS
-    assert up_to(SPANS, b"e") == [(b"a", b"d"), (b"e", b"e\0")]
+    assert behind(SPANS, None) == SPANS
     assert behind(SPANS, b"e") == [(b"e\0", b"h")]
     assert behind([(b"e", b"e\0")], b"e") == []
 
@@ -54,24 +57,55 @@ def test_batches_reach_across_spans(letters):
     assert in_client(letters, read, 3) == [b"abc", b"efg", b""]
 
 
-def test_a_resumed_walk_looks_at_earlier_rows_last_and_keeps_its_position(letters):
-    steps, reports = [], []
+class Recorded:
+    """A stored walk with a pass that repeats the first one. Each call fails after so many steps."""
 
-    async def step(txn, found, position):
-        steps.append((keys_of(found), position))
-        return len(found)
+    def __init__(self, db, jobs=1):
+        self.db, self.jobs, self.steps = db, jobs, []
 
-    end = in_client(letters, lambda core: Walk(core, Pace(2), reports.append).run(SPANS, step, b"c", step))
-    assert steps == [(b"ef", b"f"), (b"g", None), (b"ab", None), (b"c", None)]
-    assert (reports[0], reports[-1]) == (Progress(2, 2, b"f"), Progress(3, 6, None))
+    def call(self, steps, after=None):
+        async def step(name, txn, found, position):
+            if len(self.steps) == end:
+                raise ZeroDivisionError
+            self.steps.append(name + keys_of(found).decode())
+            return len(found)
+
+        async def run(core):
+            again = Pass(SPANS, functools.partial(step, "again "), is_counted=False, repeats=0)
+            passes, ledger = [Pass(SPANS, functools.partial(step, "")), again], StoreLedger(core, Label("w", "w"), "")
+            return await Walk(core, Pace(2, self.jobs)).run_passes(ledger, passes, after=after)
+
+        end = len(self.steps) + steps
+        with contextlib.suppress(ZeroDivisionError):
+            return in_client(self.db, run)
+
+
+def test_a_walk_that_an_earlier_version_began_looks_at_earlier_rows_last(letters):
+    walk = Recorded(letters)
+    end = walk.call(9, after=b"c")
+    assert (walk.steps, end) == (["ef", "g", "again ab", "again c"], Progress(3, 6, None))
     with pytest.raises(dataclasses.FrozenInstanceError):
         end.rows = 0
+
+
+def test_a_walk_without_an_interruption_repeats_nothing(letters):
+    walk = Recorded(letters)
+    assert walk.call(9) == Progress(6, 6, None)
+    assert walk.steps == ["ab", "ce", "fg", ""]
+
+
+@pytest.mark.parametrize("jobs", [1, 3])
+def test_calls_of_one_step_finish_a_walk_and_repeat_each_row_once(letters, jobs):
+    walk = Recorded(letters, jobs)
+    assert any(walk.call(1) for _ in range(12))
+    again = [step.removeprefix("again ") for step in walk.steps if step.startswith("again")]
+    assert "".join(step for step in walk.steps if not step.startswith("again")) == "".join(again) == "abcefg"
 
 
 def test_each_job_gets_whole_batches(letters):
     seen = []
 
-    async def look(snapshot, found):
+    async def look(core, snapshot, found):
         seen.append(keys_of(found))
 
     in_client(letters, lambda core: Walk(core, Pace(4, jobs=2)).look(SPANS, look))
@@ -137,37 +171,22 @@ def test_a_commit_that_stays_undetermined_is_reported(db):
 def test_a_look_tells_its_position_after_each_batch(letters):
     positions = []
 
-    async def look(snapshot, found):
+    async def look(core, snapshot, found):
         positions.append(keys_of(found))
 
-    in_client(letters, lambda core: Walk(core, Pace(4)).look(SPANS, look, positions.append))
+    in_client(letters, lambda core: Walk(core, Pace(4)).look(SPANS, look, None, positions.append))
     assert positions == [b"abce", b"e", b"fg", None]
 
 
-def test_several_jobs_take_each_row_once_and_store_no_position_with_it(letters):
+def test_several_jobs_take_each_row_once(letters):
     steps = []
 
     async def step(txn, found, position):
-        if found:
-            steps.append((keys_of(found), position))
+        steps.append(keys_of(found))
         return 2 * len(found)
 
     assert in_client(letters, lambda core: Walk(core, Pace(1, jobs=2)).run(SPANS, step)) == Progress(6, 12, None)
-    assert sorted(steps) == [(bytes([letter]), None) for letter in b"abcefg"]
-
-
-def test_after_a_failure_the_position_before_its_batch_is_stored(letters):
-    saved = []
-
-    async def step(txn, found, position):
-        if keys_of(found) == b"ce":
-            raise ZeroDivisionError
-        saved.append(position)
-        return 0
-
-    with pytest.raises(ZeroDivisionError):
-        in_client(letters, lambda core: Walk(core, Pace(2, jobs=2)).run(SPANS, step))
-    assert saved[-1] == b"b"
+    assert b"".join(sorted(steps)) == b"abcefg"
 
 
 def test_the_limits_of_a_batch_are_inclusive():
@@ -175,20 +194,3 @@ def test_the_limits_of_a_batch_are_inclusive():
         Steps(None, fitting)
         with pytest.raises(InvalidArgument, match="batch"):
             Steps(None, beyond)
-
-
-def test_a_single_job_takes_the_spans_whole_and_several_divide_them(letters):
-    async def given_spans(core, pace):
-        async def step(spans):
-            seen.append(list(spans))
-            return Stepped(0, None)
-
-        async def after_step(): ...
-
-        seen, jobs = [], Jobs(core, SPANS, None, pace, step)
-        assert jobs.position == b""
-        await jobs.run(after_step)
-        return sorted(seen)
-
-    assert in_client(letters, given_spans, Pace(5)) == [SPANS]
-    assert in_client(letters, given_spans, Pace(5, jobs=2)) == [up_to(SPANS, b"f"), behind(SPANS, b"f")]

@@ -12,7 +12,6 @@ import pytikv
 from pytikv.errors import InvalidArgument, WrongType
 from pytikv.model import Progress, SchemaError, Table, UniqueViolation, apply
 from pytikv.model.catalog.leases import LEASE_S
-from pytikv.model.catalog.row import CatalogRow
 from tests.model.upkeep.test_leases import simulated
 from tests.support.cases import each_value
 
@@ -105,28 +104,14 @@ def test_work_continues_with_any_number_of_jobs(db, declare, first, second, erro
     assert table.check(db).problems == []
 
 
-def test_jobs_store_their_position_as_one_key_like_earlier_releases(db, declare):
-    declare().put_many(db, PEOPLE)
-    table = declare(index=["age"])
-    with pytest.raises(InterruptedError):
-        table.build_index(db, "age", jobs=4, batch=5, on_progress=stop_after(50))
-    layout, snapshot = table.rows.layout, db.snapshot()
-    (last,) = layout.key_of_row(CatalogRow.decode(snapshot.get(layout.catalog_key)).work["build age"])
-    built = {
-        layout.read_entry(table.schema.indexes["age"], *pair)[0][0]
-        for pair in snapshot.scan(*layout.index_range("age"))
-    }
-    assert built >= set(range(last + 1))
-
-
 @pytest.mark.parametrize("jobs", [1, 3])
-def test_a_continued_migration_finds_what_an_old_release_wrote_meanwhile(db, declare, jobs):
+def test_a_migration_starts_again_if_an_old_release_wrote_meanwhile(db, declare, jobs):
     old, new = declare(version=1), declare(version=2)
     old.put_many(db, PEOPLE)
     with pytest.raises(InterruptedError):
         new.migrate(db, convert=older, batch=10, on_progress=stop_after(30))
     old.put(db, PEOPLE[1])
-    assert new.migrate(db, convert=older, jobs=jobs, batch=10) == Progress(70, 71, None)
+    assert new.migrate(db, convert=older, jobs=jobs, batch=10) == Progress(100, 71, None)
     assert list(new.query(db.snapshot())) == list(map(older, PEOPLE))
 
 

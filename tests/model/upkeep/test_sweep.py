@@ -16,7 +16,7 @@ from pytikv.model import Index, SchemaError, Sweeper, apply, plan
 from pytikv.model.patterns import Lease
 from pytikv.model.rows.writer import Writer
 from pytikv.model.storage.dispatch import in_client
-from pytikv.model.storage.jobs import Pace
+from pytikv.model.storage.walk import Pace
 from pytikv.model.upkeep.sweep import Position, Sweep
 from pytikv.server.config import ServeConfig
 from pytikv.server.serve import Server

@@ -8,8 +8,9 @@ from pytikv.errors import InvalidArgument
 from pytikv.model import Index, RowError, plan
 from pytikv.model.catalog.row import CatalogRow
 from pytikv.model.storage.dispatch import in_client
-from pytikv.model.storage.jobs import Pace
+from pytikv.model.storage.walk import Pace
 from pytikv.model.upkeep.maintenance import Maintenance
+from tests.jobs.counting import stored_jobs
 from tests.model.catalog.test_memory import CENTS, NAME, edit_catalog, filled, release
 from tests.support.cases import each_value
 from tests.support.direct_writes import entry_of, write_pairs, write_row_only
@@ -91,15 +92,15 @@ def test_with_text_keys_a_migration_needs_a_version_and_converts_each_row_once(d
     assert table.migrate(db, jobs=2).changed == 3
 
 
-@pytest.mark.parametrize(("upgrade", "work"), [({}, "migrate 2"), ({1: dict}, "build @2")])
-def test_an_interrupted_migration_has_its_position_and_gives_no_warning(db, upgrade, work, caplog):
+@pytest.mark.parametrize("upgrade", [{}, {1: dict}])
+def test_an_interrupted_migration_has_its_position_and_gives_no_warning(db, upgrade, caplog):
     filled(db, release(NAME), 3)
     index = Index("id", unique=True, covering=["name"])
     new = release(NAME, version=2, upgrade=upgrade, index=[index], renamed={"login": "name"})
     with pytest.raises(InterruptedError):
         new.migrate(db, batch=2, on_progress=interrupt)
-    assert list(catalog(db, new).work) == [work]
-    assert (new.migrate(db).changed, catalog(db, new).work, caplog.messages) == (1, {}, [])
+    assert [(job.label.kind, job.units) for job in stored_jobs(db)] == [("migrate", 2)]
+    assert (new.migrate(db).changed, stored_jobs(db), caplog.messages) == (1, [], [])
 
 
 def test_a_migration_without_a_raised_version_stores_new_names_and_deletes_no_field(db):

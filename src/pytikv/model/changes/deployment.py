@@ -3,10 +3,10 @@
 
 from __future__ import annotations
 
-import dataclasses
 import functools
 import logging
 from collections.abc import Callable, Coroutine, Iterable
+from concurrent.futures import Executor
 from typing import Any, Final, overload
 
 from pytikv.calls.iterators import take_all
@@ -15,6 +15,7 @@ from pytikv.client.txn.blocking.client import TransactionClient
 from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.client.txn.for_tables.access import backend_of, is_strict
 from pytikv.errors import WrongType
+from pytikv.jobs.crews import check_workers
 from pytikv.model.catalog.descriptions import note_repair, save_description
 from pytikv.model.catalog.leases import Leases
 from pytikv.model.catalog.linking import Linking
@@ -69,6 +70,7 @@ def apply(
     on_progress: OnStep | None = None,
     jobs: int = 1,
     rate: float | None = None,
+    executor: Executor | None = None,
 ) -> list[Step]: ...
 @overload
 def apply(
@@ -80,6 +82,7 @@ def apply(
     on_progress: OnStep | None = None,
     jobs: int = 1,
     rate: float | None = None,
+    executor: Executor | None = None,
 ) -> Coroutine[Any, Any, list[Step]]: ...
 def apply(
     db: Any,
@@ -90,18 +93,19 @@ def apply(
     on_progress: OnStep | None = None,
     jobs: int = 1,
     rate: float | None = None,
+    executor: Executor | None = None,
 ) -> Any:
     """Store the descriptions and references, and do the migrations, builds and repairs of `plan`. Return these steps.
 
     The tables may be in use. After an interruption, call it again. No data is dropped: undeclared indexes stay, and so
     do stored fields that the class no longer has. Undeclared references are removed. `on_progress` is called after each
-    transaction of `batch` rows. `jobs` ranges of a table are worked on at once, with at most `rate` rows per second.
+    transaction of `batch` rows. `jobs`, `rate` and `executor` are those of `Table.build_index`.
 
     Raises SchemaError if the stored rows do not fit a declaration. That table is left as it is, and the others are done
     first. A change that is unsafe only for the release before is logged and applied, so stop that release first. A
     strict client also refuses a table with a change that `accept` has not stored.
     """
-    return in_client(db, _apply, _checked(tables, sample), sample, Pace(batch, jobs, rate), on_progress)
+    return in_client(db, _apply, _checked(tables, sample), sample, Pace(batch, jobs, rate, executor), on_progress)
 
 
 @overload  # generated
@@ -152,6 +156,7 @@ async def _plan(db: AsyncTransactionClient, tables: list[Table[Any]], sample: in
 async def _apply(
     db: AsyncTransactionClient, tables: list[Table[Any]], sample: int | None, pace: Pace, on_progress: OnStep | None
 ) -> list[Step]:
+    await check_workers(backend_of(db).rt, [db], pace.executor, [table.rows for table in tables])
     done: list[Step] = []
     unsafe: list[str] = []
     for table in tables:
@@ -194,7 +199,8 @@ async def _carry_out(
         if step.action == "migrate":
             await Maintenance(db, table.rows, pace, report).migrate(keeps_unknown=True)
         elif step.action == "build":
-            await table.build_index(db, step.name, on_progress=report, **dataclasses.asdict(pace))
+            options: dict[str, Any] = {"batch": pace.batch, "jobs": pace.jobs, "rate": pace.rate}
+            await table.build_index(db, step.name, on_progress=report, executor=pace.executor, **options)
         elif step.action in _FOR_ALL:
             if step.action not in shared:
                 shared[step.action] = await _FOR_ALL[step.action](db, table, pace, report)

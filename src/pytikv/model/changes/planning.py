@@ -34,7 +34,7 @@ from pytikv.model.description.verdicts import Verdict
 from pytikv.model.errors import SchemaError
 from pytikv.model.records.fields import is_flat
 from pytikv.model.rows.expiry import time_at
-from pytikv.model.storage.jobs import Pace
+from pytikv.model.storage.walk import Pace
 from pytikv.model.table import Table
 from pytikv.model.upkeep.maintenance import Maintenance
 from pytikv.types import MAX_TIMESTAMP

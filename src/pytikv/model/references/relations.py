@@ -69,6 +69,19 @@ class Relations:
         """Whether the table declares a reference."""
         return bool(self._refs)
 
+    def family(self) -> list[AnyTable]:
+        """Return the tables that references connect with this one, directly or not, in the order of declaration.
+
+        The table itself is among them, unless the program no longer holds it.
+        """
+        found = [self]
+        for one in found:
+            place = one.rows.schema.place
+            relatives = {link.target.place for link in one.rows.catalog.declaration.parents} | set(_children_of(place))
+            known = {other.rows.schema.place for other in found}
+            found += filter(None, map(declared_at, sorted(relatives - known)))
+        return [table for one in _all() if one in found and (table := one._table()) is not None]
+
     def _refusal(self) -> SchemaError | None:
         return next(filter(None, [refusal_of(reference) for _, reference, _ in self._connections()]), None)
 

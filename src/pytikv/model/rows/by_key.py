@@ -78,6 +78,15 @@ class Rows(Generic[R]):
         )
         self.writer: Writer[R] = Writer(encoder, self.catalog, self.other_versions, tuple(filter(None, participants)))
         self.checks = self.writer.checks
+        self.origin: Callable[[], tuple[Any, ...]] | None = None
+        """Set by a declared table, so that the workers of its jobs can get the rows."""
+        self.relatives: Sequence[object] = ()
+        """In such a worker, the tables that came with the rows. References do not keep their tables alive."""
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        if self.origin is None:
+            raise TypeError(f"table {self.schema.name!r} is reflected, and workers need its declaration")
+        return self.origin()
 
     async def _delete_expired(self, txn: AsyncTransaction, row_keys: Sequence[bytes], within: Pending) -> set[bytes]:
         return await self.writer.delete_expired(txn, row_keys, within=within)

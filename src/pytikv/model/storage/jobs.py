@@ -1,118 +1,106 @@
-"""Run the steps of a walk over a table in several jobs at once, and limit their rate.
+"""Walks over the pairs of a table, as jobs of `pytikv.jobs`. `walk` has their steps.
 
-The jobs take neighboring ranges of one batch each, whose borders come from a scan of the keys ahead. So they share the
-work evenly, however the keys are distributed over regions and shards. And one key describes how far they are: all rows
-up to it are done. A walk can therefore continue with any number of jobs. It then repeats the finished ranges behind
-that key, about one for each job.
+A walk makes one or more *passes*, one after the other. A stored walk keeps its parts in the store: each step reads its
+part, processes the next pairs, and writes the part, all in one transaction. Other walks start again after an error.
+
+With an executor of other processes, the steps are pickled. So they are methods of objects that hold no client.
 """
 
 from __future__ import annotations
 
-import bisect
-import collections
 import dataclasses
-import math
-import operator
-from collections.abc import Awaitable, Callable, Iterable, Iterator, Sequence
-from typing import Final, NamedTuple
+import functools
+from collections.abc import Awaitable, Callable, Sequence
+from typing import Any, Final, NamedTuple
 
-from pytikv.client.arguments import check_count
-from pytikv.client.resilience.admission import gather_parts
 from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.client.txn.for_tables.access import backend_of
-from pytikv.errors import InvalidArgument, WrongType
+from pytikv.client.txn.reads.restores import last_restore
+from pytikv.client.txn.snapshot import AsyncSnapshot
+from pytikv.client.txn.transaction import AsyncTransaction
+from pytikv.jobs.cutting import Within, cut, refine
+from pytikv.jobs.dispatch import Tally
+from pytikv.jobs.engine import Job
+from pytikv.jobs.ledgers import Ledger, MemoryLedger
+from pytikv.jobs.parts import Label, Part
+from pytikv.jobs.stored import StoreLedger
+from pytikv.jobs.turns import Turn, Work
+from pytikv.model.storage.place import Place
+from pytikv.model.storage.tuples import prefix_range
+from pytikv.model.storage.walk import (
+    Found,
+    OnProgress,
+    Pace,
+    Progress,
+    ReadStep,
+    Spans,
+    Step,
+    Steps,
+    read_batch,
+    rows_of_step,
+)
 from pytikv.rt.interface import Runtime
 from pytikv.rt.shared import SharedFuture
 
-BATCH: Final = 256
-_MAX_JOBS: Final = 64
-_KEYS_AHEAD: Final = 4096
 _LOOP_TURNS: Final = 4
 """Enough turns of the event loop for a request to reach its socket."""
+_UNSTORED: Final = Label("", "walk")
 
-Spans = Sequence[tuple[bytes, bytes]]
-"""Half-open ranges of stored keys, in ascending order."""
-StepSpans = Iterable[tuple[bytes, bytes]]
-"""The same for a step, which may pass over them several times."""
-
-
-@dataclasses.dataclass(frozen=True, slots=True)
-class Pace:
-    """Rows in a step, steps at once, and rows per second of all jobs together. Raises WrongType, InvalidArgument."""
-
-    batch: int = BATCH
-    jobs: int = 1
-    rate: float | None = None
-
-    def __post_init__(self) -> None:
-        check_count("batch", self.batch, low=1, high=10_240)
-        check_count("jobs", self.jobs, low=1, high=_MAX_JOBS)
-        rate: object = self.rate
-        if rate is None:
-            return
-        if isinstance(rate, bool) or not isinstance(rate, int | float):
-            raise WrongType(f"rate must be a number of rows per second, not {type(rate).__name__}")
-        if not 1 <= rate < math.inf:
-            raise InvalidArgument(f"rate must be at least 1 row per second, not {rate}")
-
-    @property
-    def step_rows(self) -> int:
-        """The rows of a step. With a low rate they are fewer than `batch`, so that the load is even."""
-        return self.batch if self.rate is None else max(1, min(self.batch, int(self.rate // self.jobs)))
+Look = Callable[[AsyncTransactionClient, AsyncSnapshot, list[Found]], Awaitable[Any]]
+"""Gets some pairs with the snapshot that they were read from, and returns a result for the caller."""
 
 
-class Stepped(NamedTuple):
-    """The rows that a step took, and the key of the last one. None: its spans have no more rows."""
+class Pass(NamedTuple):
+    """A pass over some spans.
 
-    rows: int
-    position: bytes | None
+    Attributes:
+        spans: The keys.
+        step: Processes their pairs.
+        is_counted: Whether these count as `Progress.rows`.
+        is_reported: Whether the steps are reported, and their changes count.
+        repeats: The number of an earlier pass. This one then exists only in a continued walk, and gets what that pass
+            had done before the interruption. None: it gets all its spans.
+        is_for_continued: Whether the pass exists only in a continued walk.
+    """
 
-
-def behind(spans: StepSpans, after: bytes | None) -> Spans:
-    """Return the parts of spans behind a key. None is before all keys."""
-    start = b"" if after is None else after + b"\0"
-    return [(max(low, start), high) for low, high in spans if start < high]
-
-
-def up_to(spans: Spans, last: bytes | None) -> Spans:
-    """Return the parts of spans up to and including a key. None is behind all keys."""
-    return spans if last is None else [(low, min(high, last + b"\0")) for low, high in spans if low <= last]
-
-
-class SpansBetween:
-    """Like `behind(up_to(spans, last), after)`, but without a pass over all spans, of which a step needs few."""
-
-    def __init__(self, spans: Spans, after: bytes | None, last: bytes | None) -> None:
-        self._spans = spans
-        self._start = b"" if after is None else after + b"\0"
-        self._last = last
-
-    def __iter__(self) -> Iterator[tuple[bytes, bytes]]:
-        spans, start, last = self._spans, self._start, self._last
-        for at in range(bisect.bisect_right(spans, start, key=operator.itemgetter(1)), len(spans)):
-            low, high = spans[at]
-            if last is not None:
-                if max(low, start) > last:
-                    return
-                high = min(high, last + b"\0")
-            yield max(low, start), high
+    spans: Spans
+    step: Step
+    is_counted: bool = True
+    is_reported: bool = True
+    repeats: int | None = None
+    is_for_continued: bool = False
 
 
-class Turns:
+def label_of(place: Place, kind: str, detail: str, subject: str) -> Label:
+    """Return the label of a table's job, such as `build:user.age`."""
+    return Label(f"{kind}:{table_label(place)}{detail}", kind, subject, table=table_label(place))
+
+
+def table_label(place: Place) -> str:
+    """Return the `Label.table` of a table's jobs."""
+    return f"{place.prefix.hex()}/{place.name}" if place.prefix else place.name
+
+
+async def stored_ledger(
+    db: AsyncTransactionClient, place: Place, label: Label, identity: object, *, replaces: bool = True
+) -> Ledger:
+    """Return the ledger of a table's job. A restore changes the rows but not the positions, so it ends the job."""
+    restored = await last_restore(await db.snapshot(), [prefix_range(place.head)])
+    return StoreLedger(db, label, repr((place.is_text, restored, identity)), replaces=replaces)
+
+
+class _Stagger:
     """Lets each job send its request before the next one processes its rows.
 
     Jobs get their responses at about the same time. Without this, all would compute first, and then all would wait.
     """
 
-    def __init__(self, rt: Runtime, pace: Pace) -> None:
+    def __init__(self, rt: Runtime) -> None:
         self._rt = rt
-        self._is_alone = pace.jobs == 1
         self._last: SharedFuture[None] | None = None
 
     async def take(self) -> None:
         """Wait for the jobs that came earlier. They wait for no response meanwhile."""
-        if self._is_alone:
-            return
         ahead = self._last
         self._last = own = SharedFuture[None]()
         try:
@@ -124,124 +112,216 @@ class Turns:
             own.set_result(None)
 
 
-@dataclasses.dataclass(slots=True, eq=False)
-class _Range:
-    """The keys behind `after`, up to and including `last`. None leaves that side open."""
+class _Work:
+    """What the works of both kinds of walks have in common."""
 
-    after: bytes | None
-    last: bytes | None
+    def __init__(self, db: AsyncTransactionClient, pace: Pace) -> None:
+        self._pace = dataclasses.replace(pace, executor=None)
+        takes_turns = pace.jobs > 1 and pace.executor is None
+        self._stagger = _Stagger(backend_of(db).rt) if takes_turns else None
+
+    def _size(self, turn: Turn) -> int:
+        """Return the rows of a step. Another program may have changed the rate."""
+        return dataclasses.replace(self._pace, rate=turn.rate).step_rows
+
+    async def _wait_for_others(self) -> None:
+        if self._stagger is not None:
+            await self._stagger.take()
 
 
-class Jobs:
-    """One pass over some spans. `step` processes the first rows of the spans that it gets."""
+def _advanced(part: Part, found: Sequence[Found], position: bytes | None, **counts: int) -> Part:
+    """Return a part after a step. `position` is None if the step has found no further pairs."""
+    is_done = position is None or position + b"\0" >= part.end
+    return part.moved(found[-1][0] if found else part.position, is_done=is_done, rows=len(found), **counts)
+
+
+class _Stepping(_Work):
+    """Commits the steps of some passes."""
+
+    def __init__(
+        self, db: AsyncTransactionClient, pace: Pace, passes: Sequence[Pass], read: ReadStep, small: bytes | None
+    ) -> None:
+        super().__init__(db, pace)
+        self._passes = passes
+        self._read = read
+        self._small = small
+        self._steps: Steps | None = None
+
+    async def work(self, turn: Turn) -> None:
+        # The steps remember how many rows fit into a transaction.
+        steps = self._steps = self._steps or Steps(turn.db, self._pace.batch, small=self._small)
+        size = self._size(turn)
+        while not turn.is_over:
+            turn.advance(*await steps.run(functools.partial(self._attempt, turn), size))
+
+    async def _attempt(self, turn: Turn, txn: AsyncTransaction, size: int) -> tuple[Part, int]:
+        part = turn.part if turn.slot is None else await turn.slot.read(txn)
+        if part.is_done:
+            return part, 0
+        own = self._passes[part.stage]
+        found, position = await self._read(txn, Within(own.spans, *part.rest), size)
+        await self._wait_for_others()
+        changed = await own.step(txn, found, position)
+        counted = len(found) if own.is_counted else 0
+        part = _advanced(part, found, position, counted=counted, changed=changed if own.is_reported else 0)
+        if turn.slot is not None:
+            await turn.slot.write(txn, part)
+        return part, len(found)
+
+
+class _Looking(_Work):
+    """Reads each batch from a new snapshot."""
+
+    def __init__(self, db: AsyncTransactionClient, pace: Pace, spans: Spans, look: Look) -> None:
+        super().__init__(db, pace)
+        self._spans = spans
+        self._look = look
+
+    async def work(self, turn: Turn) -> None:
+        size = self._size(turn)
+        while not turn.is_over:
+            snapshot = await turn.db.snapshot()
+            found = await read_batch(snapshot, Within(self._spans, *turn.part.rest), None, size)
+            await self._wait_for_others()
+            result = await self._look(turn.db, snapshot, found)
+            position = found[-1][0] if len(found) == size else None
+            turn.advance(_advanced(turn.part, found, position), len(found), result)
+
+
+def _begun_at(part: Part, after: bytes) -> Part:
+    """Return a new part whose keys up to `after` are done."""
+    if after < part.start:
+        return part
+    return part._replace(position=after, is_done=after + b"\0" >= part.end)
+
+
+def _with_later_passes(passes: Sequence[Pass], parts: list[Part]) -> list[Part]:
+    """Add the parts that an interruption calls for. Those of earlier interruptions stay as far as they are.
+
+    So a walk ends even if each of its calls is too short for a whole pass.
+    """
+    parts = list(parts)
+    for stage, one in enumerate(passes):
+        earlier = [part for part in parts if part.stage == stage]
+        if one.repeats is not None:
+            ranges = _done_ranges([part for part in parts if part.stage == one.repeats], earlier)
+        elif one.is_for_continued and not earlier:
+            ranges = [(one.spans[0][0], one.spans[-1][1])]
+        else:
+            ranges = []
+        for start, end in ranges:
+            parts.append(Part(len(parts), start, end, stage=stage))
+    return parts
+
+
+def _done_ranges(parts: Sequence[Part], repeated: Sequence[Part]) -> list[tuple[bytes, bytes]]:
+    """Return the ranges that some parts have done, without those of the parts that repeat them already."""
+    if any(part.position is not None or part.is_done for part in repeated):
+        # The repetition has begun, so what it lacks was done in the same call.
+        return []
+    ends = {part.start: part.end for part in repeated}
+    ranges = []
+    for part in parts:
+        start, end = part.start, part.end if part.is_done else part.rest[0]
+        while start in ends and start < end:
+            start = ends[start]
+        if start < end:
+            ranges.append((start, end))
+    return ranges
+
+
+class Walk:
+    """Passes over the pairs of some ranges at one pace. `read` replaces the scan of a step; `small`: see `Steps`."""
 
     def __init__(
         self,
         db: AsyncTransactionClient,
-        spans: Spans,
-        after: bytes | None,
         pace: Pace,
-        step: Callable[[StepSpans], Awaitable[Stepped]],
+        on_progress: OnProgress | None = None,
+        *,
+        read: ReadStep = rows_of_step,
+        small: bytes | None = None,
     ) -> None:
         self._db = db
-        self._rt = backend_of(db).rt
-        self._spans = spans
         self._pace = pace
-        self._step = step
-        self._rest: _Range | None = _Range(after, None)
-        """The keys that are not divided into ranges yet."""
-        self._waiting: collections.deque[_Range] = collections.deque()
-        self._open: list[_Range] = []
-        self._dividing: SharedFuture[None] | None = None
-        self._failure: BaseException | None = None
-        self._free_at = self._rt.now()
+        self._on_progress = on_progress
+        self._small = small
+        self._read = read
 
-    @property
-    def position(self) -> bytes | None:
-        """The key up to which all rows are done. It is empty if there is no such key yet, and None at the end."""
-        first = next(iter(self._open or self._waiting), self._rest)
-        return None if first is None else first.after or b""
+    async def run(self, spans: Spans, step: Step, after: bytes | None = None) -> Progress:
+        """Process all pairs behind the key `after`, and store no position. Return the last progress."""
+        return await self.run_passes(MemoryLedger(_UNSTORED), [Pass(spans, step)], after=after)
 
-    async def run(self, after_step: Callable[[], Awaitable[None]]) -> None:
-        """Process all rows. If a job fails, the others finish their steps, so that no commit is cut off."""
-        if self._pace.jobs == 1:
-            await self._work(after_step)
-            return
-        await gather_parts(self._rt, *(self._work_or_fail(after_step) for _ in range(self._pace.jobs)))
-        failure, self._failure = self._failure, None
-        if failure is not None:
-            try:
-                raise failure
-            finally:
-                del failure  # the error references this frame, so the name would form a reference cycle
+    async def run_passes(
+        self,
+        ledger: Ledger,
+        passes: Sequence[Pass],
+        *,
+        after: bytes | None = None,
+        finish: Callable[[Job, list[Part]], Awaitable[object]] | None = None,
+    ) -> Progress:
+        """Make or continue some passes, and await `finish`, unless another caller has finished the job.
 
-    async def _work_or_fail(self, after_step: Callable[[], Awaitable[None]]) -> None:
+        `after` is the position of the counted pass that an earlier version has left.
+        """
+
+        def report(tally: Tally) -> None:
+            if passes[tally.latest.stage].is_reported and tally.position is not None:
+                self._report(tally, tally.position)
+
+        async def end(parts: list[Part]) -> None:
+            if finish is not None:
+                await finish(job, parts)
+
+        work = _Stepping(self._db, self._pace, passes, self._read, self._small).work
+        job = self._job(ledger, work, functools.partial(self._plan, passes, after), [one.spans for one in passes])
+        job.extend, job.finish, job.on_progress = functools.partial(_with_later_passes, passes), end, report
         try:
-            await self._work(after_step)
-        except (Exception, KeyboardInterrupt, SystemExit) as error:
-            self._failure = self._failure or error
+            await job.run()
+        finally:
+            # The job and this function would form a reference cycle.
+            job.finish = None
+        return self._report(job.tally, None)
 
-    async def _work(self, after_step: Callable[[], Awaitable[None]]) -> None:
-        while (taken := await self._take()) is not None:
-            while taken in self._open and await self._wait_for_turn():
-                rows, position = await self._step(SpansBetween(self._spans, taken.after, taken.last))
-                self._charge(rows - self._pace.step_rows)
-                taken.after = position
-                if position in (None, taken.last):
-                    self._open.remove(taken)
-                if self._failure is None:
-                    await after_step()
+    async def look(
+        self,
+        spans: Spans,
+        look: Look,
+        on_result: Callable[[Any], None] | None = None,
+        on_position: Callable[[bytes | None], None] | None = None,
+    ) -> None:
+        """Pass all pairs to `look` in batches, and its results to `on_result`. `on_position` gets `Tally.position`."""
+        work = _Looking(self._db, self._pace, spans, look).work
+        job = self._job(MemoryLedger(_UNSTORED), work, functools.partial(cut, self._db, spans), [spans])
+        job.writes, job.on_result = False, on_result
+        if on_position is not None:
+            job.on_progress = lambda tally: on_position(tally.position)
+        await job.run()
 
-    async def _wait_for_turn(self) -> bool:
-        """Wait until the rate allows another step. Return False if a job has failed."""
-        if self._pace.rate is not None:
-            now = self._rt.now()
-            start = self._free_at = max(self._free_at, now)
-            self._charge(self._pace.step_rows)
-            await self._rt.sleep(start - now)
-        return self._failure is None
+    def _job(
+        self, ledger: Ledger, work: Work, plan: Callable[[], Awaitable[list[Part]]], stages: Sequence[Spans]
+    ) -> Job:
+        db, pace = self._db, self._pace
 
-    def _charge(self, rows: int) -> None:
-        if self._pace.rate is not None:
-            self._free_at += rows / self._pace.rate
+        async def finer(parts: list[Part]) -> list[Part]:
+            for stage, spans in enumerate(stages):
+                parts = await refine(db, spans, parts, pace.step_rows, stage=stage)
+            return parts
 
-    async def _take(self) -> _Range | None:
-        """Return the next range, or None if there is none or a job has failed."""
-        while self._failure is None:
-            # One job divides the rest while the others still have ranges, so that they need not wait for it.
-            if self._rest is not None and self._dividing is None and len(self._waiting) < self._pace.jobs:
-                self._dividing = done = SharedFuture[None]()
-                try:
-                    await self._divide(self._rest)
-                finally:
-                    self._dividing = None
-                    done.set_result(None)
-            if self._waiting:
-                self._open.append(self._waiting.popleft())
-                return self._open[-1]
-            if self._dividing is None:
-                break
-            await self._rt.wait(self._dividing, None)  # the scan has a deadline
-        return None
+        return Job([db], ledger, work, plan, refine=finer, executor=pace.executor, jobs=pace.jobs, rate=pace.rate)
 
-    async def _divide(self, rest: _Range) -> None:
-        """Cut the next ranges off the rest. A single job takes it whole."""
-        size, jobs = self._pace.step_rows, self._pace.jobs
-        count = max(1, min(2 * jobs, _KEYS_AHEAD // size))
-        keys = await self._keys(rest.after, count * size) if jobs > 1 else []
-        for last in keys[size - 1 :: size]:
-            self._waiting.append(_Range(rest.after, last))
-            rest.after = last
-        if len(keys) < count * size:
-            self._waiting.append(rest)
-            self._rest = None
+    async def _plan(self, passes: Sequence[Pass], after: bytes | None) -> list[Part]:
+        parts: list[Part] = []
+        for stage, one in enumerate(passes):
+            if one.repeats is not None or one.is_for_continued:
+                continue
+            for part in await cut(self._db, one.spans):
+                own = part._replace(number=len(parts), stage=stage)
+                parts.append(_begun_at(own, after) if one.is_counted and after is not None else own)
+        return parts if after is None else _with_later_passes(passes, parts)
 
-    async def _keys(self, after: bytes | None, count: int) -> list[bytes]:
-        snapshot = await self._db.snapshot()
-        keys: list[bytes] = []
-        for low, high in SpansBetween(self._spans, after, None):
-            left = count - len(keys)
-            if not left:
-                break
-            keys += [key async for key, _ in snapshot.scan(low, high, limit=left, keys_only=True, batch_size=left)]
-        return keys
+    def _report(self, tally: Tally, position: bytes | None) -> Progress:
+        progress = Progress(tally.counts["counted"], tally.counts["changed"], position)
+        if self._on_progress is not None:
+            self._on_progress(progress)
+        return progress

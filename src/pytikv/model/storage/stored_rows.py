@@ -91,11 +91,9 @@ class StoredRows(Generic[R]):
         is_current = not self._schema.groups and (self.upgrades is None or not any(map(self.upgrades.is_due, values)))
         decoded = self._codec.decode_page(values, self._codec.head_like(values[0])) if is_current and values else None
         records: Sequence[Any] = [None] * len(values) if decoded is None else decoded
-        key_of, encoded_of = self._layout.key_of_row, self._layout.encoded_of_row
-        return [
-            _new_row((key_of(row_key), encoded_of(row_key), row_key, (value,), record))
-            for row_key, value, record in zip(found, values, records, strict=True)
-        ]
+        row_keys = list(found)
+        keys, encoded = self._layout.keys_of_rows(row_keys), map(self._layout.encoded_of_row, row_keys)
+        return list(map(_new_row, zip(keys, encoded, row_keys, zip(values), records, strict=True)))
 
     async def whole(self, read: Read, rows: Sequence[StoredRow]) -> Sequence[StoredRow]:
         """Return rows with all their values."""
@@ -163,11 +161,20 @@ class StoredRows(Generic[R]):
         """Return an error about a stored row, with the row's key."""
         if error.key is not None:
             return error
-        try:
-            key = given_key(self._layout.key_of_row(row_key))
-        except ValueError:
-            key = row_key
+        key = self._key_to_show(row_key)
         return RowError(f"{error} (the row with the key {shown(key)})", table=error.table, field=error.field, key=key)
+
+    def note_row(self, error: Exception, row_key: bytes) -> None:
+        """Add the key of a row to the error that the program's own function has raised for it."""
+        error.add_note(
+            f"Raised for the row with the key {shown(self._key_to_show(row_key))} of table {self._schema.name!r}."
+        )
+
+    def _key_to_show(self, row_key: bytes) -> Any:
+        try:
+            return given_key(self._layout.key_of_row(row_key))
+        except ValueError:
+            return row_key
 
     def defaults_in(self, index: IndexSchema) -> list[str]:
         """Return the fields with a default that the entries of an index may depend on."""

@@ -3,10 +3,11 @@
 A build first waits until all writers maintain the index (`transitions`), and deletes stale entries: those of an earlier
 declaration, and those of rows that were changed while the index was missing. Then each step writes the entries of some
 rows and locks the rows, so a concurrent change conflicts with the step, which is retried with the new row. Steps of
-different jobs that find the same unique value conflict too, because both write the key of its entry.
+different parts that find the same unique value conflict too, because both write the key of its entry.
 
-* An interrupted build continues at its position. It also reads the entries and the rows before that position again,
-  because version 0.1.0 changes rows without maintaining the index or marking it as out of date.
+* An interrupted build continues at the positions of its parts, unless the index was taken out of use meanwhile. If the
+  client is not strict, it then reads all entries and the earlier rows again, because version 0.1.0 changes rows without
+  maintaining the index or marking it as out of date.
 * A build *fails* if the index cannot hold a row (RowError), or if two rows have the same unique value
   (UniqueViolation); an expired row that shares one is deleted instead. A failed build takes the index out of use, or
   the index would refuse the writes of releases that do not declare it. The next build begins at the first row.
@@ -15,6 +16,7 @@ different jobs that find the same unique value conflict too, because both write 
 from __future__ import annotations
 
 import contextlib
+import dataclasses
 import functools
 from collections.abc import Sequence
 from typing import Any, Final
@@ -24,22 +26,34 @@ from pytikv.client.txn.for_tables.access import write_all
 from pytikv.client.txn.snapshot import AsyncSnapshot
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import InvalidArgument, TikvError, TransactionTooLarge
+from pytikv.jobs.engine import Job
+from pytikv.jobs.errors import JobCancelled
+from pytikv.jobs.parts import Label, Part
+from pytikv.jobs.stored import forget_job
 from pytikv.model.catalog.row import BUILDING, READY, CatalogRow
+from pytikv.model.catalog.transitions import is_empty
 from pytikv.model.errors import RowError, SchemaError, UniqueViolation
 from pytikv.model.rows.by_key import Rows
 from pytikv.model.rows.expiry import time_of
 from pytikv.model.rows.indexes import violation
 from pytikv.model.rows.new_rows import MAX_KEY
 from pytikv.model.rows.pending import read_to_write
+from pytikv.model.storage.jobs import Pass, Walk, label_of, stored_ledger
 from pytikv.model.storage.layout import Entry
+from pytikv.model.storage.place import Place
 from pytikv.model.storage.stored_rows import Read, StoredRow
-from pytikv.model.storage.walk import Found, OnProgress, Pace, Progress, Walk
+from pytikv.model.storage.walk import Found, OnProgress, Pace, Progress
 from pytikv.model.upkeep.claims import Claims
-from pytikv.model.upkeep.table_job import TableJob, note_position, require, revise
+from pytikv.model.upkeep.table_job import TableJob, require, revise
 from pytikv.transfer.large import LargeMap
 
 _FAILURES: Final = (InvalidArgument, UniqueViolation, TransactionTooLarge)
 """The errors of a row that does not fit the index (RowError is an InvalidArgument), or the limits of the store."""
+
+
+def build_label(place: Place, index: str) -> Label:
+    """Return the label of the job that builds an index."""
+    return label_of(place, "build", f".{index}", f"index {index} of table {place.name}")
 
 
 class Build(TableJob):
@@ -50,17 +64,24 @@ class Build(TableJob):
     ) -> None:
         super().__init__(db, rows, pace, on_progress)
         self._name = name
-        self._work = f"build {name}"
+        self._label = build_label(rows.schema.place, name)
         self._began = 0
+        self._has_leftovers = False
+        """Whether an earlier build has left entries, which the steps then need not write again."""
         self._defaults = rows.stored.defaults_in(rows.schema.indexes[name])
 
     async def run(self) -> Progress | None:
         """Build the index, or return None if it is ready. Raises RowError, UniqueViolation, SchemaError."""
+        await self._check_workers()
         row = (await self._catalog.load(self._backend)).row
         if row.indexes.get(self._name) == READY and self._declaration.change(row, self._name):
             await self._try_rows()
+        if row.indexes.get(self._name) != BUILDING:
+            self._has_leftovers = not await is_empty(await self._db.snapshot(), [self._layout.index_range(self._name)])
         began = await self._transitions.begin([self._name])
         if not began:
+            # A build may have been killed after it had made the index ready.
+            await forget_job(self._db, self._label.name)
             return None
         self._began = began[self._name]
         try:
@@ -68,15 +89,19 @@ class Build(TableJob):
         except _FAILURES as error:
             await self._withdraw(error)
             raise
-        if not await self._transitions.finish(began):
-            raise self._interrupted(await self._db.run(self._catalog.read))
+        except (SchemaError, JobCancelled):
+            await self._end_if_unwanted()
+            raise
+        row = await self._db.run(self._catalog.read)
+        if self._declaration.state(row, self._name) != READY:
+            raise self._interrupted(row)
         return progress
 
     async def _try_rows(self) -> None:
         """Raise the error of a build that would fail, before it replaces an index that other releases use."""
         owners = LargeMap()  # by the key of a unique entry
 
-        async def look(snapshot: AsyncSnapshot, found: list[Found]) -> None:
+        async def look(db: AsyncTransactionClient, snapshot: AsyncSnapshot, found: list[Found]) -> None:
             rows = [self._stored.at(*pair) for pair in found]
             rows = [row for row in rows if not self._stored.is_old(row.values[0])]  # an upgrade may correct the others
             expired = await self._rows.expired(snapshot.batch_get, rows, await time_of(snapshot))
@@ -89,19 +114,43 @@ class Build(TableJob):
                         owners.put(entry.key, row.row_key)
 
         with contextlib.closing(owners):
-            await Walk(self._db, self._pace).look(self._layout.ranges(None), look)
+            # The values of all rows must meet in one place.
+            in_caller = dataclasses.replace(self._pace, executor=None)
+            await Walk(self._db, in_caller).look(self._layout.ranges(None), look)
 
     async def _walk(self) -> Progress:
-        after = (await self._db.run(self._catalog.read)).work.get(self._work)
-        await Walk(self._db, self._pace).run([self._layout.index_range(self._name)], self._delete_stale)
-        walk = Walk(self._db, self._pace, self._on_progress)
-        return await walk.run(self._layout.ranges(None), self._step, after, self._step_again)
+        entries, rows = [self._layout.index_range(self._name)], self._layout.ranges(None)
+        passes = [Pass(entries, self._delete_stale, is_counted=False, is_reported=False), Pass(rows, self._step)]
+        if self._may_miss_writes:
+            passes.append(passes[0]._replace(is_for_continued=True))
+            passes.append(Pass(rows, self._step_again, is_counted=False, repeats=1))
+
+        async def finish(job: Job, parts: list[Part]) -> None:
+            await self._transitions.finish({self._name: self._began})
+
+        ledger = await stored_ledger(self._db, self._schema.place, self._label, self._began)
+        # Versions up to 0.3.0 keep their position in the catalog.
+        after = (await self._db.run(self._catalog.read)).work.get(f"build {self._name}")
+        is_covering = bool(self._schema.indexes[self._name].covering)
+        head = None if is_covering or self._schema.is_text else self._schema.place.index_head(self._name)
+        walk = Walk(self._db, self._pace, self._on_progress, small=head)
+        return await walk.run_passes(ledger, passes, after=after, finish=finish)
+
+    async def _end_if_unwanted(self) -> None:
+        """Raise SchemaError if the index was taken out of use. Its parts are then void."""
+        row = await self._db.run(self._catalog.read)
+        if self._is_wanted(row):
+            return
+        if row.indexes.get(self._name) != BUILDING:
+            await forget_job(self._db, self._label.name)
+        raise self._interrupted(row) from None
 
     async def _withdraw(self, cause: Exception) -> None:
         """Take the index out of use after its build has failed."""
         name = self._name
         try:
             await self._transitions.retire(lambda row: {name: ""} if row.is_in(name, BUILDING, self._began) else {})
+            await forget_job(self._db, self._label.name)
         except TikvError as error:
             cause.add_note(f"index {name!r} may still refuse such rows to all programs ({error}): build it again")
 
@@ -123,13 +172,15 @@ class Build(TableJob):
         stale = await Claims(self._rows, txn, self._name).dangling(found, trusts_unknown=False)
         if stale:
             await txn.batch_delete(stale)
-            await self._end_step(txn, None, has_upgraded=False)
+            await self._end_step(txn, has_upgraded=False)
         return len(stale)
 
     async def _step(self, txn: AsyncTransaction, found: Sequence[Found], position: bytes | None) -> int:
         rows, has_upgraded = await self._stable(txn, found)
-        count = await self._put_entries(txn, rows)
-        await self._end_step(txn, position, has_upgraded=has_upgraded)
+        count = await self._put_new_entries(txn, rows)
+        if count is None:
+            count = await self._put_entries(txn, rows)
+        await self._end_step(txn, has_upgraded=has_upgraded)
         return count
 
     async def _step_again(self, txn: AsyncTransaction, found: Sequence[Found], position: bytes | None) -> int:
@@ -145,7 +196,7 @@ class Build(TableJob):
         ]
         return await self._step(txn, changed, None) if changed else 0
 
-    async def _end_step(self, txn: AsyncTransaction, position: bytes | None, *, has_upgraded: bool) -> None:
+    async def _end_step(self, txn: AsyncTransaction, *, has_upgraded: bool) -> None:
         """Store what a step has found, and let it commit only while the index is wanted. Raises SchemaError."""
 
         def edit(row: CatalogRow) -> None:
@@ -153,8 +204,6 @@ class Build(TableJob):
                 raise self._interrupted(row)
             if has_upgraded:
                 row.upgraded[self._name] = self._declaration.upgrades_to
-            if row.indexes[self._name] == BUILDING:
-                note_position(row, self._work, position)
 
         if not await revise(self._catalog, txn, edit):
             await require(self._catalog, txn, self._is_wanted)
@@ -199,6 +248,25 @@ class Build(TableJob):
                 raise self._stored.named(error, row.row_key) from error.__cause__
             found.append(entries)
         return found
+
+    async def _put_new_entries(self, txn: AsyncTransaction, rows: Sequence[StoredRow]) -> int | None:
+        """Like `_put_entries` in the usual case: each row has one entry, and no value is taken. Otherwise None."""
+        index = self._schema.indexes[self._name]
+        if self._has_leftovers or any(row.record is None for row in rows):
+            return None
+        try:
+            entries = self._layout.single_entries(index, [(row.record, row.encoded_key, row.key) for row in rows])
+        except (RowError, AttributeError):
+            return None
+        pairs = {entry.key: entry.value for entry in entries or ()}
+        if not pairs or len(pairs) < len(rows) or max(map(len, pairs)) > MAX_KEY:
+            return None
+        await txn.lock_keys([row.row_key for row in rows])
+        # The key of any other entry contains that of its row, so it is written without a read.
+        if index.is_unique and await read_to_write(txn, list(pairs)):
+            return None
+        await write_all(txn, pairs)
+        return len(pairs)
 
     async def _put_entries(self, txn: AsyncTransaction, rows: Sequence[StoredRow]) -> int:
         """Write the index entries of some rows, and lock the rows."""

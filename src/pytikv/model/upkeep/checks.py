@@ -19,8 +19,9 @@ from __future__ import annotations
 
 import dataclasses
 import functools
+import hashlib
 from collections import defaultdict
-from collections.abc import Iterable, Sequence
+from collections.abc import Collection, Iterable, Sequence
 from typing import Any, Final
 
 from pytikv._moved import pickled_in
@@ -37,10 +38,10 @@ from pytikv.model.errors import RowError, SchemaError, UniqueViolation, shown
 from pytikv.model.rows.by_key import Reader, Rows
 from pytikv.model.rows.expiry import late_notes
 from pytikv.model.rows.pending import read_to_write
-from pytikv.model.storage.jobs import Spans, behind
+from pytikv.model.storage.jobs import Walk
 from pytikv.model.storage.layout import Entry, given_key
 from pytikv.model.storage.stored_rows import StoredRow
-from pytikv.model.storage.walk import Found, OnProgress, Pace, Progress, Walk, repeatable
+from pytikv.model.storage.walk import Found, OnProgress, Pace, Progress, Spans, behind, repeatable
 from pytikv.model.upkeep.claims import Claims
 from pytikv.model.upkeep.orphans import orphans_among
 from pytikv.model.upkeep.table_job import TableJob
@@ -94,30 +95,51 @@ class CheckReport:
         return self.found == self.repaired
 
 
+def _digest(entry: Found) -> int:
+    """Return a hash of 64 bits that is the same in every process."""
+    key, value = entry
+    return int.from_bytes(hashlib.blake2b(b"%d %b%b" % (len(key), key, value), digest_size=8).digest())
+
+
+async def _digests(db: AsyncTransactionClient, snapshot: AsyncSnapshot, found: list[Found]) -> list[int]:
+    return list(map(_digest, found))
+
+
 class _Balance:
-    """Compares two sets of entries in bounded memory, by sums of their 64-bit hashes in `_BUCKETS` buckets."""
+    """Compares two sets of entries in bounded memory, by sums of their hashes in `_BUCKETS` buckets."""
 
     def __init__(self) -> None:
         self._sums: defaultdict[int, int] = defaultdict(int)
 
-    def add(self, entries: Iterable[Found], sign: int) -> None:
-        """Add entries to one set (`sign` 1) or to the other (-1)."""
+    def add(self, digests: Iterable[int], sign: int) -> None:
+        """Add the digests of entries to one set (`sign` 1) or to the other (-1)."""
         sums = self._sums
-        for digest in map(hash, entries):
+        for digest in digests:
             sums[digest % _BUCKETS] += sign * digest
 
     @property
-    def is_even(self) -> bool:
-        """Whether both sets are equal."""
-        return not any(self._sums.values())
+    def uneven(self) -> frozenset[int]:
+        """The buckets in which the sets differ."""
+        return frozenset(bucket for bucket, total in self._sums.items() if total)
 
-    def in_doubt(self, entries: Iterable[Found]) -> list[Found]:
-        """Return those entries that may be in only one of the sets."""
-        return [entry for entry in entries if self._sums.get(hash(entry) % _BUCKETS)]
+
+@dataclasses.dataclass(slots=True)
+class _Findings:
+    """What a step tells the caller."""
+
+    rows: int = 0
+    entries: int = 0
+    problems: list[Problem] = dataclasses.field(default_factory=list)
+    repaired: int = 0
+    digests: dict[str, list[int]] = dataclasses.field(default_factory=dict)
+    """Of the correct entries, by their index."""
+    doubts_all: bool = False
 
 
 class Check(TableJob):
     """One check of a table."""
+
+    _OF_CALLER = ("_report", "_balances")
 
     def __init__(
         self, db: AsyncTransactionClient, rows: Rows[Any], pace: Pace, on_progress: OnProgress | None, repair: bool
@@ -178,32 +200,36 @@ class Check(TableJob):
         raise InvalidArgument(f"{shown(after)} is no position of a check of table {self._schema.name!r}")
 
     async def _check_rows(self, names: Sequence[str], spans: Spans) -> None:
-        async def look(snapshot: AsyncSnapshot, found: list[Found]) -> None:
-            self._report.rows += len(found)
-            whole = await self._stored.whole(snapshot.batch_get, self._stored.all_at(dict(found)))
-            await self._deal_with(await self._wrong_rows(snapshot, names, whole))
-
-        await Walk(self._db, self._pace).look(spans, look, self._tell)
+        look = functools.partial(self._look_at_rows, names)
+        await Walk(self._db, self._pace).look(spans, look, self._add, self._tell)
 
     async def _check_entries(self, name: str, spans: Spans) -> None:
         """Find the entries of an index that belong to no row."""
-        balance, is_summed = self._balances[name], not self._doubts_all
+        walk, balance = Walk(self._db, self._pace), self._balances[name]
 
-        async def count(snapshot: AsyncSnapshot, found: list[Found]) -> None:
-            self._report.entries += len(found)
-            balance.add(found, -1)
+        def subtract(digests: list[int]) -> None:
+            self._report.entries += len(digests)
+            balance.add(digests, -1)
 
-        async def search(snapshot: AsyncSnapshot, found: list[Found]) -> None:
-            self._report.entries += 0 if is_summed else len(found)
-            doubted = balance.in_doubt(found) if is_summed else found
-            keys = await Claims(self._rows, snapshot, name).dangling(doubted, trusts_unknown=True)
-            await self._deal_with([Problem("dangling", name, key, None) for key in keys if key not in self._known])
-
-        if is_summed:
+        doubted = None
+        if not self._doubts_all:
             # Counting proves nothing before its end, so the position stays at the start of the index.
-            await Walk(self._db, self._pace).look(spans, count, lambda _: self._tell(spans[0][0]))
-        if not is_summed or not balance.is_even:
-            await Walk(self._db, self._pace).look(spans, search, self._tell)
+            await walk.look(spans, _digests, subtract, lambda _: self._tell(spans[0][0]))
+            doubted = balance.uneven
+        if doubted is None or doubted:
+            await walk.look(spans, functools.partial(self._look_at_entries, name, doubted), self._add, self._tell)
+
+    def _add(self, findings: _Findings) -> None:
+        report, problems = self._report, findings.problems
+        report.rows += findings.rows
+        report.entries += findings.entries
+        report.found += len(problems)
+        report.repaired += findings.repaired
+        report.problems += problems[: _KEPT_PROBLEMS - len(report.problems)]
+        self._known.update(problem.key for problem in problems)
+        self._doubts_all |= findings.doubts_all
+        for name, digests in findings.digests.items():
+            self._balances[name].add(digests, 1)
 
     def _tell(self, position: bytes | None) -> None:
         """Report progress. `position` is a key up to which the present pass is finished, if there is one."""
@@ -213,10 +239,35 @@ class Check(TableJob):
         if self._on_progress is not None:
             self._on_progress(Progress(report.rows, report.repaired, self._position))
 
-    async def _wrong_rows(self, txn: AsyncSnapshot, names: Sequence[str], rows: Sequence[StoredRow]) -> list[Problem]:
-        """Return the rows that cannot be read or have no parent, and the entries that rows should have but do not."""
-        stored, layout = self._stored, self._layout
-        problems = []
+    # --- steps --------------------------------------------------------------------------------------------------------
+
+    async def _look_at_rows(
+        self, names: Sequence[str], db: AsyncTransactionClient, snapshot: AsyncSnapshot, found: list[Found]
+    ) -> _Findings:
+        findings = _Findings(rows=len(found))
+        whole = await self._stored.whole(snapshot.batch_get, self._stored.all_at(dict(found)))
+        await self._find_wrong_rows(snapshot, names, whole, findings)
+        return await self._repaired(db, findings)
+
+    async def _look_at_entries(
+        self,
+        name: str,
+        buckets: Collection[int] | None,
+        db: AsyncTransactionClient,
+        snapshot: AsyncSnapshot,
+        found: list[Found],
+    ) -> _Findings:
+        """Look for the rows of the entries in some buckets. None: of all entries, which were not counted yet."""
+        doubted = found if buckets is None else [entry for entry in found if _digest(entry) % _BUCKETS in buckets]
+        keys = await Claims(self._rows, snapshot, name).dangling(doubted, trusts_unknown=True)
+        problems = [Problem("dangling", name, key, None) for key in keys if key not in self._known]
+        return await self._repaired(db, _Findings(entries=len(found) if buckets is None else 0, problems=problems))
+
+    async def _find_wrong_rows(
+        self, txn: AsyncSnapshot, names: Sequence[str], rows: Sequence[StoredRow], findings: _Findings
+    ) -> None:
+        """Find the rows that cannot be read or have no parent, and the entries that rows should have but do not."""
+        stored, layout, problems = self._stored, self._layout, findings.problems
         wanted: list[Entry] = []
         readable = []
         for row in rows:
@@ -236,27 +287,22 @@ class Check(TableJob):
                 wanted += stored.entries_of(layout, row, names, is_whole=True).entries if is_old else entries
                 # Entries lead to the proper key of a row. If the row is stored elsewhere, they may all be dangling.
                 if row.row_key != layout.row_key(row.encoded_key):
-                    self._doubts_all = True
+                    findings.doubts_all = True
         orphans = await orphans_among(txn, self._rows, self._links, readable)
         problems += [Problem("orphan", "", one.row.row_key, None, given_key(one.row.key), str(one)) for one in orphans]
-        return problems + await self._wrong_entries(txn, wanted)
+        await self._find_wrong_entries(txn, wanted, findings)
 
-    async def _wrong_entries(self, txn: Reader, wanted: Sequence[Entry]) -> list[Problem]:
-        """Return a problem for each missing or wrong entry. Add correct entries to the balance of their index."""
-        problems = []
+    async def _find_wrong_entries(self, txn: Reader, wanted: Sequence[Entry], findings: _Findings) -> None:
+        """Add a problem for each missing or wrong entry, and a digest for each correct one."""
         held = await txn.batch_get([entry.key for entry in wanted]) if wanted else {}
-        right: defaultdict[str, list[Found]] = defaultdict(list)
         for entry in wanted:
             there = held.get(entry.key)
             if there is None:
-                problems.append(Problem("missing", entry.index_name, entry.key, entry.value))
+                findings.problems.append(Problem("missing", entry.index_name, entry.key, entry.value))
             elif there != entry.value and (kind := await self._fault(txn, entry, there)):
-                problems.append(Problem(kind, entry.index_name, entry.key, entry.value))
+                findings.problems.append(Problem(kind, entry.index_name, entry.key, entry.value))
             else:
-                right[entry.index_name].append((entry.key, there))
-        for name, pairs in right.items():
-            self._balances[name].add(pairs, 1)
-        return problems
+                findings.digests.setdefault(entry.index_name, []).append(_digest((entry.key, there)))
 
     async def _fault(self, txn: Reader, entry: Entry, there: bytes) -> str:
         """Return the kind of problem of an entry that is stored with other bytes, or an empty text if it has none."""
@@ -267,16 +313,13 @@ class Check(TableJob):
             return "duplicate"
         return "wrong"
 
-    async def _deal_with(self, problems: Sequence[Problem]) -> None:
-        report = self._report
-        report.found += len(problems)
-        report.problems += problems[: _KEPT_PROBLEMS - len(report.problems)]
-        self._known.update(problem.key for problem in problems)
-        for problem in problems:
+    async def _repaired(self, db: AsyncTransactionClient, findings: _Findings) -> _Findings:
+        """Return the findings after the repair of their problems, if that is wanted."""
+        for problem in findings.problems:
             if self._repairs and problem.kind not in ("unreadable", "orphan"):
                 repair = self._repair if problem.index else self._move
-                is_repaired = await repeatable(self._db, repair, problem, pessimistic=True, attempts=_ATTEMPTS)
-                report.repaired += is_repaired  # after the wait, in which other jobs may have counted
+                findings.repaired += await repeatable(db, repair, problem, pessimistic=True, attempts=_ATTEMPTS)
+        return findings
 
     async def _move(self, txn: AsyncTransaction, problem: Problem) -> bool:
         """Move a misplaced row. Return False if its proper key or one of its unique values belongs to another row."""

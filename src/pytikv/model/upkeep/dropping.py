@@ -19,6 +19,7 @@ from typing import Any
 
 from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.client.txn.transaction import AsyncTransaction
+from pytikv.jobs.stored import forget_jobs
 from pytikv.model.catalog import link_refusals
 from pytikv.model.catalog.leases import Leases
 from pytikv.model.catalog.linking import Linking
@@ -27,7 +28,8 @@ from pytikv.model.catalog.shared_indexes import sharers
 from pytikv.model.catalog.transitions import is_empty
 from pytikv.model.errors import SchemaError
 from pytikv.model.rows.by_key import Rows
-from pytikv.model.storage.walk import Found, OnProgress, Pace, Walk, repeatable
+from pytikv.model.storage.jobs import Walk, table_label
+from pytikv.model.storage.walk import Found, OnProgress, Pace, repeatable
 from pytikv.model.upkeep.footprint import Footprint, footprint
 from pytikv.model.upkeep.referred import links_in_use
 from pytikv.model.upkeep.stored_loads import forget_loads
@@ -69,6 +71,7 @@ class _Drop(TableJob):
 
         stored = await self._footprint()
         await Walk(self._db, self._pace).run(sorted([*stored.data, *stored.notes]), self._delete_leftovers)
+        await forget_jobs(self._db, lambda label: label.table == table_label(self._place))
         removed: dict[bytes, bytes] = {}
         await repeatable(self._db, self._delete_catalog, removed)
         leases = Leases.of(self._backend, self._catalog.key)

@@ -1,11 +1,11 @@
 """Maintenance of tables in use: build and drop indexes, and rewrite rows. `checks` compares and repairs.
 
-All of these walk over the table in batches (`walk`) and can be interrupted and continued.
+All of these walk over the table in batches (`storage.jobs`) and can be interrupted and continued.
 
 * **build** is in `builds`.
 * **migrate** rewrites each row that was written with an older schema version, and builds the marks which say that none
-  is left. A continued migration ends with the rows before its position, because an older release may have written some
-  of them since.
+  is left. If an older release has written during an interruption, the marks begin anew, and so does the migration.
+  Version 0.1.0 leaves no such trace, so unless the client is strict, it ends with the rows before its positions.
 * **drop** deletes the entries of an index that is no longer declared.
 
 Each step of a drop also locks the catalog row, so it conflicts with any change of state.
@@ -14,15 +14,20 @@ Each step of a drop also locks the catalog row, so it conflicts with any change 
 from __future__ import annotations
 
 import contextlib
+import dataclasses
 import functools
 from collections.abc import Callable, Collection, Sequence
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
-from pytikv.client.txn.for_tables.access import write_all
+from pytikv.client.txn.client import AsyncTransactionClient
+from pytikv.client.txn.for_tables.access import backend_of, write_all
 from pytikv.client.txn.snapshot import AsyncSnapshot
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import InvalidArgument
-from pytikv.model.catalog.row import BUILDING, CatalogRow, version_mark
+from pytikv.jobs.engine import Job
+from pytikv.jobs.parts import Label, Part
+from pytikv.jobs.stored import forget_job, forget_jobs
+from pytikv.model.catalog.row import CatalogRow, version_mark
 from pytikv.model.catalog.shared_indexes import sharers
 from pytikv.model.description.evidence import records_within
 from pytikv.model.description.matching import TOP
@@ -30,14 +35,15 @@ from pytikv.model.description.memory import Names
 from pytikv.model.errors import RowError, SchemaError, shown
 from pytikv.model.records.renames import resolved
 from pytikv.model.rows.pending import read_to_write
+from pytikv.model.storage.jobs import Pass, Walk, label_of, stored_ledger
 from pytikv.model.storage.stored_rows import StoredRow
 from pytikv.model.storage.upgrades import plain_fields
-from pytikv.model.storage.walk import Found, Pace, Progress, Walk, repeatable
-from pytikv.model.upkeep.builds import Build
+from pytikv.model.storage.walk import Found, Pace, Progress, repeatable
+from pytikv.model.upkeep.builds import Build, build_label
 from pytikv.model.upkeep.checks import CheckReport, Problem
 from pytikv.model.upkeep.claims import Claims
 from pytikv.model.upkeep.settled_fields import SettledFields
-from pytikv.model.upkeep.table_job import TableJob, note_position, revise
+from pytikv.model.upkeep.table_job import TableJob, revise
 from pytikv.settings.strictness import Hazard, report
 
 __all__ = ["CheckReport", "Maintenance", "Problem"]
@@ -46,6 +52,25 @@ _Convert = Callable[[Any], Any]
 
 _Fields = dict[str, Any]
 _ATTEMPTS: Final = 20
+_UPGRADE: Final = "upgrade"
+"""The kind of a migration that keeps the fields and groups that the class lacks."""
+
+
+class _Migration(NamedTuple):
+    """What the steps of a migration do besides rewriting older rows."""
+
+    convert: _Convert | None
+    keeps_unknown: bool
+    removed_names: Names
+    removed_groups: Collection[str]
+    fields: SettledFields | None
+
+
+def _is_covered(own: Label, other: Label) -> bool:
+    """Tell whether a finished migration has done all the work of another job."""
+    if other.table != own.table or other.kind not in (own.kind, _UPGRADE) or other == own:
+        return False
+    return int(other.name.rpartition("@")[2]) <= int(own.name.rpartition("@")[2])
 
 
 class _OlderRow(Exception):
@@ -62,6 +87,8 @@ def _conversion_refused(table: str) -> InvalidArgument:
 
 class Maintenance(TableJob):
     """Maintenance of one table."""
+
+    _migration: _Migration
 
     @property
     def _is_strict(self) -> bool:
@@ -97,11 +124,12 @@ class Maintenance(TableJob):
                 f"table {self._schema.name!r} has an upgrade to version {version}, so convert would miss the rows "
                 "that were upgraded already: move the conversion into an upgrade"
             )
-        if self._schema.is_text and convert is not None and self._pace.jobs > 1:
+        if self._schema.is_text and convert is not None and (self._pace.jobs > 1 or self._pace.executor is not None):
             raise InvalidArgument(
                 f"table {self._schema.name!r} has text keys, so its rows store no version, and several jobs would "
-                "convert some of them twice after an interruption: use convert with jobs=1"
+                "convert some of them twice after an interruption: use convert with jobs=1 and no executor"
             )
+        await self._check_workers(convert)
         marks = self._declaration.marks
         view = await self._catalog.load(self._backend)
         fields = None
@@ -110,43 +138,77 @@ class Maintenance(TableJob):
             fields, keeps_unknown = SettledFields(self._db, self._rows, self._pace, None), True
         removed_groups = () if keeps_unknown or not version else self._declaration.duty(view.row).other_groups
         removed_names = {} if keeps_unknown else await self._removed_names(view.row)
+        self._migration = _Migration(convert, keeps_unknown, removed_names, removed_groups, fields)
         began = await self._transitions.begin(marks) if marks else {}
-        mark = version_mark(upgrades_to)
-        work = f"build {mark}" if mark in began else f"migrate {version}"
-
-        async def step(txn: AsyncTransaction, found: Sequence[Found], position: bytes | None) -> int:
-            old = self._stored.all_at({key: value for key, value in found if self._is_older(key, value)})
-            changed = await self._rewrite(txn, old, convert, keeps_unknown)
-            tidied = await self._tidy(txn, found, removed_names, removed_groups)
-            if fields is not None:
-                tidied |= await fields.step(txn, found)
-
-            def edit(row: CatalogRow) -> None:
-                row.upgraded |= dict.fromkeys(sorted(changed), upgrades_to)
-                if mark not in began or row.is_in(mark, BUILDING, began[mark]):
-                    note_position(row, work, position)
-
-            if position is not None or changed:
-                await revise(self._catalog, txn, edit)
-            return len(tidied.union(row.row_key for row in old))
-
-        after = (await self._db.run(self._catalog.read)).work.get(work)
-        if fields is not None:
-            await fields.begin(is_continued=after is not None)
-        again = None if self._schema.is_text else step
-        walk = Walk(self._db, self._pace, self._on_progress)
-        progress = await walk.run(self._layout.ranges(None), step, after, again)
-        if fields is not None:
-            await fields.finish()
-        if began:
-            await self._transitions.finish(began)  # does nothing if an older release has written meanwhile
-        if mark not in began:
-            forget = functools.partial(revise, self._catalog)
-            await repeatable(self._db, forget, lambda row: row.work.pop(work, None), attempts=_ATTEMPTS)
+        progress = await self._walk(began)
         if upgrades_to:
             await self._transitions.end_notes()
             await self._delete_notes()
         return progress
+
+    async def _walk(self, began: dict[str, int]) -> Progress:
+        place, version, rows = self._schema.place, self._declaration.version, self._layout.ranges(None)
+        fields = self._migration.fields
+        kind = _UPGRADE if self._migration.keeps_unknown and fields is None else "migrate"
+        label = label_of(place, kind, f"@{version}", f"table {place.name} to version {version}")
+        # Versions up to 0.3.0 keep their position in the catalog.
+        mark = version_mark(self._declaration.upgrades_to)
+        work = f"build {mark}" if mark in began else f"migrate {version}"
+        after = (await self._db.run(self._catalog.read)).work.get(work)
+
+        async def finish(job: Job | None = None, parts: Sequence[Part] = ()) -> None:
+            if fields is not None:
+                await fields.finish()
+            if began:
+                await self._transitions.finish(began)  # does nothing if an older release has written meanwhile
+            if mark not in began:
+                forget = functools.partial(revise, self._catalog)
+                await repeatable(self._db, forget, lambda row: row.work.pop(work, None), attempts=_ATTEMPTS)
+            await forget_jobs(self._db, functools.partial(_is_covered, label))
+
+        walk = Walk(self._db, self._pace, self._on_progress)
+        if self._schema.is_text and self._migration.convert is not None:
+            assert fields is None  # a strict client refuses convert
+            progress = await walk.run(rows, functools.partial(self._converting_step, work), after)
+            await finish()
+            return progress
+        passes = [Pass(rows, self._step)]
+        if not self._schema.is_text and (self._may_miss_writes or after is not None or not version):
+            passes.append(Pass(rows, self._step, is_counted=False, repeats=0))
+        # The finished parts count only if they have lost the fields that this call deletes.
+        retired = None if fields is None else await fields.retired_names()
+        ledger = await stored_ledger(self._db, place, label, (sorted(began.items()), retired))
+        if fields is not None:
+            await fields.begin(is_continued=after is not None or await ledger.load() is not None)
+        return await walk.run_passes(ledger, passes, after=after, finish=finish)
+
+    async def _step(self, txn: AsyncTransaction, found: Sequence[Found], position: bytes | None) -> int:
+        convert, keeps_unknown, removed_names, removed_groups, fields = self._migration
+        old = self._stored.all_at({key: value for key, value in found if self._is_older(key, value)})
+        changed = await self._rewrite(txn, old, convert, keeps_unknown)
+        tidied = await self._tidy(txn, found, removed_names, removed_groups)
+        if fields is not None:
+            tidied |= await fields.step(txn, found)
+        if changed:
+            upgraded = dict.fromkeys(sorted(changed), self._declaration.upgrades_to)
+            await revise(self._catalog, txn, lambda row: row.upgraded.update(upgraded))
+        return len(tidied.union(row.row_key for row in old))
+
+    async def _converting_step(
+        self, work: str, txn: AsyncTransaction, found: Sequence[Found], position: bytes | None
+    ) -> int:
+        """Like `_step`, for rows that store no version.
+
+        Only the position keeps them from being converted twice. So it is in the catalog, and is restored with them.
+        """
+        count = await self._step(txn, found, position)
+
+        def note(row: CatalogRow) -> None:
+            row.work[work] = max(found[-1][0], row.work.get(work, b""))  # a concurrent walk may be further
+
+        if found:
+            await revise(self._catalog, txn, note)
+        return count
 
     async def _delete_notes(self) -> None:
         """Delete the notes of older releases, unless a reader still relies on them."""
@@ -178,11 +240,15 @@ class Maintenance(TableJob):
         records = []
         for row in await self._stored.whole(functools.partial(read_to_write, txn), old):
             record = self._stored.record_of(row)
-            self._rows.checks.require(self._backend, row.row_key, row.values, record)
+            self._rows.checks.require(backend_of(txn), row.row_key, row.values, record)
             if self._stored.upgrades is not None:
                 changed |= self._stored.changed_by_upgrade(row, self._schema.indexes.keys() - changed)
             if convert is not None:
-                record = convert(record)
+                try:
+                    record = convert(record)
+                except Exception as error:
+                    self._stored.note_row(error, row.row_key)
+                    raise
                 self._rows.records.check(record)
             if self._rows.encoded_of(record) != row.encoded_key:
                 fields = ", ".join(self._schema.key_fields)
@@ -282,15 +348,16 @@ class Maintenance(TableJob):
         if self._schema.is_text or not self._declaration.version:
             return False
 
-        async def look(snapshot: AsyncSnapshot, found: list[Found]) -> None:
-            if any(self._is_older(*pair) for pair in found):
-                raise _OlderRow
-
         try:
-            await Walk(self._db, Pace(1024, self._pace.jobs, self._pace.rate)).look(self._layout.ranges(None), look)
+            pace = dataclasses.replace(self._pace, batch=1024)
+            await Walk(self._db, pace).look(self._layout.ranges(None), self._refuse_older)
         except _OlderRow:
             return True
         return False
+
+    async def _refuse_older(self, db: AsyncTransactionClient, snapshot: AsyncSnapshot, found: list[Found]) -> None:
+        if any(self._is_older(*pair) for pair in found):
+            raise _OlderRow
 
     # --- delete -------------------------------------------------------------------------------------------------------
 
@@ -323,6 +390,7 @@ class Maintenance(TableJob):
             return await self._delete(txn, found)
 
         await self._transitions.remove(name)
+        await forget_job(self._db, build_label(self._schema.place, name).name)
         position = self._layout.sweep_key(name)
         await Walk(self._db, self._pace).run([(position, position + b"\0"), *self._layout.late_ranges(name, 0)], step)
         return await Walk(self._db, self._pace, self._on_progress).run([entries], step)

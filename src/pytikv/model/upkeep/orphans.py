@@ -5,16 +5,23 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Any, NamedTuple
 
-from pytikv.client.txn.for_tables.access import now_ts
+from pytikv.client.txn.client import AsyncTransactionClient
+from pytikv.client.txn.for_tables.access import backend_of, snapshot_at
 from pytikv.client.txn.snapshot import AsyncSnapshot
+from pytikv.client.txn.transaction import AsyncTransaction
+from pytikv.jobs.cutting import Within
+from pytikv.jobs.engine import Job
+from pytikv.jobs.parts import Part
+from pytikv.jobs.stored import forget_job
 from pytikv.model.catalog.linking import Linking
 from pytikv.model.catalog.links import Link
 from pytikv.model.errors import SchemaError, shown
 from pytikv.model.rows.by_key import Rows
 from pytikv.model.rows.expiry import is_expired, time_of
+from pytikv.model.storage.jobs import Pass, Walk, label_of, stored_ledger
 from pytikv.model.storage.layout import given_key
 from pytikv.model.storage.stored_rows import StoredRow
-from pytikv.model.storage.walk import Found, Progress, Walk
+from pytikv.model.storage.walk import Found, Progress
 from pytikv.model.upkeep.table_job import TableJob
 
 
@@ -50,48 +57,80 @@ async def orphans_among(
 
 
 class LinkCheck(TableJob):
-    """Stores the declared links of a table, and checks those that are not ready."""
+    """Stores the declared links of a table, and checks those that are not ready.
+
+    Each batch has a snapshot of its own, since no writer makes orphans any more.
+    """
+
+    _links: Sequence[Link] = ()
 
     async def run(self) -> Progress:
         """Raises SchemaError if a row has no parent, and RowError. The links then stay unchecked."""
-        linking = Linking(self._declaration, self._backend)
-        stored = await linking.announce(list(self._declaration.parents))
+        await self._check_workers()
+        place, linking = self._schema.place, Linking(self._declaration, self._backend)
+        label = label_of(place, "link", "", f"the references of table {place.name}")
+        stored = self._links = await linking.announce(list(self._declaration.parents))
         if not stored:
+            await forget_job(self._db, label.name)
             return Progress(0, 0, None)
         await linking.outwait(stored)
         # A delete that began before the links were known may have missed a child. It can commit for another lease.
         await linking.outwait(stored, "deletes")
 
-        since = await now_ts(self._backend)
-        seen = await self._search(stored)
-        if not await linking.finish(stored, since):
+        refusals: list[SchemaError] = []
+
+        async def finish(job: Job, parts: list[Part]) -> None:
+            if refusal := await self._refusal([part for part in parts if part.counts.get("changed")]):
+                refusals.append(refusal)
+            else:
+                await linking.finish(stored, job.record.run)
+
+        identity = [(link.fields, link.began, link.known) for link in stored]
+        ledger = await stored_ledger(self._db, place, label, identity)
+        walk = Walk(self._db, self._pace, self._tell)
+        progress = await walk.run_passes(ledger, [Pass(self._layout.ranges(None), self._step)], finish=finish)
+        if refusals:
+            raise refusals.pop()
+        row = await self._db.run(self._catalog.read)
+        if not all((one := link.among(row.links)) is not None and row.trusts(one) for link in stored):
             raise SchemaError(
                 f"the references of table {self._schema.name!r} are not checked, because a restore or another program "
                 "changed them or their indexes meanwhile: apply again"
             )
-        return Progress(seen, 0, None)
+        return Progress(progress.rows, 0, None)
 
-    async def _search(self, links: Sequence[Link]) -> int:
-        """Return the number of rows. Each batch has a snapshot of its own, since no writer makes orphans any more."""
-        seen = count = 0
-        examples: list[Orphan] = []
+    def _tell(self, progress: Progress) -> None:
+        # The caller reports the end, when the links are ready.
+        if self._on_progress is not None:
+            self._on_progress(Progress(progress.rows, 0, progress.position or b""))
 
-        async def look(snapshot: AsyncSnapshot, found: list[Found]) -> None:
-            nonlocal seen, count
-            whole = await self._stored.whole(snapshot.batch_get, self._stored.all_at(dict(found)))
-            records = [(row, self._stored.record_of(row)) for row in whole]
-            orphans = await orphans_among(snapshot, self._rows, links, records)
-            seen, count = seen + len(found), count + len(orphans)
-            examples[:] = examples or orphans[:1]
+    async def _step(self, txn: AsyncTransaction, found: Sequence[Found], position: bytes | None) -> int:
+        """Return the number of orphans, which the part keeps as its changes."""
+        return len(await self._orphans(snapshot_at(backend_of(txn), txn.start_ts), found))
 
-        def tell(position: bytes | None) -> None:
-            if self._on_progress is not None:
-                self._on_progress(Progress(seen, 0, position or b""))
+    async def _orphans(self, snapshot: AsyncSnapshot, found: Sequence[Found]) -> list[Orphan]:
+        whole = await self._stored.whole(snapshot.batch_get, self._stored.all_at(dict(found)))
+        records = [(row, self._stored.record_of(row)) for row in whole]
+        return await orphans_among(snapshot, self._rows, self._links, records)
 
-        await Walk(self._db, self._pace).look(self._layout.ranges(None), look, tell)
-        if count:
-            raise SchemaError(
-                f"table {self._schema.name!r} lacks the parents of {count:,} of its references, for example: "
-                f"{examples[0]}. Correct or delete the rows that table.check(db) lists, and apply again"
-            )
-        return seen
+    async def _look(self, db: AsyncTransactionClient, snapshot: AsyncSnapshot, found: list[Found]) -> tuple[int, str]:
+        orphans = await self._orphans(snapshot, found)
+        return len(orphans), str(orphans[0]) if orphans else ""
+
+    async def _refusal(self, parts: Sequence[Part]) -> SchemaError | None:
+        """Search the parts again that had orphans, because those may have been corrected during an interruption."""
+        count, example = 0, ""
+
+        def add(result: tuple[int, str]) -> None:
+            nonlocal count, example
+            count, example = count + result[0], example or result[1]
+
+        rows = self._layout.ranges(None)
+        if spans := sorted(span for part in parts for span in Within(rows, part.start, part.end)):
+            await Walk(self._db, self._pace).look(spans, self._look, add)
+        if not count:
+            return None
+        return SchemaError(
+            f"table {self._schema.name!r} lacks the parents of {count:,} of its references, for example: "
+            f"{example}. Correct or delete the rows that table.check(db) lists, and apply again"
+        )

@@ -12,7 +12,8 @@ import logging
 from collections.abc import Iterator, Sequence
 from typing import Any, Final
 
-from pytikv.client.txn.for_tables.access import write_all
+from pytikv.client.txn.backend.interface import TxnBackend
+from pytikv.client.txn.for_tables.access import backend_of, write_all
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.model.catalog.leases import Leases
 from pytikv.model.catalog.row import CatalogRow
@@ -63,8 +64,8 @@ class SettledFields(TableJob):
         if not found:
             return set()
         # A program notes its fields before it writes them, so this shows all that these rows have got.
-        catalog = await self._newest_row()
-        names, groups = await self._retired(catalog)
+        backend = backend_of(txn)
+        names, groups = await self._retired(backend)
         rows = self._stored.all_at(dict(found))
         own = [row for row in rows if not self._is_newer(row)]
         changed = await self._delete_groups(txn, own, groups)
@@ -77,7 +78,7 @@ class SettledFields(TableJob):
             if self._is_due(row, names):
                 (due if self._fits(row) else left).append(row)
         if any(self._is_due(row, {}) for row in await self._stored.whole(txn.batch_get, left)):
-            await self._catalog.sharing.note_gaps(self._backend, self._filling)
+            await self._catalog.sharing.note_gaps(backend, self._filling)
         if due:
             await self._catalog.duty(txn, is_upkeep=True)
             trim = functools.partial(self._without, names) if names else None
@@ -99,17 +100,20 @@ class SettledFields(TableJob):
 
         await self._transitions.change(end)
 
-    async def _newest_row(self) -> CatalogRow:
-        return (await Leases.of(self._backend, self._catalog.key).read(self._backend)).row
+    async def retired_names(self) -> list[str]:
+        """Return what the steps would delete now."""
+        names, groups = await self._retired(self._backend)
+        return [*sorted(f"{record}/{name}" for record in names for name in names[record]), *sorted(groups)]
 
     def _is_newer(self, row: StoredRow) -> bool:
         codec = self._rows.codec
         return not codec.is_plain and codec.version_of(row.values[0]) > codec.version
 
-    async def _retired(self, catalog: CatalogRow) -> tuple[Names, list[str]]:
+    async def _retired(self, backend: TxnBackend) -> tuple[Names, list[str]]:
         """Return the fields and groups that `apply` has retired, and that no program has used since."""
+        catalog = (await Leases.of(backend, self._catalog.key).read(backend)).row
         declared = self._catalog.comparisons.declared
-        stored = await self._catalog.comparisons.stored(self._backend, catalog)
+        stored = await self._catalog.comparisons.stored(backend, catalog)
         if stored is None:
             return {}, []
         removed, in_use = catalog.memory.removed_names(stored, declared), _in_use(catalog, stored, declared)

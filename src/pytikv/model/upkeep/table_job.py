@@ -1,20 +1,21 @@
 """What all jobs on a whole table have in common, and what their steps check and store in the catalog row.
 
-A step that changes the row conflicts with every other change of it. The steps of several jobs must not conflict with
-each other, so they leave the row as it is. Like a writer's transaction, such a step commits only while a lease shows
-that its work is still wanted.
+A step that changes the row conflicts with every other change of it. The steps of different parts must not conflict
+with each other, so they leave the row as it is. Like a writer's transaction, such a step commits only while a lease
+shows that its work is still wanted.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Any
+from typing import Any, ClassVar, Final
 
 from pytikv.client.txn.backend.interface import TxnBackend
 from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.client.txn.for_tables.access import backend_of, conditions_of
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import TransactionAborted
+from pytikv.jobs.crews import check_workers
 from pytikv.model.catalog.leases import LeasedCondition, Leases
 from pytikv.model.catalog.row import CatalogRow
 from pytikv.model.catalog.table_catalog import Catalog
@@ -22,9 +23,18 @@ from pytikv.model.catalog.transitions import Transitions
 from pytikv.model.rows.by_key import Rows
 from pytikv.model.storage.walk import OnProgress, Pace
 
+_OF_CLIENT: Final = ("_db", "_backend", "_transitions", "_pace", "_on_progress")
+_DERIVED: Final = ("_schema", "_layout", "_stored", "_catalog", "_declaration")
+
 
 class TableJob:
-    """Base of a build, a check, a sweep and the like. An object serves one call of a table."""
+    """Base of a build, a check, a sweep and the like. An object serves one call of a table.
+
+    The workers of an executor get a copy without the client, so a step may use only its own transaction or snapshot.
+    """
+
+    _OF_CALLER: ClassVar[tuple[str, ...]] = ()
+    """The attributes of a subclass that workers do not get."""
 
     def __init__(self, db: AsyncTransactionClient, rows: Rows[Any], pace: Pace, on_progress: OnProgress | None) -> None:
         self._db = db
@@ -32,18 +42,36 @@ class TableJob:
         self._pace = pace
         self._on_progress = on_progress
         self._backend = backend_of(db)
+        self._derive()
+        self._transitions = Transitions(self._declaration, self._backend)
+
+    def _derive(self) -> None:
+        rows = self._rows
         self._schema = rows.schema
         self._layout = rows.layout
         self._stored = rows.stored
         self._catalog = rows.catalog
         self._declaration = rows.catalog.declaration
-        self._transitions = Transitions(self._declaration, self._backend)
 
+    def __getstate__(self) -> dict[str, Any]:
+        left_out = (*_OF_CLIENT, *_DERIVED, *self._OF_CALLER)
+        return {name: value for name, value in vars(self).items() if name not in left_out}
 
-def note_position(row: CatalogRow, work: str, position: bytes | None) -> None:
-    """Note how far a walk is, if the step has a position to store."""
-    if position is not None:
-        row.work[work] = max(position, row.work.get(work, b""))  # a concurrent walk may be further
+    def __setstate__(self, state: dict[str, Any]) -> None:
+        vars(self).update(state)
+        self._derive()
+
+    async def _check_workers(self, function: object = None) -> None:
+        """Raise InvalidArgument if the executor cannot run this job. Call this before the catalog is changed."""
+        await check_workers(self._backend.rt, [self._db], self._pace.executor, (self, function))
+
+    @property
+    def _may_miss_writes(self) -> bool:
+        """Whether version 0.1.0 may have written during an interruption. It leaves no trace in the catalog.
+
+        Strict clients rely on the catalog for all their rules, so they share no table with that version.
+        """
+        return not self._backend.config.strict
 
 
 async def revise(catalog: Catalog, txn: AsyncTransaction, edit: Callable[[CatalogRow], object]) -> bool:

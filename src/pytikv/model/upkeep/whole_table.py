@@ -8,6 +8,7 @@ imported by the first call, because most programs make none.
 from __future__ import annotations
 
 from collections.abc import Callable, Coroutine
+from concurrent.futures import Executor
 from typing import TYPE_CHECKING, Any, Generic, TypeVar, Unpack, overload
 
 from pytikv.client.txn.blocking.client import TransactionClient
@@ -63,6 +64,7 @@ class TableUpkeep(Generic[R]):
         on_progress: OnProgress | None = None,
         jobs: int = 1,
         rate: float | None = None,
+        executor: Executor | None = None,
     ) -> Progress: ...
     @overload
     def build_index(
@@ -74,6 +76,7 @@ class TableUpkeep(Generic[R]):
         on_progress: OnProgress | None = None,
         jobs: int = 1,
         rate: float | None = None,
+        executor: Executor | None = None,
     ) -> Coroutine[Any, Any, Progress]: ...
     def build_index(
         self,
@@ -84,6 +87,7 @@ class TableUpkeep(Generic[R]):
         on_progress: OnProgress | None = None,
         jobs: int = 1,
         rate: float | None = None,
+        executor: Executor | None = None,
     ) -> Any:
         """Build an index of a table in use, in transactions of `batch` rows. After an interruption, call it again.
 
@@ -91,14 +95,15 @@ class TableUpkeep(Generic[R]):
         soon as this returns. If it was declared otherwise before, its old entries are deleted first. A row that lacks a
         field of the index is stored with the default. If an upgrade changes the index, the table is migrated too.
 
-        `jobs` transactions run at once, up to 64. Together they take at most `rate` rows per second.
+        `jobs` transactions run at once, up to 64. With an `executor`, such as a `ProcessPoolExecutor` or that of Dask,
+        each of its workers runs one instead. Together they take at most `rate` rows per second.
 
         Raises UniqueViolation if two rows have the same value, and RowError if the index cannot hold a row. The index
         is then missing again, and the next build starts over. Raises SchemaError if a program that cannot maintain the
-        index writes meanwhile.
+        index writes meanwhile, JobCancelled after `pytikv jobs cancel`, and WorkerFailed if a worker process dies.
         """
         return self._maintain(
-            "build_index", db, Pace(batch, jobs, rate), on_progress, lambda job: job.build_index(name)
+            "build_index", db, Pace(batch, jobs, rate, executor), on_progress, lambda job: job.build_index(name)
         )
 
     @overload  # generated
@@ -112,6 +117,7 @@ class TableUpkeep(Generic[R]):
         jobs: int = 1,
         rate: float | None = None,
         after: bytes | None = None,
+        executor: Executor | None = None,
     ) -> CheckReport: ...
     @overload
     def check(
@@ -124,6 +130,7 @@ class TableUpkeep(Generic[R]):
         jobs: int = 1,
         rate: float | None = None,
         after: bytes | None = None,
+        executor: Executor | None = None,
     ) -> Coroutine[Any, Any, CheckReport]: ...
     def check(
         self,
@@ -135,21 +142,22 @@ class TableUpkeep(Generic[R]):
         jobs: int = 1,
         rate: float | None = None,
         after: bytes | None = None,
+        executor: Executor | None = None,
     ) -> Any:
         """Compare the rows with the entries of all indexes. `repair` corrects the entries.
 
         The table may be in use. Indexes that are not built are skipped. The report contains the differences, the
         rows that do not fit the class, and those whose parent is missing. `repair` changes neither of these. Expired
         rows count until they are swept. If a validator changes an indexed value, `repair` stores the row with the new
-        value. It also moves a row whose stored key has a number of another class than the field declares. `jobs` and
-        `rate` are those of `build_index`.
+        value. It also moves a row whose stored key has a number of another class than the field declares. `jobs`,
+        `rate` and `executor` are those of `build_index`.
 
         To continue an interrupted check, pass the last `position` that `on_progress` got as `after`. That position
         stays before the first problem that was not repaired. The report then counts from there.
         """
         from pytikv.model.upkeep.checks import Check
 
-        pace = Pace(batch, jobs, rate)
+        pace = Pace(batch, jobs, rate, executor)
         return self._run_job(
             "check", db, lambda core: Check(core, self.rows, pace, on_progress, repair).run(after), writes=repair
         )
@@ -164,6 +172,7 @@ class TableUpkeep(Generic[R]):
         on_progress: OnProgress | None = None,
         jobs: int = 1,
         rate: float | None = None,
+        executor: Executor | None = None,
     ) -> Progress: ...
     @overload
     def migrate(
@@ -175,6 +184,7 @@ class TableUpkeep(Generic[R]):
         on_progress: OnProgress | None = None,
         jobs: int = 1,
         rate: float | None = None,
+        executor: Executor | None = None,
     ) -> Coroutine[Any, Any, Progress]: ...
     def migrate(
         self,
@@ -185,6 +195,7 @@ class TableUpkeep(Generic[R]):
         on_progress: OnProgress | None = None,
         jobs: int = 1,
         rate: float | None = None,
+        executor: Executor | None = None,
     ) -> Any:
         """Rewrite all rows that were written by an older `version` of the class. After an interruption, call it again.
 
@@ -196,9 +207,11 @@ class TableUpkeep(Generic[R]):
         A strict client deletes only the fields that `apply` has retired, and that no program has written since. It also
         stores the defaults that rows lack, after which these defaults may change.
 
-        `jobs` and `rate` are those of `build_index`. With text keys, `convert` needs one job.
+        `jobs`, `rate` and `executor` are those of `build_index`. With text keys, `convert` needs one job.
         """
-        return self._maintain("migrate", db, Pace(batch, jobs, rate), on_progress, lambda job: job.migrate(convert))
+        return self._maintain(
+            "migrate", db, Pace(batch, jobs, rate, executor), on_progress, lambda job: job.migrate(convert)
+        )
 
     @overload  # generated
     def truncate(

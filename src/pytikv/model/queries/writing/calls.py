@@ -15,7 +15,6 @@ from pytikv.model.queries.language.subqueries import AS_LIST, subqueries_of
 from pytikv.model.queries.per_table import Queries
 from pytikv.model.queries.planning.plans import Plan
 from pytikv.model.queries.writing.atomic import AtomicChange
-from pytikv.model.queries.writing.stepwise import StepwiseChange
 from pytikv.model.storage.dispatch import Work, on_whole_table, writing
 from pytikv.model.storage.walk import OnProgress, Pace
 
@@ -76,21 +75,29 @@ class Writes:
         query = query._replace(takes_any_rows=True)
         return self._chooser.plan(query._replace(fields=())), query
 
-    def backfill(self, db: object, function: Callable[[Any], object], pace: Pace, report: OnProgress | None) -> object:
+    def backfill(
+        self, db: object, function: Callable[[Any], object], pace: Pace, report: OnProgress | None, job: str | None
+    ) -> object:
         """See `Select.backfill`."""
         if not callable(function):
             raise WrongType(f"backfill takes a function that returns the changes for a record, not {shown(function)}")
         if self._query.fields is not None:
             raise InvalidArgument("backfill gives whole records to its function: leave out only() and values()")
-        return self._in_steps("backfill", db, function, pace, report)
+        return self._in_steps("backfill", db, function, pace, report, job)
 
-    def delete_in_steps(self, db: object, pace: Pace, report: OnProgress | None) -> object:
+    def delete_in_steps(self, db: object, pace: Pace, report: OnProgress | None, job: str | None) -> object:
         """See `Select.delete_in_steps`."""
         self._require_condition("delete_in_steps")
-        return self._in_steps("delete_in_steps", db, None, pace, report)
+        return self._in_steps("delete_in_steps", db, None, pace, report, job)
 
     def _in_steps(
-        self, name: str, db: object, function: Callable[[Any], object] | None, pace: Pace, report: OnProgress | None
+        self,
+        name: str,
+        db: object,
+        function: Callable[[Any], object] | None,
+        pace: Pace,
+        report: OnProgress | None,
+        job: str | None,
     ) -> object:
         if isinstance(db, (Transaction, AsyncTransaction)):
             raise WrongType(
@@ -112,8 +119,12 @@ class Writes:
             )
         if report is not None and not callable(report):
             raise WrongType(f"on_progress must be a function, not {type(report).__name__}")
+        # The import is here because it loads the engine of jobs.
+        from pytikv.model.queries.writing.stepwise import StepwiseChange, check_name
+
+        check_name(job)
         change = StepwiseChange(self._rows, self._planner.plan(self._query), self._query, function)
-        return on_whole_table(self._rows.schema, name, db, change.run, pace, report)
+        return on_whole_table(self._rows.schema, name, db, change.run, pace, report, job)
 
     def _require_condition(self, name: str) -> None:
         query, schema = self._query, self._rows.schema

@@ -2,39 +2,72 @@
 
 A `Walk` passes over the ranges of the plan, in the order in which they are stored. Each of its transactions judges and
 changes the rows of some pairs, so it never overwrites what others have written meanwhile.
+
+A change can move a row's entry ahead of the walk. So a backfill lists the entries of an index at one timestamp, under a
+GC barrier. A job with a name may pause for longer than a barrier lasts, so it walks the key, where rows do not move.
 """
 
 from __future__ import annotations
 
 import dataclasses
+import datetime
 import functools
+import hashlib
 import inspect
 import itertools
-from collections.abc import Callable, Mapping, Sequence
-from typing import Generic, TypeVar, cast
+import re
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from typing import Any, Final, Generic, TypeVar, cast
 
 from pytikv.client.pages import Paging
 from pytikv.client.txn.client import AsyncTransactionClient
-from pytikv.client.txn.for_tables.access import is_strict
+from pytikv.client.txn.for_tables.access import Reader, backend_of, is_strict, snapshot_at
+from pytikv.client.txn.for_tables.barrier import AsyncHeldBarrier
 from pytikv.client.txn.transaction import AsyncTransaction
-from pytikv.errors import WrongType
+from pytikv.errors import InvalidArgument, WrongType
+from pytikv.jobs.parts import Label
 from pytikv.model.errors import shown
 from pytikv.model.queries.language.formulas import Assignments
 from pytikv.model.queries.language.query import Query
+from pytikv.model.queries.per_table import Queries
 from pytikv.model.queries.planning.plans import Plan
 from pytikv.model.queries.running.loading import keys_of_rows
 from pytikv.model.queries.running.ranges import StoredPages
 from pytikv.model.queries.running.reads import Reads
 from pytikv.model.queries.running.settling import settled
-from pytikv.model.queries.writing.judging import Judge, entries_in
+from pytikv.model.queries.writing.judging import Judge
+from pytikv.model.records.column_marks import has_mark
 from pytikv.model.records.contents import Contents
 from pytikv.model.rows.by_key import Rows
-from pytikv.model.storage.jobs import Spans, StepSpans
+from pytikv.model.storage.jobs import Pass, Walk, stored_ledger, table_label
 from pytikv.model.storage.layout import Span
-from pytikv.model.storage.walk import Found, OnProgress, Pace, Progress, Walk
+from pytikv.model.storage.walk import Found, OnProgress, Pace, Progress, Spans, StepSpans
 from pytikv.settings.strictness import Hazard, report
 
 R = TypeVar("R")
+
+_CONSTANTS: Final = frozenset({type(None), bool, int, float, bytes, datetime.datetime, datetime.date})
+_NAME: Final = re.compile(r"[\w.-]{1,100}")
+"""The jobs that pytikv names itself have a colon."""
+
+
+def check_name(name: object) -> None:
+    """Raise WrongType or InvalidArgument unless this is None, or can be the name of a job."""
+    if name is not None and not isinstance(name, str):
+        raise WrongType(f"name must be a text, not {type(name).__name__}")
+    if name is not None and not _NAME.fullmatch(name):
+        raise InvalidArgument(f"{name!r} is not a valid name for a job: use 1 to 100 letters, digits, _, - or .")
+
+
+def _choices(plan: Plan | None) -> Iterator[Plan]:
+    """Yield a plan and the next best ones."""
+    while plan is not None:
+        yield plan
+        plan = plan.fallback()
+
+
+def _path(plan: Plan) -> str | None:
+    return None if plan.index is None else plan.index.name
 
 
 class StepwiseChange(Generic[R]):
@@ -43,33 +76,79 @@ class StepwiseChange(Generic[R]):
     def __init__(self, rows: Rows[R], plan: Plan, query: Query, function: Callable[[R], object] | None) -> None:
         self._rows = rows
         self._plan = plan
+        """The plan that judges the rows."""
+        self._walked = plan
+        """The plan that finds them."""
         self._query = query
         self._function = function
-        self._origins: dict[bytes, bytes] = {}
-        """For the rows that the walk may meet again, by their encoded keys: the entry at which they are changed."""
+        self._listed_at: int | None = None
 
-    async def run(self, db: AsyncTransactionClient, pace: Pace, on_progress: OnProgress | None) -> Progress:
-        """Change all rows."""
-        plan = self._plan = await settled(await db.snapshot(), self._rows, self._plan, is_resumed=False)
-        spans = sorted((head + start, head + end) for group in plan.spans for head, start, end in group)
-        return await Walk(db, pace, on_progress, read=self._read).run(spans, self._step)
+    def __getstate__(self) -> dict[str, Any]:
+        # A plan holds functions of its planner, so a worker plans again.
+        return {**vars(self), "_plan": _path(self._plan), "_walked": _path(self._walked)}
+
+    def __setstate__(self, state: dict[str, Any]) -> None:
+        vars(self).update(state)
+        planner, path = Queries(self._rows, b"").planner, state["_plan"]
+        plans = (plan for plan in _choices(planner.plan(self._query)) if _path(plan) == path)
+        self._plan = next(plans, None) or planner.plan(self._query._replace(named=path))
+        self._walked = self._plan if state["_walked"] == path else self._all_rows()
+
+    def _all_rows(self) -> Plan:
+        return Queries(self._rows, b"").planner.plan(Query())
+
+    async def run(
+        self, db: AsyncTransactionClient, pace: Pace, on_progress: OnProgress | None, name: str | None
+    ) -> Progress:
+        """Change all rows. A job with a name continues."""
+        walk = Walk(db, pace, on_progress, read=self._read)
+        if name is not None:
+            return await self._run_named(db, walk, name)
+        self._plan = self._walked = await settled(await db.snapshot(), self._rows, self._plan, is_resumed=False)
+        if self._plan.index is None or self._function is None:
+            return await walk.run(self._spans(), self._step)
+        async with AsyncHeldBarrier(db, "backfill") as ts:
+            self._listed_at = int(ts)
+            # The index must have been complete at that timestamp.
+            await settled(db.snapshot(ts), self._rows, self._plan, is_resumed=True)
+            return await walk.run(self._spans(), self._step)
+
+    async def _run_named(self, db: AsyncTransactionClient, walk: Walk, name: str) -> Progress:
+        by_key = next((plan for plan in _choices(self._plan) if plan.index is None), None)
+        self._plan, self._walked = by_key or self._plan, by_key or self._all_rows()
+        await self._rows.catalog.require_table(await db.snapshot())
+        place, kind = self._rows.schema.place, "delete" if self._function is None else "backfill"
+        label = Label(name, kind, f"table {place.name}", table=table_label(place))
+        conditions = sorted(
+            repr(([one.field for one in each.subjects()], each.identity())) for each in self._query.conditions
+        )
+        digest = hashlib.sha256(repr((conditions, self._query.named, self._spans())).encode()).hexdigest()
+        ledger = await stored_ledger(db, place, label, (kind, digest), replaces=False)
+        return await walk.run_passes(ledger, [Pass(self._spans(), self._step)])
+
+    def _spans(self) -> Spans:
+        return sorted((head + start, head + end) for group in self._walked.spans for head, start, end in group)
+
+    def _lister(self, txn: AsyncTransaction) -> Reader:
+        """Return what the entries or keys are read from."""
+        return txn if self._listed_at is None else snapshot_at(backend_of(txn), self._listed_at)
 
     async def _read(self, txn: AsyncTransaction, spans: StepSpans, size: int) -> tuple[list[Found], bytes | None]:
         """Read like a query, with many ranges at once. It locks no entries, because writers lock their rows first."""
         found: list[Found] = []
         # A long list has far more ranges than a step needs, so they are taken in growing portions.
-        waiting, count = iter(spans), 2 * size
+        waiting, count, reader = iter(spans), 2 * size, self._lister(txn)
         while len(found) < size and (portion := list(itertools.islice(waiting, count))):
-            pages = self._pages(txn, portion, size - len(found))
+            pages = self._pages(reader, portion, size - len(found))
             while len(found) < size and (page := await pages.next_page(size - len(found))):
                 found += page
             count *= 2
         return found, found[-1][0] if len(found) == size else None
 
-    def _pages(self, txn: AsyncTransaction, spans: Spans, wanted: int) -> StoredPages:
-        cut = self._plan.head_size
+    def _pages(self, txn: Reader, spans: Spans, wanted: int) -> StoredPages:
+        cut = self._walked.head_size
         groups = [[Span(low[:cut], low[cut:], high[cut:])] for low, high in spans if low < high]
-        part = dataclasses.replace(self._plan, spans=groups)
+        part = dataclasses.replace(self._walked, spans=groups)
         # The step reads the rows by their keys, so it needs no values but those of entries.
         paging, keys_only = Paging(wanted, wanted=wanted), part.index is None
         return StoredPages(Reads(txn), part, None, paging, keys_only=keys_only, along=None)
@@ -77,33 +156,50 @@ class StepwiseChange(Generic[R]):
     async def _step(self, txn: AsyncTransaction, pairs: Sequence[Found], _: bytes | None) -> int:
         rows = self._rows
         # The index may have been dropped since the last step.
-        plan = await settled(txn, rows, self._plan, is_resumed=True)
-        judge = Judge(rows, plan, self._query, txn)
-        found = self._due(pairs)
-        if not found:
+        await settled(txn, rows, self._walked, is_resumed=True)
+        judge = Judge(rows, self._plan, self._query, txn)
+        keys = await self._due(self._lister(txn), pairs)
+        if not keys:
             return 0
         if self._function is None:
-            keys = await judge.accepted(txn, list(found))
-            return await rows.writer.delete_at(txn, rows.layout.row_keys(keys))
+            return await rows.writer.delete_at(txn, rows.layout.row_keys(await judge.accepted(txn, keys)))
 
         compute = functools.partial(self._changes, judge, self._function, is_strict(txn))
-        updated = await rows.writer.update_rows(txn, list(found), {}, compute=compute, skips_expired=True)
-        # Another job may meet a new entry as soon as it is committed, so it is noted before.
-        for row in updated:
-            origin = found[row.encoded_key]
-            if any(entry != origin for entry in entries_in(plan, row)):
-                self._origins.setdefault(row.encoded_key, origin)
-        return len(updated)
+        return len(await rows.writer.update_rows(txn, keys, {}, compute=compute, skips_expired=True))
 
-    def _due(self, pairs: Sequence[Found]) -> dict[bytes, bytes]:
-        """Return the stored keys of some pairs by their rows, without the rows that are changed at another pair."""
-        due = {}
-        for key, (stored, _) in zip(keys_of_rows(self._plan, pairs), pairs, strict=True):
-            if self._plan.has_repeats and self._function is not None:
-                self._origins.setdefault(key, stored)
-            if self._origins.get(key, stored) == stored:
-                due[key] = stored
-        return due
+    async def _due(self, reader: Reader, pairs: Sequence[Found]) -> list[bytes]:
+        """Return the encoded keys of the rows that are changed at some pairs."""
+        keys = list(keys_of_rows(self._walked, pairs))
+        if self._walked is not self._plan and self._query.named is not None:
+            # The index that the query names has no entry for some rows, such as those with an empty list.
+            entries = await self._entries_in_plan(reader, keys)
+            return [key for key in keys if entries.get(key)]
+        if not self._walked.has_repeats or self._function is None:
+            return list(dict.fromkeys(keys))
+        firsts = await self._first_entries(reader, keys)
+        due = [key for key, (stored, _) in zip(keys, pairs, strict=True) if firsts.get(key, stored) == stored]
+        return list(dict.fromkeys(due))
+
+    async def _first_entries(self, reader: Reader, keys: Sequence[bytes]) -> dict[bytes, bytes]:
+        """Return the first entry that the walk meets of each of some rows. A row is changed only there."""
+        entries = {key: sorted(own) for key, own in (await self._entries_in_plan(reader, keys)).items() if own}
+        there = await reader.batch_get([own[0] for own in entries.values()])
+        # Only a damaged index lacks an entry.
+        if others := [entry for own in entries.values() if own[0] not in there for entry in own[1:]]:
+            there |= await reader.batch_get(others)
+        stored = {key: [entry for entry in own if entry in there] for key, own in entries.items()}
+        return {key: own[0] for key, own in stored.items() if own}
+
+    async def _entries_in_plan(self, reader: Reader, keys: Sequence[bytes]) -> dict[bytes, list[bytes]]:
+        """Return the keys of the entries that some rows should have within the ranges of the plan."""
+        stored, layout, index = self._rows.stored, self._rows.layout, self._plan.index
+        assert index is not None
+        found = stored.all_at(await reader.batch_get(layout.row_keys(dict.fromkeys(keys))))
+        held = await stored.held(reader.batch_get, layout, found, [index.name])
+        return {
+            row.encoded_key: [entry.key for entry in of_row.entries if self._plan.holds(entry.key)]
+            for row, of_row in zip(found, held, strict=True)
+        }
 
     def _changes(
         self, judge: Judge[R], function: Callable[[R], object], strict: bool, record: R
@@ -111,13 +207,17 @@ class StepwiseChange(Generic[R]):
         if not judge.accepts(record):
             return {}
         before = Contents(self._rows.records, record)
-        changes = function(record)
+        try:
+            changes = function(record)
+        except Exception as error:
+            self._rows.stored.note_row(error, self._rows.layout.row_key(self._rows.encoded_of(record)))
+            raise
         if changes is None:
             for field in before.changed():
                 # A function that sets a field and returns None can only expect that field to be stored.
                 _report_unreturned(field, raises=strict or before.was_assigned(field))
             return {}
-        if not isinstance(changes, Mapping):
+        if type(changes) is not dict and not isinstance(changes, Mapping):
             if inspect.iscoroutine(changes):
                 changes.close()
                 raise WrongType("the function of backfill cannot be async, because it runs within a transaction")
@@ -125,8 +225,16 @@ class StepwiseChange(Generic[R]):
         for field in before.changed():
             if field not in changes:
                 _report_unreturned(field, raises=strict)
-        assignments = Assignments(self._rows.records, cast("Mapping[str, object]", changes), is_select=True)
+        returned = cast("Mapping[str, object]", changes)
+        if all(map(_is_constant, returned.values())):
+            return returned
+        assignments = Assignments(self._rows.records, returned, is_select=True)
         return assignments.given | assignments.computed_for(record)
+
+
+def _is_constant(value: object) -> bool:
+    """Tell quickly whether a value is surely no column, formula or iterator, and has none inside."""
+    return type(value) in _CONSTANTS or (type(value) is str and not has_mark(value))
 
 
 def _report_unreturned(field: str, *, raises: bool) -> None:

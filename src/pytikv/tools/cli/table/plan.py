@@ -11,7 +11,8 @@ from pytikv.tools.cli import output
 from pytikv.tools.cli.failures import FAILED, Failure, for_commands
 from pytikv.tools.cli.options import command
 from pytikv.tools.cli.table.modules import TableFlags, find_tables
-from pytikv.tools.cli.table.upkeep import PaceFlags
+from pytikv.tools.cli.table.upkeep import PaceFlags, job_options
+from pytikv.tools.cli.workers import WorkerFlags
 
 if TYPE_CHECKING:
     from pytikv.model import Progress, Step
@@ -102,6 +103,7 @@ def accept(names: NamesArgument, sample: SampleOption = 10_000, flags: TableFlag
 def apply(
     sample: SampleOption = 10_000,
     pace: PaceFlags = PaceFlags(),
+    workers: WorkerFlags = WorkerFlags(),
     flags: TableFlags = TableFlags(),
 ) -> None:
     """Store the descriptions and references, and do the migrations, builds and repairs that `table plan` lists.
@@ -112,7 +114,7 @@ def apply(
     from pytikv import model
 
     declared = find_tables(flags.tables).values()
-    with flags.connect() as db, output.task("compare") as update:
+    with flags.connect() as db, job_options(pace, workers, flags) as options, output.task("compare") as update:
 
         def on_progress(step: Step, progress: Progress) -> None:
             what = f"{step.action} {step.subject}"
@@ -124,7 +126,7 @@ def apply(
             output.result(record, text, as_json=flags.as_json)
 
         try:
-            done = model.apply(db, declared, sample=sample or None, on_progress=on_progress, **vars(pace))
+            done = model.apply(db, declared, sample=sample or None, on_progress=on_progress, **options)
         except model.SchemaError as error:
             raise Failure(str(error)) from error
     described = [step for step in done if step.action == "describe"]

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import dataclasses
+import functools
 import sys
 import threading
 import time
@@ -16,6 +17,7 @@ from pytikv.tools.cli import output
 from pytikv.tools.cli.failures import USAGE, Failure
 from pytikv.tools.cli.options import command
 from pytikv.tools.cli.table.modules import NameArgument, TableFlags, find_table, find_tables
+from pytikv.tools.cli.workers import WorkerFlags
 from pytikv.transfer.escape import escape
 
 if TYPE_CHECKING:
@@ -36,11 +38,19 @@ class PaceFlags:
     rate: Annotated[float | None, typer.Option(metavar="ROWS", min=1, help="Limit for rows per second.")] = None
 
 
+@contextlib.contextmanager
+def job_options(pace: PaceFlags, workers: WorkerFlags, flags: TableFlags) -> Iterator[dict[str, Any]]:
+    """Provide the arguments of a table's job. New processes import the tables as the command has."""
+    with workers.executor(functools.partial(find_tables, flags.tables)) as executor:
+        yield {**vars(pace), "executor": executor}
+
+
 @command("pytikv table check user --repair")
 def check(
     name: Annotated[str | None, typer.Argument(metavar="[TABLE]", help="Name of the table. Default: all.")] = None,
     repair: Annotated[bool, typer.Option("--repair", help="Repair the indexes.")] = False,
     pace: PaceFlags = PaceFlags(),
+    workers: WorkerFlags = WorkerFlags(),
     after: Annotated[
         str, typer.Option(metavar="POSITION", help="Continue an interrupted check at the position that it printed.")
     ] = "",
@@ -54,10 +64,10 @@ def check(
         raise Failure("--after needs a table", code=USAGE)
     chosen = find_tables(flags.tables) if name is None else {name: find_table(flags.tables, name)}
     reports: dict[str, CheckReport] = {}
-    with flags.connect() as db:
+    with flags.connect() as db, job_options(pace, workers, flags) as options:
         for label, table in chosen.items():
             with _check_progress(table.name, after) as tell:
-                reports[label] = table.check(db, repair=repair, after=_position(after), on_progress=tell, **vars(pace))
+                reports[label] = table.check(db, repair=repair, after=_position(after), on_progress=tell, **options)
             _show_report(label, reports[label], is_named=name is None, as_json=flags.as_json)
     if unfit := [table for table, report in reports.items() if _has(report, "unreadable")]:
         advice = "replace them with `pytikv table put`, or remove them with `pytikv table delete`"
@@ -133,6 +143,7 @@ def build_index(
     name: NameArgument,
     index: Annotated[str, typer.Argument(help="Name of the index.")],
     pace: PaceFlags = PaceFlags(),
+    workers: WorkerFlags = WorkerFlags(),
     flags: TableFlags = TableFlags(),
 ) -> None:
     """Build an index of a table in use. After an interruption, run the command again to continue."""
@@ -141,8 +152,12 @@ def build_index(
         raise Failure(
             f"table {name!r} has no index {index!r}; it has {', '.join(table.schema.indexes) or 'none'}", code=USAGE
         )
-    with flags.connect() as db, output.task(f"build {name}.{index}") as update:
-        progress = table.build_index(db, index, on_progress=lambda at: update(detail=f"{at.rows:,} rows"), **vars(pace))
+    with (
+        flags.connect() as db,
+        job_options(pace, workers, flags) as options,
+        output.task(f"build {name}.{index}") as update,
+    ):
+        progress = table.build_index(db, index, on_progress=lambda at: update(detail=f"{at.rows:,} rows"), **options)
     record = {"table": name, "index": index, "rows": progress.rows, "entries": progress.changed}
     text = f"index {index} is ready: {output.amount(progress.rows, 'row')} seen, {progress.changed:,} entries written"
     output.result(record, text, as_json=flags.as_json)
@@ -170,6 +185,7 @@ def drop_index(
 def migrate(
     name: NameArgument,
     pace: PaceFlags = PaceFlags(),
+    workers: WorkerFlags = WorkerFlags(),
     flags: TableFlags = TableFlags(),
 ) -> None:
     """Rewrite the rows of older versions of the class. After an interruption, run the command again to continue.
@@ -177,8 +193,8 @@ def migrate(
     Removed fields and groups are deleted, and new fields get their defaults.
     """
     table = find_table(flags.tables, name)
-    with flags.connect() as db, output.task(f"migrate {name}") as update:
-        progress = table.migrate(db, on_progress=lambda at: update(detail=f"{at.rows:,} rows"), **vars(pace))
+    with flags.connect() as db, job_options(pace, workers, flags) as options, output.task(f"migrate {name}") as update:
+        progress = table.migrate(db, on_progress=lambda at: update(detail=f"{at.rows:,} rows"), **options)
     record = {"table": name, "version": table.version, "rows": progress.rows, "written": progress.changed}
     seen = output.amount(progress.rows, "row")
     text = f"table {name} has version {table.version}: {seen} seen, {progress.changed:,} written"

@@ -1,0 +1,66 @@
+"""How jobs are cut into parts, and how fast their turns are handed out. The clock is simulated."""
+
+import itertools
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+from pytikv.jobs import cutting
+from pytikv.jobs.cutting import Within, parts_between, refine
+from pytikv.jobs.parts import Part, units_left
+from pytikv.jobs.stored import limit_job, list_jobs
+from tests.jobs.counting import SPANS, call, fill, job_of
+from tests.model.upkeep.test_leases import simulated
+
+LETTERS = [bytes([letter]) for letter in b"abcdefgh"]
+
+
+@given(
+    st.sets(st.sampled_from(LETTERS)), st.booleans(), st.sampled_from([b"", *LETTERS]), st.sampled_from([b"", *LETTERS])
+)
+def test_within_has_the_keys_of_both(borders, is_open, start, end):
+    def holds(low, high, key):
+        return low <= key and (not high or key < high)
+
+    ends = sorted(borders) + [b""] * is_open
+    spans = list(zip(ends[::2], ends[1::2], strict=False))
+    found = [key for low, high in Within(spans, start, end) for key in LETTERS if holds(low, high, key)]
+    assert found == [key for key in LETTERS if holds(start, end, key) and any(holds(*span, key) for span in spans)]
+
+
+def test_too_many_regions_are_joined(monkeypatch):
+    monkeypatch.setattr(cutting, "MAX_PARTS", 3)
+    assert [(part.start, part.end) for part in parts_between(LETTERS)] == [(b"a", b"d"), (b"d", b"g"), (b"g", b"h")]
+
+
+@pytest.mark.parametrize("least", [1, 4, 25, 100])
+def test_refined_parts_cover_the_rest_and_know_their_sizes(db, monkeypatch, least):
+    monkeypatch.setattr(cutting, "_FINE_PARTS", 16)
+    keys = fill(db)
+    begun = Part(0, b"a", b"d", position=keys[9], counts={"rows": 10})
+    parts = call(db, refine, SPANS, [begun], least)
+    assert all(one.end == other.start for one, other in itertools.pairwise(parts))
+    assert (parts[0].position, parts[-1].end, len(parts)) == (keys[9], b"d", {1: 13, 4: 13, 25: 2, 100: 1}[least])
+    assert [part.size for part in parts] == [sum(part.start <= key < part.end for key in keys) for part in parts]
+    assert units_left(parts, "rows") == 50
+
+
+def test_a_running_job_follows_a_new_rate_and_tells_its_speed():
+    async def test(rt, db, other):
+        async with db.begin() as txn:
+            await txn.batch_put({b"a%03d" % at: b"0" for at in range(200)})
+
+        async def steer():
+            await rt.sleep(10)
+            (status,) = await list_jobs(other)
+            assert 35 <= status.units <= 45
+            assert status.speed == pytest.approx(4, abs=0.5)
+            assert status.seconds_left == pytest.approx(40, abs=6)
+            await limit_job(other, "count", 40)
+
+        began = rt.now()
+        await rt.gather(job_of(db, rate=4, jobs=3).run(), steer())
+        assert rt.now() - began == pytest.approx(14.5, abs=1.5)
+
+    simulated(test)

@@ -1,0 +1,367 @@
+"""The jobs of a table end with the data of a plain run, whatever interrupts them and wherever they run."""
+
+import asyncio
+import contextlib
+import dataclasses
+import functools
+import gc
+import pickle
+import signal
+import subprocess
+import sys
+import tracemalloc
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+
+import psutil
+import pytest
+
+import pytikv
+from pytikv.errors import InvalidArgument, WrongType
+from pytikv.jobs.errors import JobCancelled, WorkerFailed
+from pytikv.jobs.stored import cancel_job
+from pytikv.model import Index, Progress, UniqueViolation, apply
+from pytikv.model.catalog.row import CatalogRow
+from pytikv.model.storage.dispatch import in_client
+from pytikv.model.upkeep.dropping import drop_table
+from tests.jobs.counting import call, process_pool, stored_jobs
+from tests.jobs.orders import (
+    ROWS,
+    Customer,
+    Order,
+    die_once_at_70,
+    fail_at_70,
+    orders,
+    raise_by_one,
+    some_orders,
+    with_reference,
+)
+from tests.jobs.test_engine import Inline
+from tests.model.upkeep.test_jobs import stop_after
+from tests.support.waiting import until
+
+
+@pytest.fixture
+def place(new_place):
+    return new_place("served v2")
+
+
+@pytest.fixture
+def served(place):
+    with place.connect() as db:
+        orders().put_many(db, some_orders())
+        yield db
+
+
+@pytest.fixture
+def filled(db):
+    orders().put_many(db, some_orders())
+    return db
+
+
+def raised(db):
+    return [row.raised for row in orders().select().allow_scan().all(db)]
+
+
+def row_key(table, id):
+    return table.rows.layout.row_key(table.rows.layout.encoded(id))
+
+
+def interrupted(call, rows, **options):
+    with pytest.raises(InterruptedError):
+        call(batch=10, on_progress=stop_after(rows), **options)
+
+
+def elsewhere(function, *args):
+    """Make a call beside the one of this thread."""
+    with ThreadPoolExecutor(1) as pool:
+        return pool.submit(function, *args).result()
+
+
+# --- builds -----------------------------------------------------------------------------------------------------------
+
+
+@pytest.mark.parametrize(("strict", "reads"), [(True, ROWS - 110), (False, ROWS)])
+def test_a_continued_build_reads_its_earlier_rows_only_if_version_0_1_may_write(filled, strict, reads):
+    seen = []
+    table = orders(index=[Index("customer", where=lambda order: not seen.append(order.id))])
+    db = filled.with_options(strict=strict)
+    interrupted(functools.partial(table.build_index, db, "customer"), 110)
+    (job,) = stored_jobs(db)
+    assert (job.label.name, job.label.table) == ("build:order.customer", "order")
+    seen.clear()
+    assert table.build_index(db, "customer") == Progress(10, 10, None)
+    assert len(set(seen)) == reads
+    assert (table.check(db).problems, stored_jobs(db)) == ([], [])
+
+
+def test_the_parts_of_a_build_are_void_if_its_index_was_out_of_use(filled):
+    table, db = orders(index=["customer"]), filled.with_options(strict=True)
+    interrupted(functools.partial(table.build_index, db, "customer"), 50)
+    orders().drop_index(db, "customer")
+    assert stored_jobs(db) == []
+
+    interrupted(functools.partial(table.build_index, db, "customer"), 50)
+    # A release with another form of the index takes it out of use, and then changes a row that was done.
+    other = orders(index=[Index("customer", where=lambda order: order.id > 100)])
+    interrupted(functools.partial(other.build_index, filled, "customer"), 10)
+    assert table.build_index(filled, "customer").rows == ROWS
+    assert table.check(db).problems == []
+
+
+@pytest.mark.parametrize("strict", [True, False])
+def test_a_build_and_a_migration_of_version_0_3_continue(filled, strict):
+    table, db = orders(index=["customer"], version=1), filled.with_options(strict=strict)
+    for work, job in [
+        ("build customer", functools.partial(table.build_index, db, "customer")),
+        ("migrate 1", functools.partial(table.migrate, db)),
+    ]:
+        interrupted(job, 50)
+        call(db, cancel_job, stored_jobs(db)[0].label.name)
+        with db.begin() as txn:
+            row = CatalogRow.decode(txn.get(table.rows.catalog.key))
+            row.work[work] = row_key(table, 49)
+            txn.put(table.rows.catalog.key, row.encode())
+        assert job(jobs=2) == Progress(70, 70, None)
+    assert (table.check(db).problems, table.needs_migration(db)) == ([], False)
+    assert CatalogRow.decode(db.snapshot().get(table.rows.catalog.key)).work == {}
+
+
+def test_a_cancelled_build_starts_again_and_a_failed_one_leaves_no_job(filled):
+    table = orders(index=["customer"])
+    with pytest.raises(JobCancelled):
+        table.build_index(
+            filled,
+            "customer",
+            batch=10,
+            on_progress=lambda _: elsewhere(call, filled, cancel_job, "build:order.customer"),
+        )
+    assert table.build_index(filled, "customer").rows == ROWS
+    with pytest.raises(UniqueViolation):
+        orders(index=["customer"], unique=[("raised", "customer")]).build_index(filled, "raised_customer", batch=5)
+    assert stored_jobs(filled) == []
+
+
+def test_a_restore_voids_the_positions_of_the_restored_table(filled, tmp_path):
+    backup = pytest.importorskip("pytikv.backup")
+    table, db = orders(index=["customer"]), filled.with_options(strict=True)
+    build = functools.partial(table.build_index, db, "customer")
+    interrupted(build, 10)
+    backup.backup(db, str(tmp_path / "saved"))
+    interrupted(build, 80)
+    backup.restore(str(tmp_path / "saved"), db, tables=["order"], replace=True)
+    assert build().rows == ROWS
+    assert table.check(db).problems == []
+
+
+def test_the_check_of_a_new_reference_continues_and_counts_only_the_orphans_that_are_left(filled):
+    customers, table = with_reference()
+    customers.put_many(filled, [Customer(at) for at in range(7)])
+    orders().update(filled, 5, customer=9)
+    seen = []
+
+    def stop(step, progress):
+        if step.action == "link":
+            seen.append(progress.rows)
+            stop_after(100)(progress)
+
+    with pytest.raises(InterruptedError):
+        apply(filled, [table], sample=1, batch=10, on_progress=stop)
+    table.update(filled, 5, customer=5)
+    apply(filled, [table], sample=1, batch=10, on_progress=stop)
+    assert (seen[-1], stored_jobs(filled), apply(filled, [table])) == (20, [], [])
+
+
+# --- backfills --------------------------------------------------------------------------------------------------------
+
+
+@pytest.mark.parametrize("how", ["jobs", "threads", "repeated turns"])
+def test_a_named_backfill_changes_each_row_once_despite_splits_and_writers(place, served, how):
+    table = orders(index=["customer"])
+    query = table.select(table.c.customer >= 0)
+
+    def disturb(progress):
+        at = progress.rows % ROWS
+        elsewhere(place.split, row_key(table, at))
+        # While this callback waits, the other jobs of the caller cannot release their locks.
+        if how != "jobs":
+            elsewhere(functools.partial(table.update, served, (at + 7) % ROWS, customer=at))
+
+    interrupted(functools.partial(query.backfill, served, raise_by_one, name="raise"), 30)
+    with ThreadPoolExecutor(3) as pool:
+        options = {"jobs": {"jobs": 3}, "threads": {"executor": pool}}.get(how, {"executor": Inline(times=2)})
+        done = query.backfill(served, raise_by_one, name="raise", batch=10, on_progress=disturb, **options)
+    assert (done, raised(served)) == (Progress(90, 90, None), [1] * ROWS)
+    assert query.backfill(served, raise_by_one, name="raise").changed == ROWS
+
+
+def test_a_name_belongs_to_one_query_until_its_job_ends(filled):
+    table = orders()
+    query = table.select(customer=3).allow_scan()
+    interrupted(functools.partial(query.delete_in_steps, filled, name="old"), 30)
+    for other in (
+        lambda: table.select(customer=4).allow_scan().delete_in_steps(filled, name="old"),
+        lambda: query.backfill(filled, raise_by_one, name="old"),
+    ):
+        with pytest.raises(InvalidArgument, match="job 'old' is unfinished"):
+            other()
+    for name, error in (("a:b", InvalidArgument), ("", InvalidArgument), (1, WrongType)):
+        with pytest.raises(error, match="name"):
+            query.delete_in_steps(filled, name=name)
+    assert query.delete_in_steps(filled, name="old") == Progress(90, 13, None)
+
+    interrupted(functools.partial(query.delete_in_steps, filled, name="old"), 30)
+    in_client(filled, drop_table, table.rows)
+    assert stored_jobs(filled) == []
+
+
+@pytest.mark.parametrize("name", [None, "raise"])
+@pytest.mark.parametrize("executor", [None, Inline()], ids=["caller", "pickled"])
+def test_a_row_with_several_entries_is_changed_once_and_one_without_any_is_not(served, name, executor):
+    table = orders(index=[Index("tags", each="tags")])
+    table.build_index(served, "tags")
+    table.select().using("tags").backfill(served, raise_by_one, batch=7, name=name, executor=executor)
+    assert raised(served) == [int(bool(row.tags)) for row in some_orders()]
+
+
+def test_a_backfill_by_an_index_remembers_no_rows(db):
+    table, held = orders(index=[("customer", "raised")]), []
+    table.put_many(db, [Order(at, 0, []) for at in range(1024)])
+
+    def measure(progress):
+        gc.collect()
+        snapshot = tracemalloc.take_snapshot().filter_traces([tracemalloc.Filter(True, "*/pytikv/model/*")])
+        held.append(sum(one.count for one in snapshot.statistics("filename")))
+
+    tracemalloc.start()
+    try:
+        assert table.select(customer=0).backfill(db, raise_by_one, on_progress=measure).changed == 1024
+    finally:
+        tracemalloc.stop()
+    assert held[3] - held[1] < 256
+    assert raised(db) == [1] * 1024
+
+
+def test_a_backfill_by_an_index_outlasts_a_collection(new_place):
+    with new_place("embedded").connect() as db:
+        table = orders(index=[("customer", "raised")])
+        table.put_many(db, some_orders())
+        table.select(customer=1).backfill(db, raise_by_one, batch=5, on_progress=lambda _: elsewhere(db.gc, 0.001))
+        assert raised(db) == [int(row.customer == 1) for row in some_orders()]
+        assert not db.gc(0.001).blocker
+
+
+@pytest.mark.parametrize("executor", [None, Inline()], ids=["caller", "pickled"])
+def test_the_error_of_a_function_names_its_row_and_keeps_the_finished_steps(served, executor):
+    query = orders().select().allow_scan()
+    with pytest.raises(ZeroDivisionError) as caught:
+        query.backfill(served, fail_at_70, name="raise", batch=10, executor=executor)
+    assert "the row with the key 70 of table 'order'" in caught.value.__notes__[0]
+    assert raised(served)[:80] == [1] * 70 + [0] * 10
+    query.backfill(served, raise_by_one, name="raise")
+    assert raised(served) == [1] * ROWS
+
+
+# --- other processes --------------------------------------------------------------------------------------------------
+
+
+def test_a_job_that_workers_cannot_get_leaves_the_catalog_alone(served, filled):
+    table = orders(index=[Index("customer", where=lambda order: True)], version=1)
+    with process_pool() as pool:
+        for db, says in ((served, "top level of a module"), (filled, "embedded store")):
+            if db is filled and not db.url.startswith("embedded"):
+                continue
+            before = list(db.snapshot().scan(None, None))
+            for job in (
+                functools.partial(table.build_index, db, "customer"),
+                functools.partial(table.migrate, db),
+                functools.partial(apply, db, [table]),
+                functools.partial(table.select().allow_scan().delete_in_steps, db, name="all"),
+            ):
+                with pytest.raises(InvalidArgument, match=says):
+                    job(executor=pool)
+            assert list(db.snapshot().scan(None, None)) == before
+
+
+def test_pickled_rows_bring_the_tables_that_refer_to_them():
+    customers, table = with_reference()
+    pickled = pickle.dumps(customers.rows)
+    del customers, table
+    gc.collect()
+    assert [one.name for one in pickle.loads(pickled).relatives] == ["customer", "order", "customer"]
+    assert pickle.loads(pickle.dumps(orders(version=3).rows)).codec.version == 3
+
+
+def all_jobs(db, executor):
+    """Deploy a table with a new index, reference and version, damage and repair it, and delete with a cascade."""
+    options = {"batch": 10, "executor": executor}
+    customers, table = with_reference()
+    table = orders(index=["customer"], refs=table._options["refs"], version=1)
+    yield customers.put_many(db, [Customer(at) for at in range(7)])
+    yield apply(db, [table], **options)
+    yield table.migrate(db.with_options(strict=True), **options)
+    yield table.select(customer=2).backfill(db, raise_by_one, **options)
+    yield customers.select(customers.c.id >= 5).delete_in_steps(db, **options)
+    assert table.references
+
+
+@pytest.mark.long
+def test_all_jobs_run_in_a_process_pool_with_both_kinds_of_clients(place, served):
+    async def main(pool):
+        async with pytikv.AsyncTransactionClient.connect(served) as db:
+            for step in all_jobs(db, pool):
+                await step
+
+    place.split(row_key(orders(), 50))
+    with process_pool() as pool:
+        asyncio.run(main(pool))
+        _, table = with_reference()
+        left = [dataclasses.replace(row, raised=int(row.customer == 2)) for row in some_orders() if row.customer < 5]
+        assert table.select().allow_scan().all(served) == left
+
+        layout = table.rows.layout
+        with served.begin() as txn:
+            txn.delete(layout.entries(left[0], layout.encoded(0), (0,))[0].key)
+            txn.delete(row_key(table, 1))
+        report = table.check(served, repair=True, batch=10, executor=pool)
+        assert sorted(one.kind for one in report.problems) == ["dangling", "missing"]
+        assert (report.rows, report.repaired) == (len(left) - 1, 2)
+        assert table.check(served, executor=pool).is_sound
+        with pytest.raises(UniqueViolation, match="already has a row"):
+            orders(unique=["raised"], index=["customer"], version=1).build_index(served, "raised", executor=pool)
+    assert stored_jobs(served) == []
+
+
+@pytest.mark.long(on_tikv=True)
+def test_a_backfill_continues_after_a_worker_was_killed(served, tmp_path):
+    function = functools.partial(die_once_at_70, tmp_path / "died")
+    backfill = functools.partial(orders().select().allow_scan().backfill, served, function, name="raise", batch=10)
+    with process_pool() as pool, pytest.raises(WorkerFailed):
+        backfill(executor=pool)
+    with process_pool(1) as pool:
+        assert 0 < backfill(executor=pool).rows < ROWS
+    assert raised(served) == [1] * ROWS
+
+
+@pytest.mark.long(on_tikv=True)
+@pytest.mark.parametrize(("job", "number"), [("build", signal.SIGKILL), ("backfill", signal.SIGINT)])
+def test_the_workers_end_with_their_caller_and_the_job_continues(served, job, number):
+    def has_ended(process):
+        with contextlib.suppress(psutil.NoSuchProcess):
+            return process.status() == psutil.STATUS_ZOMBIE
+        return True
+
+    command, root = [sys.executable, "-m", "tests.jobs.orders", served.url, job], Path(__file__).parents[2]
+    with subprocess.Popen(command, cwd=root, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL) as caller:
+        assert any(int(line) >= 10 for line in caller.stdout)
+        workers = psutil.Process(caller.pid).children()
+        caller.send_signal(number)
+    until(lambda: all(map(has_ended, workers)))
+    assert 10 <= stored_jobs(served)[0].units < ROWS
+    if job == "build":
+        table = orders(index=["customer"])
+        assert table.build_index(served, "customer", jobs=2).rows <= ROWS - 10
+        assert table.check(served).problems == []
+    else:
+        orders().select().allow_scan().backfill(served, raise_by_one, name="raise")
+        assert raised(served) == [1] * ROWS
