@@ -1,9 +1,10 @@
 """The CPU time of a table's jobs for each row, in one process and in a pool. It hardly depends on other load.
 
     python benchmarks/large_tables.py [--rows 20000] [--processes 16] [--url URL] [--profile build]
+    python benchmarks/large_tables.py --processes 16 --delay 100     the time of a build if the store is the limit
 
-Rows have 400 bytes, an expiry time and, after the build, two indexes. Without --url, the store is a new `pytikv serve`.
-The time of a pool is that of its workers after their start, plus the caller's.
+Rows have 400 bytes, an expiry time and, after the build, two indexes. Without --url, the store is the neutral server.
+The CPU time of a pool is that of its workers after their start, plus the caller's.
 """
 
 import argparse
@@ -12,19 +13,16 @@ import cProfile
 import dataclasses
 import multiprocessing
 import pstats
-import subprocess
-import sys
 import time
 import uuid
 from concurrent.futures import ProcessPoolExecutor
 from datetime import UTC, datetime, timedelta
 
+import harness
 import psutil
 
 import pytikv
 from pytikv.model import Table
-
-ANY_PORT = [word for name in ("--addr", "--pd-addr", "--status-addr") for word in (name, "127.0.0.1:0")]
 
 
 @dataclasses.dataclass
@@ -132,14 +130,17 @@ def profile(db, rows, wanted):
         job()
 
 
-@contextlib.contextmanager
-def served():
-    command = [sys.executable, "-m", "pytikv", "serve", *ANY_PORT]
-    with subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL, text=True) as server:
-        try:
-            yield server.stdout.readline().split()[1]
-        finally:
-            server.terminate()
+def waiting_build(db, rows, processes):
+    """Time a build from its first step on, which leaves out the wait for other programs."""
+    rates = []
+    for count in (1, processes):
+        seen = []
+        build = jobs_of(db, fill(db, rows if count > 1 else rows // processes))["build"]
+        with started_pool(count) as pool:
+            build(executor=pool, on_progress=lambda at, seen=seen: seen.append((time.monotonic(), at.rows)))
+        (first_s, first_rows), (last_s, last_rows) = seen[count - 1], seen[-2]
+        rates.append((last_rows - first_rows) / (last_s - first_s))
+    print(f"{rates[0]:,.0f} rows/s with 1 worker, {rates[1]:,.0f} with {processes}: {rates[1] / rates[0]:.1f} times")
 
 
 def main():
@@ -148,13 +149,16 @@ def main():
     parser.add_argument("--rows", type=int, default=20_000)
     parser.add_argument("--processes", type=int, default=0)
     parser.add_argument("--url")
+    parser.add_argument("--delay", type=int, default=0, help="milliseconds before each response")
     parser.add_argument("--profile", choices=["build", "check", "backfill", "migrate", "delete"])
     given = parser.parse_args()
     with contextlib.ExitStack() as stack:
-        url = given.url or stack.enter_context(served())
+        url = given.url or stack.enter_context(harness.neutral_server(txn=True, delay_ms=given.delay)).url
         db = stack.enter_context(pytikv.TransactionClient.connect(url, strict=True, timeout=120))
         if given.profile:
             profile(db, given.rows, given.profile)
+        elif given.delay:
+            waiting_build(db, given.rows, given.processes)
         else:
             compare(db, given.rows, given.processes)
             continued_build(db, given.rows)

@@ -1,4 +1,6 @@
-"""Long jobs that continue where they stopped, in the caller or on any `concurrent.futures.Executor`. For the library.
+"""Long jobs that continue where they stopped, in the caller or on any `concurrent.futures.Executor`.
+
+Only the errors `JobCancelled` and `WorkerFailed` are public.
 
 A *job* is a list of *parts*: key ranges, or files. Its *ledger* keeps that list with the position of each part. Its
 *work* is a function that gets a `Turn`, and advances one part in *steps* until the turn is over:
@@ -17,6 +19,7 @@ the workers stop soon after it does, even if it is killed. Workers need no chann
 
 | module | what is in it |
 |---|---|
+| `arguments`, `errors` | what callers pass and catch |
 | `engine` | `Job`: opens the ledger, has all parts done, and finishes |
 | `parts`, `cutting` | `Part` and `Record`; key ranges as parts |
 | `ledgers` | the interface of ledgers; those in memory and in a file |
@@ -24,3 +27,7 @@ the workers stop soon after it does, even if it is killed. Workers need no chann
 | `turns`, `dispatch` | what a work sees; which part gets the next turn, and when |
 | `crews`, `worker` | where turns run, and what is refused there; the side of a worker process |
 """
+
+from pytikv.jobs.errors import JobCancelled, WorkerFailed
+
+__all__ = ["JobCancelled", "WorkerFailed"]
