@@ -66,10 +66,6 @@ def _choices(plan: Plan | None) -> Iterator[Plan]:
         plan = plan.fallback()
 
 
-def _path(plan: Plan) -> str | None:
-    return None if plan.index is None else plan.index.name
-
-
 class StepwiseChange(Generic[R]):
     """One job. `function` returns the changes for a record. Without it, the rows are deleted."""
 
@@ -85,12 +81,12 @@ class StepwiseChange(Generic[R]):
 
     def __getstate__(self) -> dict[str, Any]:
         # A plan holds functions of its planner, so a worker plans again.
-        return {**vars(self), "_plan": _path(self._plan), "_walked": _path(self._walked)}
+        return {**vars(self), "_plan": self._plan.index_name, "_walked": self._walked.index_name}
 
     def __setstate__(self, state: dict[str, Any]) -> None:
         vars(self).update(state)
         planner, path = Queries(self._rows, b"").planner, state["_plan"]
-        plans = (plan for plan in _choices(planner.plan(self._query)) if _path(plan) == path)
+        plans = (plan for plan in _choices(planner.plan(self._query)) if plan.index_name == path)
         self._plan = next(plans, None) or planner.plan(self._query._replace(named=path))
         self._walked = self._plan if state["_walked"] == path else self._all_rows()
 
