@@ -20,7 +20,7 @@ from pytikv.backup.format.parts import Part
 from pytikv.backup.spans import Kind, Span
 from pytikv.client.arguments import check_count
 from pytikv.errors import InvalidArgument, WrongType
-from pytikv.jobs.crews import check_executor
+from pytikv.jobs.arguments import check_executor
 from pytikv.rt.clock import monotonic
 from pytikv.types import Timestamp
 

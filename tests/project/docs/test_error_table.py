@@ -6,6 +6,7 @@ import re
 
 import pytikv
 import pytikv.backup
+import pytikv.jobs
 import pytikv.model
 import pytikv.model.patterns
 from tests.support.paths import ROOT
@@ -35,6 +36,7 @@ def test_the_table_holds_every_error() -> None:
         for name in pytikv.backup.__all__
         if isinstance(value := getattr(pytikv.backup, name), type) and issubclass(value, pytikv.TikvError)
     }
+    classes |= {f"jobs.{name}": getattr(pytikv.jobs, name) for name in pytikv.jobs.__all__}
     assert set(rows) == set(classes) - {"TikvError"}
     for name, row in rows.items():
         retryable, outcome, advice = (cell.strip() for cell in row.split(" | "))
