@@ -1,8 +1,8 @@
 """The interface to time, network, tasks and threads, with three implementations.
 
-All other code is `async def` on a `Runtime` and imports neither asyncio nor socket, threading or time. The
-implementations are `rt.aio` (asyncio, uvloop), `rt.caller` (the blocking API, which runs the coroutine in the calling
-thread) and `testing.sim` (a seeded simulation).
+The packages `client`, `wire`, `server` and `embedded` reach the network and the clock only through a `Runtime`, and
+import neither asyncio nor socket or time. The implementations are `rt.aio` (asyncio, uvloop), `rt.caller` (the blocking
+API, which runs the coroutine in the calling thread) and `testing.sim` (a seeded simulation).
 
 Rules:
 
