@@ -87,7 +87,8 @@ class ClientConfig(_RemembersGiven):
     A new embedded store gets 2. Stores in v1ttl mode have version 1. A mismatch is a ConfigError."""
 
     keyspace: str | None = field(default=None, metadata=kinds.kind(kinds.text))
-    """Name of the keyspace (API v2 only). None is the default keyspace. The path of the URL means the same."""
+    """Name of the keyspace (API v2 only). None is the default keyspace. You can also give the name as the path of the
+    URL."""
 
     tls: TLS | None = field(default=None, metadata=kinds.kind(_TLS))
     """Files for TLS, or None for plaintext. In the URL: `?ca=...&cert=...&key=...`."""
@@ -96,14 +97,15 @@ class ClientConfig(_RemembersGiven):
     """Name that the servers' certificates must contain. None: the host name of the connection."""
 
     timeout: float = field(default=30.0, metadata=kinds.kind(kinds.seconds(), view="all"))
-    """Seconds that a call may take, with all its retries; for a scan, each page.
+    """Seconds that a call may take, including all its retries. In a scan, each page gets this time.
 
     `pytikv.deadline` can shorten this time. The default is long enough for new leaders to be elected after a store
     failed. The timeout also limits `connect`, which gives up after at most 10 s if no member of PD responds."""
 
     sla: Sla = field(default=(), metadata=kinds.kind(_SLA_KIND))  # type: ignore[assignment]  # converted by the check
-    """Service classes and the seconds that their calls may take, such as `{"core": 0.05, "background": 0.2}`. In text
-    `core=0.05,background=0.2`, in the TOML file a table `[sla]`. `client.sla` changes them at run time."""
+    """Service classes and the seconds that their calls may take, such as `{"core": 0.05, "background": 0.2}`. In a URL
+    or the environment, write `core=0.05,background=0.2`, and in the TOML file a table `[sla]`. `client.sla` changes
+    them at run time."""
 
     service_class: str | None = field(default=None, metadata=kinds.kind(kinds.text, view="all"))
     """Service class of the client's calls. Its time in `sla` replaces `timeout`. `pytikv.context(service_class=...)`
@@ -127,16 +129,18 @@ class ClientConfig(_RemembersGiven):
 
     use_query_region: bool = field(default=False, metadata=kinds.kind(kinds.boolean))
     """Whether region look-ups that are needed at the same time share one message to PD. This relieves PD if many
-    regions are looked up at once; a single look-up is not faster. If PD lacks the stream, the usual call is used."""
+    regions are looked up at once; a single look-up is not faster. If PD does not support this, each look-up is a
+    request of its own."""
 
     grpc_concurrency: int = field(default=8, metadata=kinds.kind(kinds.integer(1, 64)))
-    """Connections to each store in asyncio clients (a blocking client has one for each thread at work)."""
+    """Connections to each store in asyncio clients (a blocking client has one connection for each thread that is making
+    a call)."""
 
     max_connections: int = field(default=256, metadata=kinds.kind(kinds.integer(1, 65_536)))
-    """Number of connections that one client may have open, to all stores together. Further calls wait for their
-    turn. If the streams to PD have taken all connections, the client opens one more. Each watch has its own connection
-    to each store, in addition to this number. Waits for locks use at most half of the connections; further waits
-    share one additional connection to each store."""
+    """Number of connections that one client may have open, to all stores together. Further calls wait for a free
+    connection. If the streams to PD have taken all connections, the client opens one more. Each watch has its own
+    connection to each store, in addition to this number. Waits for locks use at most half of the connections; further
+    waits share one additional connection to each store."""
 
     idle_timeout: float = field(default=60.0, metadata=kinds.kind(kinds.seconds()))
     """Seconds after which an unused connection is closed."""
@@ -148,32 +152,36 @@ class ClientConfig(_RemembersGiven):
     """Seconds to wait for the response to that ping before the connection counts as dead."""
 
     max_message_bytes: int = field(default=1 << 31, metadata=kinds.kind(kinds.integer(1 << 16, 1 << 31)))
-    """Size of the largest message accepted from a server. TiKV joins up to 128 responses in one message; if this is too
-    large, each is requested again on its own. A single response over the limit raises ConfigError."""
+    """Size of the largest message accepted from a server. TiKV joins up to 128 responses in one message; if that
+    message is too large, each response is requested again on its own. A single response over the limit raises
+    ConfigError."""
 
     background_worker_size: int = field(default=4, metadata=kinds.kind(kinds.integer(1, 256)))
-    """Number of requests to one region that run at once in the background, for the rest of a commit and the removal of
-    locks. If more than eight regions of a store are busy, each gets at least one. Lock heartbeats are not limited."""
+    """Number of requests to one region that run at once in the background, to finish commits and to remove locks. If
+    more than eight regions of a store are busy, each region still gets at least one request. Lock heartbeats are not
+    limited."""
 
     replica_read: ReplicaRead = field(
         default="leader", metadata=kinds.kind(kinds.choice(*get_args(ReplicaRead)), view="all")
     )
-    """Which replicas serve reads. All are linearizable, because a follower asks its leader first. `closest` is a
-    replica whose store has `match_labels`, or else the leader. `learner` is a replica that has no vote, or else any.
-    With any value but `leader`, reads avoid slow and unreachable stores."""
+    """Which replicas serve reads. Reads are linearizable with every value, because a follower asks its leader first.
+    `closest` is a replica whose store has `match_labels`, or else the leader. `learner` is a replica that has no vote,
+    or else any replica. With any value but `leader`, reads avoid slow and unreachable stores."""
 
     match_labels: Labels = field(default=(), metadata=kinds.kind(kinds.labels, view="all"))
-    """Labels of the stores to prefer for replica reads, such as `{"zone": "z1"}`. In text `zone=z1,host=h2`."""
+    """Labels of the stores to prefer for replica reads, such as `{"zone": "z1"}`. In a URL or the environment, write
+    `zone=z1,host=h2`."""
 
     retry_lost_writes: bool = field(default=True, metadata=kinds.kind(kinds.boolean, view="raw"))
     """Whether a put, a delete or the deletion of a range is sent again if its response was lost.
 
-    The write may then take effect twice, and overwrite a value that another client wrote in between.
-    If False, such a call fails as UNDETERMINED. A write that went through a forwarder always fails so."""
+    The write may then take effect twice, and overwrite a value that another client wrote in between. If False, such a
+    call fails as UNDETERMINED. A write that went through a forwarder always fails as UNDETERMINED if its response is
+    lost."""
 
     atomic: bool = field(default=False, metadata=kinds.kind(kinds.boolean, view="raw"))
-    """Whether puts and deletes are ordered with compare_and_swap on the same keys. This is slower (TiKV's
-    `for_cas`)."""
+    """Whether puts and deletes are safe to mix with compare_and_swap on the same keys. The store then runs them one
+    after another (TiKV's `for_cas`), which is slower."""
 
     cf: str = field(default="", metadata=kinds.kind(kinds.text, view="raw"))
     """Column family of raw data, API v1 only: `default` (also the empty name), `lock` or `write`. In a cluster, `lock`
@@ -185,44 +193,44 @@ class ClientConfig(_RemembersGiven):
     cas_delete: bool = field(default=False, metadata=kinds.kind(kinds.boolean))
     """Whether the stores can delete by compare_and_swap (TiKV builds after 9.0.0-beta.2). If False, the client reads
     the key after each such deletion, because beta.2 itself treats the request as an ordinary swap. With earlier
-    versions, such a deletion raises UnsupportedByServer in both cases."""
+    versions, such a deletion raises UnsupportedByServer whatever this option says."""
 
     retry: policies.RetryPolicy | None = field(default=None, metadata=kinds.kind(policies.retry_kind))
-    """How calls are retried: number of attempts, waits by kind of error, a budget. None: with the default waits until
-    the deadline."""
+    """How calls are retried: number of attempts, waits by kind of error, a budget. None: calls are retried with the
+    default waits until their deadline."""
 
     retry_budget: policies.RetryBudgetPolicy | None = field(
         default=None, metadata=kinds.kind(policies.retry_budget_kind)
     )
     """Number of retries that all calls of a client may make together. A number is the ratio: 0.1 allows one retry per
-    ten responses. None: no limit. All views of a client share this state."""
+    ten responses. None: no limit. Clients from `with_options` share this state."""
 
     breaker: policies.BreakerPolicy | None = field(default=None, metadata=kinds.kind(policies.breaker_kind))
     """Circuit breaker for each store and PD member.
 
-    After too many failed or slow requests, the next requests fail at once (`CircuitOpen`) or go to other replicas.
-    `on` uses the defaults of the policy. None: off. All views of a client share this state."""
+    After too many failed or slow requests, the next requests fail at once (`CircuitOpen`) or go to other replicas. `on`
+    uses the defaults of the policy. None: off. Clients from `with_options` share this state."""
 
     bulkhead: policies.BulkheadPolicy | None = field(default=None, metadata=kinds.kind(policies.bulkhead_kind))
-    """Number of requests that may run at one address, and how many may wait. Others raise `Overloaded`. A number sets
-    `max_in_flight`. None: no limit. All views of a client share this state."""
+    """Number of requests that may run at one address, and how many may wait. Further requests raise `Overloaded`. A
+    number sets `max_in_flight`. None: no limit. Clients from `with_options` share this state."""
 
     adaptive_limit: policies.LimitPolicy | None = field(default=None, metadata=kinds.kind(policies.limit_kind))
-    """Like `bulkhead`, but the number follows the latency of the address. `on` uses the defaults of the policy. None:
-    off. All views of a client share this state."""
+    """Like `bulkhead`, but the number of running requests adapts to the latency of the address. `on` uses the defaults
+    of the policy. None: off. Clients from `with_options` share this state."""
 
     hedge_after_ms: policies.HedgeAfter | None = field(default=None, metadata=kinds.kind(policies.hedge_kind))
     """Milliseconds after which a read without a response is also sent to another replica; the first response counts.
 
-    `"p95"` means as long as 95 % of such reads take. Both reads are linearizable, and writes are never sent twice.
-    While the leader's store has problems, other replicas serve reads at once. None: off."""
+    `"p95"` means the time within which 95 % of such reads get their response. Both reads are linearizable, and writes
+    are never sent twice. While the leader's store has problems, other replicas serve reads at once. None: off."""
 
     hedge_ratio: float = field(default=0.1, metadata=kinds.kind(kinds.number(0.001, 1.0)))
     """Share of reads that `hedge_after_ms` may send a second time."""
 
     interceptors: tuple[Interceptor, ...] = field(default=(), metadata=kinds.kind(_INTERCEPTORS))
-    """Functions around every request to a store, the first one outermost; see `pytikv.RpcInfo`. All views of a client
-    share them."""
+    """Functions that wrap every request to a store. The first function is the outermost; see `pytikv.RpcInfo`. Clients
+    from `with_options` share them."""
 
     priority: Priority = field(default="normal", metadata=kinds.kind(kinds.choice("low", "normal", "high"), view="all"))
     """Priority of the requests in the queues of the stores."""
@@ -234,8 +242,8 @@ class ClientConfig(_RemembersGiven):
     """Name of the resource group that pays for the requests."""
 
     resource_control: bool = field(default=False, metadata=kinds.kind(kinds.boolean))
-    """Whether calls wait until their resource group can pay for them, in request units that PD grants. If False, only
-    the stores see the name of the group."""
+    """Whether calls wait until their resource group has enough request units for them, which PD grants. If False, the
+    client does not wait, and only sends the name of the group to the stores."""
 
     resource_group_tag: bytes = field(default=b"", metadata=kinds.kind(kinds.utf8, view="all"))
     """Tag of the requests for the resource metering of the stores."""
@@ -251,7 +259,7 @@ class ClientConfig(_RemembersGiven):
 
     sync: bool = field(default=True, metadata=kinds.kind(kinds.boolean, view="all"))
     """Embedded store only: whether a write is on disk when the call returns. If False, a power failure may lose the
-    last writes; a crash of the process does not. In text also `on` and `off`."""
+    last writes; a crash of the process does not. In a URL or the environment, you can also write `on` and `off`."""
 
     metrics: bool = field(default=False, metadata=kinds.kind(kinds.boolean))
     """Whether the calls of all clients of the process are counted for Prometheus, as by `pytikv.metrics.install`. In
@@ -261,33 +269,34 @@ class ClientConfig(_RemembersGiven):
     """Whether calls are traced with OpenTelemetry, for all clients of the process. Needs the extra `tracing`."""
 
     slow_log: float | None = field(default=None, metadata=kinds.kind(kinds.seconds(0.0)))
-    """Seconds above which a call is logged as a warning, with where its time went. None: off."""
+    """Seconds above which a call is logged as a warning, together with how its time was spent. None: off."""
 
     gc_interval: float | None = field(default=None, metadata=kinds.kind(kinds.seconds(1.0)))
-    """Seconds between garbage collections that the client runs in the background. One client per cluster is enough;
-    raw data needs them only with API v2. With None, the client collects only when `gc` is called."""
+    """Seconds between garbage collections that the client runs in the background. One client per cluster is enough; raw
+    data needs garbage collection only with API v2. With None, the client collects only when `gc` is called."""
 
     gc_life_time: float = field(default=600.0, metadata=kinds.kind(kinds.seconds(1.0, 315_360_000.0)))
-    """Seconds for which these garbage collections keep old versions readable."""
+    """Seconds for which the garbage collections of `gc_interval` keep old versions readable."""
 
     forwarding: bool = field(default=False, metadata=kinds.kind(kinds.boolean))
     """Whether requests for a store that this client cannot reach go through another store, and requests for PD's leader
-    through another member. The client returns to the direct way when that works again."""
+    through another member. The client returns to the direct connection when that works again."""
 
     addresses: Addresses = field(default=(), metadata=kinds.kind(addresses_kind))
     """Where this machine reaches the addresses that the cluster advertises, as with Docker or an SSH tunnel.
 
-    A key is `host:port`, `host` or `*`; a value is `host:port`, or `host` to keep the port. In text
-    `tikv0:20160=127.0.0.1:20161,pd0=127.0.0.1`. TLS verifies the advertised name."""
+    A key is `host:port`, `host` or `*`; a value is `host:port`, or `host` to keep the port. In a URL or the
+    environment, write `tikv0:20160=127.0.0.1:20161,pd0=127.0.0.1`. TLS verifies the advertised name."""
 
     isolation: DefaultIsolation = field(
         default="SI", metadata=kinds.kind(kinds.choice(*get_args(DefaultIsolation)), view="all")
     )
-    """Isolation of the transactions that name none: those of `begin`, `run` and `attempts`, and the `update` and
-    `delete` of a query that is given the client. A table's write by key is serializable with either."""
+    """Default isolation level of transactions. It applies to `begin`, `run` and `attempts`, and to the `update` and
+    `delete` of a query that is given the client. A table's write by key is serializable at either level."""
 
     strict: bool = field(default=False, metadata=kinds.kind(kinds.boolean, view="all"))
-    """Whether the client raises an error where others warn and go on to wrong data. Recommended for new programs.
+    """Whether the client raises an error in cases where a client that is not strict gives a warning and may go on with
+    wrong data. Recommended for new programs.
 
     It implies `isolation="serializable"`, `atomic=True` and `retry_lost_writes=False`, unless these are given."""
 

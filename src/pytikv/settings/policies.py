@@ -164,14 +164,14 @@ class BreakerPolicy(options.Checked):
     """Share of slow or failed requests that opens the breaker."""
 
     open_s: float = field(default=1.0, metadata=options.kind(options.seconds(0.01, 3600.0)))
-    """Seconds until the first test requests. They double each time the breaker opens again soon, and vary by a
-    fifth."""
+    """Seconds for which the breaker stays open before it lets test requests through. This time doubles whenever the
+    breaker opens again soon after it has closed, and varies randomly by a fifth."""
 
     open_cap_s: float = field(default=10.0, metadata=options.kind(options.seconds(0.01, 3600.0)))
-    """Upper limit for these seconds."""
+    """Upper limit for `open_s` as it doubles, in seconds."""
 
     probes: int = field(default=3, metadata=options.kind(options.integer(1, 1000)))
-    """Number of test requests at once. If as many succeed, the breaker closes."""
+    """Number of test requests at once. If that many succeed, the breaker closes."""
 
     def __post_init__(self) -> None:
         options.Checked.__post_init__(self)
@@ -187,7 +187,7 @@ class BulkheadPolicy(options.Checked):
     """How many requests may run at one address, and how many may wait."""
 
     max_in_flight: int = field(default=256, metadata=options.kind(_REQUESTS))
-    """Requests that run at one address."""
+    """Number of requests that may run at one address at the same time."""
 
     max_queue: int = field(default=1024, metadata=options.kind(options.integer(0, 1_000_000)))
     """Requests that may wait; further requests raise `Overloaded`."""

@@ -154,7 +154,7 @@ class ReadOptions:
     """Source of the requests, for the metrics of the stores. None: the client's `request_source`."""
 
     resource_group_tag: bytes | None = field(default=None, metadata=_BYTES)
-    """Tag of the requests for the resource metering of the stores. None: the client's."""
+    """Tag of the requests for the resource metering of the stores. None: the client's `resource_group_tag`."""
 
     _context: RequestContext = field(init=False, repr=False, compare=False)
 
@@ -197,21 +197,23 @@ class TxnOptions:
 
     isolation: TxnIsolation = field(default="SI", metadata=_kind(_choice(*get_args(TxnIsolation))))
     """`SI` reads the state at `start_ts`, `RC` the last committed state at each read. `serializable` reads like `SI`,
-    and its commit raises ReadConflict if anything that it has read has changed. All see the transaction's own writes.
-    If this option is left out, the client's `isolation` applies."""
+    and its commit raises ReadConflict if anything that it has read has changed. At every level, reads see the
+    transaction's own writes. If this option is left out, the client's `isolation` applies."""
 
     priority: Priority | None = field(default=None, metadata=_PRIORITY)
     """Priority of the requests in the queues of the stores. None: the client's `priority`."""
 
     start_ts: int | None = field(default=None, metadata=_kind(_count(1, _MAX_U64 - 1)))
-    """Timestamp at which to begin. Reads see this moment, and writes conflict with everything since, also with
-    `pessimistic`. With None, a new timestamp is used. Two pipelined transactions must not get the same one."""
+    """Timestamp at which to begin. Reads see this moment, and writes conflict with every write of the same key since
+    then, even with `pessimistic`. With None, a new timestamp is used. Two pipelined transactions must not get the same
+    timestamp."""
 
     # --- commit -------------------------------------------------------------------------------------------------------
 
     async_commit: bool = field(default=True, metadata=_FLAG)
-    """Whether the commit may end when all keys are prewritten, which saves a round trip. Used for up to
-    `async_commit_keys` keys with `async_commit_bytes`, if the stores agree; otherwise 2PC."""
+    """Whether the commit may end when all keys are prewritten, which saves a round trip. It is used if the keys stay
+    within `async_commit_keys` and `async_commit_bytes`, and the stores agree. Otherwise the transaction uses a
+    two-phase commit (2PC)."""
 
     one_pc: bool = field(default=True, metadata=_FLAG)
     """Whether a transaction whose writes fit into one request is committed by that request."""
@@ -247,9 +249,10 @@ class TxnOptions:
     # --- locks --------------------------------------------------------------------------------------------------------
 
     lock_ttl_ms: int | None = field(default=None, metadata=_kind(_count(1, 3_600_000)))
-    """Milliseconds after which the locks expire if the client is silent. None: 3 to 20 s by size; 20 s in pessimistic
-    and large transactions. Heartbeats prolong them every 10 s, so a smaller value lets others end a transaction that
-    takes longer. With None, a serializable commit or a pessimistic async commit expires after 3 s of silence."""
+    """Milliseconds after which the locks expire if the client is silent. None: 3 to 20 s, depending on the
+    transaction's size; 20 s in pessimistic and large transactions. Heartbeats renew the locks every 10 s, so a value
+    below 10 s lets others abort a transaction that runs for longer than the value. With None, a serializable commit or
+    a pessimistic async commit expires after 3 s of silence."""
 
     fair_locking: bool = field(default=False, metadata=_FLAG)
     """Pessimistic transactions: whether a key that changed meanwhile is locked nevertheless, instead of waiting again.
@@ -258,8 +261,8 @@ class TxnOptions:
     # --- size ---------------------------------------------------------------------------------------------------------
 
     pipelined: bool = field(default=False, metadata=_FLAG)
-    """Whether writes are sent to the stores while the transaction runs, so that they can be larger than memory.
-    Optimistic only, without savepoints, locks, `async_commit` and `one_pc`."""
+    """Whether writes are sent to the stores while the transaction runs, so that the transaction can be larger than
+    memory. Such a transaction must be optimistic, and cannot use savepoints, locks, `async_commit` or `one_pc`."""
 
     max_entry_bytes: int = field(default=6 << 20, metadata=_kind(_count(1, 1 << 25)))
     """Largest size of a key with its value.
@@ -274,11 +277,12 @@ class TxnOptions:
     """
 
     flush_keys: int = field(default=10_000, metadata=_kind(_count(1, 10_000_000)))
-    """`pipelined`: number of keys that are flushed together, if they have `flush_bytes`."""
+    """With `pipelined`, writes are flushed to the stores once they have reached both this number of keys and
+    `flush_bytes`."""
 
     flush_bytes: int = field(default=16 << 20, metadata=_kind(_count(1, 1 << 31)))
-    """`pipelined`: bytes that are flushed together. Eight times as many are flushed even without `flush_keys`; writes
-    wait while such a flush runs."""
+    """With `pipelined`, writes are flushed to the stores once they have reached both this size and `flush_keys`. At
+    eight times this size, they are flushed even with fewer keys, and further writes wait while such a flush runs."""
 
     presplit_keys: int = field(default=100_000, metadata=_kind(_count(1, 1 << 31)))
     """Number of keys in one region above which the region is split before the prewrite."""
@@ -286,8 +290,8 @@ class TxnOptions:
     # --- the requests -------------------------------------------------------------------------------------------------
 
     assertions: AssertionLevel = field(default="off", metadata=_kind(_choice(*get_args(AssertionLevel))))
-    """Whether the stores check assertions that a key exists or not: `fast` if this costs no read, `strict` always. A
-    failed one raises AssertionFailed."""
+    """Whether the stores check assertions that a key exists or not: `fast` checks only if this costs no read, and
+    `strict` always checks. A failed assertion raises AssertionFailed."""
 
     disk_full: DiskFull = field(default="not_allowed", metadata=_kind(_choice(*_DISK_FULL)))
     """How full the disks of the stores may be for the writes to be accepted."""
@@ -311,7 +315,7 @@ class TxnOptions:
     """Source of the requests, for the metrics of the stores. None: the client's `request_source`."""
 
     resource_group_tag: bytes | None = field(default=None, metadata=_BYTES)
-    """Tag of the requests for the resource metering of the stores. None: the client's."""
+    """Tag of the requests for the resource metering of the stores. None: the client's `resource_group_tag`."""
 
     _read_options: ReadOptions = field(init=False, repr=False, compare=False)
     _write_context: RequestContext = field(init=False, repr=False, compare=False)
