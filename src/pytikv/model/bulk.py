@@ -58,14 +58,13 @@ from pytikv.model.errors import read_only
 from pytikv.model.files.file_sets import PartReader, find_files
 from pytikv.model.files.releases import Allowed
 from pytikv.model.files.row_source import Reading, row_source
-from pytikv.model.loading.load_ledger import LoadLedger, PartStream, is_ledger
+from pytikv.model.loading.load_ledger import LoadLedger, PartStream, is_ledger, load_label
 from pytikv.model.loading.load_options import Load, LoadOptions
 from pytikv.model.loading.load_report import LoadReport, OnLoad, Refused, warn_of
 from pytikv.model.loading.loader import Loader
 from pytikv.model.loading.parallel_load import ParallelLoad, refuse_order
 from pytikv.model.storage.dispatch import in_client, listed
 from pytikv.model.table import ReflectedTable, Table
-from pytikv.model.upkeep.stored_loads import load_label
 
 __all__ = ["LoadReport", "Refused", "load"]
 
@@ -261,7 +260,7 @@ def _has_parts(rows: object, checkpoint: Path | None) -> bool:
 def _load_parts(db: Any, shared: Load, name: str, reading: Reading, course: _Course) -> Any:
     files, found = find_files(name, reading, shared.release)
     reader, place = PartReader(files, shared.release), shared.table.schema.place
-    label = load_label(place, str(files.top))
+    label = load_label(place, files)
     parts = reader.parts(found)
     ledger = None if course.progress_file is None else LoadLedger(course.progress_file, place, files)
     earlier = None if ledger is None else ledger.find(parts, shared.note, keeps_last=shared.options.keep_last)

@@ -4,21 +4,32 @@ from __future__ import annotations
 
 import contextlib
 import dataclasses
+import hashlib
 from collections.abc import Generator, Iterator, Sequence
 from pathlib import Path
 from typing import Final
 
 from pytikv.errors import InvalidArgument
 from pytikv.jobs.ledgers import FileLedger, State
-from pytikv.jobs.parts import Part, Record
+from pytikv.jobs.parts import Label, Part, Record
 from pytikv.model.files.file_sets import FileSet, PartReader, rows_of
 from pytikv.model.files.row_source import Numbered, OpenedRows, RowStream, source_of_checkpoint
+from pytikv.model.storage.jobs import label_of
 from pytikv.model.storage.place import Place
-from pytikv.model.upkeep.stored_loads import load_label
 from pytikv.transfer.checkpoint import Checkpoint
 from pytikv.transfer.csv_rows import BadRow, Note
 
 _START: Final = b'{"label"'
+
+
+def digest(value: object) -> str:
+    """Return a text that changes with the `repr` of a value."""
+    return hashlib.sha256(ascii(value).encode()).hexdigest()
+
+
+def load_label(place: Place, files: FileSet) -> Label:
+    """Return what the load of a file or a folder is called."""
+    return label_of(place, "load", f".{digest(str(files.top))[:8]}", f"{files.top} into table {place.name}")
 
 
 def is_ledger(path: Path) -> bool:
@@ -32,7 +43,7 @@ class LoadLedger(FileLedger):
     """Keeps the parts of a load. It also continues a `Checkpoint`, which counts the rows through all files."""
 
     def __init__(self, path: Path, place: Place, files: FileSet) -> None:
-        super().__init__(path, load_label(place, str(files.top)), source_of_checkpoint(files.name, place.name))
+        super().__init__(path, load_label(place, files), source_of_checkpoint(files.name, place.name))
         self._files = files
         self._found: State | None = None
 

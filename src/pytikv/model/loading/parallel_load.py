@@ -8,31 +8,28 @@ from __future__ import annotations
 
 import contextlib
 import dataclasses
-import hashlib
 import itertools
 from concurrent.futures import Executor
 
 from pytikv.calls.outcome import settle
 from pytikv.client.txn.for_tables.access import backend_of
-from pytikv.client.txn.reads.restores import last_restore
 from pytikv.errors import InvalidArgument, TikvError
 from pytikv.jobs.crews import check_workers
 from pytikv.jobs.dispatch import Tally
 from pytikv.jobs.engine import Job
 from pytikv.jobs.ledgers import Ledger, MemoryLedger
 from pytikv.jobs.parts import Part, totals
-from pytikv.jobs.stored import StoreLedger, forget_job
+from pytikv.jobs.stored import forget_job
 from pytikv.model.errors import shown
 from pytikv.model.files.file_sets import FileSet, PartReader, rows_of
-from pytikv.model.loading.load_ledger import LoadLedger, PartStream
+from pytikv.model.loading.load_ledger import LoadLedger, PartStream, digest, load_label
 from pytikv.model.loading.load_options import Load
 from pytikv.model.loading.load_report import LoadReport, OnLoad
 from pytikv.model.loading.load_steps import LONGEST_STEP_S, LoadSteps, Step
 from pytikv.model.loading.presplit import borders_of, sample_of
 from pytikv.model.loading.shared_keys import Shared, SharedKeys
+from pytikv.model.storage.jobs import stored_ledger
 from pytikv.model.storage.layout import given_key
-from pytikv.model.storage.tuples import prefix_range
-from pytikv.model.upkeep.stored_loads import load_label
 from pytikv.settings import strictness
 
 STEP_ROWS = 1_000_000
@@ -41,10 +38,6 @@ STEP_ROWS = 1_000_000
 
 class _Stop(Exception):
     """Ends the job. The report says why."""
-
-
-def _digest(value: object) -> str:
-    return hashlib.sha256(ascii(value).encode()).hexdigest()
 
 
 def refuse_order(load: Load) -> None:
@@ -75,7 +68,7 @@ class ParallelLoad:
 
     def __post_init__(self) -> None:
         self._db, self._report = self._load.db, self._load.report
-        self._label = load_label(self._load.table.schema.place, str(self._files.top))
+        self._label = load_label(self._load.table.schema.place, self._files)
         self._keys = SharedKeys()
         self._has_stopped = False
         self._has_shared_key = False
@@ -107,11 +100,9 @@ class ParallelLoad:
             await forget_job(self._db, self._label.name)
             return self._progress
         schema = self._load.table.schema
-        # A restore replaces the rows, but leaves the job as it is.
-        restored = await last_restore(await self._db.snapshot(), [prefix_range(schema.place.head)])
-        shaping = (schema.fingerprint, restored, self._files, tuple(self._load.options.defer_fields))
-        identity = _digest((shaping, [(part.name, part.notes) for part in self._parts]))
-        return StoreLedger(self._db, self._label, identity, replaces=True)
+        shaping = (schema.fingerprint, self._files, tuple(self._load.options.defer_fields))
+        identity = digest((shaping, [(part.name, part.notes) for part in self._parts]))
+        return await stored_ledger(self._db, schema.place, self._label, identity)
 
     async def _forget(self) -> None:
         if self._progress is not None:

@@ -23,7 +23,7 @@ from pytikv.jobs.dispatch import Tally
 from pytikv.jobs.engine import Job
 from pytikv.jobs.ledgers import Ledger, MemoryLedger
 from pytikv.jobs.parts import Label, Part
-from pytikv.jobs.stored import StoreLedger
+from pytikv.jobs.stored import StoreLedger, forget_jobs
 from pytikv.jobs.turns import Turn, Work
 from pytikv.model.storage.place import Place
 from pytikv.model.storage.tuples import prefix_range
@@ -79,6 +79,11 @@ def label_of(place: Place, kind: str, detail: str, subject: str) -> Label:
 def table_label(place: Place) -> str:
     """Return the `Label.table` of a table's jobs."""
     return f"{place.prefix.hex()}/{place.name}" if place.prefix else place.name
+
+
+async def forget_loads(db: AsyncTransactionClient, place: Place) -> None:
+    """Let the unfinished loads into a table start again, because their rows are about to be deleted."""
+    await forget_jobs(db, lambda label: (label.kind, label.table) == ("load", table_label(place)))
 
 
 async def stored_ledger(

@@ -28,11 +28,10 @@ from pytikv.model.catalog.shared_indexes import sharers
 from pytikv.model.catalog.transitions import is_empty
 from pytikv.model.errors import SchemaError
 from pytikv.model.rows.by_key import Rows
-from pytikv.model.storage.jobs import Walk, table_label
+from pytikv.model.storage.jobs import Walk, forget_loads, table_label
 from pytikv.model.storage.walk import Found, OnProgress, Pace, repeatable
 from pytikv.model.upkeep.footprint import Footprint, footprint
 from pytikv.model.upkeep.referred import links_in_use
-from pytikv.model.upkeep.stored_loads import forget_loads
 from pytikv.model.upkeep.table_job import TableJob
 
 

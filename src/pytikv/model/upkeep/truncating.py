@@ -10,10 +10,9 @@ from pytikv.model.catalog import link_refusals
 from pytikv.model.catalog.links import CASCADE, Link
 from pytikv.model.errors import RowError
 from pytikv.model.references.declaration import nullable_fields
-from pytikv.model.storage.jobs import Walk
+from pytikv.model.storage.jobs import Walk, forget_loads
 from pytikv.model.storage.walk import Found, Progress
 from pytikv.model.upkeep.referred import links_in_use
-from pytikv.model.upkeep.stored_loads import forget_loads
 from pytikv.model.upkeep.table_job import TableJob
 
 
