@@ -2,13 +2,14 @@
 
 import asyncio
 import contextlib
-from concurrent.futures import Executor, Future, ThreadPoolExecutor
+from concurrent.futures import BrokenExecutor, Executor, Future, ThreadPoolExecutor
 
 import pytest
 
 import pytikv
 from pytikv.client.txn.for_tables.access import core_of, runtime_of
 from pytikv.errors import InvalidArgument, WrongType
+from pytikv.jobs import crews
 from pytikv.jobs.cutting import cut
 from pytikv.jobs.engine import Job
 from pytikv.jobs.errors import JobCancelled, WorkerFailed
@@ -268,3 +269,25 @@ def test_a_job_without_parts_is_finished_at_once(db):
     core = core_of(db)
     job = Job([core], MemoryLedger(LABEL), Increment().work, lambda: cut(core, SPANS[:0]), jobs=2)
     assert runtime_of(db).run(job.run()) == []
+
+
+def test_the_tasks_of_a_broken_pool_are_left_to_it(db, monkeypatch):
+    class Breaking(ThreadPoolExecutor):
+        def submit(self, function, /, *args):
+            futures.append(Future())
+            if len(futures) == 2:
+                futures[0].set_exception(BrokenExecutor())
+            return futures[-1]
+
+    def stop_and_fail_the_rest(crew):
+        stop(crew)
+        for future in futures:
+            if not future.done():
+                future.set_exception(BrokenExecutor())
+
+    futures, stop = [], crews._Pool.stop
+    fill(db)
+    monkeypatch.setattr(crews._Pool, "stop", stop_and_fail_the_rest)
+    with Breaking() as pool, pytest.raises(WorkerFailed, match="has died"):
+        run(db, executor=pool)
+    assert not any(future.cancelled() for future in futures)

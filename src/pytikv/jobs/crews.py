@@ -88,6 +88,7 @@ class _Pool:
         self._writes = writes
         self._futures: set[Future[Any]] = set()
         self._workers: set[str] = set()
+        self._is_broken = False
         self._heard_at = rt.now()
 
     @property
@@ -118,6 +119,7 @@ class _Pool:
                 raise WorkerFailed("the executor has cancelled a task of the job: call again to continue")
             return future.result()
         except BrokenExecutor as error:
+            self._is_broken = True
             raise WorkerFailed(f"a worker has died ({error}): call again with a new executor to continue") from error
 
     async def _wait(self, future: Future[Any], seconds: float) -> None:
@@ -137,6 +139,9 @@ class _Pool:
         self._heard_at = self._rt.now()
 
     def stop(self) -> None:
+        # A broken pool fails its tasks itself. In Python 3.11, a cancelled one keeps it from ending its processes.
+        if self._is_broken:
+            return
         for future in list(self._futures):
             future.cancel()
 
