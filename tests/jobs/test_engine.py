@@ -156,6 +156,7 @@ def test_a_job_with_other_arguments_is_refused_and_an_unknown_one_is_named(db):
             call(db, function, "other", *args)
 
 
+@pytest.mark.own_server("it needs an embedded store")
 def test_what_cannot_reach_a_worker_is_refused_before_anything_is_written(new_place, served):
     with process_pool() as pool:
         with new_place("embedded").connect() as db, pytest.raises(InvalidArgument, match="embedded store"):
@@ -245,6 +246,7 @@ def test_a_blocking_work_keeps_its_parts_in_the_store(db):
     assert (job.is_continued, job.tally.counts, stored_jobs(db)) == (True, {"rows": 1}, [])
 
 
+@pytest.mark.own_server("a real collection takes minutes")
 def test_all_parts_of_a_reading_job_see_one_timestamp_that_a_collection_spares(new_place, tmp_path):
     async def work(turn):
         values = [value async for _, value in turn.db.snapshot(turn.ts).scan(b"a", b"d")]

@@ -7,7 +7,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from pytikv.jobs import cutting
-from pytikv.jobs.cutting import Within, parts_between, refine
+from pytikv.jobs.cutting import Within, cut, parts_between, refine
 from pytikv.jobs.parts import Part, units_left
 from pytikv.jobs.stored import limit_job, list_jobs
 from tests.jobs.counting import SPANS, call, fill, job_of
@@ -27,6 +27,14 @@ def test_within_has_the_keys_of_both(borders, is_open, start, end):
     spans = list(zip(ends[::2], ends[1::2], strict=False))
     found = [key for low, high in Within(spans, start, end) for key in LETTERS if holds(low, high, key)]
     assert found == [key for key in LETTERS if holds(start, end, key) and any(holds(*span, key) for span in spans)]
+
+
+def test_each_region_with_keys_of_the_spans_gives_a_part(new_place):
+    place = new_place("served v2", unsplit=True)
+    place.split(b"b", b"bb", b"cc", b"x")
+    with place.connect() as db:
+        parts = call(db, cut, [(b"a", b"aa"), (b"ab", b"b"), (b"c", b"d"), (b"e", b"")])
+    assert [(part.start, part.end) for part in parts] == [(b"a", b"c"), (b"c", b"cc"), (b"cc", b"x"), (b"x", b"")]
 
 
 def test_too_many_regions_are_joined(monkeypatch):

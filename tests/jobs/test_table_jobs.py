@@ -11,7 +11,6 @@ import subprocess
 import sys
 import tracemalloc
 from concurrent.futures import ThreadPoolExecutor
-from pathlib import Path
 
 import psutil
 import pytest
@@ -38,12 +37,13 @@ from tests.jobs.orders import (
 )
 from tests.jobs.test_engine import Inline
 from tests.model.upkeep.test_jobs import stop_after
+from tests.support.paths import ROOT
 from tests.support.waiting import until
 
 
 @pytest.fixture
 def place(new_place):
-    return new_place("served v2")
+    return new_place("served v2", stores=3)
 
 
 @pytest.fixture
@@ -181,16 +181,17 @@ def test_a_named_backfill_changes_each_row_once_despite_splits_and_writers(place
     query = table.select(table.c.customer >= 0)
 
     def disturb(progress):
+        # Waiting here would hold up the steps whose locks the writer needs.
         at = progress.rows % ROWS
-        elsewhere(place.split, row_key(table, at))
-        # While this callback waits, the other jobs of the caller cannot release their locks.
-        if how != "jobs":
-            elsewhere(functools.partial(table.update, served, (at + 7) % ROWS, customer=at))
+        rivals.append(rival.submit(place.split, row_key(table, at)))
+        rivals.append(rival.submit(table.update, served, (at + 7) % ROWS, customer=at))
 
+    rivals = []
     interrupted(functools.partial(query.backfill, served, raise_by_one, name="raise"), 30)
-    with ThreadPoolExecutor(3) as pool:
+    with ThreadPoolExecutor(3) as pool, ThreadPoolExecutor(1) as rival:
         options = {"jobs": {"jobs": 3}, "threads": {"executor": pool}}.get(how, {"executor": Inline(times=2)})
         done = query.backfill(served, raise_by_one, name="raise", batch=10, on_progress=disturb, **options)
+    assert [one.exception() for one in rivals if one.exception()] == []
     assert (done, raised(served)) == (Progress(90, 90, None), [1] * ROWS)
     assert query.backfill(served, raise_by_one, name="raise").changed == ROWS
 
@@ -242,6 +243,7 @@ def test_a_backfill_by_an_index_remembers_no_rows(db):
     assert raised(db) == [1] * 1024
 
 
+@pytest.mark.own_server("a real collection takes minutes")
 def test_a_backfill_by_an_index_outlasts_a_collection(new_place):
     with new_place("embedded").connect() as db:
         table = orders(index=[("customer", "raised")])
@@ -305,7 +307,7 @@ def all_jobs(db, executor):
     assert table.references
 
 
-@pytest.mark.long
+@pytest.mark.long(on_tikv=True)
 def test_all_jobs_run_in_a_process_pool_with_both_kinds_of_clients(place, served):
     async def main(pool):
         async with pytikv.AsyncTransactionClient.connect(served) as db:
@@ -351,8 +353,8 @@ def test_the_workers_end_with_their_caller_and_the_job_continues(served, job, nu
             return process.status() == psutil.STATUS_ZOMBIE
         return True
 
-    command, root = [sys.executable, "-m", "tests.jobs.orders", served.url, job], Path(__file__).parents[2]
-    with subprocess.Popen(command, cwd=root, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL) as caller:
+    command = [sys.executable, "-m", "tests.jobs.orders", served.url, job]
+    with subprocess.Popen(command, cwd=ROOT, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL) as caller:
         assert any(int(line) >= 10 for line in caller.stdout)
         workers = psutil.Process(caller.pid).children()
         caller.send_signal(number)
@@ -365,3 +367,13 @@ def test_the_workers_end_with_their_caller_and_the_job_continues(served, job, nu
     else:
         orders().select().allow_scan().backfill(served, raise_by_one, name="raise")
         assert raised(served) == [1] * ROWS
+
+
+@pytest.mark.long
+def test_the_commands_of_a_table_run_in_processes(served, tmp_path):
+    module = tmp_path / "order_tables.py"
+    module.write_text("from tests.jobs.orders import orders\ntable = orders(index=['customer'])\n")
+    options = ["--tables", str(module), "--url", served.url, "--processes", "1"]
+    command = [sys.executable, "-m", "pytikv", "table", "build-index", "order", "customer", *options]
+    done = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=True)
+    assert done.stdout == "index customer is ready: 120 rows seen, 120 entries written\n"

@@ -26,7 +26,6 @@ ENOUGH_PARTS: Final = 32
 _FINE_PARTS: Final = 256
 """The most parts that a scan of the keys gives."""
 _KEYS_IN_PAGE: Final = 4096
-_FEW_SPANS: Final = 1024
 
 
 class Within:
@@ -63,13 +62,18 @@ async def cut(db: AsyncTransactionClient, spans: Spans) -> list[Part]:
     """Return parts that cover some spans, one for each region. `Within` gives the spans of a part."""
     if not spans:
         return []
-    start, end = spans[0][0], spans[-1][1]
-    # Each span costs a look at the cache of regions, so a long list is cut as a whole.
-    asked = spans if len(spans) <= _FEW_SPANS else [(start, end)]
-    borders = [start]
+    backend, end = backend_of(db), spans[-1][1]
+    # Each span costs a look at the cache of regions, so a very long list is cut as a whole.
+    asked = spans if len(spans) <= MAX_PARTS else [(spans[0][0], end)]
+    borders = [spans[0][0]]
+    last_region = None
     for low, high in asked:
-        regions = await db.region_ranges(low, high)
-        borders += [region[0] for region in regions[1:]]
+        if high and low >= high:
+            continue
+        for at, piece in enumerate(await backend.pieces(*backend.codec.encode_range(low, high), backend.call())):
+            if last_region is not None and piece.region != last_region:
+                borders.append(backend.codec.decode_key(piece.start_key) if at else low)
+            last_region = piece.region
     return parts_between([*borders, end])
 
 
