@@ -11,7 +11,7 @@ import uuid
 import pytest
 
 import pytikv
-from pytikv.model import Count, Desc, Index, RowError, SchemaError, Sum, Table
+from pytikv.model import Count, Desc, Index, Max, RowError, SchemaError, Sum, Table
 from tests.model.rows.test_round_trips import simulate, trips_of
 from tests.model.select.chains import all_pages
 from tests.support.rivals import as_rival
@@ -178,6 +178,24 @@ def test_a_path_that_gives_the_order_stops_at_the_limit(db, orders):
     )
 
 
+def test_the_end_of_an_index_gives_the_maximum_of_a_wide_condition(new_prefix):
+    orders, meter = orders_table(new_prefix(), ["status", "at"]), Meter()
+
+    async def work(db, rt):
+        await orders.put_many(db, some_orders(1500))
+        found, size = await meter.of(orders.select(status="paid").aggregate(db, last=Max("at")))
+        assert found == {"last": 1499}
+        assert size < 25_000
+
+    simulate(work, interceptors=(meter,))
+
+
+def test_a_long_list_does_not_open_its_ranges_if_another_path_fills_the_limit(db, orders):
+    ran = orders.select(orders.c.customer.in_(range(0, 300, 2))).limit(5).explain(db)
+    assert ran.index_name is None
+    assert "150 ranges of index 'customer', merged (read 0)" in ran
+
+
 def test_a_covering_index_replaces_an_equal_one(new_prefix):
     orders = orders_table(new_prefix(), ["customer", Index("customer", covering=["at"], name="covered")])
     assert orders.select(customer=7).explain().index_name == "customer"
@@ -214,6 +232,12 @@ def test_a_union_gives_each_row_once(db, orders):
     assert query.explain(db).rows_read == 20
 
 
+def test_a_term_may_have_a_union_of_its_own(db, orders):
+    c = orders.c
+    ran = orders.select(((c.note == "") & ((c.customer == 7) | (c.status == "open"))) | (c.deleted == 1)).explain(db)
+    assert (ran.rows_read, ran.rows_returned) == (20, 20)
+
+
 def test_a_union_keeps_an_order_that_all_arms_give(db, new_prefix):
     orders = orders_table(new_prefix(), [("customer", "at"), ("status", Desc("at"))])
     orders.put_many(db, rows := some_orders(500))
@@ -224,7 +248,7 @@ def test_a_union_keeps_an_order_that_all_arms_give(db, new_prefix):
 def test_a_union_needs_permission_to_sort_and_an_index_for_each_term(db, orders):
     c = orders.c
     newest = orders.select((c.customer == 7) | (c.status == "open")).order_by(Desc("at")).values("id").limit(3)
-    with pytest.raises(RowError, match="allow_sort"):
+    with pytest.raises(RowError, match=r"declare Index\('customer', 'at'\).*allow_sort"):
         newest.all(db)
     assert newest.allow_sort().all(db) == [1400, 1300, 1207]
     with pytest.raises(RowError, match="allow_scan"):

@@ -165,3 +165,33 @@ def test_the_number_of_values_never_makes_a_query_fail(db, new_prefix, monkeypat
     customers.put_many(db, [Customer(0, id, 1) for id in range(10)])
     orders.put_many(db, [Order(0, id, 2 * id, "paid") for id in range(5)])
     assert customers.select(~Has(orders)).order_by("id").values("id").all(db) == [1, 3, 5, 7, 9]
+
+
+def test_a_limit_is_filled_without_reading_the_whole_subquery():
+    (customers, orders), meter = shop_tables(b"limit/"), Meter()
+    paying = customers.select(Has(orders.select(status="paid")))
+
+    async def work(db, rt):
+        await customers.put_many(db, [Customer(0, id, 1) for id in range(100)])
+        await orders.put_many(db, [Order(0, id, id % 100, "paid") for id in range(1000)])
+        for call in (paying.exists(db), paying.limit(5).page(db)):
+            found, size = await meter.of(call)
+            assert found
+            assert size < 20_000, "the whole subquery has 45 kB"
+
+    simulate(work, interceptors=(meter,))
+
+
+def test_rows_that_are_found_by_key_advise_no_index_on_the_key(new_prefix):
+    customers, orders = shop_tables(new_prefix())
+    with pytest.raises(RowError, match=r"by their keys, which do not give the order 'city'.*allow_sort.*allow_scan"):
+        customers.select(Has(orders)).order_by("city").explain()
+
+
+@pytest.mark.parametrize("method", ["order_by", "only", "values"])
+def test_a_column_of_another_table_is_not_taken_for_the_field_of_that_name(new_prefix, method):
+    customers, orders = shop_tables(new_prefix())
+    with pytest.raises(RowError, match=f"cannot use {method} with field 'id' of table 'customer'"):
+        getattr(orders.select(), method)(customers.c.id)
+    archive = Table("archive", Order, key="id")
+    assert repr(getattr(archive.select(), method)(orders.c.id)) == f"archive.select().{method}('id')"

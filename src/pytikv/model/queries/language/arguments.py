@@ -152,6 +152,8 @@ def check_choice(records: Records[R], method: str, fields: Iterable[object], *, 
     for one in fields:
         field = one.value if isinstance(one, Desc) else one
         refuse_hidden(field)
+        if isinstance(field, Column):
+            _refuse_foreign(records, method, field)
         name = name_of(field)
         if not isinstance(name, str) or name in records.fields:
             continue
@@ -162,6 +164,16 @@ def check_choice(records: Records[R], method: str, fields: Iterable[object], *, 
             advice = f"give {records.cls.__name__} a property for it" if takes_properties else "take the whole field"
             if "." in name or "[" in name:
                 raise records.error(f"is a nested value, which {method} cannot use: {advice}", name)
+
+
+def _refuse_foreign(records: Records[R], method: str, column: Column) -> None:
+    """Raise RowError for a column that only shares its name with a field of this table.
+
+    That of another release of the table, or of another table with the same class, can mean nothing but this field.
+    """
+    subjects = column._subjects()  # noqa: SLF001 (it is hidden only from users)
+    foreign = [one for one in subjects if one.table != records.table and one.cls is not records.cls]
+    check_subjects(records, foreign, f"{method} with")
 
 
 def checked_function(where: object) -> Callable[[object], object] | None:

@@ -28,6 +28,8 @@ R = TypeVar("R")
 
 MAX_ARMS: Final = 64
 """A longer chain of `|` over several fields is only a filter."""
+_MAX_DEPTH: Final = 16
+"""So is one in which `&` and `|` are nested more deeply."""
 _MAX_LEADING: Final = 4
 """With more subqueries, they are either all read or all asked."""
 _NOTHING: Final = frozenset[str]()
@@ -56,6 +58,7 @@ class Chooser(Generic[R]):
         except RowError:
             plan = self._planner.whole_table(query)
             if self._tree(query, plan.sort is not None, False, left_out) is None:
+                self._refuse_order_of_terms(query, left_out)
                 raise
             plan.is_stand_in = True
 
@@ -151,29 +154,49 @@ class Chooser(Generic[R]):
         """Return the options that read no subquery whole."""
         if task.query.has_results:
             task = task._replace(query=with_lists_joined(task.query))
-        plans = self._planner.rivals(task.query, task.left_out)
+        return self._with_unions(task, self._planner.rivals(task.query, task.left_out), task.query.conditions)
+
+    def _with_unions(self, task: _Task, plans: Sequence[Plan], conditions: Sequence[Condition]) -> list[Node]:
+        """Return some plans, and a union for each of some conditions that has one."""
         for plan in plans:
             if _is_few_keys(plan):
                 return [plan]
-        unions = [self._union(task, one) for one in task.query.conditions if _may_divide(one)]
+        unions = [self._union(task, one) for one in conditions if _may_divide(one)]
         return [*plans, *filter(None, unions)]
 
     def _union(self, task: _Task, divided: Condition) -> Union | None:
         """Return a union with an arm for each term of `a | b`, or None if a term has no path."""
-        assert isinstance(divided, AnyOf)
-        others = [one for one in task.query.conditions if one is not divided]
         arms = []
-        for at, term in enumerate(divided.parts):
-            own = term.parts if isinstance(term, AllOf) else (term,)
-            earlier = [NoneOf(divided.parts[:at])] if at else []
-            query = task.query._replace(conditions=(*others, *own, *earlier))
+        for term, query in _terms(task.query, divided):
             fields = frozenset(subject.field for subject in term.subjects())
             plans = self._planner.rivals(query, task.left_out, one_of=fields)
-            if not plans:
+            options = self._with_unions(task._replace(query=query), plans, _parts_of(term))
+            if not options:
                 return None
-            few = [plan for plan in plans if _is_few_keys(plan)]
-            arms.append(few[0] if few else trial_of(plans))
+            arms.append(trial_of(options))
         return Union(arms)
+
+    def _refuse_order_of_terms(self, query: Query, left_out: frozenset[str]) -> None:
+        """Raise the error of a term if a union could find the rows, but not in the query's order."""
+        query = with_results(query, dict.fromkeys([use for use in subqueries_in(query) if use.condition.can_read], ()))
+        for divided in filter(_may_divide, query.conditions):
+            if self._union(_Task(query, left_out), divided) is not None:
+                for term, _ in _terms(query, divided):
+                    others = [one for one in query.conditions if one is not divided]
+                    self._planner.plan(query._replace(conditions=(*others, *_parts_of(term))), left_out)
+
+
+def _terms(query: Query, divided: Condition) -> Iterator[tuple[Condition, Query]]:
+    """Yield each term of `a | b`, with a query for those of its rows that no earlier term has."""
+    assert isinstance(divided, AnyOf)
+    others = [one for one in query.conditions if one is not divided]
+    for at, term in enumerate(divided.parts):
+        earlier = [NoneOf(divided.parts[:at])] if at else []
+        yield term, query._replace(conditions=(*others, *_parts_of(term), *earlier))
+
+
+def _parts_of(term: Condition) -> Sequence[Condition]:
+    return term.parts if isinstance(term, AllOf) else (term,)
 
 
 def _whatever_the_values(plan: Callable[[Query, frozenset[str]], Plan], query: Query, left_out: frozenset[str]) -> Plan:
@@ -193,7 +216,9 @@ def _is_few_keys(plan: Plan) -> bool:
 
 def _may_divide(condition: Condition) -> bool:
     """Tell whether a union of the terms of a condition may do what one path cannot."""
-    if not isinstance(condition, AnyOf) or len(condition.parts) > MAX_ARMS or subqueries_of([condition]):
+    if not isinstance(condition, AnyOf) or len(condition.parts) > MAX_ARMS or condition.depth > _MAX_DEPTH:
+        return False
+    if subqueries_of([condition]):
         return False
     # One path searches the terms on a single field.
     return len({subject.field for subject in condition.subjects()}) > 1

@@ -226,6 +226,9 @@ class PathChoice(Generic[R]):
             if path is not None and (path.served or not self._shape.kinds):
                 text = f"has only a partial index with the order {order}, which lacks rows"
                 return error(f"{text}: {words.with_index.format(one.name)} if you want only its rows. {words.sort}")
+        if self._shape.rules.tries_paths and self._path(None).finds_single_keys:
+            scan = f", or {words.scan} to read the whole table in this order" if has_order else ""
+            return error(f"finds these rows by their keys, which do not give the order {order}. {words.sort}{scan}")
         index = self._wanted_index()
         path = self.ordering.arrange(self._path(index))
         is_descending = any(part.is_descending for part in index.parts)

@@ -22,7 +22,7 @@ from pytikv.model.queries.language.query import Query
 from pytikv.model.queries.language.subqueries import Results, subqueries_in
 from pytikv.model.queries.planning.making import PlanMaker, Request, TooManyRanges
 from pytikv.model.queries.planning.paths import PathChoice
-from pytikv.model.queries.planning.plans import Pending, Plan
+from pytikv.model.queries.planning.plans import FIRST_KEYS, Pending, Plan
 from pytikv.model.queries.planning.rivals import rivals_of
 from pytikv.model.queries.planning.searches import FILTER, SINGLE, Kind, Search, searches_of
 from pytikv.model.queries.planning.shapes import AccessPath, Shape
@@ -175,6 +175,7 @@ class Planner(Generic[R]):
             query.anchor,
             query.fields if rules.tries_paths else None,
             rules.tries_paths and query.limit is not None,
+            frozenset([field for field, search in searches.items() if len(search.values) > FIRST_KEYS]),
         )
 
     def _may_be_none(self, searches: Mapping[str, Search]) -> frozenset[str]:

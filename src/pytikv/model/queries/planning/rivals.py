@@ -1,7 +1,7 @@
 """Find the paths that may be the cheapest for a query. Which of them is, only the data can tell. No I/O.
 
 A path is left out if another one is as good whatever the data: it searches the same conditions or more, it gives the
-order if the first one does, and it needs no rows if the first one needs none.
+order if the first one does, it needs no rows if the first one needs none, and it has few ranges if the first one has.
 """
 
 from __future__ import annotations
@@ -19,11 +19,12 @@ class _Merits(NamedTuple):
     searched: frozenset[str]
     gives_order: bool
     needs_no_rows: bool
+    has_few_ranges: bool
 
     def include(self, other: _Merits) -> bool:
         if self.gives_order < other.gives_order or self.needs_no_rows < other.needs_no_rows:
             return False
-        return self.searched >= other.searched
+        return self.searched >= other.searched and self.has_few_ranges >= other.has_few_ranges
 
 
 def rivals_of(
@@ -53,8 +54,7 @@ def _with_order(choice: PathChoice[Any], path: AccessPath) -> AccessPath:
 
 def _may_stop_early(choice: PathChoice[Any], shape: Shape, path: AccessPath) -> bool:
     """Tell whether a path that searches nothing is worth a try, because it gives the order of a query with a limit."""
-    is_wanted = bool(choice.ordering.parts) or (shape.scan and shape.breaks_ties)
-    return shape.has_limit and is_wanted and not path.needs_sort
+    return shape.has_limit and not path.needs_sort and (path.index is None or bool(choice.ordering.parts))
 
 
 def _merits(shape: Shape, path: AccessPath, facts: IndexFacts) -> _Merits:
@@ -64,4 +64,7 @@ def _merits(shape: Shape, path: AccessPath, facts: IndexFacts) -> _Merits:
         filtered = {field for field, _ in shape.kinds} - searched
         sorted_by = [part.field for part in shape.order] if path.needs_sort else []
         needs_no_rows = facts.held.issuperset([*shape.fields, *filtered, *sorted_by])
-    return _Merits(searched, not path.needs_sort, needs_no_rows)
+    # Single keys share their requests, and a limit spares the ranges that are read one after the other.
+    opens_all = not path.finds_single_keys and (path.merged or path.needs_sort or not shape.has_limit)
+    has_few_ranges = not opens_all or searched.isdisjoint(shape.long_lists)
+    return _Merits(searched, not path.needs_sort, needs_no_rows, has_few_ranges)

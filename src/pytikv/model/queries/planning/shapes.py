@@ -28,8 +28,10 @@ class Shape(NamedTuple):
     """Whether a `Select` filters by a function."""
     anchor: tuple[str, ...] = ()
     fields: tuple[str, ...] | None = None
-    """The fields that a `Select` returns. Like the next two, only `rivals` reads it."""
+    """The fields that a `Select` returns. Like the next three, only `rivals` reads it."""
     has_limit: bool = False
+    long_lists: frozenset[str] = frozenset()
+    """The fields with more values than a first page has keys."""
     one_of: frozenset[str] = frozenset()
     """For an arm of a union: fields of which a path must search at least one."""
 

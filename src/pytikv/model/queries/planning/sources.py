@@ -188,7 +188,9 @@ class Sources(Generic[R]):
         if kind.allows_none:
             query = query._replace(conditions=(*query.conditions, ~self._types.column(field).in_([None])))
         order = (Part(field, isinstance(aggregate, Max)),)
-        return self._reading(query._replace(order=order, limit=1, max_sorted=None, takes_any_rows=True), (field,))
+        # The query is allowed already, and a path that reads in this order only runs beside those that search.
+        query = query._replace(order=order, limit=1, max_sorted=None, takes_any_rows=True, scan=True)
+        return self._reading(query, (field,))
 
 
 def _before(plan: Plan, fallback: Plan) -> Plan:

@@ -13,15 +13,19 @@ A serializable transaction depends only on the options whose rows the caller's k
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
+from typing import Final
 
 from pytikv.model.errors import RowError
 from pytikv.model.queries.planning.plans import FIRST_KEYS
 from pytikv.model.queries.running.loading import Loaded
 from pytikv.model.queries.running.lockstep import SideBySide, paused_reads
 from pytikv.model.queries.running.ranks import ranks_of
-from pytikv.model.queries.running.reads import Reads, Stake
+from pytikv.model.queries.running.reads import RESPONSE_BYTES, Reads, Stake
 from pytikv.model.queries.running.steps import MAX_HELD, Outlook, Step
 from pytikv.model.storage.table_schema import Part
+
+_FIRST_REQUESTS: Final = 100
+"""An option that begins with more requests waits until the others have received as much."""
 
 
 class _Runner:
@@ -43,6 +47,7 @@ class Race:
         self._runners = [_Runner(reads, make) for make in options]
         self._stakes = [runner.stake for runner in self._runners]
         self._lead = lead_allowed(len(options))
+        self._is_first_trip = True
         self._rows_given = 0
         self._keys_given: set[bytes] = set()
         self._last_rank: bytes | None = None
@@ -99,6 +104,8 @@ class Race:
     async def _send(self) -> None:
         """Send the requests of the options that are not ahead of the others."""
         most = self._lead * min(runner.stake.spent for runner in self._runners)
+        if self._is_first_trip:
+            most, self._is_first_trip = max(most, _FIRST_REQUESTS * RESPONSE_BYTES), False
         await SideBySide.send(self._reads, [runner.run for runner in self._runners if runner.stake.spent <= most])
 
     def _keep(self, runners: list[_Runner]) -> None:

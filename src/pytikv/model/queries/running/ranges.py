@@ -18,7 +18,7 @@ from pytikv.model.queries.planning.density import MAX_ENTRIES, Density
 from pytikv.model.queries.planning.plans import Plan
 from pytikv.model.queries.running.bridges import Bridge
 from pytikv.model.queries.running.merging import OpenGroup, OpenRange
-from pytikv.model.queries.running.reads import Reads
+from pytikv.model.queries.running.reads import RESPONSE_BYTES, Reads
 from pytikv.model.storage.layout import Span
 from pytikv.model.storage.walk import Found
 
@@ -213,9 +213,13 @@ class StoredPages:
         await self._fetch(due)
 
     async def _fetch(self, ranges: Sequence[OpenRange]) -> None:
+        stake = self._stake
+        if stake is not None:
+            # The responses count before they are requested, so a path with very many ranges waits for the others.
+            stake.spend(len(ranges) * RESPONSE_BYTES)
         await self._run([one.fetch for one in ranges])
-        if self._stake is not None:
-            self._stake.spend(len(ranges), sum([one.fetched_bytes() for one in ranges]))
+        if stake is not None:
+            stake.spend(sum([one.fetched_bytes() for one in ranges]))
 
     def _early(self, pairs: int) -> list[OpenRange]:
         """Return the ranges of later groups that fetch a page now, as far as the next `pairs` pairs may reach."""

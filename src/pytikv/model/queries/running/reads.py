@@ -18,7 +18,7 @@ from pytikv.model.storage.stored_rows import Read
 Job = Callable[[], Coroutine[Any, Any, object]]
 Run = Callable[[Sequence[Job]], Awaitable[None]]
 
-_RESPONSE_BYTES: Final = 64
+RESPONSE_BYTES: Final = 64
 """About what a response takes without its pairs. An option that finds nothing must still use up its budget."""
 
 
@@ -32,11 +32,11 @@ class Stake:
         self.spent = 0
         self.counts = False
 
-    def spend(self, responses: int, size: int) -> None:
-        """Note some responses whose keys and values have `size` bytes."""
-        self.spent += size + responses * _RESPONSE_BYTES
+    def spend(self, size: int) -> None:
+        """Note some bytes of responses."""
+        self.spent += size
         if self._outer is not None:
-            self._outer.spend(responses, size)
+            self._outer.spend(size)
 
     def is_void(self) -> bool:
         """Tell whether the result is independent of all that the option has read."""
@@ -126,7 +126,7 @@ def _read_by_job(run: Run, stake: Stake | None, parallel: ParallelReads) -> Read
         if keys:
             await run([job])
         if stake is not None:
-            stake.spend(1, _size_of(found))
+            stake.spend(RESPONSE_BYTES + _size_of(found))
         return found
 
     return read
