@@ -255,6 +255,11 @@ def test_a_union_needs_permission_to_sort_and_an_index_for_each_term(db, orders)
         orders.select((c.customer == 7) | (c.note == "x")).all(db)
 
 
+def test_a_job_says_how_to_run_without_a_union(db, orders):
+    with pytest.raises(RowError, match="call delete_in_steps once for each term"):
+        orders.select((orders.c.customer == 7) | (orders.c.status == "open")).delete_in_steps(db)
+
+
 def test_an_index_that_is_not_built_is_not_tried(db, new_prefix):
     prefix = new_prefix()
     orders_table(prefix, ["deleted"]).put_many(db, some_orders(10))

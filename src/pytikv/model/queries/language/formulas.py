@@ -203,9 +203,7 @@ class Assignments(Generic[R]):
 
     __slots__ = ("_records", "formulas", "given")
 
-    def __init__(
-        self, records: Records[R], changes: Mapping[str, object], *, is_select: bool = False, strict: bool = False
-    ) -> None:
+    def __init__(self, records: Records[R], changes: Mapping[str, object], *, strict: bool = False) -> None:
         self._records = records
         self.given = records.reusable(changes)
         """The values that are the same for all rows."""
@@ -220,7 +218,7 @@ class Assignments(Generic[R]):
                 refuse_hidden(value)
                 self._refuse_text(name, value)
             except RowError as error:
-                report(Hazard.COLUMN_AS_TEXT, error, strict=strict or is_select or bool(self.formulas))
+                report(Hazard.COLUMN_AS_TEXT, error, strict=strict or bool(self.formulas))
                 self.given[name] = unmarked(value)
         if self.formulas:
             records.refuse_unknown(self.formulas)

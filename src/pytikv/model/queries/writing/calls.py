@@ -38,7 +38,7 @@ class Writes:
         rows = self._rows
         if not changes:
             raise rows.records.error("needs at least one change for update, as in update(txn, field=value)")
-        assignments = Assignments(rows.records, changes, is_select=True)
+        assignments = Assignments(rows.records, changes, strict=True)
         rows.writer.check_changes(assignments.given)
         rows.records.report_impossible(assignments.given, strict=True)
         self._require_condition("update")
@@ -123,6 +123,11 @@ class Writes:
         from pytikv.model.queries.writing.stepwise import StepwiseChange, check_name
 
         check_name(job)
+        if self._chooser.plan(self._query).is_stand_in:
+            raise self._rows.records.error(
+                f"is walked along one index by {name}, which cannot search | across fields: call {name} once for each "
+                "term, or call allow_scan() to read the whole table"
+            )
         change = StepwiseChange(self._rows, self._planner.plan(self._query), self._query, function)
         return on_whole_table(self._rows.schema, name, db, change.run, pace, report, job)
 

@@ -28,6 +28,7 @@ from pytikv.errors import InvalidArgument, WrongType
 from pytikv.jobs.parts import Label
 from pytikv.model.errors import shown
 from pytikv.model.queries.language.formulas import Assignments
+from pytikv.model.queries.language.hidden_names import hidden_name
 from pytikv.model.queries.language.query import Query
 from pytikv.model.queries.per_table import Queries
 from pytikv.model.queries.planning.plans import Plan
@@ -224,13 +225,15 @@ class StepwiseChange(Generic[R]):
         returned = cast("Mapping[str, object]", changes)
         if all(map(_is_constant, returned.values())):
             return returned
-        assignments = Assignments(self._rows.records, returned, is_select=True)
+        assignments = Assignments(self._rows.records, returned, strict=True)
         return assignments.given | assignments.computed_for(record)
 
 
 def _is_constant(value: object) -> bool:
     """Tell quickly whether a value is surely no column, formula or iterator, and has none inside."""
-    return type(value) in _CONSTANTS or (type(value) is str and not has_mark(value))
+    if type(value) is str:
+        return not has_mark(value) and hidden_name(value) is None
+    return type(value) in _CONSTANTS
 
 
 def _report_unreturned(field: str, *, raises: bool) -> None:

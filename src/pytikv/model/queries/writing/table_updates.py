@@ -81,7 +81,7 @@ class TableUpdates(Generic[R]):
             check_record(rows, record, new.given)
         else:
             names = None if update is None else listed("update", update)
-            new = Assignments(rows.records, values_of(rows, record, names), is_select=True)
+            new = Assignments(rows.records, values_of(rows, record, names), strict=True)
             rows.writer.check_changes(new.given)
         run = Upsert(rows, self.queries.types, record, fields, new).run
         # With the key among the fields, even an insert without changes makes the put of another task stale.
@@ -113,7 +113,7 @@ class TableUpdates(Generic[R]):
         """Return changes after the checks that need no row."""
         rows = self.rows
         rows.records.check_fields([name for name in changes if not isinstance(name, str)])
-        new = Assignments(rows.records, changes, is_select=True)
+        new = Assignments(rows.records, changes, strict=True)
         rows.writer.check_changes({**new.given, **dict.fromkeys(new.formulas)})
         rows.records.report_impossible(new.given, strict=True)
         return new
