@@ -25,8 +25,9 @@ from pytikv.errors import format_key
 
 BLOCK_BYTES: Final = 1 << 20
 BLOCK_PAIRS: Final = 1024
-STEP_PAIRS: Final = 8192
-"""Small blocks are written and checked together, up to so many pairs and `BLOCK_BYTES`. That saves requests."""
+STEP_PAIRS: Final = 2048
+"""Small blocks are written and checked together, up to so many pairs and `BLOCK_BYTES`. That saves requests,
+while more pairs would cost more in garbage collection and page faults."""
 PART_BYTES: Final = 4 << 20
 """A part ends with the block that brings the part to this size, before compression."""
 MAX_PART_BYTES: Final = 64 << 20
