@@ -1,5 +1,6 @@
 """Jobs on a real Dask cluster on 127.0.0.1 end with the right data, although a worker is killed."""
 
+import dataclasses
 import functools
 import logging
 import os
@@ -9,6 +10,7 @@ from unittest import mock
 import pytest
 
 from pytikv.backup import backup, verify
+from pytikv.model import Table
 from tests.backup import workers
 from tests.backup.running import command
 
@@ -49,6 +51,25 @@ def dask(distributed, fuse, tmp_path):
     with cluster, distributed.Client(cluster, set_as_default=False) as client:
         client.run(functools.partial(workers.prepare, fuse))
         yield client
+
+
+@dataclasses.dataclass
+class Product:
+    id: int
+    cents: int
+
+
+def test_a_backfill_changes_each_row_once_although_a_worker_is_killed(new_place, dask, fuse):
+    products = Table("product", Product, key="id")
+    everything = products.select().allow_scan()
+    with new_place("served v2").connect(strict=True) as db:
+        products.put_many(db, [Product(number, 1000) for number in range(120)])
+        fuse.touch()
+        everything.backfill(
+            db, lambda one: {"cents": one.cents + 50}, name="up", batch=10, executor=dask.get_executor()
+        )
+        assert not fuse.exists()
+        assert everything.values("cents").all(db) == [1050] * 120
 
 
 def test_a_backup_outlives_a_killed_worker_and_the_command_restores_it(new_place, dask, fuse, tmp_path):
