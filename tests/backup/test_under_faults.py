@@ -15,7 +15,7 @@ import time
 import pytest
 
 import pytikv
-from pytikv.backup import backup, restore, unfinished, verify
+from pytikv.backup import backup, copy, restore, unfinished, verify
 from pytikv.client.txn.gc.visibility import Visibility
 from pytikv.cluster import LocalCluster
 from pytikv.model import Table
@@ -160,3 +160,19 @@ def test_killed_commands_end_with_an_equal_store(data, keyspaces, folder, tmp_pa
         assert unfinished(target)
     assert data.both(target) == before
     verify(folder, target)
+
+
+@pytest.mark.long
+def test_the_workers_of_a_killed_command_end_and_a_plain_call_continues(data, keyspaces, folder):
+    source, target = data.filled(keyspaces(), txn=600, raw=0), keyspaces()
+    with pytikv.TransactionClient.connect(source) as db:
+        db.split([b"key_0200", b"key_0400"])
+    # The rate lets only the first turn begin.
+    words = ["copy", source, target, "--kind", "txn", "--processes", "2", "--rate", "1"]
+    with subprocess.Popen([sys.executable, "-c", COMMAND, *words], stdout=subprocess.PIPE, bufsize=0) as process:
+        assert process.stdout.read(1) == b"."
+        os.kill(process.pid, signal.SIGKILL)
+        # The workers share the pipe, so it ends only with the last of them.
+        process.stdout.read()
+    assert copy(source, target, kind="txn").continued
+    assert data.txn(target) == data.txn(source)
