@@ -109,6 +109,7 @@ class Job:
             found = await self.ledger.load()
             if found is not None:
                 self.record, self.is_continued = found.record, True
+            barrier = None
             if self.reads_from is not None:
                 is_kept = type(self.ledger) is not MemoryLedger
                 barrier = AsyncHeldBarrier(self.reads_from, self.record.label.kind, self.record.ts, resumable=is_kept)
@@ -118,7 +119,7 @@ class Job:
                     parts = await self._do_parts(rt, hands, await self._begin(found))
             except JobFinished:
                 return None
-            if self.reads_from is not None:
+            if barrier is not None:
                 await barrier.check()
             if self.finish is not None:
                 await self.finish(parts)

@@ -44,7 +44,7 @@ def borrow(
     `own` has the stored names of the writer's fields, and `renames` those of all releases.
     """
     renamed = to_fields(renames, lender.fields) | dict(lender.renamed)
-    listed = [*(part.field for part in parts_of(form["fields"])), *form.get("covers", ())]
+    listed: list[str] = [*(part.field for part in parts_of(form["fields"])), *form.get("covers", ())]
     used = [renamed.get(field, field) for field in listed]
     # A write reads only the groups of its own class.
     if any(field not in lender.fields or lender.group_of(field) for field in used):

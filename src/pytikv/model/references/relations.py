@@ -74,7 +74,7 @@ class Relations:
 
         The table itself is among them, unless the program no longer holds it.
         """
-        found = [self]
+        found: list[Relations] = [self]
         for one in found:
             place = one.rows.schema.place
             relatives = {link.target.place for link in one.rows.catalog.declaration.parents} | set(_children_of(place))

@@ -52,7 +52,7 @@ def _process_pool(count: int, prepare: Callable[[], object] | None) -> Executor:
 
 
 def _start_process(prepare: Callable[[], object] | None) -> None:
-    import multiprocessing
+    import multiprocessing.process
     import os
     import threading
 
