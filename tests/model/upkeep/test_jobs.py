@@ -186,7 +186,7 @@ def test_jobs_wait_for_the_store_at_the_same_time(declare):
     """The simulated clock counts only the time that messages take."""
 
     async def test(rt, db, _):
-        await declare().put_many(db, [Person(at, f"e{at}", 0) for at in range(96)])
+        await declare().put_many(db, [Person(at, f"e{at}", 0) for at in range(160)])
         seconds = {}
         for jobs, name in ((1, "age"), (8, "email")):
             table, start = declare(index=["age", "email"][: 1 + (jobs > 1)], version=jobs), rt.now()
