@@ -88,7 +88,7 @@ nav:
       - Restore after an accident: howto/restore.md
       - Restore to any moment: howto/point-in-time.md
       - Move without downtime: howto/move.md
-      - Large tables: guides/large-tables.md
+      - Large tables: howto/large-tables.md
       - Collect garbage: howto/gc.md
       - Share a cluster: howto/resource-groups.md
   - Reference:

@@ -1,5 +1,8 @@
 """Update or delete the rows of a query, in many small transactions, for `update_where` and `delete_where`.
 
+They are a job of `pytikv.jobs` with a single part, whose position is that of the query. So the rows are changed in the
+query's order, also from the end, which a walk of `queries.writing.stepwise` would not do.
+
 Each transaction finds its rows itself and judges their whole records, so a row is changed only if it meets the
 conditions at that moment. An optimistic one conflicts if somebody else writes the row meanwhile, and is repeated. A
 pessimistic one locks the rows and judges their newest versions again.
@@ -8,12 +11,18 @@ pessimistic one locks the rows and judges their newest versions again.
 from __future__ import annotations
 
 import dataclasses
+import functools
 from collections.abc import Mapping
 from typing import Generic, NamedTuple, TypeVar
 
 from pytikv._moved import pickled_in
 from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.client.txn.transaction import AsyncTransaction
+from pytikv.jobs.dispatch import Tally
+from pytikv.jobs.engine import Job
+from pytikv.jobs.ledgers import MemoryLedger
+from pytikv.jobs.parts import Label, Part
+from pytikv.jobs.turns import Turn
 from pytikv.model.queries.language.query import Query
 from pytikv.model.queries.planning.plans import Plan
 from pytikv.model.queries.planning.shortcuts import may_drop_rows
@@ -71,31 +80,36 @@ class BulkChange(Generic[R]):
         if plan.index is None and not may_drop_rows(rows, plan, query):
             self._query = self._query._replace(fields=())
         self._changes = changes
-        self._position: bytes | None = None
         self._moved: set[bytes] = set()
 
     async def run(self, db: AsyncTransactionClient, batch: int, on_progress: OnProgress | None) -> Progress:
         """Change all rows, in transactions of up to `batch` rows."""
-        steps = Steps(db, batch, causal=True)
-        changed = 0
-        while True:
-            # A step may be repeated, so nothing is remembered of it before it has committed.
-            step = await steps.run(self._step)
-            self._plan, self._position = step.plan, step.position
-            self._moved.update(step.moved)
-            changed += step.changed
-            progress = Progress(changed, changed, step.position)
+
+        def report(tally: Tally) -> None:
             if on_progress is not None:
-                on_progress(progress)
-            if step.position is None:
-                break
+                changed = tally.counts["changed"]
+                on_progress(Progress(changed, changed, tally.latest.position))
+
+        work = functools.partial(self._work, Steps(db, batch, causal=True))
+        job = Job([db], MemoryLedger(Label("", "change")), work, _one_part, on_progress=report)
+        await job.run()
+        changed = job.tally.counts["changed"]
         if not changed and self._changes is not None:
             self._rows.records.report_impossible(self._changes, db.config.strict)
         return _Result(changed, changed, None)
 
-    async def _step(self, txn: AsyncTransaction, size: int) -> _Step:
+    async def _work(self, steps: Steps, turn: Turn) -> None:
+        while not turn.is_over:
+            # A step may be repeated, so nothing is remembered of it before it has committed.
+            step = await steps.run(functools.partial(self._step, turn.part.position))
+            self._plan = step.plan
+            self._moved.update(step.moved)
+            part = turn.part.moved(step.position, is_done=step.position is None, changed=step.changed)
+            turn.advance(part, step.changed)
+
+    async def _step(self, after: bytes | None, txn: AsyncTransaction, size: int) -> _Step:
         rows = self._rows
-        pages = RowPages(txn, rows, self._plan, self._query, after=self._position)
+        pages = RowPages(txn, rows, self._plan, self._query, after=after)
         pairs, _, position = await pages.take(size)
         plan = pages.plan
         keys = [key for key in keys_of_rows(plan, pairs) if key not in self._moved]
@@ -107,6 +121,10 @@ class BulkChange(Generic[R]):
         updated = await rows.writer.update_rows(txn, keys, self._changes) if keys else []
         moved = [row.encoded_key for row in updated if position is not None and _is_ahead(plan, row, position)]
         return _Step(plan, len(updated), position, moved)
+
+
+async def _one_part() -> list[Part]:
+    return [Part(0)]
 
 
 def _is_ahead(plan: Plan, row: NewRow[R], position: bytes) -> bool:
