@@ -37,6 +37,8 @@ class BackupInfo:
         until: The last moment that its log covers. None without a log.
         until_ts: The timestamp of that moment.
         ended: Why its log cannot be continued, if that is so.
+        store_id: A text that is the same for all backups of one store, keyspace and column family, whatever their URL.
+        range_id: A text that is the same for its partial backups of one range. Empty unless `partial`.
     """
 
     folder: str
@@ -54,6 +56,8 @@ class BackupInfo:
     until: datetime.datetime | None = None
     until_ts: Timestamp | None = None
     ended: str | None = None
+    store_id: str | None = None
+    range_id: str = ""
 
 
 def newest_backup(

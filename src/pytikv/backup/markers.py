@@ -77,6 +77,7 @@ class Unfinished(msgspec.Struct, frozen=True):
         position: For a copy that follows: the timestamp of the source whose state the range has. Otherwise None.
         source_holds: The restore or copy into the source that was unfinished at `position`, if there was one. The
             range has only a part of its data. Otherwise a false value.
+        ended: Why no follower can continue the copy, if one has lost changes. Otherwise a false value.
     """
 
     operation: str
@@ -106,6 +107,8 @@ class Unfinished(msgspec.Struct, frozen=True):
     is_latest: bool | UnsetType = UNSET
     # Only a copy that has a part of a restore stores this.
     source_holds: str | UnsetType = UNSET
+    # Only a copy whose follower has lost changes stores this.
+    ended: str | UnsetType = UNSET
 
     def __str__(self) -> str:
         what = [f"table {name!r}" for name in self.tables] or map(str, self.spans)
@@ -117,6 +120,8 @@ class Unfinished(msgspec.Struct, frozen=True):
         """How to get rid of the marker."""
         if state_of(self) is State.DELETING:
             return f"it was stopped while it deleted keys, so run that {self.operation} again with --start-over"
+        if self.ended:
+            return "its follower has lost changes, so run that copy again with --follow and --start-over"
         if self.follows:
             return "run that copy with --follow unless it still runs, and finish it with Ctrl-C or SIGTERM"
         return f"run that {self.operation} again to finish it"
@@ -162,7 +167,7 @@ def in_state(marker: Unfinished, state: State) -> Unfinished:
     """Return a marker with the stored fields that stand for a state."""
     if state is State.DELETING:
         # No release continues from a marker without an identity.
-        return replace(marker, identity="", done=[], is_stopped=False, position=None, source_holds=UNSET)
+        return replace(marker, identity="", done=[], is_stopped=False, position=None, source_holds=UNSET, ended=UNSET)
     if state is State.FOLLOWING:
         return replace(marker, position=marker.position or marker.ts, is_stopped=False)
     return replace(marker, is_stopped=state is State.STOPPED)

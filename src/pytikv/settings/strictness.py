@@ -86,6 +86,7 @@ class Hazard(enum.Enum):
     LAZY_UPGRADE = "a table converts its rows when they are read", Signal.NONE
     CONVERTING_MIGRATION = "a migration converts rows by their version", Signal.NONE
     WRONG_ENTRY = "an index entry does not match its row, so queries may miss rows", Signal.LOG
+    DOUBTFUL_SWEEP = "a sweep has the expiry of an earlier release, or a restore writes to its table", Signal.LOG
 
     # --- the client ---
     SWALLOWED_FAILURE = "the program would go on after a failed transaction of `attempts`", Signal.NONE

@@ -14,6 +14,7 @@ from prometheus_client import CollectorRegistry, generate_latest
 
 from pytikv import backup
 from pytikv.client.base import client_config
+from pytikv.client.txn.admin.followers import NOTE_PREFIX
 from pytikv.client.txn.for_tables.access import core_of, runtime_of
 from pytikv.jobs.ledgers import State
 from pytikv.jobs.parts import Label, Part, Record
@@ -223,6 +224,42 @@ def mend_the_folder(store, advice):
     (store.folder / "away").rename(store.folder / "backups")
 
 
+def foreign_backup(store):
+    no_backup(store)
+    with type(store.db).connect("embedded://:memory:") as other:
+        other.run(lambda txn: txn.put(b"key", b"value"))
+        backup.backup(other, store.folder / "backups" / "other")
+
+
+def catch_up(function, source, target, **options):
+    follow = backup.Follow()
+    follow.stop()
+    return function(source, target, kind="txn", follow=follow, **options)
+
+
+def ended_log(store):
+    no_backup(store)
+    catch_up(backup.backup, store.server.url, store.folder / "backups" / "logs" / "1")
+    store.db.delete_range(b"a", b"b")
+    with pytest.raises(backup.ChangesLost):
+        catch_up(backup.backup, store.server.url, store.folder / "backups" / "logs" / "1")
+    backup.backup(store.db, store.folder / "backups" / "nightly" / "1")
+
+
+def begin_a_log(store, advice):
+    _, folder, option = shlex.split(re.findall(r"`pytikv ([^`]+)`", advice)[0])
+    assert option == "--follow"
+    catch_up(backup.backup, store.server.url, folder)
+
+
+def broken_note(store):
+    store.db.run(lambda txn: txn.put(NOTE_PREFIX + b"0", b"?"))
+
+
+def delete_the_note(store, advice):
+    store.db.run(lambda txn: txn.delete(NOTE_PREFIX + b"0"))
+
+
 FAULTS = {
     "barrier": Fault(old_barrier, "gc_barrier", ("TikvGcBarrierOld",)),
     "expired rows": Fault(expired_rows, "expired_rows", ("TikvExpiredRowsPileUp",)),
@@ -236,5 +273,8 @@ FAULTS = {
     "restore": Fault(stopped_restore, "restore_stalled", ("TikvRestoreStalled",)),
     "follower": Fault(stopped_follower, "follower_behind", ("TikvFollowerStalled",), follow_last),
     "backup": Fault(no_backup, "backup_old", ("TikvBackupOld",)),
-    "failing check": Fault(unreadable_backups, None, ("TikvMaintainFailing",), mend_the_folder),
+    "foreign backup": Fault(foreign_backup, "backup_old", ("TikvBackupOld",)),
+    "unreadable backups": Fault(unreadable_backups, "backup_old", ("TikvBackupOld",), mend_the_folder),
+    "ended log": Fault(ended_log, "follower_behind", ("TikvFollowerStalled",), begin_a_log),
+    "failing check": Fault(broken_note, None, ("TikvMaintainFailing",), delete_the_note),
 }

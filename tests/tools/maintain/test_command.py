@@ -12,7 +12,9 @@ import pytest
 import yaml
 
 import pytikv
+from pytikv.client.txn.for_tables.access import backend_of, core_of, runtime_of
 from pytikv.model import Table
+from pytikv.model.catalog.descriptions import save_description
 from pytikv.tools.doctor import tables as doctor_tables
 from pytikv.tools.monitoring.rules import ALERTS
 from tests.project.docs.examples import blocks, write_titled_blocks
@@ -46,9 +48,28 @@ def test_an_embedded_store(tables, run, tmp_path):
 
 def test_a_failing_sweep_does_not_stop_the_other_duties(store):
     Table("login", store.tables.Login, key="id").put(store.db, store.tables.Login(1, PAST))
+    declared = store.tables.logins.rows.catalog.comparisons.declared
+    runtime_of(store.db).run(save_description(backend_of(core_of(store.db)), declared))
     done = store.run(*ONCE)
     assert (done.code, "safe point" in done.out) == (1, True)
     assert "these tasks have failed: sweep login" in done.err
+
+
+def test_a_table_with_another_stored_expiry_is_reported_and_not_swept(store):
+    without_expiry = Table("login", store.tables.Login, key="id", index=["until"])
+    without_expiry.put(store.db, store.tables.Login(1, PAST))
+    done = store.run(*ONCE)
+    assert (done.code, without_expiry.count(store.db)) == (0, 1)
+    assert "sweep login is skipped: the stored description has expires=None" in done.out
+    (finding,) = store.findings()
+    store.follow(finding["advice"])
+    assert (store.findings(), "1 expired row deleted" in store.run(*ONCE).out) == ([], True)
+
+
+def test_nothing_is_written_until_a_row_has_expired(store):
+    store.add_logins([1], PAST.replace(year=2500))
+    before = list(store.db.snapshot().scan())
+    assert (store.run(*ONCE).code, list(store.db.snapshot().scan())) == (0, before)
 
 
 def test_the_target_of_a_restore_gets_no_writes(store):

@@ -5,6 +5,8 @@ import datetime
 
 import pytest
 
+import pytikv
+from pytikv import backup
 from pytikv.client.txn.for_tables.access import core_of, runtime_of
 from pytikv.client.txn.snapshot import AsyncSnapshot
 from pytikv.jobs.parts import Label
@@ -19,6 +21,7 @@ from tests.tools.maintain.faults import (
     PAST,
     Interrupted,
     interrupt,
+    no_backup,
     old_barrier,
     stalled_job,
     stopped_restore,
@@ -136,6 +139,34 @@ def test_a_declaration_that_does_not_fit_hides_no_other_table(store):
     assert kinds(store.findings()) == ["table_mismatch", "expired_rows"]
 
 
+@pytest.mark.parametrize("options", [{}, {"keys": "text"}, {"prefix": b"\x01/"}], ids=str)
+def test_a_table_that_the_module_lacks_is_examined_whatever_other_data_there_is(store, options):
+    store.monkeypatch.setattr(doctor_tables, "PILE", 3)
+    store.monkeypatch.setattr(doctor_tables, "_OTHER_KEYS", 2)
+    store.db.run(lambda txn: [txn.put(b"a%d" % number, b"") for number in range(5)])
+    store.add_logins([1], None)
+    tokens = Table("token", store.tables.Login, key="id", expires="until", **options)
+    tokens.put_many(store.db, [store.tables.Login(number, PAST) for number in range(3)])
+    (finding,) = store.findings()
+    assert "`pytikv table sweep token --tables MODULE`" in finding["advice"]
+
+
+def test_only_a_backup_of_the_whole_keyspace_counts(store):
+    no_backup(store)
+    root, url = store.folder / "backups", store.server.url
+    store.server.server.pd.create_keyspace("other", {})
+    for each in (url, f"{url}/other"):
+        with pytikv.RawClient.connect(each) as kv, type(store.db).connect(each) as db:
+            kv.put(b"key", b"value")
+            db.run(lambda txn: txn.put(b"key", b"value"))
+    backup.backup(f"{url}/other", root / "keyspace")
+    backup.backup(url, root / "prefix", prefix=b"k")
+    backup.backup(url, root / "raw", kind="raw")
+    assert kinds(store.findings()) == ["backup_old"]
+    backup.backup(url, root / "whole")
+    assert store.findings() == []
+
+
 def test_a_broken_module_in_the_environment_does_not_stop_the_doctor(run):
     memory = ("doctor", "--url", "embedded://:memory:")
     done = run(*memory, env={"PYTIKV_TABLES": "no_such_module"})
@@ -174,8 +205,9 @@ def test_overdue_rows_are_counted_up_to_a_limit(store, options):
 
 def test_the_cost_does_not_grow_with_the_rows(store):
     store.monkeypatch.setattr(doctor_tables, "PILE", 10)
-    costs = []
+    costs, undeclared = [], Table("account", store.tables.User, key="id", keys="text")
     for ids in (range(200), range(200, 1200)):
+        undeclared.put_many(store.db, map(store.tables.User, ids))
         store.add_logins(ids)
         store.tables.users.put_many(store.db, map(store.tables.User, ids))
         costs.append(pairs_read(store))

@@ -175,6 +175,8 @@ def _labelled(info: BackupInfo, label: Label) -> BackupInfo:
         kinds=tuple(label.kinds),
         partial=bool(label.bounds),
         encrypted=bool(label.recipients),
+        store_id=label.origin.identity,
+        range_id=label.bounds,
     )
 
 

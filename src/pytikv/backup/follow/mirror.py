@@ -121,6 +121,10 @@ class Mirror:
         """See `Target`."""
         self._roll_back()
         self._markers.check(self.marker)
+        if ended:
+            marker = replace(self.marker, ended=ended)
+            self._store.transact(lambda txn: self._markers.advance(txn, self.marker, marker))
+            self.marker = marker
 
     def close(self) -> None:
         """Release what the mirror holds in the store."""

@@ -43,6 +43,8 @@ from pytikv.types import Timestamp
 T = TypeVar("T")
 
 SAVE_EVERY_S: Final = 1.0
+HEARTBEAT_S: Final = 30.0
+"""A run that deletes or checks saves its unchanged marker so often, so that nobody takes it for stalled."""
 FOR_DAMAGE: Final = "put a sound copy of the file in its place, or add --skip-damaged to do without it"
 
 _SPLITS_AT_ONCE: Final = 64
@@ -131,6 +133,24 @@ class Writer:
             self._markers.check(self.marker)
             raise RangeChanged(f"{self._store} has changed since {self.marker} began: {error}") from None
 
+    @contextlib.contextmanager
+    def _heartbeat(self, marker: Unfinished) -> Iterator[None]:
+        """Save `marker` now and then, as long as the work of the block makes progress."""
+        check, due = self._job.check, monotonic() + HEARTBEAT_S
+
+        def check_and_save() -> None:
+            nonlocal due
+            check()
+            if monotonic() >= due:
+                due = monotonic() + HEARTBEAT_S
+                self._markers.save(marker)
+
+        self._job.check = check_and_save
+        try:
+            yield
+        finally:
+            self._job.check = check
+
     # --- the beginning ------------------------------------------------------------------------------------------------
 
     def begin(self, ts: int | None, borders: Sequence[Span]) -> None:
@@ -169,7 +189,8 @@ class Writer:
         if is_as_planned:
             # Our own record must not look like that of another run.
             self._last_restore = self._markers.last_restore()
-        clear(self._store, self._markers, marker, marker.spans, self._job)
+        with self._heartbeat(marker):
+            clear(self._store, self._markers, marker, marker.spans, self._job)
         self._forget_job(marker)
         self._markers.remove(marker, Event.WITHDRAW)
 
@@ -190,7 +211,8 @@ class Writer:
             raise
         self._markers.record(first)
         if must_clear:
-            clear(self._store, self._markers, first, clears, self._job)
+            with self._heartbeat(first):
+                clear(self._store, self._markers, first, clears, self._job)
             self._markers.change(first, Event.CLAIM, marker)
 
     def _confirm_facts(self, marker: Unfinished) -> None:
@@ -278,7 +300,7 @@ class Writer:
         checked_at = 0
         if self.marker.follows:
             checked_at = int(patiently(self._store.txn.current_timestamp))
-        with self._naming_changes():
+        with self._naming_changes(), self._heartbeat(self.marker):
             occupancy.refuse_changes(self._store, self._with_remains or self.marker, self.marker.spans, self._job)
         if self.marker.follows:
             checked = replace(self.marker, untouched_until=checked_at)

@@ -212,6 +212,14 @@ def _index_form(description: Description, name: str) -> object:
     return index, [description.type_text(types.get(part.field, {})) for part in index.parts]
 
 
+def has_same_expiry(stored: Description, declared: Description) -> bool:
+    """Tell whether both descriptions let rows expire by the same field, under any of its names, or by none."""
+    if stored.expires is None or declared.expires is None:
+        return stored.expires == declared.expires
+    pairs = Matching(stored, declared).top.pairs
+    return any((old.name, new.name) == (stored.expires, declared.expires) for old, new in pairs)
+
+
 def _of_expiry(old: str | None, new: str | None, names: dict[str, str]) -> Iterator[Difference]:
     if old and new and names.get(old) != new:
         reason = f"rows expired by {old!r}, so each release deletes rows that only the other one has extended"

@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from typing import Final, NamedTuple
 
-from pytikv.model.storage.tuples import encode
+from pytikv.model.storage.tuples import encode, prefix_range
 
 # Without text keys, one of these or the name of an index follows the name of the table.
 ROWS: Final = encode((0,))
@@ -52,3 +53,10 @@ class Place(NamedTuple):
     def index_head(self, index: str) -> bytes:
         """Return the first bytes of the keys of an index's entries."""
         return self.prefix + f"idx_{index}_".encode() if self.is_text else self.head + encode((index,))
+
+    def ranges(self, indexes: Iterable[str]) -> list[tuple[bytes, bytes]]:
+        """Return the ranges of all keys of a table that has these indexes."""
+        if not self.is_text:
+            return [prefix_range(self.head)]
+        heads = [self.head, self.catalog_key + b"_", *map(self.index_head, indexes)]
+        return sorted([(self.catalog_key, self.catalog_key + b"\0"), *map(prefix_range, heads)])

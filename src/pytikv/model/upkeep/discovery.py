@@ -6,6 +6,8 @@ tables and of other keys, not on the number of rows.
 
 from __future__ import annotations
 
+import bisect
+from collections.abc import Sequence
 from typing import Final, NamedTuple
 
 from pytikv.client.arguments import prefix_end
@@ -35,14 +37,29 @@ class StoredTable(NamedTuple):
         return Place(self.name, self.prefix, self.keys == "text")
 
 
-async def stored_tables(db: AsyncTransactionClient, prefix: bytes = b"") -> tuple[list[StoredTable], bool]:
-    """Return the tables whose keys begin with `prefix`, and whether the search reached the end."""
-    snapshot, found = await db.snapshot(), []
+async def stored_tables(
+    db: AsyncTransactionClient,
+    prefix: bytes = b"",
+    *,
+    skipped: Sequence[tuple[bytes, bytes]] = (),
+    max_other_keys: int | None = None,
+) -> tuple[list[StoredTable], bool]:
+    """Return the tables whose keys begin with `prefix`, and whether the search reached the end.
+
+    The search jumps over the `skipped` ranges.
+    """
+    snapshot, skipped = await db.snapshot(), sorted(skipped)
+    found: list[StoredTable] = []
     start, end, others, refuted = prefix, prefix_end(prefix) if prefix else None, 0, None
     # One key is enough to recognize a table. A whole page of its rows would count as its traffic.
     limit: int | None = 1
     while True:
         async for key, _ in snapshot.scan(start, end, limit=limit, keys_only=True):
+            if (behind := _end_of_range(skipped, key)) is not None:
+                if end and behind >= end:
+                    return found, True
+                start, limit = behind, 1
+                break
             if (place := place_of(key)) is not None and place != refuted:
                 if table := await _table(snapshot, place):
                     found.append(table)
@@ -50,13 +67,21 @@ async def stored_tables(db: AsyncTransactionClient, prefix: bytes = b"") -> tupl
                     limit = 1
                     break
                 refuted = place
-            if (others := others + 1) > MAX_OTHER_KEYS:
+            if (others := others + 1) > (max_other_keys or MAX_OTHER_KEYS):
                 return found, False
             if limit:
                 start, limit = key + b"\0", None
                 break
         else:
             return found, True
+
+
+def _end_of_range(ranges: Sequence[tuple[bytes, bytes]], key: bytes) -> bytes | None:
+    """Return the end of that of some sorted ranges which has a key, or None."""
+    at = bisect.bisect_right(ranges, key, key=lambda bounds: bounds[0])
+    if at and key < ranges[at - 1][1]:
+        return ranges[at - 1][1]
+    return None
 
 
 async def _table(snapshot: AsyncSnapshot, place: Place) -> StoredTable | None:

@@ -18,14 +18,17 @@ extension conflicts with the deletion. Any number of sweeps may run at once.
 
 from __future__ import annotations
 
+import dataclasses
 import datetime
 import functools
 import json
 from collections.abc import Awaitable, Callable, Sequence
-from typing import Any, Final, NamedTuple
+from typing import Any, Final, NamedTuple, TypeVar, TypeVarTuple
 
 from pytikv.client.txn.client import AsyncTransactionClient
-from pytikv.client.txn.for_tables.access import write_all
+from pytikv.client.txn.for_tables.access import Reader, write_all
+from pytikv.client.txn.reads.restores import last_restore
+from pytikv.client.txn.snapshot import AsyncSnapshot
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import InvalidArgument
 from pytikv.model.catalog.row import READY
@@ -35,8 +38,13 @@ from pytikv.model.rows.pending import read_to_write
 from pytikv.model.storage.layout import Span
 from pytikv.model.storage.walk import OnProgress, Pace, Progress, Steps, batches, repeatable
 from pytikv.model.upkeep.claims import Claims
+from pytikv.model.upkeep.sweep_guard import SweepGuard, SweepRefused
 from pytikv.model.upkeep.table_job import TableJob
+from pytikv.settings.strictness import Hazard, report
 from pytikv.types import Timestamp
+
+T = TypeVar("T")
+Ts = TypeVarTuple("Ts")
 
 _HOUR: Final = Timestamp.compose(3_600_000)
 _MICROSECOND: Final = datetime.timedelta(microseconds=1)
@@ -63,6 +71,18 @@ class Position(NamedTuple):
         return max(0, self.swept - 2 * _HOUR) if hours > was else self.swept, Position(now, self.first)
 
 
+@dataclasses.dataclass(slots=True)
+class Unattended:
+    """The state of regular sweeps that no program of the table has asked for.
+
+    They are guarded whatever the client is. One that deletes nothing also writes no position, so that a store and its
+    copy stay equal. It leaves its `position` here, which is valid as long as the store has the value `stored`.
+    """
+
+    stored: bytes | None = None
+    position: Position = dataclasses.field(default_factory=Position)
+
+
 def expiry_index(rows: Rows[Any]) -> str:
     """Return the name of the index on the time. Raises InvalidArgument if the table has no expiry."""
     if rows.schema.expiry_index is None:
@@ -82,21 +102,33 @@ class Sweep(TableJob):
     pause: Callable[[], Awaitable[None]] | None = None
     """If set, it is awaited after each transaction."""
 
-    def __init__(self, db: AsyncTransactionClient, rows: Rows[Any], pace: Pace, on_progress: OnProgress | None) -> None:
+    def __init__(
+        self,
+        db: AsyncTransactionClient,
+        rows: Rows[Any],
+        pace: Pace,
+        on_progress: OnProgress | None,
+        unattended: Unattended | None = None,
+    ) -> None:
         super().__init__(db, rows, pace, on_progress)
         self._name = expiry_index(rows)
         self._steps = Steps(db, pace.batch)
+        self._guard = SweepGuard(rows, allows_new=unattended is None)
+        self._unattended = unattended
+        self._is_guarded = unattended is not None or self._backend.config.strict
         self._seen = self._deleted = 0
 
     async def run(self, full: bool = False) -> Progress:
-        """Delete the rows that are expired now. Raises SchemaError if the index is not built."""
+        """Delete the rows that are expired now. Raises SchemaError if the index is not built, and SweepRefused."""
+        # Loading the catalog may write, so this comes first.
+        await self._check()
         catalog, key = self._catalog, self._layout.sweep_key(self._name)
         built = (await catalog.load(self._backend)).row.since.get(self._name, 0)
         now = int(await self._db.current_timestamp())
         snapshot = self._db.snapshot(now)
         await catalog.require(snapshot, self._name)
-        held = json.loads(await snapshot.get(key) or b"{}")
-        after, position = Position(held.get("swept", 0), held.get("first", 0)).advanced(now, built)
+        stored = await snapshot.get(key)
+        after, position = (await self._last_position(snapshot, stored)).advanced(now, built)
         after = 0 if full else after
         spans = self._spans(after, now)
         # The notes come first: the scan then sees all entries whose notes were deleted.
@@ -104,8 +136,42 @@ class Sweep(TableJob):
         ranges = [(one.head + one.start, one.head + one.end) for one in spans]
         async for _, found in batches(self._db, ranges, self._pace.batch):
             await self._settle([entry for entry, _ in found])
-        await repeatable(self._db, write_all, {key: json.dumps(position._asdict()).encode()}, attempts=_ATTEMPTS)
+        if self._unattended is None or self._deleted:
+            await repeatable(self._db, self._guarded, self._store, position, attempts=_ATTEMPTS)
+        else:
+            self._unattended.stored, self._unattended.position = stored, position
         return self._report(None)
+
+    async def _check(self) -> None:
+        try:
+            await self._guard.check(await self._db.snapshot())
+        except SweepRefused as error:
+            report(Hazard.DOUBTFUL_SWEEP, error, strict=self._is_guarded)
+
+    async def _guarded(
+        self, txn: AsyncTransaction, work: Callable[[AsyncTransaction, *Ts], Awaitable[T]], *args: *Ts
+    ) -> T:
+        if self._is_guarded:
+            return await self._guard.run(work, txn, *args)
+        return await work(txn, *args)
+
+    async def _run_step(self, steps: Steps, work: Callable[[AsyncTransaction, int], Awaitable[T]], most: int) -> T:
+        return await steps.run(lambda txn, size: self._guarded(txn, work, size), most)
+
+    async def _last_position(self, snapshot: AsyncSnapshot, stored: bytes | None) -> Position:
+        kept = self._unattended
+        if kept is not None and kept.stored == stored and not await self._is_outdated(snapshot, kept.position):
+            return kept.position
+        held = json.loads(stored or b"{}")
+        return Position(held.get("swept", 0), held.get("first", 0))
+
+    async def _store(self, txn: AsyncTransaction, position: Position) -> None:
+        if not await self._is_outdated(txn, position):
+            await write_all(txn, {self._layout.sweep_key(self._name): json.dumps(position._asdict()).encode()})
+
+    async def _is_outdated(self, reader: Reader, position: Position) -> bool:
+        """Tell whether a restore may have brought back entries behind a position."""
+        return position.swept <= await last_restore(reader, self._schema.place.ranges([self._name]))
 
     def _spans(self, after: int, upto: int) -> list[Span]:
         """Return the ranges of the entries whose times are after one timestamp (0: any) and not after another."""
@@ -124,7 +190,7 @@ class Sweep(TableJob):
             await self._settle(behind)
             keys = [key for key, _ in notes]
             while keys:
-                keys = await note_steps.run(functools.partial(_delete_first, keys), len(keys))
+                keys = await self._run_step(note_steps, functools.partial(_delete_first, keys), len(keys))
                 await self._paused()
 
     async def _settle(self, entries: Sequence[bytes]) -> None:
@@ -132,7 +198,7 @@ class Sweep(TableJob):
         done = 0
         while done < len(entries):
             some = entries[done : done + self._pace.batch]
-            taken, deleted = await self._steps.run(functools.partial(self._step, some), len(some))
+            taken, deleted = await self._run_step(self._steps, functools.partial(self._step, some), len(some))
             done += taken
             self._seen += taken
             self._deleted += deleted

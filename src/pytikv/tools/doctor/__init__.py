@@ -7,7 +7,8 @@
     data       collects evidence from the data: locks, sizes of values
     tls        collects the servers' certificates
     tables     collects evidence about indexes, references and expired rows
-    runs       collects evidence about garbage collection, followers, jobs, restores and backups
+    runs       collects evidence about garbage collection, followers, jobs and restores
+    backups    collects evidence about the backups in a folder
     judges     turns evidence into findings, without I/O
     duties     does the same for the duties that can be forgotten, which `maintain` watches too
     findings   the findings and the report

@@ -25,6 +25,7 @@ _FOREVER_S: Final = 100 * 365 * DAY_S
 
 _START_MAINTAIN: Final = "keep `pytikv maintain` running, or schedule `pytikv maintain --once`"
 _WAIT_FOR_RESTORE: Final = "first let the restore or copy into this table finish, or turn to its source. Then: "
+_GIVE_UP: Final = "To give these backups up, move them out of the folder of --backups"
 _ASK_TIDB: Final = "TiDB collects the garbage of this cluster: check that it runs, and its tidb_gc_life_time"
 
 
@@ -96,13 +97,15 @@ def tables(found: ev.Tables) -> list[Finding]:
     """Indexes and references must be ready, and expired rows must be swept."""
     findings = []
     for table in found.tables:
-        for finding in _of_table(table, found.module):
+        for finding in _of_table(table, found.module if table.is_declared else "MODULE"):
             # A restore or a copy fails if another program writes to its range.
             advice = f"{_WAIT_FOR_RESTORE}{finding.advice}" if table.is_written else finding.advice
             findings.append(dataclasses.replace(finding, advice=advice))
+    findings = findings or [Finding(OK, f"{many(len(found.tables), 'table')}, nothing to do")]
     if not found.is_complete:
-        findings.append(Finding(INFO, "the store has too many other keys to find all tables", (), "use --tables"))
-    return findings or [Finding(OK, f"{many(len(found.tables), 'table')}, nothing to do")]
+        advice = "name them all with --tables"
+        findings.append(Finding(INFO, "the store has too many other keys to find all tables", (), advice))
+    return findings
 
 
 def _of_table(table: ev.TableState, module: str) -> Iterator[Finding]:
@@ -110,6 +113,10 @@ def _of_table(table: ev.TableState, module: str) -> Iterator[Finding]:
     if table.mismatch:
         advice = f"{_command('table', 'plan', '--tables', module)} lists the differences"
         yield Finding(WARNING, f"table {label!r} cannot be used", (table.mismatch,), advice, Kind.TABLE_MISMATCH, label)
+    if table.other_expiry:
+        title = f"table {label!r} is not swept, because its declared expiry is not the stored one"
+        advice = f"give `maintain` and `doctor` the tables of the newest release. If they have them, run {apply}"
+        yield Finding(WARNING, title, (table.other_expiry,), advice, Kind.TABLE_MISMATCH, label)
     for index in table.indexes:
         yield _of_index(table, index, module)
     for name, _, reason in table.references:
@@ -117,7 +124,9 @@ def _of_table(table: ev.TableState, module: str) -> Iterator[Finding]:
         yield Finding(WARNING, title, (reason,), f"run {apply}", Kind.REFERENCE_NOT_READY, f"{label}.{name}")
     if table.expired:
         title = f"expired rows pile up in table {label!r}"
-        swept = "no sweep has finished" if table.unswept_s is None else f"last sweep {duration(table.unswept_s)} ago"
+        swept = "no sweep is recorded"
+        if table.unswept_s is not None:
+            swept = f"the last recorded sweep was {duration(table.unswept_s)} ago"
         shown = (f"at least {many(table.expired, 'row')}; {swept}",)
         sweep = _command("table", "sweep", table.name, "--tables", module)
         advice = f"run {sweep}, and give these tables to `pytikv maintain`"
@@ -177,29 +186,72 @@ def restores(found: Sequence[ev.Restore]) -> list[Finding]:
 
 
 def _of_restore(one: ev.Restore) -> Finding:
-    command = _command("restore", one.source) if one.operation == "restore" else _command("copy", one.source, "URL")
-    advice = f"{one.advice}: {command}, with the same options"
     if one.is_following:
-        title = f"this standby is {duration(max(0.0, one.idle_s))} behind {one.source}"
-        if one.idle_s > _LAG_S:
-            return Finding(WARNING, title, (), advice, Kind.FOLLOWER_BEHIND, one.source)
-        return Finding(OK, title)
+        return _of_standby(one)
+    if one.will_follow:
+        advice = f"run its follower again: {_command('copy', one.source, 'URL', '--follow')}, with the same options"
+    elif one.operation == "copy":
+        advice = f"{one.advice}: {_command('copy', one.source, 'URL')}, with the same options"
+    else:
+        advice = f"{one.advice}: {_command('restore', one.source)}, with the same options"
     shown = ("programs see only a part of its data", f"its last progress was {duration(max(0.0, one.idle_s))} ago")
     if one.is_stopped or one.idle_s > _STALLED_S:
         return Finding(WARNING, f"{one.summary} has stalled", shown, advice, Kind.RESTORE_STALLED, one.source)
     return Finding(INFO, f"there is {one.summary}", shown, f"if it has stopped, {advice}")
 
 
+def _of_standby(one: ev.Restore) -> Finding:
+    follow = ("copy", one.source, "URL", "--follow")
+    title = f"this standby is {duration(max(0.0, one.idle_s))} behind {one.source}"
+    if one.ended:
+        advice = (
+            f"if the source is sound, run {_command(*follow, '--start-over')} once, with the same options."
+            " It deletes the standby's data first"
+        )
+        return Finding(WARNING, f"{title}, and cannot go on", (one.ended,), advice, Kind.FOLLOWER_BEHIND, one.source)
+    if one.idle_s > _LAG_S:
+        advice = f"if its follower has stopped, run {_command(*follow)} with the same options, and keep it running"
+        return Finding(WARNING, title, (), advice, Kind.FOLLOWER_BEHIND, one.source)
+    return Finding(OK, title)
+
+
 def backups(found: ev.Backups) -> list[Finding]:
-    """A complete backup, or the end of its log, must be recent."""
+    """A complete backup of the keyspace, or the end of its log, must be recent. So must the end of each series."""
+    if found.problem:
+        title, advice = f"the backups in {found.root} cannot be listed", "correct --backups, or the access to it"
+        return [Finding(WARNING, title, (found.problem,), advice, Kind.BACKUP_OLD, found.root)]
+    findings = [_of_newest(found)]
+    for last in found.series:
+        is_old = last.age_s > found.max_age_s
+        if last.has_log and (is_old or last.ended):
+            findings.append(_of_dead_log(last))
+        elif is_old and last.folder != found.newest:
+            title = f"no backup has replaced {last.folder}, which is {duration(last.age_s)} old"
+            advice = f"find out why the scheduled backup of this data has failed. {_GIVE_UP}"
+            findings.append(Finding(WARNING, title, (), advice, Kind.BACKUP_OLD, last.folder))
+    return findings
+
+
+def _of_newest(found: ev.Backups) -> Finding:
     command = _command("backup", f"{found.root.rstrip('/')}/NAME")
     advice = f"run {command}, and find out why the scheduled backup has failed"
     if not found.newest:
-        listed = f"{many(found.others, 'backup')} that are empty, unfinished or damaged"
-        title = f"there is no complete backup in {found.root}"
-        return [Finding(WARNING, title, (listed,) if found.others else (), advice, Kind.BACKUP_OLD, found.root)]
+        listed = f"{many(found.others, 'backup')}: empty, unfinished, damaged, partial, or of another store or keyspace"
+        title = f"there is no complete backup of this keyspace in {found.root}"
+        return Finding(WARNING, title, (listed,) if found.others else (), advice, Kind.BACKUP_OLD, found.root)
     title = f"the newest backup is {duration(max(0.0, found.age_s))} old"
     if found.age_s > found.max_age_s:
         shown = (found.newest, f"the limit is {duration(found.max_age_s)}")
-        return [Finding(WARNING, title, shown, advice, Kind.BACKUP_OLD, found.root)]
-    return [Finding(OK, title, (found.newest,))]
+        return Finding(WARNING, title, shown, advice, Kind.BACKUP_OLD, found.root)
+    return Finding(OK, title, (found.newest,))
+
+
+def _of_dead_log(last: ev.SeriesEnd) -> Finding:
+    title = f"the log in {last.folder} ended {duration(max(0.0, last.age_s))} ago"
+    if last.ended:
+        parent = last.folder.rpartition("/")[0]
+        cure = f"begin a new log with {_command('backup', f'{parent}/NAME', '--follow')}"
+    else:
+        cure = f"run {_command('backup', last.folder, '--follow')} again"
+    advice = f"{cure}, with the same options. {_GIVE_UP}"
+    return Finding(WARNING, title, (last.ended,) if last.ended else (), advice, Kind.FOLLOWER_BEHIND, last.folder)

@@ -207,8 +207,10 @@ class TableState(NamedTuple):
         label: The name, with the prefix if that is needed to tell tables apart.
         mismatch: Why the declaration or the stored description does not fit the rows.
         expired: The least number of expired rows, if they pile up. Otherwise 0.
-        unswept_s: Seconds since the last finished sweep, or None.
+        unswept_s: Seconds since the last sweep that has stored its position, or None.
         is_written: Whether the table is in the range of an unfinished restore or copy.
+        other_expiry: How the expiry of the stored description differs from the declared one.
+        ranges: Where its keys are.
     """
 
     label: str
@@ -219,6 +221,9 @@ class TableState(NamedTuple):
     expired: int = 0
     unswept_s: float | None = None
     is_written: bool = False
+    is_declared: bool = True
+    other_expiry: str = ""
+    ranges: tuple[tuple[bytes, bytes], ...] = ()
 
 
 class Tables(NamedTuple):
@@ -247,7 +252,14 @@ class Job(NamedTuple):
 
 
 class Restore(NamedTuple):
-    """An unfinished restore or copy into the store. `idle_s`: since its last progress, or for a follower its lag."""
+    """An unfinished restore or copy into the store.
+
+    Attributes:
+        idle_s: Seconds since its last progress, or for a follower its lag.
+        is_following: Whether it has all data as of a position.
+        will_follow: Whether it still writes the full copy after which it follows.
+        ended: Why no follower can continue it.
+    """
 
     operation: str
     source: str
@@ -256,16 +268,34 @@ class Restore(NamedTuple):
     idle_s: float
     is_stopped: bool = False
     is_following: bool = False
+    will_follow: bool = False
+    ended: str = ""
+
+
+class SeriesEnd(NamedTuple):
+    """The last backup of a series. `ended`: why its log cannot be continued."""
+
+    folder: str
+    age_s: float
+    has_log: bool = False
+    ended: str = ""
 
 
 class Backups(NamedTuple):
-    """The folder and the age of the newest complete backup. If there is none, `others` counts what else is there."""
+    """What a folder holds.
+
+    Attributes:
+        newest: The newest complete backup of the whole keyspace. If there is none, `others` counts what else is there.
+        problem: Why the folder could not be listed.
+    """
 
     root: str
     max_age_s: float
     newest: str = ""
     age_s: float = 0.0
     others: int = 0
+    series: tuple[SeriesEnd, ...] = ()
+    problem: str = ""
 
 
 class Process(NamedTuple):

@@ -1,11 +1,10 @@
-"""Collect evidence about what runs beside a store: garbage collection, followers, jobs, restores and backups.
+"""Collect evidence about what runs beside a store: garbage collection, followers, jobs and restores.
 
-All of it comes from PD, from a few reserved keys, and from the listing of a folder. Nothing is written.
+All of it comes from PD and from a few reserved keys. Nothing is written.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterable
 from typing import TYPE_CHECKING
 
 from pytikv.client.txn.admin.followers import BARRIER_PREFIX, NOTE_PREFIX, decode_note
@@ -15,11 +14,10 @@ from pytikv.client.txn.gc import pd_etcd
 from pytikv.client.txn.reads.restores import RECORD_PREFIX, RESERVED_PREFIX
 from pytikv.errors import StorageError, format_key
 from pytikv.jobs.stored import list_jobs
-from pytikv.model.storage.place import Place
 from pytikv.tools.doctor import evidence as ev
 from pytikv.tools.doctor.data import has_transactional_data
 from pytikv.tools.doctor.figures import seconds_between
-from pytikv.tools.doctor.site import CannotCheck, Site
+from pytikv.tools.doctor.site import Site
 from pytikv.types import Timestamp
 
 if TYPE_CHECKING:
@@ -94,14 +92,6 @@ async def markers(db: AsyncTransactionClient) -> list[Unfinished]:
     return [_decode_marker(key, value) async for key, value in snapshot.scan(RESERVED_PREFIX, RECORD_PREFIX)]
 
 
-def marker_over(place: Place, found: Iterable[Unfinished]) -> Unfinished | None:
-    """Return the unfinished restore or copy that writes to a table, if there is one."""
-    for marker in found:
-        if any(span.kind == "txn" and span.contains(place.catalog_key) for span in marker.spans):
-            return marker
-    return None
-
-
 def _decode_marker(key: bytes, value: bytes) -> Unfinished:
     import msgspec
 
@@ -124,26 +114,22 @@ async def restores(site: Site, deadline: float) -> list[ev.Restore]:
             reached = max((one.commit_ts for one in versions if one.kind == "Put"), default=now)
         else:
             reached = Timestamp(marker.position)
-        idle_s = seconds_between(reached, now)
-        is_following = marker.position is not None
-        found.append(
-            ev.Restore(
-                marker.operation, marker.source, str(marker), marker.advice, idle_s, marker.is_stopped, is_following
-            )
-        )
+        found.append(_restore(marker, seconds_between(reached, now)))
     return found
 
 
-async def backups(site: Site, deadline: float) -> ev.Backups:
-    """Find the newest complete backup in the folder of the scope."""
-    folder = site.scope.backups
-    if folder is None:
-        raise CannotCheck("name their folder with --backups")
-    from pytikv.backup.listing import newest_backup
+def _restore(marker: Unfinished, idle_s: float) -> ev.Restore:
+    from pytikv.backup.markers import State, state_of
 
-    listed = await folder.backups(site.rt)
-    found = ev.Backups(folder.name, folder.max_age_s, others=len(listed))
-    if newest := newest_backup(listed):
-        info, end = newest
-        return found._replace(newest=info.folder, age_s=site.rt.time() - end.timestamp())
-    return found
+    state = state_of(marker)
+    return ev.Restore(
+        marker.operation,
+        marker.source,
+        str(marker),
+        marker.advice,
+        idle_s,
+        marker.is_stopped,
+        is_following=state is State.FOLLOWING,
+        will_follow=marker.follows and state in (State.WRITING, State.STOPPED),
+        ended=marker.ended or "",
+    )

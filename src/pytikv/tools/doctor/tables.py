@@ -1,15 +1,17 @@
 """Collect evidence about tables: indexes and references that are not ready, and expired rows. Writes nothing.
 
 A table costs some reads of single keys, and at most `PILE` entries of its index on the time. No more than a few rows
-are read. Without declarations, the tables are found as by `pytikv table ls`.
+are read. The tables that are not declared are searched for, and judged by their stored descriptions.
 """
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from typing import Any, Final
 
 from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.client.txn.for_tables.access import backend_of
+from pytikv.client.txn.reads.restores import unfinished_run
 from pytikv.client.txn.snapshot import AsyncSnapshot
 from pytikv.model import SchemaError, Table
 from pytikv.model.catalog.row import BUILDING, LEAVING, READY, CatalogRow
@@ -18,8 +20,9 @@ from pytikv.model.catalog.transitions import is_empty
 from pytikv.model.changes.link_steps import LinkSteps
 from pytikv.model.upkeep.backlog import backlog
 from pytikv.model.upkeep.discovery import StoredTable, stored_tables
+from pytikv.model.upkeep.footprint import TEXT_CATALOGS
+from pytikv.model.upkeep.sweep_guard import SweepGuard
 from pytikv.tools.doctor import evidence as ev
-from pytikv.tools.doctor import runs
 from pytikv.tools.doctor.figures import seconds_between
 from pytikv.tools.doctor.site import Site
 from pytikv.transfer.escape import escape
@@ -27,6 +30,9 @@ from pytikv.transfer.escape import escape
 PILE: Final = 1000
 """So many overdue rows are a finding, and no more are counted."""
 _GRACE_S: Final = 3600.0
+_OTHER_KEYS: Final = 1000
+"""A search for tables ends after so many keys that belong to none. Only the last one without declarations goes on."""
+_TUPLE_HEADS: Final = b"\x02"
 
 _STORED_STATES: Final = {
     BUILDING: ("unbuilt", "its build has not finished"),
@@ -36,23 +42,44 @@ _UNBUILT: Final = ("unbuilt", "it was never built, or a program could not mainta
 
 
 async def tables(site: Site, deadline: float) -> ev.Tables:
-    """Examine the declared tables, or else those that the store describes."""
-    db, scope = site.need_db(), site.scope
-    is_complete = True
-    if scope.tables is None:
-        stored, is_complete = await stored_tables(db)
-        states = [(one.place, await _described(db, one)) for one in stored]
-    else:
-        states = [(table.schema.place, await _declared(db, label, table)) for label, table in scope.tables.items()]
-    markers = await runs.markers(db)
-    found = [state._replace(is_written=runs.marker_over(place, markers) is not None) for place, state in states]
-    return ev.Tables(tuple(found), scope.module, is_complete)
+    """Examine the declared tables, and the others that the store has."""
+    db, declared = site.need_db(), site.scope.tables or {}
+    states = [await _declared(db, label, table) for label, table in declared.items()]
+    known = [keys for state in states for keys in state.ranges]
+    prefixes = {b"", *(table.schema.prefix for table in declared.values())}
+    others, is_complete = await _search(db, prefixes, known, _OTHER_KEYS if declared else None)
+    states += [await _described(db, one) for one in others]
+
+    snapshot = await db.snapshot()
+    found = [state._replace(is_written=bool(await unfinished_run(snapshot, state.ranges))) for state in states]
+    return ev.Tables(tuple(found), site.scope.module, is_complete)
+
+
+async def _search(
+    db: AsyncTransactionClient, prefixes: Iterable[bytes], known: Iterable[tuple[bytes, bytes]], limit: int | None
+) -> tuple[list[StoredTable], bool]:
+    """Return the tables outside the `known` ranges, and whether these are all."""
+    # Other data cannot hide the tables that have one of the prefixes, because their keys are searched first. The last
+    # search then jumps over the rows with text keys, which do not show their table.
+    heads = [prefix + head for prefix in sorted(prefixes) for head in (_TUPLE_HEADS, TEXT_CATALOGS)]
+    found: list[StoredTable] = []
+    skipped = list(known)
+    for head in heads:
+        stored, _ = await stored_tables(db, head, skipped=skipped, max_other_keys=_OTHER_KEYS)
+        found += stored
+        skipped += [keys for one in stored for keys in one.place.ranges(one.indexes)]
+    rest, is_complete = await stored_tables(db, skipped=skipped, max_other_keys=limit)
+    return found + rest, is_complete
 
 
 async def _declared(db: AsyncTransactionClient, label: str, table: Table[Any]) -> ev.TableState:
-    state = ev.TableState(label, table.name)
-    snapshot, catalog = await db.snapshot(), table.rows.catalog
+    state = ev.TableState(label, table.name, ranges=tuple(table.schema.place.ranges(table.schema.indexes)))
+    snapshot, catalog, guard = await db.snapshot(), table.rows.catalog, SweepGuard(table.rows)
     try:
+        state = state._replace(ranges=tuple(await guard.ranges(snapshot)))
+        if difference := await guard.other_expiry(snapshot):
+            # If the declaration is out of date, the advice for its indexes would bring its expiry back.
+            return state._replace(other_expiry=difference)
         # Trying the upgrades could read all rows.
         report = await catalog.report(backend_of(db), tries_upgrades=False)
         row = CatalogRow.decode(await snapshot.get(catalog.key))
@@ -79,6 +106,7 @@ async def _described(db: AsyncTransactionClient, stored: StoredTable) -> ev.Tabl
     ]
     references = await _unchecked_links(await db.snapshot(), stored)
     state = ev.TableState(escape(stored.prefix) + stored.name, stored.name, tuple(indexes), references)
+    state = state._replace(ranges=tuple(stored.place.ranges(stored.indexes)), is_declared=False)
     try:
         table = await Table.reflect(db, stored.name, prefix=stored.prefix)
     except SchemaError as error:

@@ -17,7 +17,8 @@ from pytikv.client.kubernetes import plain_target
 from pytikv.errors import ConfigError, InvalidArgument, TikvError
 from pytikv.model import Progress, Table
 from pytikv.model.storage.walk import BATCH, Pace
-from pytikv.model.upkeep.sweep import Sweep
+from pytikv.model.upkeep.sweep import Sweep, Unattended
+from pytikv.model.upkeep.sweep_guard import SweepRefused
 from pytikv.rt.interface import Runtime
 from pytikv.settings.client_config import ClientConfig
 from pytikv.settings.url import Target
@@ -103,7 +104,8 @@ class Maintainer:
         self._status = status
         expiring = _expiring(site.scope.tables or {})
         self._sweeps: dict[str, Work] = {
-            f"sweep {label}": functools.partial(self._sweep, label, table) for label, table in expiring.items()
+            f"sweep {label}": functools.partial(self._sweep, label, table, Unattended())
+            for label, table in expiring.items()
         }
         # A rate needs a series that exists before the first deletion.
         status.swept_rows = dict.fromkeys(expiring, 0)
@@ -193,10 +195,10 @@ class Maintainer:
             report = await self._db.gc(self._site.scope.life_time_s)
             self._status.note_collection(report)
 
-    async def _sweep(self, label: str, table: Table[Any]) -> None:
-        reason = await self._why_not_sweep(table)
-        self._status.note_skip(f"sweep {label}", reason)
-        if reason:
+    async def _sweep(self, label: str, table: Table[Any], state: Unattended) -> None:
+        task, snapshot = f"sweep {label}", await self._db.snapshot()
+        if await snapshot.get(table.schema.place.catalog_key) is None:
+            self._status.note_skip(task, "the store does not have this table yet")
             return
         counted = 0
 
@@ -205,19 +207,16 @@ class Maintainer:
             self._status.count_swept(label, progress.changed - counted)
             counted = progress.changed
 
-        sweep = Sweep(self._db, table.rows, Pace(BATCH), count)
+        sweep = Sweep(self._db, table.rows, Pace(BATCH), count, state)
         # An embedded store never waits, so other tasks would not run until the sweep ends.
         sweep.pause = functools.partial(self._rt.sleep, _PAUSE_S)
-        self._status.note_sweep(label, (await sweep.run()).changed)
-
-    async def _why_not_sweep(self, table: Table[Any]) -> str:
-        """Every sweep writes, and a restore or a copy fails if another program writes to its range."""
-        place, snapshot = table.schema.place, await self._db.snapshot()
-        if await snapshot.get(place.catalog_key) is None:
-            return "the store does not have this table yet"
-        if marker := runs.marker_over(place, await runs.markers(self._db)):
-            return f"the store has {marker}"
-        return ""
+        reason = ""
+        try:
+            await sweep.run()
+        except SweepRefused as refusal:
+            reason = refusal.reason
+        self._status.note_sweep(label, counted)
+        self._status.note_skip(task, reason)
 
     # --- the checks ---------------------------------------------------------------------------------------------------
 

@@ -86,7 +86,7 @@ class Status:
         self.swept_rows[table] = self.swept_rows.get(table, 0) + rows
 
     def note_sweep(self, table: str, rows: int) -> None:
-        """Record a finished sweep."""
+        """Record a sweep that has ended."""
         if rows:
             text = f"{many(rows, 'expired row')} deleted from table {table!r}"
             self._tell(Event("sweep", text, {"table": table, "deleted": rows}))

@@ -35,7 +35,23 @@ class _View(Protocol):
 
     async def get(self, key: bytes, /) -> bytes | None: ...
 
+    def scan(self, start: bytes, end: bytes, /) -> AsyncIterable[tuple[bytes, bytes]]: ...
+
     def scan_prefix(self, prefix: bytes, /) -> AsyncIterable[tuple[bytes, bytes]]: ...
+
+
+async def unfinished_run(view: _View, ranges: Sequence[tuple[bytes, bytes]]) -> str:
+    """Name the unfinished restore or copy that writes to any of some ranges, or return "". Raises StorageError."""
+    found = ""
+    async for key, value in view.scan(RESERVED_PREFIX, RECORD_PREFIX):
+        try:
+            marker = json.loads(value)
+            spans = [(span["start"], span["end"]) for span in marker["spans"] if span["kind"] == "txn"]
+            if _overlap(spans, ranges):
+                found = f"an unfinished {marker['operation']} from {marker['source']}"
+        except (ValueError, TypeError, KeyError):
+            raise StorageError(f"the reserved key {format_key(key)} is no marker: delete that key") from None
+    return found
 
 
 async def last_restore(view: _View, ranges: Sequence[tuple[bytes, bytes]]) -> int:
@@ -60,11 +76,14 @@ async def _records(view: _View, ranges: Sequence[tuple[bytes, bytes]]) -> dict[b
     async for key, value in view.scan_prefix(RECORD_PREFIX):
         try:
             record = json.loads(value)
-            written = [(base64.b64decode(low), base64.b64decode(high)) for low, high in record["written"]]
-            if any(
-                (not end or low < end) and (not high or start < high) for low, high in written for start, end in ranges
-            ):
+            if _overlap(record["written"], ranges):
                 found[RESERVED_PREFIX + key.removeprefix(RECORD_PREFIX)] = int(record["ts"])
         except (ValueError, TypeError, KeyError):
             raise StorageError(f"the reserved key {format_key(key)} is no record of a restore: delete it") from None
     return found
+
+
+def _overlap(encoded: Iterable[tuple[str, str]], ranges: Sequence[tuple[bytes, bytes]]) -> bool:
+    """Return whether ranges in Base64 have a key in common with others."""
+    written = [(base64.b64decode(low), base64.b64decode(high)) for low, high in encoded]
+    return any((not end or low < end) and (not high or start < high) for low, high in written for start, end in ranges)

@@ -1,0 +1,89 @@
+"""Keeps a sweep from deleting live rows, and from writing into a restore.
+
+A declaration may be older than the applied release, so the stored description says whether rows expire. A restore or a
+copy fails if another program writes to its range. Both can change while a sweep runs, so each transaction checks them.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable
+from typing import Any, TypeVar, TypeVarTuple
+
+from pytikv.client.txn.for_tables.access import Reader, backend_of, snapshot_at
+from pytikv.client.txn.reads.restores import unfinished_run
+from pytikv.client.txn.transaction import AsyncTransaction
+from pytikv.errors import StorageError
+from pytikv.model.catalog.row import CatalogRow
+from pytikv.model.description.differences import has_same_expiry
+from pytikv.model.description.stored_form import decode
+from pytikv.model.errors import SchemaError
+from pytikv.model.rows.by_key import Rows
+from pytikv.model.storage.layout import Range
+
+T = TypeVar("T")
+Ts = TypeVarTuple("Ts")
+
+
+class SweepRefused(SchemaError):
+    """A sweep has not begun or has stopped, because of `reason`. Its earlier deletions stay."""
+
+    reason = ""
+
+
+class SweepGuard:
+    """The checks of the sweeps of one declared table.
+
+    `allows_new`: a declaration that the store has never described may have another expiry, as before its `apply`.
+    """
+
+    def __init__(self, rows: Rows[Any], *, allows_new: bool = False) -> None:
+        self._rows = rows
+        self._allows_new = allows_new
+        self._place = rows.schema.place
+        self._accepted: bytes | None = None
+        """The last stored description that passed the check."""
+
+    async def ranges(self, reader: Reader) -> list[Range]:
+        """Return the ranges that a sweep may write to. It also maintains the indexes of other releases."""
+        row = CatalogRow.decode(await reader.get(self._place.catalog_key))
+        return self._place.ranges({*self._rows.schema.indexes, *row.index_states})
+
+    async def other_expiry(self, reader: Reader) -> str:
+        """Say how the stored description differs from the declaration in its expiry. Return "" if it does not."""
+        value = await reader.get(self._place.description_key)
+        if value is None or value == self._accepted:
+            return ""
+        stored, own = decode(value, self._place), self._rows.catalog.comparisons
+        is_new = own.digest not in stored.earlier
+        if (is_new and self._allows_new) or has_same_expiry(stored.description, own.declared):
+            self._accepted = value
+            return ""
+        theirs, ours = stored.description.expires, own.declared.expires
+        return f"the stored description has expires={theirs!r}, and the declaration has expires={ours!r}"
+
+    async def check(self, reader: Reader) -> None:
+        """Raise SweepRefused unless the table may be swept."""
+        try:
+            run = await unfinished_run(reader, await self.ranges(reader))
+            difference = await self.other_expiry(reader)
+        except (SchemaError, StorageError) as error:
+            raise self._refusal(str(error), "run pytikv doctor") from None
+        if run:
+            raise self._refusal(f"the store has {run}", "finish that first")
+        if difference:
+            raise self._refusal(difference, "sweep with the newest release, after pytikv table apply")
+
+    async def run(self, work: Callable[[AsyncTransaction, *Ts], Awaitable[T]], txn: AsyncTransaction, *args: *Ts) -> T:
+        """Do the work of a transaction between two checks."""
+        # On a half-restored table, the work itself could fail or store a description.
+        await self.check(txn)
+        result = await work(txn, *args)
+        # `apply` and the restore of a table write this key, so they conflict with a commit after the second check.
+        await txn.lock_keys([self._place.description_key])
+        await self.check(snapshot_at(backend_of(txn), None))
+        return result
+
+    def _refusal(self, reason: str, advice: str) -> SweepRefused:
+        error = SweepRefused(f"table {self._place.name!r} should not be swept, because {reason}: {advice}")
+        error.reason = reason
+        return error

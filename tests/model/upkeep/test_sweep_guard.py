@@ -1,0 +1,119 @@
+"""A guarded sweep writes only while the stored description has its expiry, and no restore writes to its table."""
+
+import dataclasses
+import logging
+
+import msgspec
+import pytest
+
+import pytikv
+from pytikv.backup import Unfinished
+from pytikv.backup.spans import Span
+from pytikv.client.txn.for_tables.access import backend_of
+from pytikv.client.txn.reads.restores import RECORD_PREFIX, encode_record
+from pytikv.model import SchemaError, apply
+from pytikv.model.catalog.descriptions import save_description
+from pytikv.model.storage.dispatch import in_client
+from pytikv.model.storage.walk import Pace
+from pytikv.model.upkeep.sweep import Sweep, Unattended
+from tests.support.direct_writes import write_pairs
+from tests.support.expiry import Clock, Login, at, logins, stored_ids
+
+__all__ = ["at"]
+
+
+def sweep(db, table, state, pause=None):
+    def run(core):
+        job = Sweep(core, table.rows, Pace(2), None, state)
+        job.pause = pause
+        return job.run()
+
+    return in_client(db, run)
+
+
+def mark(start):
+    marker = Unfinished("restore", "folder", [Span("txn", start, start + b"\0")], "id")
+    return lambda core: core.run(lambda txn: txn.put(marker.key, msgspec.json.encode(marker)))
+
+
+def describe(table):
+    return lambda core: save_description(backend_of(core), table.rows.catalog.comparisons.declared)
+
+
+CHANGES = {
+    "expiry removed": lambda table, options: describe(logins(expires=None, **options)),
+    "a row restored": lambda table, options: mark(table.rows.new_row(Login(3)).row_key),
+    "entries restored": lambda table, options: mark(table.schema.place.index_head(table.schema.expiry_index)),
+    "position restored": lambda table, options: mark(table.rows.layout.sweep_key(table.schema.expiry_index)),
+}
+
+
+@pytest.mark.parametrize("options", [{}, {"keys": "text"}], ids=str)
+@pytest.mark.parametrize("change", CHANGES)
+@pytest.mark.parametrize("left", [4, 2, 0])
+def test_a_sweep_writes_nothing_after_a_change(db, at, options, change, left):
+    table, seen = logins(**options), []
+    table.put_many(db, [Login(key, None, at(20)) for key in range(4)])
+    at.now = 30
+    steps = iter([2, 0])
+
+    async def make_change(core):
+        await CHANGES[change](table, options)(core)
+        seen.extend([pair async for pair in (await core.snapshot()).scan()])
+
+    async def pause():
+        if next(steps) == left:
+            await make_change(db._core)
+
+    if left == 4:
+        in_client(db, make_change)
+    with pytest.raises(SchemaError, match="should not be swept"):
+        sweep(db, table, Unattended(), pause)
+    assert (len(stored_ids(db, table)), list(db.snapshot().scan())) == (left, seen)
+
+
+def test_neither_a_restore_of_other_keys_nor_a_renamed_field_stops_a_sweep(db, at):
+    table = logins(unique=[], index=[pytikv.model.Index("until", name="time")])
+    table.put(db, Login(1, None, at(-1)))
+    renamed = dataclasses.make_dataclass("Login", [("id", int), ("end", Login.__annotations__["until"], None)])
+    renamed.__module__ = Login.__module__
+    index = pytikv.model.Index("end", name="time")
+    in_client(db, describe(logins(cls=renamed, unique=[], index=[index], expires="end", renamed={"until": "end"})))
+    in_client(db, mark(b"other"))
+    assert sweep(db, table, Unattended()).changed == 1
+
+
+@pytest.mark.parametrize("strict", [True, False])
+def test_only_a_strict_client_refuses_the_sweep_of_an_earlier_release(strict, caplog):
+    with pytikv.TransactionClient.connect("embedded://:memory:", strict=strict) as db:
+        table = logins()
+        table.put(db, Login(1, None, Clock(db)(-1)))
+        in_client(db, describe(logins(expires=None)))
+        if strict:
+            with pytest.raises(SchemaError, match="expires=None"):
+                table.sweep(db)
+        else:
+            with caplog.at_level(logging.WARNING, "pytikv"):
+                table.sweep(db)
+        assert (stored_ids(db, table), "should not be swept" in caplog.text) == ([1] * strict, not strict)
+
+
+def test_a_strict_client_sweeps_with_a_new_expiry_that_is_not_applied_yet():
+    with pytikv.TransactionClient.connect("embedded://:memory:", strict=True) as db:
+        older = logins(expires=None, index=["until"])
+        apply(db, [older])
+        older.put(db, Login(1, None, Clock(db)(-1)))
+        assert logins(index=["until"]).sweep(db).changed == 1
+
+
+def test_an_idle_sweep_remembers_its_position_until_a_restore(db, at):
+    table, state = logins(unique=[]), Unattended()
+    row = table.rows.new_row(table.put(db, Login(1, None, at(20))))
+    # The entry of an unreadable row stays, so it shows where a sweep looks.
+    write_pairs(db, {row.row_key: b"\xff"})
+    before = list(db.snapshot().scan())
+    at.now = 30
+    assert [sweep(db, table, state).rows for _ in range(2)] == [1, 0]
+    assert list(db.snapshot().scan()) == before
+    write_pairs(db, {RECORD_PREFIX + b"0": encode_record("restore", [(b"", b"")], db.current_timestamp())})
+    assert sweep(db, table, state).rows == 1
