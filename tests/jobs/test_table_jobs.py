@@ -216,6 +216,42 @@ def test_a_name_belongs_to_one_query_until_its_job_ends(filled):
     assert stored_jobs(filled) == []
 
 
+def test_a_name_belongs_to_the_functions_among_its_conditions_and_to_its_rows(filled):
+    def below(end):
+        return table.select(lambda order: order.id < end).allow_scan()
+
+    table = orders()
+    interrupted(functools.partial(below(ROWS).backfill, filled, raise_by_one, name="raise"), 30)
+    with pytest.raises(InvalidArgument, match="job 'raise' is unfinished"):
+        below(5).backfill(filled, raise_by_one, name="raise")
+    table.truncate(filled)
+    table.put_many(filled, some_orders())
+    assert below(ROWS + 1).backfill(filled, raise_by_one, name="raise").changed == ROWS
+
+
+def test_an_error_in_the_last_report_does_not_let_a_named_job_start_again(filled):
+    def fail_at_the_end(progress):
+        if progress.position is None:
+            raise InterruptedError
+
+    query = orders().select().allow_scan()
+    with pytest.raises(InterruptedError):
+        query.backfill(filled, raise_by_one, name="raise", on_progress=fail_at_the_end)
+    assert query.backfill(filled, raise_by_one, name="raise").changed == 0
+    assert stored_jobs(filled) == []
+
+
+def test_a_worker_with_another_release_of_the_class_is_refused(served, monkeypatch):
+    class WithOlderClass(Inline):
+        def submit(self, function, /, *args):
+            older = dataclasses.make_dataclass("Order", [("id", int), ("customer", int)])
+            monkeypatch.setattr("tests.jobs.orders.Order", older)
+            return super().submit(function, *args)
+
+    with pytest.raises(InvalidArgument, match="a worker has other fields or types for table"):
+        orders().check(served, executor=WithOlderClass())
+
+
 @pytest.mark.parametrize("name", [None, "raise"])
 @pytest.mark.parametrize("executor", [None, Inline()], ids=["caller", "pickled"])
 def test_a_row_with_several_entries_is_changed_once_and_one_without_any_is_not(served, name, executor):

@@ -9,12 +9,14 @@ from __future__ import annotations
 
 import contextlib
 import contextvars
+import functools
+import io
 import os
 import pickle
 import threading
 import traceback
 import uuid
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from concurrent.futures import Executor, ProcessPoolExecutor
 from typing import Any, Final, Generic, TypeVar
 
@@ -51,7 +53,7 @@ Parcel = Sealed[tuple[str, bytes]]
 def pack(executor: Executor, clients: Sequence[Any], work: object) -> Parcel:
     """Return the parcel for the workers of an executor. Raises InvalidArgument for what cannot reach them."""
     addresses = [address_of(client) for client in clients]
-    dumps = _pickler(executor)
+    dumps = functools.partial(_dumps, _pickler(executor))
     try:
         dumps(addresses)
     except Exception as error:
@@ -60,7 +62,7 @@ def pack(executor: Executor, clients: Sequence[Any], work: object) -> Parcel:
             "interceptors at the top level of a module"
         ) from error
     try:
-        return Sealed((uuid.uuid4().hex, dumps((addresses, work))))
+        return Sealed((uuid.uuid4().hex, dumps((addresses, work, _declarations_in(executor, work)))))
     except Exception as error:
         raise InvalidArgument(
             f"the job cannot be sent to the workers ({error}): define its functions and classes at the top level of a "
@@ -68,15 +70,45 @@ def pack(executor: Executor, clients: Sequence[Any], work: object) -> Parcel:
         ) from error
 
 
-def _pickler(executor: Executor) -> Callable[[Any], bytes]:
+def _pickler(executor: Executor) -> Any:
+    """Return the class that pickles the tasks of an executor."""
     if not isinstance(executor, ProcessPoolExecutor):
         # Dask and its like bring cloudpickle, which also sends the functions and classes of a script.
         with contextlib.suppress(ImportError):
             import cloudpickle  # type: ignore[import-untyped,import-not-found,unused-ignore]  # it is optional
 
-            dumps: Callable[[Any], bytes] = cloudpickle.dumps
-            return dumps
-    return pickle.dumps
+            return cloudpickle.Pickler
+    return pickle.Pickler
+
+
+def _dumps(pickler: Any, value: object) -> bytes:
+    file = io.BytesIO()
+    pickler(file).dump(value)
+    return file.getvalue()
+
+
+def _declarations_in(executor: Executor, work: object) -> list[tuple[Any, tuple[str, str]]]:
+    """Return each object of a work that has `_declaration_for_workers`, with its result: a name and a digest.
+
+    A pickle has only the names of classes, and a worker may have imported another release of them.
+    """
+    found: dict[int, Any] = {}
+
+    def note(_: object, value: object) -> None:
+        if hasattr(type(value), "_declaration_for_workers"):
+            found[id(value)] = value
+
+    _dumps(type("Noting", (_pickler(executor),), {"persistent_id": note}), work)
+    return [(value, value._declaration_for_workers()) for value in found.values()]
+
+
+def _require_same(declarations: Sequence[tuple[Any, tuple[str, str]]]) -> None:
+    for value, (name, digest) in declarations:
+        if value._declaration_for_workers() != (name, digest):
+            raise InvalidArgument(
+                f"a worker has other fields or types for {name} than the caller: start the workers again with the "
+                "caller's release"
+            )
 
 
 class _Unpacked:
@@ -84,7 +116,7 @@ class _Unpacked:
 
     def __init__(self, pickled: bytes) -> None:
         try:
-            addresses, self.work = pickle.loads(pickled)
+            addresses, self.work, declarations = pickle.loads(pickled)
         except TikvError as error:
             error.add_note("This error is from a worker of the executor, which must reach the files of the job.")
             raise
@@ -93,6 +125,7 @@ class _Unpacked:
                 f"a worker cannot load the job ({type(error).__name__}: {error}): it needs the same modules as the "
                 "caller, and the same version of pytikv"
             ) from error
+        _require_same(declarations)
         with contextlib.ExitStack() as stack:
             self.clients = [stack.enter_context(_connect(address)) for address in addresses]
             if isinstance(self.work, contextlib.AbstractContextManager):

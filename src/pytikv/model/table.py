@@ -195,6 +195,11 @@ class Table(EarlierQueries[R], TableUpdates[R], TableUpkeep[R], TakesFields):
         state["_options"] = {name: value for name, value in self._options.items() if value not in (None, {})}
         return state
 
+    def _declaration_for_workers(self) -> tuple[str, str]:
+        from pytikv.model.description.facts import fields_digest
+
+        return f"table {self.name!r}", fields_digest(self.rows.catalog.comparisons.declared)
+
     def __setstate__(self, state: dict[str, Any]) -> None:
         vars(self).update(state)
         Table.__init__(self, cls=self.cls, version=self.version, **self._options)

@@ -97,6 +97,17 @@ def stored(db):
 # --- loads ------------------------------------------------------------------------------------------------------------
 
 
+def test_a_load_starts_again_if_its_earlier_rows_were_deleted(db, tmp_path):
+    source = save(tmp_path, "jsonl")
+    with OneByOne() as pool:
+        with pytest.raises(Stop):
+            load(db, items, source, executor=pool, on_progress=stop_at(40))
+        items.select().allow_scan().delete_in_steps(db)
+        report = load(db, items, source, executor=pool)
+    assert (report.rows, report.skipped, report.is_complete) == (90, 0, True)
+    assert (stored(db), stored_jobs(db)) == (ITEMS, [])
+
+
 @pytest.mark.parametrize("format", FORMATS)
 @pytest.mark.parametrize("is_file", [False, True])
 def test_workers_load_every_row_once(new_place, pool, tmp_path, format, is_file):

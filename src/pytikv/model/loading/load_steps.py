@@ -13,7 +13,7 @@ import itertools
 from collections.abc import Callable, Iterable, Iterator
 from typing import Any, Final, NamedTuple
 
-from pytikv.client.txn.for_tables.access import backend_of, run_own
+from pytikv.client.txn.for_tables.access import backend_of, run_own, snapshot_at
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import CommitUndetermined, InvalidArgument
 from pytikv.jobs.engine import TURN_S
@@ -44,6 +44,8 @@ class Step(NamedTuple):
     report: LoadReport | None = None
     advice: tuple[int, str] | None = None
     kept_times: int = 0
+    missing: int = 0
+    """The recalled rows that the table does not have."""
 
 
 class _NotedKeys(Duplicates):
@@ -143,9 +145,19 @@ class LoadSteps:
                 # The earlier run has reported the rows that do not fit.
                 if not isinstance(row, BadRow):
                     with contextlib.suppress(InvalidArgument):
-                        keys.append(layout.unsharded_key(layout.encoded_key(layout.key_of(row[1]))))
+                        keys.append(layout.encoded_key(layout.key_of(row[1])))
         part = turn.part.moved(None, is_done=rows.is_last, rows=rows.rows)
-        turn.advance(part, rows.rows, Step(part.notes["number"], pack_keys(keys)))
+        missing = await _count_missing(turn, layout.row_keys(keys)) if part.notes["checks"] else 0
+        packed = pack_keys([layout.unsharded_key(key) for key in keys])
+        turn.advance(part, rows.rows, Step(part.notes["number"], packed, missing=missing))
+
+
+async def _count_missing(turn: Turn, row_keys: list[bytes]) -> int:
+    missing = 0
+    for at in range(0, len(row_keys), _ROWS_PER_LOOK):
+        some = set(row_keys[at : at + _ROWS_PER_LOOK])
+        missing += len(some) - len(await snapshot_at(backend_of(turn.db), None).batch_get(some))
+    return missing
 
 
 async def _store(turn: Turn, slot: Slot, part: Part) -> None:

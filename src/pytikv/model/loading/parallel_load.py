@@ -1,7 +1,7 @@
 """The caller's side of a load with workers: it runs the job, sums up the reports of the steps, and compares their keys.
 
 The positions are in the progress file, or without one in the store. A stored job is continued only by a call with the
-same arguments and unchanged files, because nobody has asked for it.
+same arguments and unchanged files, and only if its rows are still there, because nobody has asked for it.
 """
 
 from __future__ import annotations
@@ -72,6 +72,7 @@ class ParallelLoad:
         self._keys = SharedKeys()
         self._has_stopped = False
         self._has_shared_key = False
+        self._missing = 0
         self._began_s = backend_of(self._db).rt.now()
 
     async def run(self) -> LoadReport:
@@ -85,6 +86,8 @@ class ParallelLoad:
         try:
             with contextlib.closing(self._keys), contextlib.suppress(_Stop):
                 await self._prepare(steps, earlier)
+                if self._missing > totals(earlier)["bad"]:
+                    return await self._start_again()
                 await self._write(job)
                 self._report.is_complete = True
         except TikvError as error:
@@ -94,6 +97,11 @@ class ParallelLoad:
         if self._has_shared_key:
             await self._forget()
         return self._end_report()
+
+    async def _start_again(self) -> LoadReport:
+        self._load.note("rows of that job were deleted since, so all files are loaded again")
+        await self._forget()
+        return await dataclasses.replace(self).run()
 
     async def _ledger(self) -> Ledger:
         if self._progress is not None:
@@ -129,9 +137,11 @@ class ParallelLoad:
     async def _recall(self, steps: LoadSteps, earlier: list[Part]) -> None:
         """Read the keys of the rows that earlier runs have written, because later rows may repeat them."""
 
+        checks = self._progress is None
+
         async def plan() -> list[Part]:
             return [
-                Part(at, name=part.name, size=part.size, notes={**part.notes, **_recalled(part)})
+                Part(at, name=part.name, size=part.size, notes={**part.notes, **_recalled(part), "checks": checks})
                 for at, part in enumerate(filter(rows_of, earlier))
             ]
 
@@ -156,6 +166,7 @@ class ParallelLoad:
     def _take(self, step: Step) -> None:
         """Add a step to the report. Raises _Stop."""
         report, ending = self._report, self._load.ending
+        self._missing += step.missing
         if step.report is not None:
             report.rows += step.report.rows
             report.errors += step.report.errors

@@ -81,9 +81,10 @@ def table_label(place: Place) -> str:
     return f"{place.prefix.hex()}/{place.name}" if place.prefix else place.name
 
 
-async def forget_loads(db: AsyncTransactionClient, place: Place) -> None:
-    """Let the unfinished loads into a table start again, because their rows are about to be deleted."""
-    await forget_jobs(db, lambda label: (label.kind, label.table) == ("load", table_label(place)))
+async def forget_changes(db: AsyncTransactionClient, place: Place) -> None:
+    """Let the unfinished loads and named jobs of a table start again, because its rows are about to be deleted."""
+    kinds = ("load", "backfill", "delete")
+    await forget_jobs(db, lambda label: label.kind in kinds and label.table == table_label(place))
 
 
 async def stored_ledger(
@@ -235,6 +236,10 @@ def _done_ranges(parts: Sequence[Part], repeated: Sequence[Part]) -> list[tuple[
     return ranges
 
 
+def _progress(tally: Tally, position: bytes | None) -> Progress:
+    return Progress(tally.counts["counted"], tally.counts["changed"], position)
+
+
 class Walk:
     """Passes over the pairs of some ranges at one pace. `read` replaces the scan of a step; `small`: see `Steps`."""
 
@@ -277,16 +282,18 @@ class Walk:
         async def end(parts: list[Part]) -> None:
             if finish is not None:
                 await finish(job, parts)
+            # After an error here, the next call must still find that all rows are done.
+            self._report(job.tally, None)
 
         work = _Stepping(self._db, self._pace, passes, self._read, self._small).work
         job = self._job(ledger, work, functools.partial(self._plan, passes, after), [one.spans for one in passes])
         job.extend, job.finish, job.on_progress = functools.partial(_with_later_passes, passes), end, report
         try:
-            await job.run()
+            parts = await job.run()
         finally:
             # The job and this function would form a reference cycle.
             job.finish = None
-        return self._report(job.tally, None)
+        return self._report(job.tally, None) if parts is None else _progress(job.tally, None)
 
     async def look(
         self,
@@ -326,7 +333,7 @@ class Walk:
         return parts if after is None else _with_later_passes(passes, parts)
 
     def _report(self, tally: Tally, position: bytes | None) -> Progress:
-        progress = Progress(tally.counts["counted"], tally.counts["changed"], position)
+        progress = _progress(tally, position)
         if self._on_progress is not None:
             self._on_progress(progress)
         return progress

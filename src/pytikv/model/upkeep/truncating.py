@@ -10,7 +10,7 @@ from pytikv.model.catalog import link_refusals
 from pytikv.model.catalog.links import CASCADE, Link
 from pytikv.model.errors import RowError
 from pytikv.model.references.declaration import nullable_fields
-from pytikv.model.storage.jobs import Walk, forget_loads
+from pytikv.model.storage.jobs import Walk, forget_changes
 from pytikv.model.storage.walk import Found, Progress
 from pytikv.model.upkeep.referred import links_in_use
 from pytikv.model.upkeep.table_job import TableJob
@@ -27,7 +27,7 @@ class Truncation(TableJob):
                 raise link_refusals.parent_in_use(link, "truncated")
         for link in filter(self._nullable, links):
             await self._clear(link)
-        await forget_loads(self._db, self._schema.place)
+        await forget_changes(self._db, self._schema.place)
 
         async def step(txn: AsyncTransaction, found: Sequence[Found], position: bytes | None) -> int:
             return await self._rows.writer.delete_at(txn, [row_key for row_key, _ in found])
