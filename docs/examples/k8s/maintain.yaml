@@ -21,7 +21,7 @@ spec:
         - name: maintain
           image: registry.example.com/orders-app:1
           securityContext: {allowPrivilegeEscalation: false, capabilities: {drop: [ALL]}}
-          command: [pytikv, maintain, --tables, shop.tables, --backups, "s3://backups/shop/nightly", --metrics, "0.0.0.0:9464"]
+          command: [pytikv, maintain, --tables, shop.tables, --backups, "s3://backups/shop", --metrics, "0.0.0.0:9464"]
           env:
             - {name: PYTIKV_URL, value: "tikv://orders-pd.shop:2379"}
           envFrom:
