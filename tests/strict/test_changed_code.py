@@ -259,6 +259,53 @@ def test_code_may_fill_a_new_field_but_not_change_the_default_of_an_old_one(db, 
         release("self.tier = 'trial'", field="tier: str = 'free'").get(db, 1)
 
 
+@pytest.mark.parametrize(
+    "value", ["uuid.uuid4().hex", "str(next(numbers))", "datetime.date.today().isoformat()", "str(int(time.time()))"]
+)
+def test_code_must_not_fill_a_new_field_with_a_value_that_differs_between_reads(db, release, value):
+    filled(db, release("pass"))
+    helpers = "import datetime, itertools, time, uuid\nnumbers = itertools.count()"
+    new = release(f"self.token = self.token or {value}", field="token: str = ''", helpers=helpers)
+    assert new.put(db, new.cls(3)) == new.get(db, 3)
+    with pytest.raises(RowError, match="the row 1 has '' in token"):
+        new.get(db, 1)
+    with pytest.raises(SchemaError, match="the row 1 has '' in token"):
+        apply(db, [new])
+
+    accept(db, [new], ["t"])
+    apply(db, [new])
+    new.migrate(db)
+    assert new.get(db, 1).token == release("pass", field="token: str = ''").get(db, 1).token != ""
+
+
+@pytest.mark.parametrize("options", [*OPTIONS, "updated='at'"])
+def test_accepted_code_may_go_when_a_migration_has_stored_its_values(db, release, options):
+    def with_hook(body, more=""):
+        fields = f"at: datetime.datetime | None = None; {more}"
+        return release(body, helpers="import datetime", field=fields, options=options)
+
+    first, hooked, later = filled(db, with_hook("pass")), with_hook(LOWER), with_hook("assert self.id", "z: int = 0")
+    written = first.get(db, 1).at
+    accept(db, [hooked], ["t"])
+    apply(db, [hooked])
+    assert_refused(db, later, "t", "no longer has the accepted code for name")
+    assert first.get(db, 1).name == "Ann"
+
+    assert hooked.migrate(db).changed == 1
+    assert (later.get(db, 1).name, later.get(db, 1).at) == ("ann", written)
+    assert hooked.migrate(db).changed == 0
+
+
+def test_a_migration_does_not_store_values_that_the_code_would_change_again(db):
+    running(db, model(), n=1)
+    accept(db, [doubling := model(lambda value: value * 2)], ["t.n"])
+    apply(db, [doubling])
+    assert doubling.migrate(db).changed == 0
+    assert doubling.get(db, 1).n == 2
+    assert_refused(db, table(pydantic.create_model("Row", id=int, n=(int, 0), z=(int, 0))), "t.n", "accepted code")
+    assert table().get(db, 1).id == 1
+
+
 def test_a_changed_factory_stops_only_the_rows_that_lack_its_field(db, release):
     def with_factory(call):
         return release("pass", field=f"pid: int = dataclasses.field(default_factory=lambda: os.{call}())")
@@ -289,6 +336,25 @@ def test_a_changed_factory_stops_only_the_rows_that_lack_its_field(db, release):
 def test_a_hook_that_may_compute_entries_needs_a_review(db, release, before, after, options):
     filled(db, release(before, options=options))
     assert_refused(db, release(after, options=options), "t", "__post_init__")
+
+
+@pytest.mark.parametrize("own", [{}, {"seen": (int, 0), "a": (bytes, b""), "b": (bytes, b"")}])
+def test_a_script_without_the_hook_is_refused_only_the_writes_that_could_change_entries(db, release, own):
+    service = filled(db, release("self.name = str(self.age)", field="seen: int = 0", options="index=['name']"))
+    assert table(**{"seen": (int, 0), **own}).update(db, 1, seen=1).seen == 1
+
+    script = table(age=(int, 0), **own)
+    for _ in range(2):
+        assert script.get(db, 1).age == 0
+        with pytest.raises(SchemaError, match=r"__post_init__.*accept t --tables"):
+            script.update(db, 1, age=5)
+        restart(db)
+    with pytest.raises(SchemaError, match="__post_init__"):
+        apply(db, [script])
+    assert service.check(db).problems == []
+    script.get(db, 1)
+    accept(db, [script], ["t"])
+    assert script.delete(db, 1)
 
 
 def model(validator=None, serializer=None, **options):
@@ -423,6 +489,20 @@ def test_a_review_does_not_cover_a_change_that_appears_after_it(db):
 
 # --- pytikv 0.3.0 -----------------------------------------------------------------------------------------------------
 
+
+def test_a_release_in_doubt_is_stored_as_not_run_and_still_known_for_a_rollback(db, release):
+    filled(db, release(STRIP))
+    doubted = release(SPLIT, field="tier: str = 'free'")
+    doubted.put(db, doubted.cls(3))
+    stored = json.loads(db.snapshot().get(doubted.schema.place.description_key))
+    assert [one["use"] for one in stored["releases"]["known"]] == ["writes", ""]
+
+    accept(db, [newer := release(SPLIT, field="tier: str = 'trial'")], ["t.tier"])
+    apply(db, [newer])
+    restart(db)
+    assert doubted.get(db, 3).tier == "free"
+
+
 EARLIER = """
 import sys, pytikv, pytikv.model
 with pytikv.TransactionClient.connect(sys.argv[1], strict=True) as db:
@@ -455,3 +535,6 @@ def test_version_0_3_shares_its_reviews_with_this_one(tmp_path, release, compare
     with_0_3(upper, "put")
     with pytikv.TransactionClient.connect(url, strict=True) as client, pytest.raises(RowError, match="read as 'ann'"):
         doubted.get(client, 1)
+    # That version compares no reads, so it must not take code that has run in doubt for reviewed.
+    with pytest.raises(subprocess.CalledProcessError):
+        with_0_3("self.name = self.name.swapcase().lower()", "put")

@@ -354,7 +354,8 @@ def test_a_write_that_would_stop_others_needs_a_release_that_is_applied_or_accep
     assert script.get(db, 1) == script.cls(1)
     assert refused(db, script) == [subject]
     for _ in range(2):
-        with pytest.raises(SchemaError, match=f"nothing was written.*accept t.{subject}"):
+        effect = "takes the index out of use for all programs" if options else "adds rows that these programs cannot"
+        with pytest.raises(SchemaError, match=f"nothing was written.*{effect}.*accept t.{subject}"):
             script.put(db, script.cls(2))
     assert service.select().all(db) == [service.cls(1, "ann")]
     assert service.check(db).problems == []

@@ -26,10 +26,26 @@ def stamped_names(cls: type) -> set[str]:
     return {*_of_hooks(cls), *_of_field_validators(cls)}
 
 
-def _of_hooks(cls: Any) -> Iterator[str]:
+def timed_names(cls: type) -> set[str]:
+    """Return the attributes that a hook of a class may set from the present time, also under a condition."""
+    found = set()
+    for function, node in _hooks(cls):
+        for statement in (one for one in ast.walk(node) if isinstance(one, ast.stmt)):
+            name, value = _assignment(statement, function.__code__.co_varnames[0])
+            parts = [one for one in ast.walk(value) if isinstance(one, ast.expr)] if value else []
+            if any(_is_time(one, function) for one in parts):
+                found.add(name)
+    return found
+
+
+def _hooks(cls: Any) -> Iterator[tuple[types.FunctionType, ast.FunctionDef]]:
     hooks = [getattr(cls, "model_post_init" if is_model(cls) else "__post_init__", None)]
     hooks += [one.func for one in _validators(cls, "model_validators") if one.info.mode == "after"]
-    for function, node in filter(None, map(_source_of, hooks)):
+    return filter(None, map(_source_of, hooks))
+
+
+def _of_hooks(cls: Any) -> Iterator[str]:
+    for function, node in _hooks(cls):
         record = function.__code__.co_varnames[0]
         for statement in _unconditional(node):
             name, value = _assignment(statement, record)

@@ -10,17 +10,26 @@ from __future__ import annotations
 import contextlib
 import functools
 from collections.abc import Callable, Collection
-from typing import NamedTuple
+from typing import Final, NamedTuple
 
 from pytikv.client.txn.backend.interface import TxnBackend
 from pytikv.client.txn.for_tables.access import snapshot_at
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import TikvError
 from pytikv.introspection.functions import reads_clock
-from pytikv.introspection.stamps import stamped_names
+from pytikv.introspection.stamps import stamped_names, timed_names
 from pytikv.model.catalog.comparisons import Comparisons
 from pytikv.model.catalog.descriptions import read_stored, run_repeatable
-from pytikv.model.catalog.doubts import Code, Doubt, Past, judge, spares_indexes
+from pytikv.model.catalog.doubts import (
+    Code,
+    Doubt,
+    Past,
+    dropped_code,
+    hook_owners,
+    judge,
+    spares_indexes,
+    spares_queries,
+)
 from pytikv.model.catalog.duties import Declaration
 from pytikv.model.catalog.followed import Followed, refuse_followed
 from pytikv.model.catalog.ignored_rules import IgnoredRules
@@ -42,6 +51,8 @@ from pytikv.types import MAX_TIMESTAMP
 
 _Edit = Callable[[Releases, Stored, CatalogRow], Releases]
 """Returns the new releases. It may also change the catalog row."""
+_ONLY_READS: Final = "only reads"
+"""The use of a declaration whose writes wait for a review."""
 
 
 class Review(NamedTuple):
@@ -57,6 +68,8 @@ class Review(NamedTuple):
     doubt: Doubt | None = None
     harms: tuple[Difference, ...] = ()
     """Those of the `changes` that refuse only the writes which would stop other programs; see `sharing`."""
+    of_writers: tuple[Difference, ...] = ()
+    """Those of the `changes` that refuse all writes and no read."""
 
     @property
     def refused(self) -> list[Difference]:
@@ -111,7 +124,9 @@ class Admission:
     @functools.cached_property
     def code(self) -> Code | None:
         """The digests of the code that a read runs, if it runs any."""
-        return Code.of(self._comparisons.declared, self._declaration.cls)
+        cls = self._declaration.cls
+        timed = frozenset(name for view in filter(None, map(view_of, reachable(cls))) for name in timed_names(view.cls))
+        return Code.of(self._comparisons.declared, cls, timed)
 
     @functools.cached_property
     def _name(self) -> str:
@@ -159,13 +174,16 @@ class Admission:
 
     async def _admit(self, backend: TxnBackend) -> None:
         review = await self.review(backend)
-        self.refuse(review, strict=backend.config.strict)
+        of_readers = tuple(one for one in review.changes if one not in review.of_writers)
+        self.refuse(review._replace(changes=of_readers), strict=backend.config.strict)
         self._keep(backend, review.doubt, None)
-        if review.is_new:
+        use = _ONLY_READS if any(map(review.waits_for, review.of_writers)) else READS
+        # A release whose use is noted is never refused again, not even a write.
+        if review.is_new and use == READS:
             # The note only matters after later changes, so it must not stop a program that cannot write.
             with contextlib.suppress(TikvError):
                 await self._note_use(backend, READS)
-        Leases.of(backend, self._key).admitted.setdefault(self._name, READS)
+        Leases.of(backend, self._key).admitted.setdefault(self._name, use)
 
     def refuse(self, review: Review, *, strict: bool) -> None:
         """Raise SchemaError for a strict client if the declaration has upgrades, unreviewed changes or a clock."""
@@ -200,6 +218,9 @@ class Admission:
             # Only now may another thread skip this, or it could write without `KeptFields`.
             self._is_prepared = True
         leases, digest = Leases.of(backend, self._key), self._name
+        if leases.admitted.get(digest) == _ONLY_READS:
+            self.refuse(await self.review(backend), strict=True)
+            leases.admitted[digest] = READS
         if not is_upkeep and leases.admitted.get(digest) != WRITES:
             with contextlib.suppress(Followed):
                 await share(backend, (self._key, digest, WRITES), lambda: self._note_use(backend, WRITES))
@@ -229,8 +250,13 @@ class Admission:
             return review._replace(changes=harms, harms=harms)
         # An empty table is no exception: a queue is often empty, while the release before goes on writing it.
         changes = self._changes(releases, stored, row)
-        if spares_indexes(self.code, declared, past):
-            changes = [one for one in changes if one.change is not Change.READING_CHANGED]
+        hooks = tuple(one for one in changes if one.change is Change.READING_CHANGED)
+        owners = hook_owners(declared, past, stored.description)
+        if all(spares_indexes(self.code, declared, one) for one in owners):
+            changes = [one for one in changes if one not in hooks]
+        elif all(spares_queries(self.code, declared, one) for one in owners):
+            review = review._replace(of_writers=hooks)
+        changes += dropped_code(self.code, declared, past, [one for one in changes if one not in review.of_writers])
         return review._replace(changes=(*changes, *harms), harms=harms, is_new=not releases.has_entry(self._release))
 
     def _past(self, releases: Releases, stored: Stored, row: CatalogRow) -> Past:
@@ -242,7 +268,7 @@ class Admission:
         before = Verdict(stored.description, row.facts, self._comparisons.declared, has_unreviewed=False).before
         has_run = is_exact and releases.has_run(own, stored, row.memory)
         filled = row.facts.filled_places(stored.description, self._comparisons.declared)
-        return Past(marks, releases.accepted(own), before, has_run, filled)
+        return Past(marks, releases.accepted(own), before, has_run, filled, row.facts.unstored)
 
     def _changes(self, releases: Releases, stored: Stored, row: CatalogRow) -> list[Difference]:
         if releases.has_run(self._release, stored, row.memory):
@@ -274,18 +300,26 @@ class Admission:
         indexes = [abandoned_index(name, why) for name, why in lost.items() if row.index_states.get(name) == READY]
         return *needed_fields(services, row.facts, declared), *indexes
 
-    async def accept(self, backend: TxnBackend, names: Collection[str]) -> bool:
-        """Store that some steps were reviewed. Return False if the table has no description to store it in."""
-        return await self._edit(backend, lambda releases, *_: releases.after_accepting(self._release, names))
+    async def accept(self, backend: TxnBackend, names: Collection[str], recoded: Collection[str] = ()) -> bool:
+        """Store that some steps were reviewed. Return False if the table has no description to store it in.
+
+        `recoded` has the fields that the accepted code may read with other values than the rows store.
+        """
+
+        def edit(releases: Releases, stored: Stored, row: CatalogRow) -> Releases:
+            row.facts = row.facts.with_unstored(recoded)
+            return releases.after_accepting(self._release, names)
+
+        return await self._edit(backend, edit)
 
     async def _note_use(self, backend: TxnBackend, use: str) -> None:
         def edit(releases: Releases, stored: Stored, row: CatalogRow) -> Releases:
             facts = row.facts.with_earlier(stored)
             row.facts = facts.after_use(stored.description, self._comparisons.declared, use, is_first=True)
-            used = releases.after_use(self._release, use, row.memory)
             if self.code is None:
-                return used
-            mark, _ = judge(self.code, self._comparisons.declared, self._past(releases, stored, row))
+                return releases.after_use(self._release, use, row.memory)
+            mark, doubt = judge(self.code, self._comparisons.declared, self._past(releases, stored, row))
+            used = releases.after_use(self._release, use, row.memory, is_doubted=doubt is not None)
             return used.after_accepting(self._release, [mark, self.code.names])
 
         await self._edit(backend, edit)

@@ -25,6 +25,7 @@ from pytikv.model.description.read_code import (
     other_factory,
     reading_code,
     recoded_fields,
+    validated_fields,
 )
 from pytikv.model.description.reviews import is_accepted
 from pytikv.model.description.stored_form import checksum
@@ -32,6 +33,10 @@ from pytikv.model.description.value import Description
 
 _UNKNOWN: Final = Difference(
     Change.READING_CHANGED, "", "runs code that is not accepted, such as another helper, setting or version of Python"
+)
+_DROPPED: Final = (
+    "no longer has the accepted code for {}, so rows would come back with the values from before it: first run pytikv "
+    "table apply and migrate with the release that has the code"
 )
 _ANY_FIELD: Final = frozenset(
     {"vars", "fields", "asdict", "dir", "items", "keys", "model_fields", "model_fields_set", "model_dump"}
@@ -53,6 +58,8 @@ class Doubt(NamedTuple):
     """The places in which a row that lacks the field gets its default from other code."""
     has_same_validators: bool = False
     """Whether only the code of defaults is in doubt, so that stored values need no comparison."""
+    timed: Collection[str] = ()
+    """As in `Code`."""
 
     def steps_for(self, field: str) -> list[Difference]:
         """Return the steps whose code may have changed a field."""
@@ -69,9 +76,11 @@ class Code(NamedTuple):
     """Of the settings and other values that it reads."""
     named: frozenset[str]
     """The fields that the hooks of the table's class may set, as far as the names in their code tell."""
+    timed: frozenset[str]
+    """The names of the fields, at any depth, that a hook may set from the present time."""
 
     @staticmethod
-    def of(declared: Description, cls: type) -> Code | None:
+    def of(declared: Description, cls: type, timed: frozenset[str]) -> Code | None:
         """Return None if there is no such code."""
         if not (found := reading_code(declared)):
             return None
@@ -79,7 +88,8 @@ class Code(NamedTuple):
         words = set(re.findall(r"\w+", texts.get(cls, "")))
         named = declared.fields.keys() if words & _ANY_FIELD else declared.fields.keys() & words
         values = [parts.values for _, _, parts in found]
-        return Code(_source_digest(declared), _digest(sorted(texts.values())), _digest(values), frozenset(named))
+        helpers = _digest(sorted(texts.values()))
+        return Code(_source_digest(declared), helpers, _digest(values), frozenset(named), timed)
 
     @property
     def names(self) -> str:
@@ -115,6 +125,8 @@ class Past(NamedTuple):
     """Whether exactly this declaration has used the table, or was applied."""
     filled: Collection[tuple[str, str]]
     """The places in which every row stores the field."""
+    unstored: Collection[str]
+    """The fields that accepted code may read with other values than the rows store."""
 
 
 def judge(code: Code, declared: Description, past: Past) -> tuple[str, Doubt | None]:
@@ -123,7 +135,7 @@ def judge(code: Code, declared: Description, past: Past) -> tuple[str, Doubt | N
         if mark in past.marks:
             return mark, None
     if _is_trusted(code.source, past):
-        return code.doubted, Doubt([_UNKNOWN])
+        return code.doubted, Doubt([_UNKNOWN], timed=code.timed)
     matching = Matching(past.before, declared)
     factories = [one for one in matching.fields if has_other_factory(one) and _place(one) not in past.filled]
     has_same_validators = _has_same_validators(matching, past)
@@ -140,7 +152,8 @@ def judge(code: Code, declared: Description, past: Past) -> tuple[str, Doubt | N
     accepted_fields = {field_of(one.name) for one in steps} - {field_of(one.name) for one in waiting}
     defaults = set(map(_place, matching.fields if of_code else ()))
     recomputed = set(map(_place, factories))
-    return code.doubted, Doubt(waiting, accepted_fields, defaults, recomputed, has_same_validators and bool(factories))
+    is_of_defaults = has_same_validators and bool(factories)
+    return code.doubted, Doubt(waiting, accepted_fields, defaults, recomputed, is_of_defaults, code.timed)
 
 
 def _place(field: FieldMatch) -> tuple[str, str]:
@@ -152,12 +165,63 @@ def spares_indexes(code: Code | None, declared: Description, past: Past) -> bool
 
     No read can check what a hook does to index entries, because a query passes the rows that it misses.
     """
-    named = set(code.named if code else ())
-    if any(name == TOP for name, _, _ in reading_code(past.before)):
-        head = ["names", _source_digest(past.before)]
-        noted = [words[2:] for words in map(str.split, past.marks) if words[:2] == head]
-        named = named.union(*noted) if noted else set(past.before.fields)
+    named, before = set(code.named if code else ()), _named_before(past)
+    # A class that has none of the fields which a hook uses cannot change what the hook computes.
+    if not before.isdisjoint(old.name for old, _ in Matching(past.before, declared).top.pairs):
+        named |= before
     return named.isdisjoint(indexed_fields(past.before, declared))
+
+
+def hook_owners(declared: Description, past: Past, stored: Description) -> list[Past]:
+    """Return a past for each class whose hooks count. The applied one does if the declaration takes up its fields."""
+    applied, before = ({new.name for _, new in Matching(one, declared).top.pairs} for one in (stored, past.before))
+    return [past, past._replace(before=stored)] if applied - before else [past]
+
+
+def spares_queries(code: Code | None, declared: Description, past: Past) -> bool:
+    """Like `spares_indexes`, for the declared indexes alone. Then only a write can do harm, to those of others."""
+    before = _named_before(past)
+    named = {new.name for old, new in Matching(past.before, declared).top.pairs if old.name in before}
+    return named.union(code.named if code else ()).isdisjoint(indexed_fields(declared))
+
+
+def _named_before(past: Past) -> set[str]:
+    """Return `Code.named` for the class before. If that is unknown, its hooks may name any field."""
+    if not any(name == TOP for name, _, _ in reading_code(past.before)):
+        return set()
+    head = ["names", _source_digest(past.before)]
+    noted = [words[2:] for words in map(str.split, past.marks) if words[:2] == head]
+    return set[str]().union(*noted) if noted else set(past.before.fields)
+
+
+def coded_fields(code: Code | None, declared: Description) -> set[str]:
+    """Return the fields whose values the code of a declaration may change in a read."""
+    return set() if code is None else validated_fields(declared) | code.named
+
+
+def recoded_by(steps: Collection[Difference], code: Code | None, declared: Description) -> set[str]:
+    """Return the fields that may be read with other values than they store, once some steps are accepted."""
+    fields = {field_of(one.name) for one in steps if one.change in (Change.READING_CHANGED, Change.CODE_CHANGED)}
+    return {name for name in coded_fields(code, declared) if name in fields or TOP in fields}
+
+
+def dropped_code(code: Code | None, declared: Description, past: Past, listed: list[Difference]) -> list[Difference]:
+    """Return the steps that remove accepted code whose results no migration has stored, unless they are `listed`.
+
+    No read can check these, because its record has the stored values, and not those that programs have read so far.
+    """
+    if not past.unstored or past.has_run:
+        return []
+    matching, coded = Matching(past.before, declared), coded_fields(code, declared)
+    before = (validated_fields(past.before) | _named_before(past)).intersection(past.unstored)
+    dropped = sorted(new.name for old, new in matching.top.pairs if old.name in before and new.name not in coded)
+    steps = {one.name: field_of(one.name) for one in code_differences(matching)}
+    known = {one.name for one in listed if one.change in (Change.READING_CHANGED, Change.CODE_CHANGED)}
+    return [
+        Difference(Change.CODE_CHANGED, name, _DROPPED.format(field or ", ".join(dropped)))
+        for name, field in steps.items()
+        if dropped and field in (TOP, *dropped) and name not in known
+    ]
 
 
 def _digest(value: object) -> str:

@@ -67,11 +67,16 @@ class Sharing:
 
 def _stopping(table: str, harm: Difference) -> SchemaError:
     if harm.change is Change.INDEX_ABANDONED:
-        fault = f"this class cannot maintain the index {harm.name!r}, which would be out of use afterwards"
+        fault = f"this class cannot maintain the index {harm.name!r}"
+        effect = (
+            "takes the index out of use for all programs: their queries by it fail until it is built again, and so do "
+            "their writes if it is unique"
+        )
     else:
         fault = f"other programs cannot read a new row without the field {harm.name!r}, which has no constant default"
+        effect = "adds rows that these programs cannot read"
     return SchemaError(
-        f"nothing was written to table {table!r}, because {fault}. Use the class and the indexes of the deployed "
-        f"release. If no program needs {harm.name!r} any more, run: pytikv table accept {table}.{harm.name} "
-        "--tables MODULE"
+        f"nothing was written to table {table!r}, because {fault}. Write with the class and the indexes of the "
+        f"deployed release. If you accept the step instead, this write {effect}. Only if no program needs "
+        f"{harm.name!r} any more, run: pytikv table accept {table}.{harm.name} --tables MODULE"
     )

@@ -10,7 +10,7 @@ from pytikv.client.txn.backend.interface import TxnBackend
 from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.client.txn.for_tables.access import backend_of
 from pytikv.errors import InvalidArgument
-from pytikv.model.catalog.doubts import Doubt
+from pytikv.model.catalog.doubts import Doubt, recoded_by
 from pytikv.model.catalog.leases import Leases
 from pytikv.model.changes.planning import Plan, Step, plan_of
 from pytikv.model.description.changes import Difference
@@ -43,7 +43,8 @@ async def _store(backend: TxnBackend, table: Table[Any], doubt: Doubt | None, sh
     catalog, names = table.rows.catalog, review_of(shown)
     if doubt is not None and catalog.admission.code is not None and review_of(doubt.steps) <= names:
         names.add(catalog.admission.code.accepted)
-    if not await catalog.admission.accept(backend, names):
+    recoded = recoded_by(shown, catalog.admission.code, catalog.comparisons.declared)
+    if not await catalog.admission.accept(backend, names, recoded):
         raise SchemaError(f"table {table.name!r} has no description to store a review in: run pytikv table apply")
     if doubt is not None:
         # Programs that compare their reads look for a review once in each lease.

@@ -197,8 +197,8 @@ def stopped_queries(stored: Description | None, declared: Description, evidence:
 def abandoned_index(name: str, why: str) -> Difference:
     """Return the difference of a release that cannot maintain an index in use."""
     reason = (
-        f"this release cannot maintain the index ({why}), so its write stops the queries of the release before. First "
-        "deploy one that does not query it"
+        f"this release cannot maintain the index ({why}), so its write stops the queries of the release before, and "
+        "its writes too if the index is unique. First deploy one that does not query it"
     )
     return Difference(Change.INDEX_ABANDONED, name, reason)
 

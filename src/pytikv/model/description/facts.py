@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import contextlib
 import json
-from collections.abc import Iterator, Mapping
+from collections.abc import Collection, Iterator, Mapping
 from typing import Any, Final, NamedTuple
 
 from pytikv.model.description.changes import Change
@@ -69,15 +69,20 @@ class Facts(NamedTuple):
     """Those that every row will have when the running migration ends, unless a writer leaves them out before."""
     began: int = 0
     """When the last such migration began."""
+    unstored: frozenset[str] = frozenset()
+    """The fields that accepted code may read with other values than the rows store."""
+    storing: frozenset[str] = frozenset()
+    """Those whose values the running migration stores as they are read."""
 
     @staticmethod
     def decode(held: Mapping[str, Any], *, is_complete: bool) -> Facts:
         """Read the member of the catalog row. `is_complete`: no earlier version of pytikv has written unnoticed."""
         classes = tuple(KnownClass(*(one[name] for name in KnownClass._fields)) for one in held.get("classes", ()))
+        of_code: dict[str, Any] = {name: frozenset(held.get(name, ())) for name in ("unstored", "storing")}
         if not is_complete:
-            return Facts(classes, began=held.get("began", 0))
+            return Facts(classes, began=held.get("began", 0), **of_code)
         lacking = None if held.get("lacking") is None else frozenset(held["lacking"])
-        return Facts(classes, lacking, frozenset(held.get("filling", ())), held.get("began", 0))
+        return Facts(classes, lacking, frozenset(held.get("filling", ())), held.get("began", 0), **of_code)
 
     def encode(self) -> dict[str, Any]:
         """Return the member of the catalog row."""
@@ -117,6 +122,10 @@ class Facts(NamedTuple):
         filled, places = self.filled(stored), list(_places(declared))
         lacking = {place for place, _, names in places if filled.isdisjoint(names)}
         return frozenset(place for place, _, _ in places) - lacking
+
+    def with_unstored(self, fields: Collection[str]) -> Facts:
+        """Return the facts when the rows may store other values in some fields than programs read."""
+        return self._replace(unstored=self.unstored.union(fields), storing=self.storing.difference(fields))
 
     # --- which classes have been used ---------------------------------------------------------------------------------
 

@@ -16,6 +16,8 @@ from pytikv.model.description.value import Description
 
 _WRITING: Final = ("serializers", "setting json_encoders", "setting ser_")
 """How the labels of the code begin that only runs in a write."""
+_FOR_ALL_FIELDS: Final = ("setting", "metaclass")
+"""How the labels of the code begin that acts on fields without naming them."""
 _OF_VALUES: Final = frozenset({"default", "factory", "values"})
 """The labels of the fingerprints that stand for declared values, as within a named tuple."""
 _CHECKED: Final = "which also runs on the stored rows: check that its validators and hooks read them as before"
@@ -70,6 +72,14 @@ def reading_code(description: Description) -> list[tuple[str, str, Parts]]:
     return sorted(one for one in found if one[2].source != NOTHING)
 
 
+def validated_fields(description: Description) -> set[str]:
+    """Return the fields of the table's class that have code of their own, or that a setting of the class converts."""
+    found = {(field_of(name), label) for name, label, _ in reading_code(description) if label != "factory"}
+    if any(field == TOP and label.startswith(_FOR_ALL_FIELDS) for field, label in found):
+        return set(description.fields)
+    return {field for field, _ in found} - {TOP}
+
+
 def has_other_factory(field: FieldMatch) -> bool:
     """Tell whether both releases compute the default of a field that they always store, and do it with other code."""
     old, new = field.old, field.new
@@ -119,7 +129,7 @@ def code_differences(matching: Matching) -> Iterator[Difference]:
         field, listed = field_of(name), ", ".join(sorted(labels))
         # Code that reads and code that writes can change so that a value is misread, and stored again as it was.
         is_mirrored = field in written and bool(read if field == TOP else read & {field, TOP})
-        is_for_all_fields = field == TOP and any(label.startswith(("setting", "metaclass")) for label in labels)
+        is_for_all_fields = field == TOP and any(label.startswith(_FOR_ALL_FIELDS) for label in labels)
         if field in indexed or (indexed and is_for_all_fields):
             reason = f"has other code ({listed}), which computes the entries of an index: check that they stay the same"
             yield Difference(Change.CODE_CHANGED, name, reason)

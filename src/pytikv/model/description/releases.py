@@ -27,6 +27,8 @@ READS: Final = "reads"
 WRITES: Final = "writes"
 
 _MAX_RELEASES: Final = 64
+_IN_DOUBT: Final = {use: f"{use} in doubt" for use in (READS, WRITES)}
+"""What stands among the accepted names in place of a use that pytikv 0.3.0 must not see."""
 _LIBRARIES: Final = ("pydantic", "sqlmodel")
 
 Fingerprints = Mapping[str, str]
@@ -119,6 +121,8 @@ class Release(NamedTuple):
     """READS or WRITES. Empty if it has not run yet."""
     accepted: tuple[str, ...] = ()
     """The names of its reviewed steps."""
+    is_doubted: bool = False
+    """Whether it has only run with compared reads. pytikv 0.3.0 compares none, so there it counts as not run."""
 
     @staticmethod
     def of(description: Description) -> Release:
@@ -131,7 +135,16 @@ class Release(NamedTuple):
     def decode(held: Mapping[str, Any]) -> Release:
         """Read an element of the member `known`."""
         digest, code, portable, shape, first = (held[name] for name in ("digest", "code", "portable", "shape", "first"))
-        return Release(digest, code, portable, shape, first, dict(held["tools"]), held["use"], tuple(held["accepted"]))
+        accepted = tuple(name for name in held["accepted"] if name not in _IN_DOUBT.values())
+        use = held["use"] or next((use for use, mark in _IN_DOUBT.items() if mark in held["accepted"]), "")
+        return Release(digest, code, portable, shape, first, dict(held["tools"]), use, accepted, use != held["use"])
+
+    def encode(self) -> dict[str, Any]:
+        """Return an element of the member `known`."""
+        held = self._asdict()
+        if held.pop("is_doubted") and self.use:
+            held |= {"use": "", "accepted": (*self.accepted, _IN_DOUBT[self.use])}
+        return held
 
     def has_python_of(self, other: Release) -> bool:
         """Tell whether two releases have the same Python and rules for fingerprints. Their libraries may differ."""
@@ -171,7 +184,7 @@ class Releases(NamedTuple):
 
     def encode(self) -> dict[str, Any]:
         """Return the member to store."""
-        return {"known": [one._asdict() for one in self.known], "adopted": sorted(self.adopted)}
+        return {"known": [one.encode() for one in self.known], "adopted": sorted(self.adopted)}
 
     def same_as(self, release: Release) -> list[Release]:
         """Return the known releases that have the declaration of this one."""
@@ -221,12 +234,14 @@ class Releases(NamedTuple):
         known = [new if one is own else one for one in self.known] if own else [*self.known, new]
         return self._replace(known=tuple(known[-_MAX_RELEASES:]))
 
-    def after_use(self, release: Release, use: str, memory: Memory) -> Releases:
+    def after_use(self, release: Release, use: str, memory: Memory, *, is_doubted: bool = False) -> Releases:
         """Return the state after a release has been let in to read or to write."""
         own = self._entry(release)
         if own is not None and own.use in (use, WRITES):
             return self
-        new = release._replace(use=use, accepted=tuple(sorted(self.accepted(release))))
+        # With other helpers, settings or tools, the same release may have run without doubt.
+        is_doubted = is_doubted and all(one.is_doubted for one in self.same_as(release) if one.use)
+        new = release._replace(use=use, accepted=tuple(sorted(self.accepted(release))), is_doubted=is_doubted)
         known = [*(one for one in self.known if one is not own), new]
         return Releases(tuple(known[-_MAX_RELEASES:]), self._adopted(memory))
 

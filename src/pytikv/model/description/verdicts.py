@@ -114,6 +114,9 @@ class Verdict:
             reviewed -= {(one.change, one.name) for one in compare(later.description, self._declared, past)}
             if later.use == READS:
                 reviewed = {(change, name) for change, name in reviewed if change in _OF_READERS}
+            # A class needs no review of a hook whose fields it lacks.
+            if other.shared - later.shared:
+                reviewed.discard((Change.READING_CHANGED, ""))
             found = [one for one in found if (one.change, one.name) not in reviewed]
         return found
 

@@ -71,6 +71,8 @@ class Write(Generic[R]):
     """The changes of an update that are the same for all rows."""
     compute: Callable[[R], Mapping[str, Any] | None] | None = None
     """Returns further changes for an old record, or None to leave its row alone."""
+    refreshed: Collection[str] = ()
+    """The fields that an update stores as the class reads them, even if it does not change them."""
     version = 0
     """The lowest version that an update stores."""
     trim: Callable[[bytes], bytes] | None = None
@@ -176,7 +178,9 @@ def apply_updates(write: Write[R]) -> None:
             if computed is None or not (computed or changes):
                 continue
             changes = {**changes, **computed}
-        row.new, row.old = encoder.updated(row.old, write.seen, changes, write.version, write.stamped, write.is_strict)
+        row.new, row.old = encoder.updated(
+            row.old, write.seen, changes, write.version, write.stamped, write.is_strict, write.refreshed
+        )
         changed.append(row)
     write.rows = changed
 

@@ -189,6 +189,7 @@ class Encoder(Generic[R]):
         version: int,
         stamped: Callable[[R], R],
         strict: bool,
+        refreshed: Collection[str] = (),
     ) -> tuple[NewRow[R], StoredRow]:
         """Return a row after a change, and the old row, with its record if that is the stored one."""
         places = self.stored.places(row.encoded_key)
@@ -213,7 +214,7 @@ class Encoder(Generic[R]):
             new = self.new_row(record, stored_key)
         # If this class would have stored the same bytes, the row has nothing else to keep.
         if len(values) > 1 or values[0] != self.codec.encode(old):
-            new.puts.update(self._merged(places, values, old, new.record, version, changes.keys()))
+            new.puts.update(self._merged(places, values, old, new.record, version, {*changes, *refreshed}))
         # If an upgrade or a correction has made the old record, it does not tell which entries the row has.
         return new, StoredRow(new.key, row.encoded_key, row.row_key, row.values, old if values is stored else None)
 

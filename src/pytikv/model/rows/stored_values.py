@@ -7,7 +7,8 @@ lacks, in the order of a set, or in the way a time or a number is written.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+import functools
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from typing import Any, Final, NamedTuple
 
 from pytikv.model.catalog.doubts import Doubt
@@ -56,9 +57,28 @@ class StoredValues:
         again = self._codec.encode(record)
         if again == values[0] and len(values) == 1:
             return []
-        stored, read = (plain_fields(self._codec, self._records, one, by_field=True) for one in (values, [again]))
+        stored, read = self._plain(values), self._plain([again])
+        found = self._of_row(stored, read)
+        if filled := {name: one for name, one in self._unfilled(stored, read).items() if name not in found}:
+            # Code may fill a new field only if each read gives it the same value.
+            varying = self._of_row(read, self._plain([self._codec.encode(self._codec.decode(values))]))
+            found |= {name: one for name, one in filled.items() if name in varying}
+        return list(found.values())
+
+    @functools.cached_property
+    def _unfilled(self) -> Callable[[Mapping[str, Any], Mapping[str, Any]], dict[str, ChangedValue]]:
+        """Like `_of_row`, but any field that a row lacks must have its default."""
+        records = {TOP: self._declared.fields, **self._nested}
+        places = {(record, field.stored_name) for record, fields in records.items() for field in fields.values()}
+        doubt = self._doubt._replace(defaults=places)
+        return StoredValues(self._declared, self._records, self._codec, doubt)._of_row  # noqa: SLF001
+
+    def _plain(self, values: Sequence[bytes]) -> Mapping[str, Any]:
+        return plain_fields(self._codec, self._records, values, by_field=True)
+
+    def _of_row(self, stored: Mapping[str, Any], read: Mapping[str, Any]) -> dict[str, ChangedValue]:
         found = self._of_record(TOP, self._declared.fields, stored, read, self._declared.has_extras)
-        return [one for one in found if self._counts(one.field)]
+        return {one.field: one for one in found if self._counts(one.field)}
 
     def _counts(self, field: str) -> bool:
         doubt = self._doubt
@@ -88,8 +108,9 @@ class StoredValues:
                 yield ChangedValue(name, _ABSENT, after)
                 continue
             if before is _ABSENT:
-                # Code may fill a new field, and a computed default differs each time.
-                if not field.default or (record, field.stored_name) not in self._doubt.defaults:
+                # Code may fill a new field, though not with the time, and a computed default differs each time.
+                may_fill = (record, field.stored_name) not in self._doubt.defaults
+                if not field.default or (may_fill and field.name not in self._doubt.timed):
                     continue
                 before = field.default[0]
             if after is _ABSENT:

@@ -126,6 +126,7 @@ class Writer(Generic[R]):
         compute: Compute | None = None,
         skips_expired: bool = False,
         trim: Callable[[bytes], bytes] | None = None,
+        refreshed: Collection[str] = (),
         within: Pending | None = None,
     ) -> list[NewRow[R]]:
         """Change fields of the rows that exist, and return these rows.
@@ -136,7 +137,7 @@ class Writer(Generic[R]):
         """
         write = self.request(UPDATE, PROGRAM if changes or compute else UPKEEP)
         write.rows = list(map(RowChange, encoded_keys, self._layout.row_keys(encoded_keys)))
-        write.version, write.judges_expiry, write.trim = version, skips_expired, trim
+        write.version, write.judges_expiry, write.trim, write.refreshed = version, skips_expired, trim, refreshed
         return await self.way.run(txn, self._changing(write, changes, compute), within)
 
     def _changing(self, write: Write[R], changes: Mapping[str, Any], compute: Compute | None) -> Write[R]:

@@ -1,5 +1,7 @@
 """What the migration of a strict client does to fields: it deletes the retired ones, and stores missing defaults.
 
+It also stores the values that accepted code reads, so that a later release can remove that code.
+
 It keeps all fields that other programs may still use. When it has passed all rows, the catalog knows that none lacks a
 field of the class (`description.facts`).
 """
@@ -15,6 +17,8 @@ from typing import Any, Final
 from pytikv.client.txn.backend.interface import TxnBackend
 from pytikv.client.txn.for_tables.access import backend_of, write_all
 from pytikv.client.txn.transaction import AsyncTransaction
+from pytikv.model.catalog.descriptions import edit_row, run_repeatable
+from pytikv.model.catalog.doubts import Doubt, coded_fields
 from pytikv.model.catalog.leases import Leases
 from pytikv.model.catalog.row import CatalogRow
 from pytikv.model.description.evidence import records_within
@@ -31,12 +35,15 @@ from pytikv.model.upkeep.table_job import TableJob
 
 logger: Final = logging.getLogger("pytikv")
 
+_ANY_CHANGE: Final = Doubt([])
+
 
 class SettledFields(TableJob):
     """The fields of one migration. Its steps may run at once."""
 
     _began = 0
     _filling: frozenset[str] = frozenset()
+    _storing: frozenset[str] = frozenset()
     _has_logged = False
 
     async def begin(self, *, is_continued: bool) -> None:
@@ -53,11 +60,20 @@ class SettledFields(TableJob):
                 row.facts = row.facts._replace(filling=filling, began=int(txn.start_ts))
                 # With another class, it leaves one only if that class is not among these.
                 row.memory = row.memory._replace(writers=frozenset())
-            self._began, self._filling = row.facts.began, row.facts.filling
+            storing = self._fields_to_store(row) & (row.facts.storing if is_continued else row.facts.unstored)
+            row.facts = row.facts._replace(storing=storing)
+            self._began, self._filling, self._storing = row.facts.began, row.facts.filling, storing
 
         await self._transitions.change(announce)
         if self._filling:
             await Leases.of(self._backend, self._catalog.key).outwait(self._backend)
+
+    def _fields_to_store(self, row: CatalogRow) -> frozenset[str]:
+        """Return the fields that the class's code may change, if that is applied and trusted. There is no way back."""
+        admission, comparisons = self._catalog.admission, self._catalog.comparisons
+        if row.description != comparisons.digest or admission.doubt(self._backend) is not None:
+            return frozenset()
+        return frozenset(coded_fields(admission.code, comparisons.declared))
 
     async def step(self, txn: AsyncTransaction, found: Sequence[Found]) -> set[bytes]:
         """Settle the fields of some rows, and return the stored keys of those that have changed."""
@@ -69,6 +85,8 @@ class SettledFields(TableJob):
         rows = self._stored.all_at(dict(found))
         own = [row for row in rows if not self._is_newer(row)]
         changed = await self._delete_groups(txn, own, groups)
+        if self._storing:
+            changed |= await self._store_read_values(txn, rows)
         if not names and not self._filling:
             return changed
 
@@ -85,6 +103,39 @@ class SettledFields(TableJob):
             await self._rows.writer.update_rows(txn, [row.encoded_key for row in due], {}, trim=trim)
         return changed.union(row.row_key for row in due)
 
+    async def _store_read_values(self, txn: AsyncTransaction, rows: Sequence[StoredRow]) -> set[bytes]:
+        """Store what the class reads where a row has another value, and return the stored keys of these rows."""
+        due: dict[frozenset[str], list[StoredRow]] = {}
+        left: set[str] = set()
+        for row in await self._stored.whole(txn.batch_get, rows):
+            with contextlib.suppress(RowError):  # `check` reports such a row
+                record = self._stored.record_of(row)
+                fields = self._changed_fields(row.values, record)
+                if fields and (self._is_newer(row) or self._changes_again(record)):
+                    left |= fields
+                elif fields:
+                    due.setdefault(fields, []).append(row)
+        if left:
+            await self._note_unstored(backend_of(txn), left)
+        for fields, alike in due.items():
+            await self._catalog.duty(txn, is_upkeep=True)
+            await self._rows.writer.update_rows(txn, [row.encoded_key for row in alike], {}, refreshed=fields)
+        return {row.row_key for alike in due.values() for row in alike}
+
+    def _changed_fields(self, values: Sequence[bytes], record: Any) -> frozenset[str]:
+        return self._storing.intersection(one.field for one in self._rows.checks.changes(_ANY_CHANGE, values, record))
+
+    def _changes_again(self, record: Any) -> bool:
+        """Tell whether a record would be read with other values once it is stored, as if code doubles a number."""
+        value = self._rows.codec.encode(record)
+        return bool(self._rows.checks.changes(_ANY_CHANGE, [value], self._rows.codec.decode([value])))
+
+    async def _note_unstored(self, backend: TxnBackend, fields: set[str]) -> None:
+        def edit(row: CatalogRow) -> None:
+            row.facts = row.facts.with_unstored(fields)
+
+        await run_repeatable(backend, lambda txn: edit_row(txn, self._schema.place, edit))
+
     async def finish(self) -> None:
         """Store what the migration has shown about all rows."""
 
@@ -93,6 +144,8 @@ class SettledFields(TableJob):
             if stored is not None and facts.began == self._began:
                 facts = facts.after_filling(stored)
             is_applied = row.description == self._catalog.comparisons.digest
+            if is_applied and (done := facts.storing & self._storing):
+                facts = facts._replace(unstored=facts.unstored - done, storing=facts.storing - done)
             # A retired class still lends its types to the writers of its indexes.
             if is_applied and self._schema.indexes.keys() >= row.index_states.keys():
                 facts = facts._replace(classes=tuple(one for one in facts.classes if one.state != RETIRED))
