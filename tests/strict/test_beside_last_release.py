@@ -5,9 +5,9 @@ import sys
 
 import pytest
 
-from pytikv.model import accept, apply, plan
+from pytikv.model import SchemaError, accept, apply, plan
 from pytikv.model.catalog import leases
-from tests.strict.changed_tables import running, table
+from tests.strict.changed_tables import restart, running, table
 from tests.support.releases import environment_of
 
 pytestmark = [pytest.mark.long, pytest.mark.process]
@@ -86,3 +86,16 @@ def test_a_migration_keeps_a_field_that_it_has_written_since_apply(db, run_relea
     run_release("table(credit=0).update(db, 1, credit=700)")
     new.migrate(db)
     assert old.get(db, 1).credit == 700
+
+
+def test_a_class_that_it_has_let_in_goes_on_adding_rows_without_a_required_field(db, run_release):
+    running(db, table(city=str, age=(int, 0)), city="Oslo")
+    run_release("one = table(age=0)", "one.put(db, one.cls(2))")
+    known, new = table(age=(int, 0)), table()
+    for key in (3, 4):
+        known.put(db, known.cls(key))
+        with pytest.raises(SchemaError, match="without the field 'city'"):
+            new.put(db, new.cls(5))
+        # It rewrites the list of releases, which must still tell the two classes apart.
+        run_release(f"one = table(age=0, extra{key}=0)", "one.get(db, 1)")
+        restart(db)

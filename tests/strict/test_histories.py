@@ -36,7 +36,10 @@ class History:
         """The fields of the releases that each service can still run, the newest last."""
         self.saved = None
         self.log = []
-        for hint in (*FIRST, *FIRST):
+        # Either the services have taken turns twice, or they have just begun to share an older table.
+        if seed % 2:
+            apply(db, [table(**SHARED)])
+        for hint in FIRST if seed % 2 else (*FIRST, *FIRST):
             self.deploy(hint, self.with_field(hint, (self.releases[hint] or [SHARED | FIRST[hint][0]])[-1]))
             self.apply(hint)
 

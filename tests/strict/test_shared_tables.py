@@ -11,9 +11,10 @@ import pytest
 
 import pytikv
 from pytikv.backup import backup, restore
-from pytikv.model import Index, Ref, RowError, SchemaError, Table, UniqueViolation, accept, apply, plan
+from pytikv.model import Index, Ref, RowError, SchemaError, StaleRow, Table, UniqueViolation, accept, apply, plan
 from pytikv.model.bulk import load
 from pytikv.model.catalog import leases
+from pytikv.model.storage import registry
 from tests.strict.changed_tables import aged, assert_refused, db, record, restart, running, table
 from tests.support.cases import each_value
 
@@ -25,6 +26,12 @@ NOON = datetime.datetime(2026, 1, 1, 12, tzinfo=datetime.UTC)
 
 def refused(db, one):
     return sorted({step.name for step in plan(db, [one]) if step.is_refused})
+
+
+def in_another_program(**fields):
+    """Like `table`, also if an existing table has other groups."""
+    registry._registered.clear()
+    return table(**fields)
 
 
 def assert_sound(db, one):
@@ -171,6 +178,42 @@ def test_a_migration_keeps_the_fields_of_another_service_even_if_that_is_idle(db
     assert following.migrate(db).changed == 1
     assert (table(**billing).get(db, 1).credit, table(**profile).get(db, 1).nick) == (500, "")
     assert "migrate keeps the fields 'credit'" in caplog.text
+
+
+@pytest.mark.parametrize("applies", [True, False])
+@pytest.mark.parametrize("added", [{}, {"lang": (str, "en")}], ids=["same class", "next release"])
+@pytest.mark.parametrize("options", [{}, {"groups": {"extra": ["points"]}}], ids=["field", "group"])
+def test_a_migration_keeps_a_field_that_its_program_may_never_have_had(db, caplog, applies, added, options):
+    running(db, table(name=(str, "")))
+    nightly = running(db, in_another_program(name=(str, ""), points=(int, 0), options=options), points=50)
+    if applies:
+        apply(db, [nightly])
+    following = in_another_program(name=(str, ""), **added)
+    assert "has removed" not in str(plan(db, [following]))
+    for _ in range(2):
+        apply(db, [following])
+        following.migrate(db)
+    assert nightly.get(db, 1).points == 50
+    assert "migrate keeps the fields 'points'" in caplog.text
+    assert "migrate deletes" not in caplog.text
+
+
+def test_plan_lists_the_fields_that_a_migration_deletes_and_the_migration_logs_them(db, caplog):
+    running(db, table())
+    home = record("Home", city=(str, ""), floor=(int, 0))
+    old = in_another_program(
+        home=(home | None, None), nick=(str, ""), bio=(str, ""), options={"groups": {"extra": ["bio"]}}
+    )
+    apply(db, [running(db, old, home=home("Oslo", 3), nick="ann", bio="long")])
+    # Only a successor of that class can have `home`.
+    new = in_another_program(home=(record("Place", city=(str, "")) | None, None))
+    (step,) = plan(db, [new])
+    assert "has removed 'bio', 'home.floor', 'nick'" in step.reason
+    apply(db, [new])
+    new.migrate(db)
+    assert old.get(db, 1) == old.cls(1, home("Oslo"))
+    for what in ("group 'extra'", "field 'Place.floor'", "field 'nick'"):
+        assert caplog.text.count(f"migrate deletes the {what} of table 't'") == 1
 
 
 def test_a_release_that_has_only_read_so_far_outlasts_the_apply_of_another_service(db):
@@ -367,6 +410,95 @@ def test_a_write_that_would_stop_others_needs_a_release_that_is_applied_or_accep
         apply(db, [script])
     script.put_many(db, [script.cls(2), script.cls(3)])
     assert all(status.state == "outdated" for status in service.index_report(db).values())
+
+
+@pytest.mark.parametrize("writes", [True, False])
+def test_a_new_row_gets_no_borrowed_entry_while_the_classes_in_use_have_different_defaults(db, writes):
+    old, new = (table(lang=(str, lang), options={"index": ["lang"]}) for lang in ("en", "de"))
+    running(db, old)
+    assert running(db, new) if writes else new.get(db, 1)
+    script = running(db, table())
+    with pytest.raises(SchemaError, match="cannot maintain the index 'lang'"):
+        script.put(db, script.cls(2))
+    apply(db, [new])
+    script.put(db, script.cls(2))
+    assert new.cls(2) in new.select(lang="de").all(db)
+    assert_sound(db, new)
+
+
+@pytest.mark.parametrize(
+    "token", [str, (str, dataclasses.field(default_factory=lambda: uuid.uuid4().hex))], ids=["required", "computed"]
+)
+def test_only_the_default_of_a_later_release_lets_a_new_row_lack_a_field(db, token):
+    running(db, table(age=int, token=token), age=1, token="a")
+    table(token=(str, "")).update(db, 1, token="b")
+    fewer = table(age=int)
+    with pytest.raises(SchemaError, match="without the field 'token'"):
+        fewer.put(db, fewer.cls(2, 2))
+    running(db, table(age=int, token=(str, "")), age=1)
+    fewer.put(db, fewer.cls(2, 2))
+
+
+@pytest.mark.parametrize("migrates", [True, False])
+def test_an_earlier_release_adds_no_row_without_a_field_that_has_become_required(db, migrates):
+    first = running(db, table())
+    apply(db, [second := running(db, table(name=(str, "")), name="ann")])
+    apply(db, [third := running(db, table(name=str), name="ann")])
+    if migrates:
+        third.migrate(db)
+    restart(db)
+    running(db, second, name="bob")
+    running(db, first)
+    with pytest.raises(SchemaError, match="without the field 'name'"):
+        first.put(db, first.cls(2))
+    assert third.select().all(db) == [third.cls(1, "bob")]
+    apply(db, [first])
+    first.put(db, first.cls(2))
+
+
+@pytest.mark.parametrize(
+    "options", [{}, {"codec": "msgpack", "compress": True, "version": 2}, {"keys": "text"}], ids=str
+)
+@pytest.mark.parametrize("index", [[], ["rev"]], ids=str)
+def test_every_write_raises_a_revision_that_the_class_lacks(db, options, index):
+    service = table(age=(int, 0), rev=(int, 0), options=options | {"revision": "rev", "index": index})
+    running(db, service)
+    script = table(age=(int, 0), options=options)
+
+    def in_batch(age):
+        with db.batch() as batch:
+            batch.put(script, script.cls(1, age))
+
+    writes = [
+        lambda age: script.update(db, 1, age=age),
+        lambda age: script.put(db, script.cls(1, age)),
+        lambda age: script.select().allow_scan().backfill(db, lambda _: {"age": age}),
+        lambda age: load(db, script, [{"id": 1, "age": age}]),
+        in_batch,
+    ]
+    for age, write in enumerate(writes, 1):
+        stale = service.get(db, 1)
+        write(age)
+        with pytest.raises(StaleRow):
+            service.put(db, stale)
+        assert service.get(db, 1) == service.cls(1, age, age + 1)
+    script.insert(db, script.cls(2))
+    script.migrate(db)
+    assert [row.rev for row in service.select().all(db)] == [6, 1]
+    assert service.check(db).problems == []
+
+
+def test_a_table_that_has_the_field_and_not_the_revision_may_read_but_not_write(db):
+    service = running(db, table(rev=(int, 0), options={"revision": "rev"}))
+    script = table(rev=(int, 0))
+    assert script.get(db, 1).rev == 1
+    assert refused(db, script) == ["rev"]
+    with pytest.raises(SchemaError, match=r"nothing was written.*revision='rev'"):
+        script.update(db, 1, rev=0)
+    assert refused(db, table(rev=(int, 0), age=(int, 0), options={"revision": "rev"})) == []
+    accept(db, [script], ["t.rev"])
+    script.update(db, 1, rev=7)
+    assert service.get(db, 1).rev == 7
 
 
 def test_a_reference_holds_although_a_class_lacks_its_field(db):

@@ -42,7 +42,7 @@ from pytikv.model.description.releases import READS, WRITES, Release, Releases, 
 from pytikv.model.description.reviews import is_accepted, to_review
 from pytikv.model.description.stored_form import Stored, with_releases
 from pytikv.model.description.value import Description
-from pytikv.model.description.verdicts import OF_NEW_ROWS, Verdict, needed_fields
+from pytikv.model.description.verdicts import OF_NEW_ROWS, Verdict, ignored_revision, still_needed
 from pytikv.model.errors import SchemaError
 from pytikv.model.records.fields import view_of
 from pytikv.model.records.hints import reachable
@@ -245,7 +245,7 @@ class Admission:
         past = self._past(releases, stored, row)
         if self.code is not None:
             review = review._replace(doubt=judge(self.code, declared, past)[1])
-        harms = self._harms(stored, row)
+        harms = self._harms(releases, stored, row)
         if stored.digest == self._comparisons.digest:
             return review._replace(changes=harms, harms=harms)
         # An empty table is no exception: a queue is often empty, while the release before goes on writing it.
@@ -286,19 +286,25 @@ class Admission:
             return to_review(before, after, evidence, releases.comparable(before, self._release))
 
         found = Verdict(stored.description, row.facts, declared, has_unreviewed=True).differences(evidence, compare)
-        # A class may lack any field of a row. `_harms` has those that a new row needs.
+        # A class may lack any field of a row. `_harms` has those that a new row needs, and the revision.
+        found = [one for one in found if one.change is not Change.REVISION_REMOVED]
         return [one for one in found if one.change not in OF_NEW_ROWS or "." in one.name]
 
-    def _harms(self, stored: Stored, row: CatalogRow) -> tuple[Difference, ...]:
+    def _harms(self, releases: Releases, stored: Stored, row: CatalogRow) -> tuple[Difference, ...]:
         """Return how the writes of the release could stop other programs. `apply` answers for those of its service."""
         declared, services = self._comparisons.declared, row.facts.other_services(stored.description)
         lost = self._declaration.lost_indexes(row, stored.description, declared)
-        if self._release.code == source_digest(stored.description) or self._release.digest in stored.earlier:
+        revision = ignored_revision(stored.description, declared)
+        is_applied = self._release.code == source_digest(stored.description)
+        if is_applied or self._release.digest in stored.earlier:
             lost = {name: why for name, why in lost.items() if any(name in one.indexes for one in services)}
-        else:
-            services.append(stored.description)
+            revision = []
         indexes = [abandoned_index(name, why) for name, why in lost.items() if row.index_states.get(name) == READY]
-        return *needed_fields(services, row.facts, declared), *indexes
+        if releases.predates_facts(self._release):
+            return tuple(indexes)
+        applied = services if is_applied else [*services, stored.description]
+        needed = [field for one in applied for field in still_needed(one, stored, row.facts, declared)]
+        return *dict.fromkeys(needed), *revision, *indexes
 
     async def accept(self, backend: TxnBackend, names: Collection[str], recoded: Collection[str] = ()) -> bool:
         """Store that some steps were reviewed. Return False if the table has no description to store it in.

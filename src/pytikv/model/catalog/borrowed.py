@@ -34,6 +34,8 @@ class Borrowed(NamedTuple):
     stored: StoredRows[Any]
     takes_new_rows: bool
     """Whether the index can hold any number of rows that lack the fields which the writer lacks."""
+    lacking: frozenset[str]
+    """These fields, by the lender's names."""
 
 
 def borrow(
@@ -68,7 +70,9 @@ def borrow(
         takes_new_rows = all(field.default == (None,) for field in lacking)
     else:
         takes_new_rows = all(field.default or field.number for field in lacking)
-    return Borrowed(layout, StoredRows(layout, records, codec, None), takes_new_rows)
+    return Borrowed(
+        layout, StoredRows(layout, records, codec, None), takes_new_rows, frozenset(one.name for one in lacking)
+    )
 
 
 def _hint(schema: Schema) -> Any:

@@ -20,7 +20,7 @@ from pytikv.model.catalog.links import Link
 from pytikv.model.catalog.row import BUILDING, MISSING, READY, CatalogRow, marked_version, version_mark
 from pytikv.model.description.changes import Difference
 from pytikv.model.description.value import Description
-from pytikv.model.description.verdicts import needed_fields
+from pytikv.model.description.verdicts import borrowed_revisions, have_one_default, ignored_revision, needed_fields
 from pytikv.model.errors import SchemaError
 from pytikv.model.records.classes import Records
 from pytikv.model.records.codecs import RowCodec
@@ -80,7 +80,11 @@ class Duty(NamedTuple):
     gaps: frozenset[str] = frozenset()
     """The fields that every row stores so far, and that a strict writer may leave out; see `description.facts`."""
     needed: tuple[Difference, ...] = ()
-    """The fields that a strict writer lacks, and that other programs need in a new row."""
+    """The fields that a strict writer lacks, and that other programs may need in a new row."""
+    revisions: tuple[tuple[str, ...], ...] = ()
+    """The revisions that a strict writer raises although its class lacks them, each with its stored names."""
+    ignored_revision: tuple[Difference, ...] = ()
+    """The described revision, if a strict writer does not raise it."""
 
     @property
     def indexes(self) -> Mapping[str, IndexSchema]:
@@ -301,7 +305,8 @@ class Declaration:
     def strict_duty(self, row: CatalogRow, duty: Duty, stored: Description, declared: Description) -> Duty:
         """Add to the `duty` of a row what a strict writer does for the fields that its class lacks."""
         lenders = [stored, *(its for _, its in reversed(row.facts.described(stored)))] if duty.blocked else []
-        borrowed = {name: one for name in duty.blocked if (one := self._borrowed(row, name, lenders))}
+        in_use, applied = row.facts.in_use(stored), [stored, *row.facts.other_services(stored)]
+        borrowed = {name: one for name in duty.blocked if (one := self._borrowed(row, name, lenders, in_use))}
         unique = {name for name, one in borrowed.items() if one.layout.schema.indexes[name].is_unique}
         ready = {name for name in borrowed if row.indexes[name] == READY}
         return duty._replace(
@@ -311,7 +316,9 @@ class Declaration:
             blocked={name: why for name, why in duty.blocked.items() if name not in borrowed},
             borrowed=borrowed,
             gaps=row.facts.gaps(stored, declared),
-            needed=tuple(needed_fields([stored, *row.facts.other_services(stored)], row.facts, declared)),
+            needed=tuple(field for one in applied for field in needed_fields(one, declared)),
+            revisions=borrowed_revisions(in_use, declared),
+            ignored_revision=tuple(ignored_revision(stored, declared)),
         )
 
     def lost_indexes(self, row: CatalogRow, stored: Description, declared: Description) -> dict[str, str]:
@@ -321,7 +328,9 @@ class Declaration:
         kept = {name for name, one in borrowed.items() if one.takes_new_rows}
         return {name: why for name, why in duty.blocked.items() if name not in kept}
 
-    def _borrowed(self, row: CatalogRow, name: str, lenders: list[Description]) -> Borrowed | None:
+    def _borrowed(
+        self, row: CatalogRow, name: str, lenders: list[Description], in_use: list[Description]
+    ) -> Borrowed | None:
         form = row.forms.get(name)
         # If the class has all fields, it is their types that do not fit.
         if not form or name in self.forms or self._all_names.issuperset(_names_in(form)):
@@ -335,7 +344,9 @@ class Declaration:
             if found := borrow(name, form, lender, self.stored_names, row.renamed):
                 # Nobody would check the parent of a default.
                 defaults = [lender.fields[one].default for link in links for one in link.fields if one in lender.fields]
-                return found._replace(takes_new_rows=found.takes_new_rows and all(one == (None,) for one in defaults))
+                takes_new_rows = found.takes_new_rows and all(one == (None,) for one in defaults)
+                # One entry cannot serve classes that read different defaults from the row.
+                return found._replace(takes_new_rows=takes_new_rows and have_one_default(in_use, lender, found.lacking))
         return None
 
 

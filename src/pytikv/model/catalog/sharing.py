@@ -72,6 +72,9 @@ def _stopping(table: str, harm: Difference) -> SchemaError:
             "takes the index out of use for all programs: their queries by it fail until it is built again, and so do "
             "their writes if it is unique"
         )
+    elif harm.change is Change.REVISION_REMOVED:
+        fault = f"the table lacks revision={harm.name!r}, so other programs could undo the write with a stale record"
+        effect = "does not raise the revision"
     else:
         fault = f"other programs cannot read a new row without the field {harm.name!r}, which has no constant default"
         effect = "adds rows that these programs cannot read"

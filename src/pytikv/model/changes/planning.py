@@ -26,10 +26,12 @@ from pytikv.model.changes.upgrade_trial import UpgradeTrial
 from pytikv.model.description.changes import AFTER, BEFORE, LATER, STOPPED, TIMES, Change, Difference
 from pytikv.model.description.differences import GROUP_MOVE, differences, stopped_queries
 from pytikv.model.description.evidence import Evidence
+from pytikv.model.description.facts import lineage_names
 from pytikv.model.description.matching import Matching
 from pytikv.model.description.misreads import misreads
 from pytikv.model.description.releases import Releases, first_digest, is_same_declaration
 from pytikv.model.description.stored_form import Stored, digest_of
+from pytikv.model.description.value import Description
 from pytikv.model.description.verdicts import Verdict
 from pytikv.model.errors import SchemaError
 from pytikv.model.records.fields import is_flat
@@ -393,7 +395,18 @@ class _Findings:
             reason = "the stored description has no names of members, constraints and fingerprints"
             yield self._step("describe", "", reason + advice, BEFORE)
         elif not is_same_declaration(self.stored, self.table.description):
-            yield self._step("describe", "", "the stored description is that of another release", AFTER)
+            reason = "the stored description is that of another release" + self._removals(self.stored.description)
+            yield self._step("describe", "", reason, AFTER)
+
+    def _removals(self, stored: Description) -> str:
+        """Return a sentence about the fields that `apply` lets a strict `migrate` delete, or an empty text."""
+        facts, declared = self.row.facts, self.table.description
+        known = [stored, *(its for _, its in facts.described(stored))]
+        removed = facts.removed_by(stored, declared) & frozenset().union(*map(lineage_names, known))
+        # The fields of a nested record go with the field that contains it.
+        names = [name for name in removed if "/" not in name or name.partition("/")[0] not in removed]
+        listed = ", ".join(repr(name.replace("/", ".")) for name in sorted(names))
+        return f". This one has removed {listed}, which a strict migrate may delete after apply" if names else ""
 
     def _upkeep(self, recoded: frozenset[str], *, migrates: bool, may_write_early: bool) -> Iterator[Step]:
         for name, reason in self.links.to_remove():

@@ -16,6 +16,7 @@ from pytikv.model.description.changes import Change
 from pytikv.model.description.differences import differences
 from pytikv.model.description.evidence import Place
 from pytikv.model.description.field_types import REFERENCE
+from pytikv.model.description.lineage import extended, removed_by
 from pytikv.model.description.matching import TOP, Matching
 from pytikv.model.description.releases import READS, WRITES, by_labels, described_by, source_digest
 from pytikv.model.description.stored_form import Stored, checksum, encode, fields_in, without_empty
@@ -38,6 +39,7 @@ _ONLY_LESS: Final = frozenset(
     {
         *(Change.FIELD_REMOVED, Change.REQUIRED_REMOVED, Change.COMPUTED_REMOVED, Change.INDEX_REMOVED),
         *(Change.REFERENCE_REMOVED, Change.IDS_CHANGED, Change.VERSION_LOWERED, Change.COMPRESSION_CHANGED),
+        Change.REVISION_REMOVED,
     }
 )
 
@@ -73,16 +75,19 @@ class Facts(NamedTuple):
     """The fields that accepted code may read with other values than the rows store."""
     storing: frozenset[str] = frozenset()
     """Those whose values the running migration stores as they are read."""
+    lineage: Mapping[str, int] = {}
+    """The fields of the applied classes, named as by `lineage_names`."""
 
     @staticmethod
     def decode(held: Mapping[str, Any], *, is_complete: bool) -> Facts:
         """Read the member of the catalog row. `is_complete`: no earlier version of pytikv has written unnoticed."""
         classes = tuple(KnownClass(*(one[name] for name in KnownClass._fields)) for one in held.get("classes", ()))
         of_code: dict[str, Any] = {name: frozenset(held.get(name, ())) for name in ("unstored", "storing")}
+        facts = Facts(classes, began=held.get("began", 0), lineage=held.get("lineage", {}), **of_code)
         if not is_complete:
-            return Facts(classes, began=held.get("began", 0), **of_code)
+            return facts
         lacking = None if held.get("lacking") is None else frozenset(held["lacking"])
-        return Facts(classes, lacking, frozenset(held.get("filling", ())), held.get("began", 0), **of_code)
+        return facts._replace(lacking=lacking, filling=frozenset(held.get("filling", ())))
 
     def encode(self) -> dict[str, Any]:
         """Return the member of the catalog row."""
@@ -142,6 +147,15 @@ class Facts(NamedTuple):
         beside = self._replace(classes=tuple(one for one in self.classes if (one.state, one.use) == (BESIDE, WRITES)))
         return [its for _, its in beside.described(stored)]
 
+    def in_use(self, stored: Description) -> list[Description]:
+        """Return the described class, and those of strict clients that `apply` has not retired."""
+        others = [its for one, its in self.described(stored) if one.use != UNREVIEWED and one.state != RETIRED]
+        return [stored, *others]
+
+    def removed_by(self, stored: Description, declared: Description) -> frozenset[str]:
+        """Return the fields that a declaration has removed from its own earlier class, named as in `lineage`."""
+        return removed_by(extended(self.lineage, lineage_names(stored)), lineage_names(declared))
+
     def with_earlier(self, stored: Stored) -> Facts:
         """Add the classes that pytikv 0.3.0 has noted beside the description."""
         earlier = []
@@ -194,7 +208,8 @@ class Facts(NamedTuple):
         facts = self._with_classes(kept)
         described = stored_fields(declared)
         lacking = None if self.lacking is None else described - self.filled(stored)
-        return facts._replace(lacking=lacking, filling=self.filling & described)
+        lineage = extended(extended(self.lineage, lineage_names(stored)), lineage_names(declared))
+        return facts._replace(lacking=lacking, filling=self.filling & described, lineage=lineage)
 
     def _with_classes(self, classes: list[KnownClass]) -> Facts:
         while len(classes) > _MAX_CLASSES:
@@ -251,6 +266,23 @@ def fields_digest(description: Description) -> str:
     """Return a digest of the fields and types at any depth. Defaults and code are left out, as processes may differ."""
     fields = [(place, field.schema) for place, field, _ in _places(by_labels(description))]
     return checksum(json.dumps(fields, sort_keys=True, default=repr).encode())
+
+
+def lineage_names(description: Description) -> frozenset[str]:
+    """Return all names under which a class stores values, such as `lines` and `lines/price`.
+
+    They leave out the names of nested classes, which may differ between programs.
+    """
+    paths = [name.split("/") for _, _, names in _places(description) for name in names]
+    return frozenset(f"{path[0]}/{path[-1]}" if len(path) > 1 else path[0] for path in paths)
+
+
+def lineage_names_of(declared: Description, record: str, name: str) -> set[str]:
+    """Return the `lineage_names` that a field would have in one of the records of a declaration."""
+    if record == TOP:
+        return {name}
+    around = [field for field in declared.fields.values() if record in _records_in(declared, field.schema)]
+    return {f"{field.stored_name}/{name}" for field in around}
 
 
 def _places(description: Description) -> Iterator[tuple[Place, FieldDescription, list[str]]]:

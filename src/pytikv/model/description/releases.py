@@ -26,6 +26,8 @@ from pytikv.model.storage.place import Place
 READS: Final = "reads"
 WRITES: Final = "writes"
 
+_SINCE_FACTS: Final = "#facts"
+"""Marks a release whose first use was after pytikv 0.3.0. It is among the reviews, because that version keeps those."""
 _MAX_RELEASES: Final = 64
 _IN_DOUBT: Final = {use: f"{use} in doubt" for use in (READS, WRITES)}
 """What stands among the accepted names in place of a use that pytikv 0.3.0 must not see."""
@@ -205,6 +207,10 @@ class Releases(NamedTuple):
         own = self._entry(release)
         return own is not None and bool(own.use)
 
+    def predates_facts(self, release: Release) -> bool:
+        """Tell whether pytikv 0.3.0 has let a release in, which then could write any row."""
+        return any(one.use and _SINCE_FACTS not in one.accepted for one in self.same_as(release))
+
     def has_run(self, release: Release, stored: Stored, memory: Memory) -> bool:
         """Tell whether a release has used the table or was applied."""
         digests = {release.digest}
@@ -241,7 +247,9 @@ class Releases(NamedTuple):
             return self
         # With other helpers, settings or tools, the same release may have run without doubt.
         is_doubted = is_doubted and all(one.is_doubted for one in self.same_as(release) if one.use)
-        new = release._replace(use=use, accepted=tuple(sorted(self.accepted(release))), is_doubted=is_doubted)
+        marks = () if self.predates_facts(release) else (_SINCE_FACTS,)
+        accepted = tuple(sorted(self.accepted(release).union(marks)))
+        new = release._replace(use=use, accepted=accepted, is_doubted=is_doubted)
         known = [*(one for one in self.known if one is not own), new]
         return Releases(tuple(known[-_MAX_RELEASES:]), self._adopted(memory))
 
@@ -255,7 +263,7 @@ class Releases(NamedTuple):
         for release in replaced.known:
             if (own := self._entry(release)) is not None and own.use:
                 continue
-            if names := reviewed.union(release.accepted):
+            if names := reviewed.union(release.accepted) - {_SINCE_FACTS}:
                 restored = restored.after_accepting(release._replace(use=""), names)
             if release.use:
                 reviewed.update(release.accepted)

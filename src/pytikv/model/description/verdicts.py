@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Collection, Mapping
 from typing import Final, NamedTuple
 
 from pytikv.model.description.changes import Change, Difference
@@ -11,8 +11,9 @@ from pytikv.model.description.evidence import Evidence
 from pytikv.model.description.facts import BESIDE, RETIRED, UNREVIEWED, Facts
 from pytikv.model.description.matching import Matching
 from pytikv.model.description.releases import READS, WRITES, source_digest
+from pytikv.model.description.stored_form import Stored, digest_of
 from pytikv.model.description.value import Description
-from pytikv.model.records.renames import to_fields
+from pytikv.model.records.renames import names_for, to_fields
 
 Compare = Callable[[Description, Description, Evidence], list[Difference]]
 
@@ -150,16 +151,53 @@ def _is_continued(retired: _Other, applied: _Other) -> bool:
     return retired.likeness > applied.likeness and bool(left_out)
 
 
-def needed_fields(applied: list[Description], facts: Facts, writer: Description) -> list[Difference]:
-    """Return the fields of some classes that a writer lacks, and for which no class in use has a constant default."""
-    found: list[Difference] = []
-    for one in applied:
-        if one is writer or not (lacking := {field.name for field in Matching(one, writer).top.removed}):
-            continue
-        for other in _writers(one, facts):
-            lacking -= {old.name for old, new in Matching(one, other).top.pairs if new.default}
-        found += [lost for lost in differences(one, writer) if lost.name in lacking and lost.change in OF_NEW_ROWS]
-    return list(dict.fromkeys(found))
+def needed_fields(applied: Description, writer: Description) -> list[Difference]:
+    """Return the fields of an applied class that a writer lacks, and that have no constant default."""
+    if applied is writer or not (lacking := {field.name for field in Matching(applied, writer).top.removed}):
+        return []
+    return [lost for lost in differences(applied, writer) if lost.name in lacking and lost.change in OF_NEW_ROWS]
+
+
+def still_needed(applied: Description, stored: Stored, facts: Facts, writer: Description) -> list[Difference]:
+    """Like `needed_fields`, without those to which a later release has given a constant default.
+
+    Such a release has all fields of the applied class. A script with fewer does not speak for the service.
+    """
+    needed = needed_fields(applied, writer)
+    for one, its in facts.described(stored.description) if needed else ():
+        is_later = one.state == BESIDE or (not one.state and digest_of(its) not in stored.earlier)
+        if one.use == WRITES and is_later and not (record := Matching(applied, its).top).removed:
+            defaults = {old.name for old, new in record.pairs if new.default}
+            needed = [lost for lost in needed if lost.name not in defaults]
+    return needed
+
+
+def have_one_default(classes: list[Description], lender: Description, names: Collection[str]) -> bool:
+    """Tell whether all classes that can read a row without some fields of the `lender` give them the same values."""
+    pairs = [pair for one in classes for pair in Matching(lender, one).top.pairs]
+    return all(new.is_required or new.default == old.default for old, new in pairs if old.name in names)
+
+
+def borrowed_revisions(classes: list[Description], writer: Description) -> tuple[tuple[str, ...], ...]:
+    """Return the revisions of some classes whose field a writer lacks, each with all its stored names."""
+    found = set()
+    for one in classes:
+        if one.revision is not None and _can_borrow_revision(one, writer):
+            found.add(tuple(names_for(one.fields[one.revision].stored_name, one.renames)))
+    return tuple(sorted(found))
+
+
+def ignored_revision(applied: Description, writer: Description) -> list[Difference]:
+    """Return the revision of an applied class if a writer neither declares nor borrows it."""
+    if applied.revision is None or writer.revision is not None or _can_borrow_revision(applied, writer):
+        return []
+    return [one for one in differences(applied, writer) if one.change is Change.REVISION_REMOVED]
+
+
+def _can_borrow_revision(lender: Description, writer: Description) -> bool:
+    # A class that has the field sets it as it likes, and a message cannot be changed without its class.
+    lacking = [field.name for field in Matching(lender, writer).top.removed]
+    return lender.revision in lacking and writer.codec != "protobuf"
 
 
 def _writers(stored: Description, facts: Facts) -> list[Description]:

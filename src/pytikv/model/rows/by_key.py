@@ -17,7 +17,7 @@ from pytikv.model.catalog.duties import Declaration
 from pytikv.model.catalog.table_catalog import Catalog
 from pytikv.model.errors import RowError
 from pytikv.model.rows.expiry import Expiry, is_expired, rely_on, time_of
-from pytikv.model.rows.fewer_fields import BorrowedEntries, Gaps
+from pytikv.model.rows.fewer_fields import BorrowedEntries, BorrowedRevisions, Gaps
 from pytikv.model.rows.former_keys import FormerKeys, may_have_former_keys
 from pytikv.model.rows.ids import Ids
 from pytikv.model.rows.indexes import Indexes, UncheckedValues, UniqueValues, UnsettledValues
@@ -67,6 +67,7 @@ class Rows(Generic[R]):
             None if ids is None else Ids(ids, schema, records, revision),
             self._former_keys,
             Gaps(self.catalog),
+            BorrowedRevisions(self.catalog),
             BorrowedEntries(self.catalog),
             Indexes(),
             self._expiry,

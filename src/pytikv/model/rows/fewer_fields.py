@@ -5,18 +5,23 @@ An update keeps such fields, and so does a put of an existing row. Only a new ro
 
 from __future__ import annotations
 
+import contextlib
 import dataclasses
+from collections.abc import Sequence
 from typing import Any
 
 from pytikv.client.txn.for_tables.access import backend_of
 from pytikv.model.catalog.duties import Duty
 from pytikv.model.catalog.table_catalog import Catalog
-from pytikv.model.errors import shown
-from pytikv.model.rows.changes import UPDATE, RowChange, Write
+from pytikv.model.errors import RowError, shown
+from pytikv.model.records.bodies import REFUSALS
+from pytikv.model.records.codecs import RowCodec
+from pytikv.model.rows.changes import UPDATE, UPKEEP, RowChange, Write
 from pytikv.model.rows.participants import Participant
 from pytikv.model.rows.pending import Pending
 from pytikv.model.storage.layout import given_key
 from pytikv.model.storage.stored_rows import StoredRow
+from pytikv.model.storage.upgrades import library_of
 
 
 def _lacks_fields(write: Write[Any], row: RowChange[Any]) -> bool:
@@ -48,6 +53,44 @@ class Gaps(Participant):
             own = write.encoder.records
             names = {own.wire_names.get(name, name) for name in own.fields}
             await self._sharing.note_gaps(backend, frozenset(gap for gap in duty.gaps if gap.split("/")[0] in names))
+
+
+class BorrowedRevisions(Participant):
+    """Raises the revisions that the class lacks, so that other programs notice their stale records."""
+
+    sees_records = False
+
+    def __init__(self, catalog: Catalog) -> None:
+        self._sharing = catalog.sharing
+
+    def takes_part(self, duty: Duty) -> bool:
+        return bool(duty.revisions or duty.ignored_revision)
+
+    def may_skip_read(self, write: Write[Any]) -> bool:
+        return False
+
+    async def read_more(self, write: Write[Any], pending: Pending) -> None:
+        if write.source == UPKEEP or not (written := write.written()):
+            return
+        await self._sharing.require_review(backend_of(pending.txn), write.duty.ignored_revision)
+        for row, new in written if write.duty.revisions else ():
+            value, old = new.puts[new.row_key], None if row.old is None else row.old.values[0]
+            for names in write.duty.revisions:
+                value = _with_next_revision(write.encoder.codec, value, old, names)
+            row.new = dataclasses.replace(new, puts=new.puts | {new.row_key: value})
+
+
+def _with_next_revision(codec: RowCodec[Any], value: bytes, old: bytes | None, names: Sequence[str]) -> bytes:
+    """Return the main value of a row with a revision above that of the `old` one. All other fields keep their bytes."""
+    import msgspec
+
+    library, revision = library_of(codec), 0
+    # A put can replace a row that is damaged.
+    with contextlib.suppress(RowError, *REFUSALS):
+        before = {} if old is None else library.decode(codec.opened(old), type=dict[str, msgspec.Raw])
+        revision = max((library.decode(before[name], type=int) for name in names if name in before), default=0)
+    fields = library.decode(codec.opened(value), type=dict[str, msgspec.Raw]) | dict.fromkeys(names, revision + 1)
+    return codec.closed(library.encode(fields), 0 if codec.is_plain else codec.version_of(value))
 
 
 class BorrowedEntries(Participant):

@@ -204,8 +204,8 @@ async def _is_stale(write: Write[Any], pending: Pending, entry: Entry) -> bool:
     Such an entry remains if a program changes or deletes the row while the index is missing.
     """
     layout, stored = write.duty.layout, write.encoder.stored
-    if entry.index_name in write.duty.borrowed:
-        layout, stored, _ = write.duty.borrowed[entry.index_name]
+    if (borrowed := write.duty.borrowed.get(entry.index_name)) is not None:
+        layout, stored = borrowed.layout, borrowed.stored
     owner = write.owner(entry.index_name, entry.key, write.seen[entry.key] or b"")
     place = layout.row_key(owner)
     value = owner and (await pending.read([place])).get(place)

@@ -2,8 +2,8 @@
 
 It also stores the values that accepted code reads, so that a later release can remove that code.
 
-It keeps all fields that other programs may still use. When it has passed all rows, the catalog knows that none lacks a
-field of the class (`description.facts`).
+It deletes only what its own program has removed (`description.lineage`), and no other program uses. When it has passed
+all rows, the catalog knows that none lacks a field of the class (`description.facts`).
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ from pytikv.model.catalog.doubts import Doubt, coded_fields
 from pytikv.model.catalog.leases import Leases
 from pytikv.model.catalog.row import CatalogRow
 from pytikv.model.description.evidence import records_within
-from pytikv.model.description.facts import RETIRED, stored_fields
+from pytikv.model.description.facts import RETIRED, Facts, KnownClass, lineage_names, lineage_names_of, stored_fields
 from pytikv.model.description.matching import TOP, Matching
 from pytikv.model.description.memory import Names
 from pytikv.model.description.value import Description
@@ -45,6 +45,7 @@ class SettledFields(TableJob):
     _filling: frozenset[str] = frozenset()
     _storing: frozenset[str] = frozenset()
     _has_logged = False
+    _deleted: frozenset[str] = frozenset()
 
     async def begin(self, *, is_continued: bool) -> None:
         """Announce the fields that will be in every row, and wait until all writers tell when they leave one out."""
@@ -147,8 +148,8 @@ class SettledFields(TableJob):
             if is_applied and (done := facts.storing & self._storing):
                 facts = facts._replace(unstored=facts.unstored - done, storing=facts.storing - done)
             # A retired class still lends its types to the writers of its indexes.
-            if is_applied and self._schema.indexes.keys() >= row.index_states.keys():
-                facts = facts._replace(classes=tuple(one for one in facts.classes if one.state != RETIRED))
+            if stored is not None and is_applied and self._schema.indexes.keys() >= row.index_states.keys():
+                facts = facts._replace(classes=_remaining(facts, stored))
             row.facts = facts
 
         await self._transitions.change(end)
@@ -163,28 +164,43 @@ class SettledFields(TableJob):
         return not codec.is_plain and codec.version_of(row.values[0]) > codec.version
 
     async def _retired(self, backend: TxnBackend) -> tuple[Names, list[str]]:
-        """Return the fields and groups that `apply` has retired, and that no program has used since."""
+        """Return the fields and groups that this program has removed, and that none has used since `apply`."""
         catalog = (await Leases.of(backend, self._catalog.key).read(backend)).row
         declared = self._catalog.comparisons.declared
         stored = await self._catalog.comparisons.stored(backend, catalog)
         if stored is None:
             return {}, []
         removed, in_use = catalog.memory.removed_names(stored, declared), _in_use(catalog, stored, declared)
-        names = {record: gone for record in removed if (gone := removed[record] - in_use.get(record, set()))}
+        own = catalog.facts.removed_by(stored, declared)
+
+        def may_go(record: str, name: str) -> bool:
+            return name not in in_use.get(record, ()) and own >= lineage_names_of(declared, record, name)
+
+        going = {record: frozenset(name for name in removed[record] if may_go(record, name)) for record in removed}
+        names = {record: gone for record, gone in going.items() if gone}
         kept = sorted(name for record in removed for name in removed[record] - names.get(record, frozenset()))
         if kept and not self._has_logged:
             self._has_logged = True
             logger.warning(
                 "migrate keeps the fields %s of table %r, because another program or an index may still use them. To "
-                "delete them, stop that program, drop that index, and run pytikv table apply and migrate again",
+                "delete them, stop that program, drop that index, and run pytikv table apply and migrate again. If "
+                "they stay, and no other program uses the table, raise version and migrate without strict",
                 *(", ".join(map(repr, kept)), self._schema.name),
             )
         others = self._declaration.duty(catalog).other_groups
-        return names, [group for group in others if in_use[TOP].isdisjoint(catalog.rows["groups"][group])]
+        return names, [group for group in others if all(may_go(TOP, one) for one in catalog.rows["groups"][group])]
+
+    def _log_deletion(self, what: str) -> None:
+        if what not in self._deleted:
+            self._deleted |= {what}
+            logger.warning("migrate deletes %s of table %r, which its class has removed", what, self._schema.name)
 
     async def _delete_groups(self, txn: AsyncTransaction, rows: Sequence[StoredRow], groups: list[str]) -> set[bytes]:
         owners = {self._layout.group_key(row.encoded_key, group): row.row_key for row in rows for group in groups}
         stored = await read_to_write(txn, list(owners)) if owners else {}
+        for group in groups:
+            if any(self._layout.group_key(row.encoded_key, group) in stored for row in rows):
+                self._log_deletion(f"the group {group!r}")
         await write_all(txn, dict.fromkeys(stored))
         return {owners[key] for key in stored}
 
@@ -214,8 +230,9 @@ class SettledFields(TableJob):
         library = library_of(codec)
         fields = library.decode(codec.opened(value))
         for _, record, members in list(_records(self._catalog.comparisons.declared, fields)):
-            for name in names.get(record, ()):
-                members.pop(name, None)
+            for name in sorted(members.keys() & names.get(record, ())):
+                self._log_deletion(f"the field {f'{record}.{name}' if record else name!r}")
+                del members[name]
         return codec.closed(library.encode(fields), 0 if codec.is_plain else codec.version_of(value))
 
 
@@ -225,6 +242,12 @@ def _records(declared: Description, fields: dict[str, Any]) -> Iterator[tuple[st
     for field in declared.fields.values():
         for record, members in records_within(declared, field.schema, fields.get(field.stored_name)):
             yield f"{field.stored_name}/{record}/", record, members
+
+
+def _remaining(facts: Facts, stored: Description) -> tuple[KnownClass, ...]:
+    """Return the classes without the retired ones, unless the rows keep a field of theirs."""
+    settled = lineage_names(stored) | facts.removed_by(stored, stored)
+    return tuple(one for one, its in facts.described(stored) if one.state != RETIRED or lineage_names(its) - settled)
 
 
 def _in_use(catalog: CatalogRow, stored: Description, declared: Description) -> dict[str, set[str]]:
