@@ -1,6 +1,6 @@
 """One run of a backup, restore, verify or copy: its limits and its report.
 
-`store/passes.py` has the data moved, as a job of `pytikv.jobs`. The threads of `Job.run` only compare and read files.
+`store/passes.py` moves the data, as a job of `pytikv.jobs`. The threads of `Job.run` only compare and read files.
 """
 
 from __future__ import annotations
@@ -136,7 +136,11 @@ def _amount(parts: Sequence[Part]) -> Amount:
 
 
 class Piece(NamedTuple):
-    """What a pass is to do: `span` is what is left of the piece `number`, after so many `steps` with a `rest`."""
+    """One unit of work for a pass.
+
+    `span` is the key range that is left of the piece `number`, and `detail` is whatever else the pass needs. `steps`
+    counts the earlier steps of this piece that had a `rest`.
+    """
 
     number: int
     span: Span
@@ -145,7 +149,10 @@ class Piece(NamedTuple):
 
 
 class Step(NamedTuple):
-    """What a pass has done to a block. From `rest` on, another process could go on. `result` is for the caller."""
+    """The outcome of a pass for one block.
+
+    If `rest` is set, another process could continue the piece with that span. `result` is sent to the caller.
+    """
 
     kind: Kind
     pairs: int

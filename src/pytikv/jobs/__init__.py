@@ -2,8 +2,8 @@
 
 Only the errors `JobCancelled` and `WorkerFailed` are public.
 
-A *job* is a list of *parts*: key ranges, or files. Its *ledger* keeps that list with the position of each part. Its
-*work* is a function that gets a `Turn`, and advances one part in *steps* until the turn is over:
+A *job* is a list of *parts*: key ranges, or files. Its *ledger* stores that list with the position of each part. Its
+*work function* gets a `Turn`, a time slice for one part, and advances the part in *steps* until the turn is over:
 
     async def work(turn):                                    # or a blocking function, which uses `turn.clients`
         while not turn.is_over:
@@ -14,18 +14,20 @@ A *job* is a list of *parts*: key ranges, or files. Its *ledger* keeps that list
     job = Job([db], ledger, work, plan=lambda: cut(db, ranges), executor=pool, rate=rate)
     parts = await job.run()                                  # or job.run_blocking()
 
-A turn lasts about a second. The caller hands out the turns, so it alone keeps the rate and reports the progress, and
-the workers stop soon after it does, even if it is killed. Workers need no channel besides the executor.
+A turn lasts about a second. The *caller*, the process that started the job, hands out the turns. So only the caller
+enforces the rate and reports progress, and the workers stop soon after the caller does, even if it is killed. Workers
+need no channel besides the executor.
 
 | module | what is in it |
 |---|---|
 | `arguments`, `errors` | what callers pass and catch |
-| `engine` | `Job`: opens the ledger, has all parts done, and finishes |
+| `engine` | `Job`: opens the ledger, runs all parts, and finishes |
 | `parts`, `cutting` | `Part` and `Record`; key ranges as parts |
 | `ledgers` | the interface of ledgers; those in memory and in a file |
 | `stored`, `slots` | the ledger in the store, `list_jobs`, `limit_job` and `cancel_job`; what a step reads and writes |
-| `turns`, `dispatch` | what a work sees; which part gets the next turn, and when |
-| `crews`, `worker` | where turns run, and what is refused there; the side of a worker process |
+| `turns`, `dispatch` | what the work function gets; which part gets the next turn, and when |
+| `crews`, `worker` | where turns run; the code that runs in a worker process |
+| `summary` | a ledger that only lists a job whose positions are kept elsewhere |
 """
 
 from pytikv.jobs.errors import JobCancelled, WorkerFailed

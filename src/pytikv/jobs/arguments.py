@@ -12,7 +12,7 @@ MAX_JOBS: Final = 64
 
 
 def check_executor(executor: object) -> Executor | None:
-    """Return the argument `executor`. Raises WrongType."""
+    """Return `executor`. Raises WrongType unless it is an Executor or None."""
     if executor is None or isinstance(executor, Executor):
         return executor
     advice = ": pass client.get_executor()" if hasattr(executor, "get_executor") else ""

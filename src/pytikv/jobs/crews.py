@@ -1,7 +1,8 @@
 """Where the turns of a job run: in the caller, in threads, or in the other processes of an executor.
 
-The threads of a `ThreadPoolExecutor` share the work and the clients with the caller. Any other executor is taken to
-have other processes. These get the work as a pickle, and connect with the options of the clients (`worker`).
+The threads of a `ThreadPoolExecutor` share the work function and the clients with the caller. Any other executor is
+assumed to use other processes. Those get the work function as a pickle, and open their own connections with the options
+of the caller's clients; see `worker`.
 """
 
 from __future__ import annotations
@@ -31,14 +32,14 @@ T = TypeVar("T")
 Report = Callable[[Part, Sequence[Any]], bool]
 
 SILENCE_S: Final = 900.0
-"""How long an executor may go without ending any task, beyond the time of a turn. It may have to start its machines."""
+"""How long an executor may take to finish any task, on top of a turn's length. It may have to start machines first."""
 _STOP_S: Final = 30.0
 _LANES: Final = 1024
 _FIRST_WIDTH: Final = 32
 
 
 class Crew(Protocol):
-    """Runs turns."""
+    """Whatever runs the turns of a job: the caller itself, or an executor."""
 
     @property
     def lanes(self) -> int:
@@ -47,7 +48,7 @@ class Crew(Protocol):
 
     @property
     def width(self) -> int:
-        """How many may be now."""
+        """The most turns that may be under way right now."""
         ...
 
     async def run(self, order: Order, report: Report) -> int:
@@ -55,7 +56,7 @@ class Crew(Protocol):
         ...
 
     def stop(self) -> None:
-        """Withdraw the turns that have not begun."""
+        """Cancel the turns that have not begun."""
         ...
 
 
@@ -93,7 +94,8 @@ class _Pool:
 
     @property
     def width(self) -> int:
-        # An executor does not tell its size. Each worker gets a turn in reserve, and the rest finds new workers.
+        # An executor does not reveal its size. Allow one running and one queued turn for each worker seen so far, and
+        # some more turns to reach further workers.
         return _FIRST_WIDTH + 2 * len(self._workers)
 
     async def run(self, order: Order, report: Report) -> int:
@@ -139,14 +141,15 @@ class _Pool:
         self._heard_at = self._rt.now()
 
     def stop(self) -> None:
-        # A broken pool fails its tasks itself. In Python 3.11, a cancelled one keeps it from ending its processes.
+        # A broken pool fails its tasks itself. In Python 3.11, a cancelled task keeps the pool from ending its
+        # processes.
         if self._is_broken:
             return
         for future in list(self._futures):
             future.cancel()
 
     async def end(self) -> None:
-        """Withdraw the turns that have not begun, and wait for the others."""
+        """Cancel the turns that have not begun, and wait for the running ones."""
         self.stop()
         if running := [future for future in self._futures if not future.done()]:
             await self._rt.run_blocking(concurrent.futures.wait, running, _STOP_S)
@@ -163,7 +166,10 @@ def shares_memory(executor: Executor | None) -> bool:
 async def hired(
     rt: Runtime, clients: Sequence[Any], work: Work, executor: Executor | None, jobs: int, *, writes: bool
 ) -> AsyncIterator[Crew]:
-    """Provide a crew. No turn runs after the block. Raises InvalidArgument if the workers cannot do the work."""
+    """Provide the `Crew` that runs a job's turns. No turn runs after the block.
+
+    Raises InvalidArgument if the workers cannot load the work function or cannot connect.
+    """
     if executor is None and (jobs == 1 or inspect.iscoroutinefunction(work)):
         yield _Caller(rt, clients, work, jobs)
         return
@@ -196,9 +202,9 @@ def _in_process(executor: Executor, parcel: worker.Parcel) -> Callable[[Order], 
 
 
 async def check_workers(rt: Runtime, clients: Sequence[Any], executor: Executor | None, needed: Any) -> None:
-    """Raise InvalidArgument unless the workers can connect, and can get what the work will need.
+    """Raise InvalidArgument unless the workers can connect, and the object `needed` can be sent to them.
 
-    A job does this itself. Call it earlier if something must be written before the job begins.
+    Each job makes this check when it begins. Call this function if you must write something before then.
     """
     if executor is not None:
         async with hired(rt, clients, needed, executor, 1, writes=False):

@@ -1,7 +1,7 @@
 """Cut key ranges into the parts of a job.
 
-The cuts are at the borders of regions, which have about the same size. If that gives too few parts for several
-workers, the data is small enough to scan its keys, and the parts are cut again at every so many keys.
+The cuts are at the borders of regions, which have about the same size. If that gives too few parts for several workers,
+the data is small enough to scan its keys, and the parts are split into pieces with equal numbers of keys.
 """
 
 from __future__ import annotations
@@ -51,7 +51,7 @@ class Within:
 
 
 def parts_between(borders: Sequence[bytes]) -> list[Part]:
-    """Return the parts between ascending borders, of which the last is the end. Beyond `MAX_PARTS`, they are joined."""
+    """Return the parts between ascending borders. Neighbours are joined if there would be more than `MAX_PARTS`."""
     starts = borders[:-1]
     starts = starts[:: -(-len(starts) // MAX_PARTS) or 1]
     ends = [*starts[1:], *borders[-1:]]
@@ -63,7 +63,7 @@ async def cut(db: AsyncTransactionClient, spans: Spans) -> list[Part]:
     if not spans:
         return []
     backend, end = backend_of(db), spans[-1][1]
-    # Each span costs a look at the cache of regions, so a very long list is cut as a whole.
+    # Each span costs a lookup in the region cache, so a very long list is treated as one span.
     asked = spans if len(spans) <= MAX_PARTS else [(spans[0][0], end)]
     borders = [spans[0][0]]
     last_region = None
@@ -80,10 +80,10 @@ async def cut(db: AsyncTransactionClient, spans: Spans) -> list[Part]:
 async def refine(
     db: AsyncTransactionClient, spans: Spans, parts: Sequence[Part], least_keys: int, unit: str = "rows", stage: int = 0
 ) -> list[Part]:
-    """Return the parts with the unfinished ones of a stage cut smaller, if they are too few for several workers.
+    """Return all parts, after splitting the unfinished parts of `stage` if they are too few for several workers.
 
-    A new part has at least `least_keys` keys, unless it is the last one of its region. The parts keep their numbers
-    and their progress, and the new ones follow them in the list. `unit` names the count of keys in the parts.
+    A new part has at least `least_keys` keys, unless it is the last one of its region. Existing parts keep their
+    numbers and their progress, and new parts are appended. `unit` is the entry of `Part.counts` that counts keys.
     """
     unfinished = [part for part in parts if not part.is_done and part.stage == stage]
     if not 0 < len(unfinished) < ENOUGH_PARTS:
@@ -105,14 +105,14 @@ async def refine(
 async def _sample(
     snapshot: AsyncSnapshot, spans: Spans, stride: int, most: int, part: Part
 ) -> tuple[list[bytes], int, int]:
-    """Return fewer than `most` borders within the rest of a part, the keys between two of them, and all its keys."""
+    """Scan the rest of a part. Return fewer than `most` borders, the keys between two borders, and the key count."""
     borders: list[bytes] = []
     count = 0
     last = b""
     for low, high in Within(spans, *part.rest):
         async for key, _ in snapshot.scan(low, high, keys_only=True, batch_size=_KEYS_IN_PAGE):
             if count == stride * (len(borders) + 1):
-                # A step that has taken the last key can then tell that its part is done.
+                # With the border directly after a key, the step that handles this key can tell that its part is done.
                 borders.append(last + b"\0")
                 if len(borders) >= most:
                     borders, stride = borders[1::2], 2 * stride

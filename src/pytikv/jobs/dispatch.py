@@ -1,7 +1,7 @@
 """Hand out the turns of a job: the first unfinished part comes next, as soon as the crew and the rate allow.
 
-Each *lane* is a coroutine that waits for one turn at a time. After an error, the running turns end their steps, so that
-no commit is cut off.
+Each *lane* is a coroutine that waits for one turn at a time. After an error, the running turns finish their current
+steps, so that no commit is cut off.
 """
 
 from __future__ import annotations
@@ -26,7 +26,11 @@ _TURNS_PER_SECOND: Final = 8
 
 
 class Budget:
-    """The rate of a whole job. A turn pays for its allowance before it begins, and for the difference afterwards."""
+    """Enforces the rate limit of a whole job.
+
+    A turn is charged its allowance of units when it begins. When it ends, the charge is corrected to the units that it
+    has used.
+    """
 
     def __init__(self, rate: float | None, now: float) -> None:
         self._rate = rate
@@ -34,7 +38,7 @@ class Budget:
         """When the next turn may begin."""
 
     def limit(self, rate: float | None, now: float) -> None:
-        """Change the rate. The units that are owed are then paid at the new one."""
+        """Change the rate. The wait for units that are already charged is recomputed at the new rate."""
         owed = max(self.free_at - now, 0) * (self._rate or 0)
         self._rate = rate
         self.free_at = now + (owed / rate if rate else 0)
@@ -48,7 +52,7 @@ class Budget:
         return allowance
 
     def settle(self, allowance: int | None, units: int) -> None:
-        """Pay for the units that a turn has taken beyond its allowance, or get the others back."""
+        """Charge the units that a turn has used beyond its allowance, or refund the unused units."""
         if self._rate is not None and allowance is not None:
             self.free_at += (units - allowance) / self._rate
 
@@ -57,7 +61,7 @@ class Tally:
     """The progress of one call.
 
     Attributes:
-        parts: All parts, as far as they are.
+        parts: All parts, with their latest progress.
         counts: What the steps of this call have counted.
         latest: The part of the latest report.
     """
@@ -70,20 +74,20 @@ class Tally:
         self._finished_up_to = b""
 
     def begin(self, parts: list[Part], stage: int) -> None:
-        """Take the parts that a ledger has, when a stage begins."""
+        """Start a stage with the parts from the ledger."""
         self.parts = list(parts)
         self._unfinished = sorted(((part.start, part.number) for part in parts if part.stage == stage), reverse=True)
         self._finished_up_to = b""
 
     def update(self, part: Part) -> None:
-        """Take a part after some steps."""
+        """Record the new state of a part."""
         self.counts.update(part.counts)
         self.counts.subtract(self.parts[part.number].counts)
         self.parts[part.number] = self.latest = part
 
     @property
     def position(self) -> bytes | None:
-        """The key up to which all ranges of the present stage are done. Empty if there is none yet, None at the end."""
+        """The key up to which all ranges of the present stage are done. Empty at the start, None at the end."""
         while self._unfinished:
             part = self.parts[self._unfinished[-1][1]]
             self._finished_up_to = part.position or self._finished_up_to
@@ -94,7 +98,10 @@ class Tally:
 
 
 class Dispatch:
-    """Has the lowest unfinished stage of a job done. `on_step` gets the results of each report, after the tally."""
+    """Runs the lowest unfinished stage of a job.
+
+    After each progress report it updates `tally`, and then calls `on_step` with the results of the reported steps.
+    """
 
     def __init__(
         self,
@@ -157,10 +164,10 @@ class Dispatch:
             self._wake()
 
     def _report(self, part: Part, results: Sequence[Any]) -> bool:
-        """Take the progress of a turn. Return whether the turn may go on."""
+        """Record the progress of a turn. Return whether the turn may go on."""
         self._tally.update(part)
         self._ledger.note(part)
-        # The results of the steps that end after an error are in no ledger, so the caller must still get them.
+        # No ledger stores results, so the caller must get them even from steps that end after an error.
         if self._failure is None or results:
             self._on_step(results)
         return self._failure is None
@@ -181,7 +188,10 @@ class Dispatch:
             own.set_result(None)
 
     async def _admit(self) -> Order | None:
-        """Return the next turn when it may begin. None ends the lane: each part that is left has a lane of its own."""
+        """Wait until the next turn may begin, and return its order.
+
+        None ends the lane: the job has failed, or every unfinished part is running in another lane.
+        """
         while self._failure is None and self._waiting:
             now = self._rt.now()
             has_room = self._running < self._crew.width

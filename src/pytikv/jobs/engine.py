@@ -1,4 +1,4 @@
-"""Run a job: open its ledger, have all its parts done, and finish it."""
+"""Run a job: open its ledger, run all its parts, and finish it."""
 
 from __future__ import annotations
 
@@ -30,27 +30,28 @@ class Job:
     """One call of a job. Raises WrongType and InvalidArgument for `executor`, `jobs` and `rate`.
 
     Attributes:
-        clients: The clients that the work uses, of any class. A coroutine function needs a transaction client first.
+        clients: The clients that `work` uses, of any class. If `work` is a coroutine function, the first must be a
+            transaction client.
         ledger: Keeps the parts. If it has an unfinished job, this call continues it.
-        work: Advances a part; see `Turn`.
+        work: The work function, which advances a part; see `Turn`.
         plan: Returns the parts of a new job, numbered from 0; see `cutting.cut` and `parts.file_parts`.
         extend: Gets the parts of a continued job, and may append further ones.
         refine: Gets the parts of a new or continued job, and may cut them smaller, as `cutting.refine` does. Only a job
             with an executor or several `jobs` calls it.
         finish: Gets the parts when all are done, and does what must happen once. The ledger forgets the job afterwards,
-            so after a kill in between, the next call runs only this. It must be safe to repeat.
+            so after a kill in between, the next call runs only `finish`. It must be safe to repeat.
         executor: Runs the turns. None: the caller does.
-        jobs: How many turns the caller runs at once: coroutines, or threads for a blocking work.
+        jobs: How many turns the caller runs at once: coroutines, or threads if `work` is blocking.
         rate: The most units per second of all parts together.
         reads_from: The client in whose store all parts read at one timestamp, `Turn.ts`. The caller renews a GC barrier
-            there. After an interruption it stays for ten minutes, unless the ledger is in memory.
+            there. After an interruption the barrier stays for ten minutes, unless the ledger is in memory.
         ts: That timestamp. None: the one of the continued job, or else now.
         notes: What a new job remembers in its record.
         writes: Whether the work writes to the store, so that an error of a worker leaves the outcome undetermined.
-        turn_s: The length of a turn. A work that is costly to take up again, such as in the middle of a compressed
-            file, may have longer ones. The workers then also take that long to stop.
+        turn_s: The length of a turn. Choose longer turns if a part is costly to resume, as in the middle of a
+            compressed file. The workers then also take that long to stop.
         on_progress: Is called in the caller with the tally: after each of its own steps, and each turn of a worker.
-        on_result: Is called before that with each result that the steps have passed to `Turn.advance`.
+        on_result: Is called before `on_progress` with each result that the steps have passed to `Turn.advance`.
         tally: The progress of this call.
         record: The record of the job, once it has begun. `plan` can already read `ts` and `notes` there.
         is_continued: Whether the ledger had the job.
@@ -94,11 +95,12 @@ class Job:
         return await self._run(runtime_of_client(self.clients[0]))
 
     def run_blocking(self) -> list[Part] | None:
-        """Like `run`, for a blocking work on blocking clients.
+        """Like `run`, for a blocking work function on blocking clients.
 
-        The job gets a runtime of its own. So the work, the ledger, `plan`, `finish` and the callbacks may all make
-        blocking calls of the clients, and must not await their cores. For the same reason, hold a `HeldBarrier` and
-        pass `ts`, in place of `reads_from`, and use `BlockingLedger` in place of `StoreLedger`.
+        The job gets a runtime of its own. So the work function, the ledger, `plan`, `finish` and the callbacks may all
+        make blocking calls of the clients, and must not await the asyncio clients inside them (`core_of`). For the same
+        reason, hold a `HeldBarrier` and pass `ts`, in place of `reads_from`, and use `BlockingLedger` in place of
+        `StoreLedger`.
         """
         with contextlib.closing(CallerRuntime()) as rt:
             return rt.run(self._run(rt))

@@ -6,7 +6,7 @@ from pytikv.errors import TikvError
 
 
 class JobCancelled(TikvError):
-    """Another program has cancelled the job, or has begun it anew. What its finished steps have written stays."""
+    """Another program has cancelled the job, or has restarted it. What its finished steps have written stays."""
 
 
 class WorkerFailed(TikvError):

@@ -1,4 +1,4 @@
-"""Where a job keeps its parts: the interface, and the ledgers in memory and in a file. `stored` has the third."""
+"""Where a job keeps its parts: the interface, and the ledgers in memory and in a file. See also `stored`."""
 
 from __future__ import annotations
 
@@ -13,14 +13,14 @@ from pytikv.jobs.slots import Slot
 
 
 class State(NamedTuple):
-    """A job as its ledger has it. Each part is at the place of its number."""
+    """A job as its ledger stores it. A part's index in `parts` is its number."""
 
     record: Record
     parts: list[Part]
 
 
 class Ledger(Protocol):
-    """Keeps the parts of one job. Only the caller uses it. A job may bring its own, such as a folder of manifests."""
+    """Keeps the parts of one job. Only the caller uses it. A job may define its own ledger class."""
 
     label: Label
     identity: str
@@ -49,7 +49,7 @@ class Ledger(Protocol):
         ...
 
     async def confirm(self, parts: list[Part]) -> list[Part]:
-        """Return the parts when the caller has done all that it knows. Another caller may have added some."""
+        """Return the job's parts after this call has finished those it knew of. Another caller may have added some."""
         ...
 
     async def close(self) -> None:
@@ -94,8 +94,9 @@ class MemoryLedger:
 class FileLedger(MemoryLedger):
     """Keeps a job in a local file of JSON lines: the record, and then a line for each change of a part.
 
-    A position is noted after its work, so a step must be safe to repeat, and its output must be durable before the work
-    calls `Turn.advance`. Raises InvalidArgument if the file belongs to a job with another identity, and OSError.
+    A position is written after the step that reached it. So a step must be safe to repeat, and its output must be
+    durable before the work function calls `Turn.advance`. Raises InvalidArgument if the file belongs to a job with
+    another identity, and OSError.
     """
 
     def __init__(self, path: str | Path, label: Label, identity: str) -> None:

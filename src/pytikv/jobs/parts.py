@@ -11,17 +11,18 @@ class Part(NamedTuple):
     """A piece of a job that one worker does at a time, with its progress.
 
     Attributes:
-        number: The place in the job's list.
+        number: The index in the job's list.
         start: The first key of a range.
         end: The end of that range, which is excluded. Empty: no limit.
         name: The name of a file, or whatever else tells the work what to do.
         size: An estimate of the part's units, or 0 if there is none.
-        position: The key up to which the part is done, or any other bytes of the work. None before the first step.
+        position: The key up to which the part is done, or other bytes that the work function chooses. None before
+            the first step.
         is_done: Whether nothing is left.
         counts: What the steps have counted so far. The count that `Label.unit` names measures the progress.
         notes: Whatever else the work must remember, as values of JSON.
         updated_ts: A timestamp of the last step. Only the ledger in the store sets it.
-        stage: The part begins when those of all lower stages are done.
+        stage: The part begins when the parts of all lower stages are done.
     """
 
     number: int
@@ -43,7 +44,7 @@ class Part(NamedTuple):
 
     @property
     def rest(self) -> tuple[bytes, bytes]:
-        """The keys of a range that lie behind its position."""
+        """The key range that remains after the part's position."""
         return (self.start if self.position is None else self.position + b"\0"), self.end
 
     def to_json(self) -> dict[str, Any]:
@@ -68,7 +69,7 @@ class Label(NamedTuple):
         name: Identifies the job in its store, and is what users type, such as "build:user.age".
         kind: The operation, such as "build".
         subject: What it works on, in words.
-        unit: The count of the parts that measures progress and rate.
+        unit: The entry of `Part.counts` that measures progress and rate.
         table: The name of its table, if it has one.
     """
 
@@ -133,7 +134,10 @@ def totals(parts: Iterable[Part]) -> Counter[str]:
 
 
 def units_left(parts: Sequence[Part], unit: str) -> int | None:
-    """Estimate the units that remain, or return None. A part without a size is like the finished ones of its stage."""
+    """Estimate the units that remain, or return None if that is impossible.
+
+    A part without a size is assumed to be as large as the average finished part of its stage.
+    """
     left = 0
     for stage in {part.stage for part in parts if not part.is_done}:
         own = [part for part in parts if part.stage == stage]

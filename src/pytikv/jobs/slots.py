@@ -21,11 +21,11 @@ from pytikv.jobs.parts import Part, Record
 
 T = TypeVar("T")
 
-# These sort behind the markers and records of restores, which changes of a catalog and leases scan.
+# These keys sort after the markers and records of restores, so catalog changes and leases do not scan over them.
 RECORDS: Final = RESERVED_PREFIX + b"running/job/"
 _PARTS: Final = RESERVED_PREFIX + b"running/part/"
 _NO_MARKER: Final[Mapping[str, Any]] = {"operation": "job", "source": "", "spans": [], "identity": ""}
-"""Restores read every reserved key as a marker. One without spans is in nobody's way."""
+"""Added to every stored value. A restore reads each reserved key as a marker, and one without spans blocks nothing."""
 
 
 def encode(one: Record | Part) -> bytes:
@@ -97,5 +97,5 @@ class Slot(NamedTuple):
         raise JobCancelled(f"job {self.name!r} has lost a part: cancel it with `pytikv jobs cancel`, and start again")
 
     async def write(self, txn: AsyncTransaction, part: Part) -> None:
-        """Let a transaction store the part."""
+        """Write the part in a transaction, with the transaction's start as its `updated_ts`."""
         await write_all(txn, {self.key: encode(part._replace(updated_ts=int(txn.start_ts)))})

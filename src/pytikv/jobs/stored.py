@@ -37,7 +37,7 @@ _LOST_COMMITS: Final = 20
 
 
 async def _delete_parts(txn: AsyncTransaction, run: int) -> None:
-    # The lock of the record may have waited for another caller, whose parts are newer than this transaction.
+    # Locking the record may have waited for another caller, which wrote its parts after this transaction began.
     newest = snapshot_at(backend_of(txn), None)
     await txn.batch_delete([key async for key, _ in newest.scan_prefix(parts_head(run), keys_only=True)])
 
@@ -58,8 +58,8 @@ async def _lock_record(txn: AsyncTransaction, name: str) -> Record | None:
 class StoreLedger:
     """Keeps a job in a store, under the name of its label.
 
-    A stored job with that name and another `identity` is void if `replaces` is set. Otherwise it is refused with
-    InvalidArgument.
+    If a stored job has that name and another `identity`, it is discarded if `replaces` is set. Otherwise the call
+    raises InvalidArgument.
     """
 
     def __init__(self, db: AsyncTransactionClient, label: Label, identity: str, *, replaces: bool = False) -> None:
@@ -148,7 +148,7 @@ class StoreLedger:
 
 
 async def forget_job(db: AsyncTransactionClient, name: str, run: int | None = None) -> None:
-    """Delete a job that is finished or void, if it is stored. With `run`, a later job with that name stays."""
+    """Delete a job that is finished or obsolete, if it is stored. With `run`, a later job with that name stays."""
 
     async def forget(txn: AsyncTransaction) -> None:
         record = await _lock_record(txn, name)
@@ -172,16 +172,16 @@ async def _read_records(txn: Reader) -> list[Record]:
 
 
 class JobStatus(NamedTuple):
-    """How far a stored job is.
+    """The progress of a stored job.
 
     Attributes:
         label: What the job is called.
         parts: The number of its parts.
         finished_parts: How many of them are done.
         units: The units that are done, as `label.unit` names them.
-        units_left: An estimate of the others, or None.
+        units_left: An estimate of the remaining units, or None.
         speed: Units per second, from the start of the latest call to its last step.
-        rate: The limit for that, or None.
+        rate: The limit in units per second, or None.
         age: Seconds since the job began.
         idle: Seconds since its last step. If this is minutes, no program runs the job.
     """

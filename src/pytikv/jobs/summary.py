@@ -1,4 +1,4 @@
-"""A ledger for a job that has its positions elsewhere, and only shows itself among the jobs of a store."""
+"""A ledger for a job that keeps its positions elsewhere, but should appear in the store's list of jobs."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ class SummaryLedger(MemoryLedger):
     """Stores one part that stands for the whole job, so that other programs can list, limit and cancel the job.
 
     It is for `Job.run_blocking`. `units` returns how many of the `size` units are done (0: the size is unknown). The
-    job does not depend on the summary, so it goes on if that cannot be written, or if another caller removes it.
+    job does not depend on the summary, so it goes on if the summary cannot be written, or if another caller removes it.
     Call `forget_summary` when the job has ended.
     """
 
@@ -67,6 +67,6 @@ class SummaryLedger(MemoryLedger):
 
 
 def forget_summary(db: TransactionClient, name: str, run: int | None = None) -> None:
-    """Delete the summary of a job, if there is one and the store responds. With `run`, a later one stays."""
+    """Delete the summary of a job, if there is one and the store responds. With `run`, only that run's."""
     with contextlib.suppress(TikvError):
         runtime_of(db).run(forget_job(core_of(db), name, run))

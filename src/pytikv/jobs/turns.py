@@ -1,4 +1,4 @@
-"""What the work of a job sees: a part, and how long it may go on."""
+"""What a job's work function gets: a part, and how long it may work on that part."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ class Ended(NamedTuple):
 
 
 class Turn:
-    """A while of work on one part. The work makes steps until `is_over`, and calls `advance` after each.
+    """A time slice for one part. The work function takes steps until `is_over`, and calls `advance` after each.
 
     Attributes:
         clients: The job's clients. A worker has blocking ones, with the same stores and options.
@@ -66,13 +66,13 @@ class Turn:
 
     @property
     def db(self) -> AsyncTransactionClient:
-        """The first client, for a work that is a coroutine function."""
+        """The first client, for an asynchronous work function."""
         db: AsyncTransactionClient = core_of(self.clients[0])
         return db
 
     @property
     def is_over(self) -> bool:
-        """Whether the work must return. It may also return earlier, after at least one step."""
+        """Whether the work function must return. It may also return earlier, after at least one step."""
         return self._is_over or self.part.is_done
 
     def advance(self, part: Part, units: int, *results: Any) -> None:
@@ -90,11 +90,13 @@ class Turn:
             self._is_over = True
 
     def ended(self, error: BaseException | None = None, worker: str = "") -> Ended:
-        """Return what the caller must learn. For the engine."""
+        """Return the outcome of the turn, to be sent to the caller. Only the engine calls this."""
         return Ended(self.part, self._units, self._results, error, worker)
 
 
 Work = Callable[[Turn], Awaitable[None] | None]
-"""A coroutine function or a blocking one, such as a bound method. For other processes it must be picklable, and must
-not hold a client. A worker unpickles it once, and its threads may share it. If it is a context manager,
-the worker keeps it entered for as long as its clients are open."""
+"""The work function of a job: a coroutine function or a blocking callable, such as a bound method.
+
+For other processes it must be picklable, and must not hold a client. A worker unpickles it once, and the worker's
+threads may share it. If it is a context manager, the worker keeps it entered for as long as its clients are open.
+"""

@@ -1,8 +1,10 @@
 """What a task of a job carries to another process, and what runs there.
 
-Executors show the arguments of tasks in their logs, so these have a text that tells nothing. The work travels as bytes
-of a pickle. A worker thus unpickles it once, and a work that it cannot load is an error of the job, not of the worker.
-A worker keeps the work and its clients between turns, and closes them when no turn has come for a while.
+Executors log the arguments of tasks, so the arguments are wrapped in `Sealed`, whose repr hides them. The work function
+is sent as pickled bytes. A worker thus unpickles it only once, and a failure to unpickle it is an error of the job
+instead of a crash of the worker.
+
+A worker keeps the work function and its clients between turns, and closes them when no turn has come for a while.
 """
 
 from __future__ import annotations
@@ -35,11 +37,11 @@ _PROCESS: Final = uuid.uuid4().hex
 
 
 class Sealed(Generic[T]):
-    """An argument of a task. Its text does not show the content, and an executor does not look inside."""
+    """An argument of a task. Its repr does not show the content, and an executor does not look inside."""
 
     def __init__(self, content: T) -> None:
         self.content = content
-        # Dask takes tasks with equal arguments for one, but a turn may be ordered again.
+        # Dask merges tasks with equal arguments, but the same turn may have to run again.
         self._serial = uuid.uuid4().hex
 
     def __repr__(self) -> str:
@@ -47,7 +49,7 @@ class Sealed(Generic[T]):
 
 
 Parcel = Sealed[tuple[str, bytes]]
-"""A name for one call of a job, and the pickle of its addresses and its work."""
+"""A unique name for one call of a job, and a pickle of its clients' addresses, its work function and its tables."""
 
 
 def pack(executor: Executor, clients: Sequence[Any], work: object) -> Parcel:
@@ -88,7 +90,9 @@ def _dumps(pickler: Any, value: object) -> bytes:
 
 
 def _declarations_in(executor: Executor, work: object) -> list[tuple[Any, tuple[str, str]]]:
-    """Return each object of a work that has `_declaration_for_workers`, with its result: a name and a digest.
+    """Find the objects in a work function that have the method `_declaration_for_workers`.
+
+    Return each object with that method's result, a name and a digest.
 
     A pickle has only the names of classes, and a worker may have imported another release of them.
     """
@@ -112,7 +116,7 @@ def _require_same(declarations: Sequence[tuple[Any, tuple[str, str]]]) -> None:
 
 
 class _Unpacked:
-    """The work of a parcel and its clients, for the threads of this process."""
+    """The work function of a parcel and its clients, for the threads of this process."""
 
     def __init__(self, pickled: bytes) -> None:
         try:
@@ -185,7 +189,7 @@ class _Shelf:
 
 
 _shelves: Final[dict[int, _Shelf]] = {}
-"""By the id of the process, because the child of a fork must not use the lock and the timers of its parent."""
+"""One shelf for each process id, because a forked child must not use the lock and the timers of its parent."""
 
 
 def _shelf() -> _Shelf:
@@ -193,12 +197,12 @@ def _shelf() -> _Shelf:
 
 
 def release(parcel: Parcel) -> None:
-    """Close the clients of a parcel in this process, where an executor may have run its tasks after all."""
+    """Close a parcel's clients in this process. The caller has some if its executor ran tasks in the same process."""
     _shelf().release(parcel.content[0])
 
 
 def try_parcel(parcel: Parcel) -> None:
-    """The task that comes first. It raises if the worker cannot load the work, or cannot connect."""
+    """The first task of a job. It raises if the worker cannot load the work function, or cannot connect."""
 
     def unpack() -> None:
         with _shelf().use(parcel):
@@ -215,7 +219,7 @@ def pytikv_turn(parcel: Parcel, order: Sealed[Order]) -> Ended:
             ended = run_turn(one.clients, one.work, order.content)
         return ended if ended.error is None else ended._replace(error=_sendable(ended.error))
 
-    # A forked worker has the context of the call that made the pool start, with its deadline and its transaction.
+    # A forked worker inherits the deadline and the transaction of the call that started the pool, so use a new context.
     return contextvars.Context().run(run)
 
 
@@ -233,7 +237,7 @@ def run_turn(clients: Sequence[Any], work: Work, order: Order) -> Ended:
 
 
 def _sendable(error: BaseException) -> BaseException:
-    """Return an error that survives pickling, which drops its traceback."""
+    """Return the error, or a WorkerFailed if it cannot be pickled. A traceback of other code is kept as a note."""
     where = "".join(traceback.format_tb(error.__traceback__))
     is_own = isinstance(error, TikvError)
     try:

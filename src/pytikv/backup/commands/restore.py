@@ -37,7 +37,7 @@ _FOR_CUT_TABLE: Final = (
     "restore it with --table {name}, or add --allow-partial and then run `pytikv table check --tables MODULE --repair`"
 )
 _STRIPES: Final = 64
-"""The workers of an executor write at so many places at once, so that they load all stores."""
+"""An executor's workers write at this many places of the key range at once, to spread the load over all stores."""
 _FOR_SEGMENT: Final = "add --skip-damaged to restore the later changes without those of this file"
 
 
@@ -277,7 +277,7 @@ def _write_steps(source: Source, blocks: BlockWriter, stores: Sequence[Store], p
 
 
 def _skipped_writes(plan: RestorePlan, source: Source) -> list[Task]:
-    """Return the tasks of the plan that were skipped, or their rests if a worker found the damage half-way."""
+    """Return the skipped tasks of the plan. If a worker found the damage half-way, return only the rest of its task."""
     ends = {(task.part, task.route, task.span.end) for task in plan.tasks}
     skipped = [task for task in source.skipped if (task.part, task.route, task.span.end) in ends]
     return sorted(skipped, key=lambda task: task.span)

@@ -1,6 +1,7 @@
 """Writes each region of a plan as a chain of parts.
 
-The parts are the positions of a backup. A run that continues checks those that exist, and reads on where a chain ends.
+The part files also record a backup's progress. A continued run checks the existing parts, and resumes reading where
+each chain ends.
 """
 
 from __future__ import annotations
@@ -35,7 +36,7 @@ class Link(NamedTuple):
 
 
 def found_by_region(names: Iterable[str]) -> dict[int, Found]:
-    """Sort the names of parts by the positions of their regions in the plan."""
+    """Group the file names of parts by the number of their region in the plan."""
     found: dict[int, dict[str, list[str]]] = {}
     for name in sorted(names):
         region = name.split("-")[1]
@@ -45,7 +46,7 @@ def found_by_region(names: Iterable[str]) -> dict[int, Found]:
 
 
 def parts_ahead(jobs: int, regions: int) -> int:
-    """Jobs that have no region of their own compress and write parts, while the next parts are read."""
+    """Return how many parts of a region may be compressed and written in the background, by otherwise idle jobs."""
     return max(min(jobs // max(regions, 1) - 1, _MAX_AHEAD), 0)
 
 
@@ -61,7 +62,7 @@ class Chains(NamedTuple):
         return _in_worker, tuple(self)
 
     def steps(self, piece: Piece, read: ReadSpan) -> Generator[Step, None, None]:
-        """Complete the chain of a region. The piece has the region's number, and what was `Found` as its detail."""
+        """Complete the chain of a region. `piece.number` is the region's number, and `piece.detail` its `Found`."""
         rest: Span | None = piece.span
         number = piece.steps
         while rest is not None and (part := self._adopt(piece, number, rest)) is not None:
@@ -112,7 +113,7 @@ class Chains(NamedTuple):
 
 
 def _in_worker(folder: Folder, backup_id: str, encrypt: Cipher | None, ahead: int) -> Chains:
-    """Raise BackupError if the folder's name leads a worker to another place, such as a disk of its own."""
+    """Unpickle `Chains`. Raises BackupError if the worker sees another folder at that path, as on its own disk."""
     with contextlib.ExitStack() as undo:
         undo.callback(folder.close)
         if not folder.has(PLAN):

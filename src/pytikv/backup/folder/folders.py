@@ -145,7 +145,7 @@ class Folder:
         return self._at(self.path(name), f"{self._root}/{name}")
 
     def _at(self, name: str, root: str) -> Folder:
-        # Unlike a pickle or a copy, it shares the connection.
+        # `copy.copy` would use `__reduce__` and open a new connection, but this folder must share the existing one.
         other = object.__new__(Folder)
         vars(other).update(vars(self), name=name, _root=root)
         return other

@@ -21,7 +21,7 @@ from pytikv.client.txn.blocking.client import Transaction
 
 
 class BlockWriter(NamedTuple):
-    """With `joins`, small blocks share a transaction."""
+    """Writes blocks as long as its `fence` allows. With `joins`, small blocks share a transaction."""
 
     fence: Fence
     joins: bool

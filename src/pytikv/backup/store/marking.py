@@ -39,7 +39,7 @@ RAW_LEASE_S: Final = 10.0
 
 _LANES: Final = 256
 _THREAD_LANES: Final = 64
-"""The threads of a caller take only the lanes that every release locks when it takes over."""
+"""The caller's threads use only this many lanes, because earlier releases lock no more when they take over a run."""
 _MAX_ENTRY_BYTES: Final = 1 << 25
 _MAX_TXN_BYTES: Final = 1 << 40
 """Blocks and steps have their own limits."""

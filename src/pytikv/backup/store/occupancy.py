@@ -183,7 +183,7 @@ def refuse_changes(store: Store, marker: Unfinished, spans: Sequence[Span], job:
 
 def _count_steps(job: Job, stores: Sequence[Store], piece: Piece) -> Steps:
     span = piece.span
-    # A reader of its own has a new timestamp, which garbage collection does not pass so soon.
+    # Each piece gets its own reader with a new timestamp, so that garbage collection does not overtake a long check.
     reader = Reader(stores[0], [span], None, job)
     for block in reader.read(span, with_expiry=False, most=parts.STEP_PAIRS):
         yield Step(span.kind, len(block.keys), 0, span.after(block.end), (span.kind, _digest(block)))

@@ -29,14 +29,14 @@ _THREAD_TURN_S: Final = 0.25
 
 
 class Opened(Protocol):
-    """A folder or a backup that a pass uses. Its pickle opens it again, so each worker has one to close."""
+    """A folder or a backup that a pass uses. Unpickling reopens it, so each worker must close its copy."""
 
     def close(self) -> None:
         """Close it."""
 
 
 class _Work:
-    """Gives a pass its turns. A worker process enters it as a context manager."""
+    """The job's work function, which runs a pass turn by turn. A worker process enters it as a context manager."""
 
     def __init__(
         self, steps: Pass, opened: Sequence[Opened], stores: Sequence[Store] = (), pauses: bool = False
@@ -108,7 +108,7 @@ def run_pass(
     ledger: Ledger | None = None,
     writes: bool = False,
 ) -> None:
-    """Have each span done, with its detail. The first error stops the others and is raised.
+    """Run the pass `steps` over `pieces`, each a span with its detail. The first error stops all and is raised.
 
     `job` counts each step, after `on_result` has got its result. `opened` lists what `steps` has open.
     """

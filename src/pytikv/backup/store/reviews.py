@@ -1,4 +1,4 @@
-"""Keeps a restore from taking reviews back from the releases that run on the tables which it replaces."""
+"""Keeps the reviews (`pytikv table accept`) of the tables that a restore replaces, so running releases still work."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from pytikv.model.upkeep.footprint import Place
 
 
 class Reviews:
-    """The reviews in the way of one run, which writes the tables of `moves`, or without them all keys in `spans`."""
+    """The reviews that one restore would overwrite: of the tables in `moves`, or else of all tables in `spans`."""
 
     def __init__(self, store: Store, spans: Sequence[Span], moves: Sequence[Move]) -> None:
         self._store = store
@@ -25,7 +25,7 @@ class Reviews:
         self._kept: dict[Place, Mapping[str, Any]] = {}
 
     def before(self) -> None:
-        """Call this before the first change."""
+        """Set the reviews aside. Call this before the first change."""
         places = [move.restored.place for move in self._moves]
         places = places or [table.place for span in self._spans for table in all_tables(self._store.scan, span)]
 
@@ -41,7 +41,10 @@ class Reviews:
             patiently(lambda: self._store.txn.run(keep, **write_options()))
 
     def after(self) -> None:
-        """Call this when the run has removed its marker, since its last check must find what the backup has."""
+        """Add the reviews to the restored descriptions.
+
+        Call this only after the run has removed its marker, because its last check must find exactly the backup's data.
+        """
 
         def add(txn: Transaction) -> None:
             for place, releases in self._kept.items():

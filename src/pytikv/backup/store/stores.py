@@ -27,7 +27,7 @@ from pytikv.types import EVERYTHING, KeyRange
 T = TypeVar("T")
 
 LARGE_AT_ONCE: Final = 2
-"""So many threads write values of megabytes at once. Each needs several times the memory of its value."""
+"""The most threads that write values of megabytes at once. Each needs several times the memory of its value."""
 
 _ATTEMPTS: Final = 3
 _TS_BYTES: Final = 8

@@ -1,4 +1,4 @@
-"""Has a store written, for a restore or a copy, and keeps the marker that makes the run resumable."""
+"""Directs the writes of a restore or a copy, and keeps the marker that makes the run resumable."""
 
 from __future__ import annotations
 
@@ -44,7 +44,7 @@ T = TypeVar("T")
 
 SAVE_EVERY_S: Final = 1.0
 HEARTBEAT_S: Final = 30.0
-"""A run that deletes or checks saves its unchanged marker so often, so that nobody takes it for stalled."""
+"""The seconds between saves of an unchanged marker while a run deletes or checks, so that it does not look stalled."""
 FOR_DAMAGE: Final = "put a sound copy of the file in its place, or add --skip-damaged to do without it"
 
 _SPLITS_AT_ONCE: Final = 64

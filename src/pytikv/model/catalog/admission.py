@@ -1,8 +1,8 @@
 """Let a strict client use a table only if its class cannot misread the rows, or somebody has reviewed the change.
 
 `description.verdicts` decides, and `description.releases` remembers. A connection asks once for each declaration. It
-does not keep a refusal, so `accept` takes effect at the next call. Changed code is let in, and `doubts` decides whether
-reads must check what it does.
+does not keep a refusal, so `accept` takes effect at the next call. A class with changed validators or hooks is
+admitted, and `doubts` decides whether its reads must be compared with the stored rows.
 """
 
 from __future__ import annotations
@@ -67,9 +67,9 @@ class Review(NamedTuple):
     """Whether the table has a description, and does not know the declaration yet."""
     doubt: Doubt | None = None
     harms: tuple[Difference, ...] = ()
-    """Those of the `changes` that refuse only the writes which would stop other programs; see `sharing`."""
+    """The `changes` that block only the writes which would break other programs; see `sharing`."""
     of_writers: tuple[Difference, ...] = ()
-    """Those of the `changes` that refuse all writes and no read."""
+    """The `changes` that block all writes, but no read."""
 
     @property
     def refused(self) -> list[Difference]:
@@ -77,12 +77,15 @@ class Review(NamedTuple):
         return [one for one in self.changes if self.waits_for(one)]
 
     def waits_for(self, difference: Difference) -> bool:
-        """Tell whether a difference is not accepted."""
+        """Tell whether a difference still needs a review."""
         doubted = {(one.change, one.name) for one in self.doubt.steps} if self.doubt else ()
         return (difference.change, difference.name) in doubted or not is_accepted(difference, self.accepted)
 
     def with_changed_rows(self, examples: dict[str, str]) -> Review:
-        """Return the review in which the code in doubt is refused, because it changes these fields in some rows."""
+        """Return the review with the code in doubt added to `changes`, because that code changes stored values.
+
+        `examples` maps each affected field to a text that describes one changed row.
+        """
         reasons: dict[Difference, str] = {}
         for field, example in examples.items():
             for step in self.doubt.steps_for(field) if self.doubt else ():
@@ -115,7 +118,7 @@ class Admission:
         self.has_writers = False
         """Whether any strict client has written with this declaration. It spares other programs `KeptFields`."""
         self.has_doubts = False
-        """Whether the code of this declaration has been in doubt in any store. It spares other programs `doubt`."""
+        """Whether this declaration's code has been in doubt in any store. If not, reads need not call `doubt`."""
 
     @functools.cached_property
     def _release(self) -> Release:
@@ -134,14 +137,14 @@ class Admission:
         return self._comparisons.digest + (self.code.helpers if self.code else "")
 
     def doubt(self, backend: TxnBackend) -> Doubt | None:
-        """Return what the reads of a client must compare, or None. The client has passed `renew`."""
+        """Return what the reads of a client must compare, or None. Call `renew` first."""
         if not self.has_doubts or not backend.config.strict:
             return None
         found: Doubt | None = Leases.of(backend, self._key).doubts.get(self._name, (None, None))[1]
         return found
 
     async def renew(self, backend: TxnBackend, view: View) -> None:
-        """Find out once for each view whether code in doubt has been accepted meanwhile."""
+        """Check, once for each view of the catalog row, whether the code in doubt has been accepted meanwhile."""
         doubts = Leases.of(backend, self._key).doubts
         if not doubts or not backend.config.strict or (known := doubts.get(self._name)) is None:
             return
@@ -178,7 +181,7 @@ class Admission:
         self.refuse(review._replace(changes=of_readers), strict=backend.config.strict)
         self._keep(backend, review.doubt, None)
         use = _ONLY_READS if any(map(review.waits_for, review.of_writers)) else READS
-        # A release whose use is noted is never refused again, not even a write.
+        # Once its use is noted, a release is never refused again. So note nothing while its writes await a review.
         if review.is_new and use == READS:
             # The note only matters after later changes, so it must not stop a program that cannot write.
             with contextlib.suppress(TikvError):
@@ -286,12 +289,15 @@ class Admission:
             return to_review(before, after, evidence, releases.comparable(before, self._release))
 
         found = Verdict(stored.description, row.facts, declared, has_unreviewed=True).differences(evidence, compare)
-        # A class may lack any field of a row. `_harms` has those that a new row needs, and the revision.
+        # A class may lack any top-level field. `_harms` reports a missing revision, and fields that a new row needs.
         found = [one for one in found if one.change is not Change.REVISION_REMOVED]
         return [one for one in found if one.change not in OF_NEW_ROWS or "." in one.name]
 
     def _harms(self, releases: Releases, stored: Stored, row: CatalogRow) -> tuple[Difference, ...]:
-        """Return how the writes of the release could stop other programs. `apply` answers for those of its service."""
+        """Return the ways in which the release's writes could break other programs.
+
+        For an applied release only other services count, because `apply` has checked the effects on its own service.
+        """
         declared, services = self._comparisons.declared, row.facts.other_services(stored.description)
         lost = self._declaration.lost_indexes(row, stored.description, declared)
         revision = ignored_revision(stored.description, declared)
@@ -309,7 +315,7 @@ class Admission:
     async def accept(self, backend: TxnBackend, names: Collection[str], recoded: Collection[str] = ()) -> bool:
         """Store that some steps were reviewed. Return False if the table has no description to store it in.
 
-        `recoded` has the fields that the accepted code may read with other values than the rows store.
+        `recoded` has the fields whose values the accepted code may change when it reads a row.
         """
 
         def edit(releases: Releases, stored: Stored, row: CatalogRow) -> Releases:

@@ -1,6 +1,7 @@
 """Compute the entries of a plain index from stored values, for a writer whose class lacks one of its fields. No I/O.
 
-The writer borrows the types from the description of a class that has the fields, and makes a small class of them.
+The writer *borrows* the types from the *lender*, the description of a class that has the fields. From those types it
+builds a small class that has only the key and the indexed fields.
 """
 
 from __future__ import annotations
@@ -28,22 +29,22 @@ from pytikv.model.storage.text_layout import declared_layout
 
 
 class Borrowed(NamedTuple):
-    """One index, with the layout and the rows of a class that has only its fields and the key."""
+    """A borrowed index, with the layout and the row decoder of the small class that was built for it."""
 
     layout: Layout
     stored: StoredRows[Any]
     takes_new_rows: bool
-    """Whether the index can hold any number of rows that lack the fields which the writer lacks."""
+    """Whether the writer may add rows without the `lacking` fields: these have defaults that the index accepts."""
     lacking: frozenset[str]
-    """These fields, by the lender's names."""
+    """The indexed fields that the writer's class lacks, by the lender's names."""
 
 
 def borrow(
     name: str, form: Form, lender: Description, own: Collection[str], renames: Mapping[str, str]
 ) -> Borrowed | None:
-    """Return an index of the catalog with the types of a description, or None if they do not give its entries.
+    """Return an index of the catalog with the lender's types, or None if these do not suffice to compute its entries.
 
-    `own` has the stored names of the writer's fields, and `renames` those of all releases.
+    `own` has the stored names of the writer's fields, and `renames` has the renames of all releases.
     """
     renamed = to_fields(renames, lender.fields) | dict(lender.renamed)
     listed: list[str] = [*(part.field for part in parts_of(form["fields"])), *form.get("covers", ())]
@@ -76,7 +77,7 @@ def borrow(
 
 
 def _hint(schema: Schema) -> Any:
-    """Return the type hint for the values of an indexed field. Any: only the lender's class knows them."""
+    """Return the type hint for the values of an indexed field. It is Any if only the lender's class knows the type."""
     if "anyOf" in schema:
         return functools.reduce(operator.or_, map(_hint, schema["anyOf"]))
     if "enum" in schema:

@@ -46,7 +46,7 @@ class Comparisons:
         self._confirmed: tuple[View | None, Misread | None] = (None, None)
         """The last view for which the rows were asked, and their answer."""
         self._settled: dict[bool, bytes | None] = {}
-        """The last value of the catalog row that needed nothing from a strict writer, and from another one."""
+        """The last value of the catalog row for which `settle` had nothing to do, by whether the client is strict."""
 
     @functools.cached_property
     def declared(self) -> Description:

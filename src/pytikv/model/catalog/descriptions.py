@@ -66,10 +66,10 @@ async def write_description(txn: AsyncTransaction, description: Description, sto
 
 
 def note_writer(row: CatalogRow, stored: Description, writer: Description, *, is_strict: bool) -> None:
-    """Let a catalog row remember a program that writes the table, and leaves the description as it is."""
+    """Record in a catalog row that a program writes the table without replacing its stored description."""
     row.memory = row.memory.after_write(stored, writer, is_strict=is_strict)
     row.facts = row.facts.after_use(stored, writer, WRITES if is_strict else UNREVIEWED)
-    # A strict client notes its gaps only when it leaves one; see `rows.fewer_fields`.
+    # A strict client reports the fields that it omits only when it writes such a row; see `rows.fewer_fields`.
     if not is_strict:
         row.facts = row.facts.with_gaps(row.facts.gaps(stored, writer))
 
@@ -101,8 +101,8 @@ async def edit_row(txn: AsyncTransaction, place: Place, edit: Callable[[CatalogR
 async def save_description(backend: TxnBackend, description: Description) -> bool:
     """Store a description, whatever the table had. Return whether it had another one or none.
 
-    Other programs notice the change within a lease. If it retires their fields, this waits until they have, because
-    a strict `migrate` keeps a field only if a writer has noted it again.
+    Other programs notice the change within a lease. If the new description retires fields that they use, this call
+    waits for that long. Their writers must first record those fields again, or a strict `migrate` would remove them.
     """
     place = description.place
     leases = Leases.of(backend, place.catalog_key)

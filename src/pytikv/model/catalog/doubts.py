@@ -1,10 +1,11 @@
 """Decide whether a strict client must compare the records that it reads with their rows. No I/O.
 
-It must while the code that its class runs in a read is *in doubt*: it is not the code that the rows were written with,
-and nobody has accepted it. `rows.read_checks` does the comparing.
+It must do so while the code that its class runs in a read is *in doubt*: it is not the code that the rows were written
+with, and nobody has accepted it. `rows.read_checks` does the comparing.
 
-The store remembers code by marks among the accepted names of the releases, because pytikv 0.3.0 keeps those. A mark
-has digests of what runs, so code whose fingerprints cannot be compared with the stored ones is simply unknown.
+The store remembers code by *marks*: strings among the accepted names of the releases, which pytikv 0.3.0 preserves. A
+mark contains digests of the code. If fingerprints cannot be compared with the stored ones, as on another version of
+Python, the digests differ too, and the code counts as unknown.
 """
 
 from __future__ import annotations
@@ -53,13 +54,13 @@ class Doubt(NamedTuple):
     accepted_fields: Collection[str] = ()
     """The fields whose new code is accepted."""
     defaults: Collection[tuple[str, str]] = ()
-    """The places, as in `Evidence`, in which a row that lacks the field has had its default so far."""
+    """The fields, as (record, stored name), that must still be read as their default if a row lacks them."""
     recomputed: Collection[tuple[str, str]] = ()
-    """The places in which a row that lacks the field gets its default from other code."""
+    """The fields, named likewise, whose default is now computed by other code."""
     has_same_validators: bool = False
     """Whether only the code of defaults is in doubt, so that stored values need no comparison."""
     timed: Collection[str] = ()
-    """As in `Code`."""
+    """See `Code.timed`."""
 
     def steps_for(self, field: str) -> list[Difference]:
         """Return the steps whose code may have changed a field."""
@@ -71,9 +72,9 @@ class Code(NamedTuple):
 
     source: str
     helpers: str
-    """Of the methods that it may reach through objects and base classes, which a description does not have."""
+    """The digest of the methods that the code may reach through objects and base classes. A description lacks these."""
     values: str
-    """Of the settings and other values that it reads."""
+    """The digest of the settings and other values that the code reads."""
     named: frozenset[str]
     """The fields that the hooks of the table's class may set, as far as the names in their code tell."""
     timed: frozenset[str]
@@ -81,7 +82,7 @@ class Code(NamedTuple):
 
     @staticmethod
     def of(declared: Description, cls: type, timed: frozenset[str]) -> Code | None:
-        """Return None if there is no such code."""
+        """Return the digests for a declaration, or None if its class runs no code in a read."""
         if not (found := reading_code(declared)):
             return None
         texts = reading_texts(cls)
@@ -98,7 +99,7 @@ class Code(NamedTuple):
 
     @property
     def doubted(self) -> str:
-        """The mark of code that has run in doubt. Without it, it would pass for code that pytikv 0.3.0 has let in."""
+        """The mark of code that has run in doubt. Unmarked code would be mistaken for code admitted by pytikv 0.3.0."""
         return f"code {self.source} in doubt"
 
     @property
@@ -118,15 +119,15 @@ class Past(NamedTuple):
     marks: Collection[str]
     """The accepted names of all releases."""
     accepted: Collection[str]
-    """Those of the declaration."""
+    """The accepted names of the declaration's own release."""
     before: Description
     """The class that the declaration follows."""
     has_run: bool
     """Whether exactly this declaration has used the table, or was applied."""
     filled: Collection[tuple[str, str]]
-    """The places in which every row stores the field."""
+    """The fields that every row stores, as (record, stored name)."""
     unstored: Collection[str]
-    """The fields that accepted code may read with other values than the rows store."""
+    """The fields whose stored values may differ from what programs read, because accepted code changes them."""
 
 
 def judge(code: Code, declared: Description, past: Past) -> tuple[str, Doubt | None]:
@@ -140,7 +141,8 @@ def judge(code: Code, declared: Description, past: Past) -> tuple[str, Doubt | N
     factories = [one for one in matching.fields if has_other_factory(one) and _place(one) not in past.filled]
     has_same_validators = _has_same_validators(matching, past)
     if code.doubted not in past.marks and (past.has_run or (has_same_validators and not factories)):
-        # After a review, rows may come back changed on purpose, which another setting must not turn into errors.
+        # After a review, the code may change values on purpose. The mark then omits the settings, so that a process
+        # with other settings does not raise errors for those rows.
         had_review = any(" " not in name for name in past.marks)
         return (code.accepted if had_review else code.original), None
 
@@ -163,7 +165,7 @@ def _place(field: FieldMatch) -> tuple[str, str]:
 def spares_indexes(code: Code | None, declared: Description, past: Past) -> bool:
     """Tell whether neither the declaration's hooks nor those of the class before name an indexed field.
 
-    No read can check what a hook does to index entries, because a query passes the rows that it misses.
+    No read can check what a hook does to index entries, because a query never reads the rows that it misses.
     """
     named, before = set(code.named if code else ()), _named_before(past)
     # A class that has none of the fields which a hook uses cannot change what the hook computes.
@@ -173,20 +175,26 @@ def spares_indexes(code: Code | None, declared: Description, past: Past) -> bool
 
 
 def hook_owners(declared: Description, past: Past, stored: Description) -> list[Past]:
-    """Return a past for each class whose hooks count. The applied one does if the declaration takes up its fields."""
+    """Return a `Past` for each earlier class whose hooks must be compared with the declaration's hooks.
+
+    These are the class that it follows, and the applied class if only that one has some of the declaration's fields.
+    """
     applied, before = ({new.name for _, new in Matching(one, declared).top.pairs} for one in (stored, past.before))
     return [past, past._replace(before=stored)] if applied - before else [past]
 
 
 def spares_queries(code: Code | None, declared: Description, past: Past) -> bool:
-    """Like `spares_indexes`, for the declared indexes alone. Then only a write can do harm, to those of others."""
+    """Like `spares_indexes`, but only for the declaration's own indexes.
+
+    If this is true, its queries are right, and only its writes can harm the indexes of other classes.
+    """
     before = _named_before(past)
     named = {new.name for old, new in Matching(past.before, declared).top.pairs if old.name in before}
     return named.union(code.named if code else ()).isdisjoint(indexed_fields(declared))
 
 
 def _named_before(past: Past) -> set[str]:
-    """Return `Code.named` for the class before. If that is unknown, its hooks may name any field."""
+    """Return `Code.named` for the class `past.before`. If no mark has those names, return all its fields."""
     if not any(name == TOP for name, _, _ in reading_code(past.before)):
         return set()
     head = ["names", _source_digest(past.before)]
@@ -208,7 +216,7 @@ def recoded_by(steps: Collection[Difference], code: Code | None, declared: Descr
 def dropped_code(code: Code | None, declared: Description, past: Past, listed: list[Difference]) -> list[Difference]:
     """Return the steps that remove accepted code whose results no migration has stored, unless they are `listed`.
 
-    No read can check these, because its record has the stored values, and not those that programs have read so far.
+    A read cannot detect such a step: the record now equals the stored row, though programs used to read other values.
     """
     if not past.unstored or past.has_run:
         return []
@@ -238,7 +246,7 @@ def _is_trusted(source: str, past: Past) -> bool:
 
 
 def _has_same_validators(matching: Matching, past: Past) -> bool:
-    """Tell whether a declaration reads its fields with the code of the class before, and that is not in doubt."""
+    """Tell whether a declaration reads its fields with the same code as `past.before`, and that code is trusted."""
     source = _source_digest(past.before)
     if f"code {source} in doubt" in past.marks and not _is_trusted(source, past):
         return False

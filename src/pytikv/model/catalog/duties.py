@@ -1,9 +1,10 @@
 """Compare a declaration with a catalog row: what a writer must maintain, and what a reader may use. No I/O.
 
 A writer maintains every live index of the catalog. If it does not declare one, or declares it otherwise, it follows the
-catalog's form, provided that the index consists of plain fields that its class has. A strict one also *borrows* the
-fields of other classes. Otherwise the index is *blocked*: it must be taken out of use before the write. A writer also
-maintains its declared indexes that are not live, so that unique values are checked among the rows that it writes.
+catalog's form, provided that the index consists of plain fields that its class has. A strict writer can also maintain
+an index over fields that its class lacks; see `borrowed`. Otherwise the index is *blocked*: it must be taken out of use
+before the write. A writer also maintains its declared indexes that are not live, so that unique values are checked
+among the rows that it writes.
 """
 
 from __future__ import annotations
@@ -82,9 +83,9 @@ class Duty(NamedTuple):
     needed: tuple[Difference, ...] = ()
     """The fields that a strict writer lacks, and that other programs may need in a new row."""
     revisions: tuple[tuple[str, ...], ...] = ()
-    """The revisions that a strict writer raises although its class lacks them, each with its stored names."""
+    """The revision fields that a strict writer increments although its class lacks them, each with its stored names."""
     ignored_revision: tuple[Difference, ...] = ()
-    """The described revision, if a strict writer does not raise it."""
+    """A difference for the stored description's revision field, if a strict writer cannot increment that field."""
 
     @property
     def indexes(self) -> Mapping[str, IndexSchema]:
@@ -332,17 +333,17 @@ class Declaration:
         self, row: CatalogRow, name: str, lenders: list[Description], in_use: list[Description]
     ) -> Borrowed | None:
         form = row.forms.get(name)
-        # If the class has all fields, it is their types that do not fit.
+        # If the class has all fields of the index, their types are what blocks it, and borrowing would not help.
         if not form or name in self.forms or self._all_names.issuperset(_names_in(form)):
             return None
         links = [link for link in row.links_of(self.schema.place) if link.is_served_by(form)]
         known = [[not self._all_names.isdisjoint(names) for names in link.names] for link in links]
-        # The writer could change a part of such a reference, and not check it.
+        # If the class has only some fields of a reference, the writer could change them without checking the parent.
         if any(any(parts) and not all(parts) for parts in known):
             return None
         for lender in lenders:
             if found := borrow(name, form, lender, self.stored_names, row.renamed):
-                # Nobody would check the parent of a default.
+                # A default other than None would refer to a parent row that no writer has checked.
                 defaults = [lender.fields[one].default for link in links for one in link.fields if one in lender.fields]
                 takes_new_rows = found.takes_new_rows and all(one == (None,) for one in defaults)
                 # One entry cannot serve classes that read different defaults from the row.

@@ -1,4 +1,4 @@
-"""Carry the reviews of a table over a restore that replaces it, and its description with it. No I/O."""
+"""Keep the reviews of a table when a restore replaces the table and its description. No I/O."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ def set_aside(place: Place, values: Mapping[bytes, bytes]) -> tuple[Mapping[str,
 
 
 def with_reviews(place: Place, description: bytes, replaced: Mapping[str, Any]) -> bytes:
-    """Return a restored description with the reviews in a result of `set_aside`. A damaged one stays as it is."""
+    """Add the reviews that `set_aside` has returned to a restored description. A damaged description is unchanged."""
     try:
         stored = decode(description, place)
         saved = Releases.of(stored)

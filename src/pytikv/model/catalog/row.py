@@ -37,7 +37,8 @@ _OPTIONAL: Final = ("began", "outdated", "upgraded", "renamed", "noted", "foreig
 _SEAL: Final = "sealed"
 """A member of `memory` with the digest of the description that the facts refer to.
 
-Earlier versions of pytikv keep no facts. They drop this member when they note a writer, which shows that they ran.
+Earlier versions of pytikv do not update the facts. They drop this member when they record a writer, so its absence
+shows that the facts may be incomplete.
 """
 
 

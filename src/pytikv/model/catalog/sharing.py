@@ -1,4 +1,4 @@
-"""What a strict writer owes to the other programs of its table, whose fields and indexes its class may lack."""
+"""Keep a strict writer from breaking other programs of its table, whose fields and indexes its class may lack."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from pytikv.settings.strictness import Hazard, report
 
 
 class Sharing:
-    """Threads and tasks may share it."""
+    """The checks and catalog changes that precede such a writer's writes. Threads and tasks may share it."""
 
     def __init__(self, declaration: Declaration, comparisons: Comparisons, admission: Admission) -> None:
         self._declaration = declaration
@@ -52,7 +52,7 @@ class Sharing:
         await Transitions(self._declaration, backend).retire(choose)
 
     async def require_review(self, backend: TxnBackend, harms: Sequence[Difference]) -> None:
-        """Raise SchemaError unless the release was applied, or has these steps accepted."""
+        """Raise SchemaError unless the release was applied, or these `harms` were accepted for it."""
         allowed = Leases.of(backend, self._key).allowed
         wanted = {(self._comparisons.digest, one.change, one.name) for one in harms}
         if wanted <= allowed:

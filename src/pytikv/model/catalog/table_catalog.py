@@ -79,7 +79,7 @@ class Catalog:
         )
         self._last: tuple[bytes | None, Duty] = (None, declaration.duty(CatalogRow({}, {})))
         self._writing: dict[bool, tuple[bytes | None, Duty]] = {}
-        """Like `_last`, for a strict writer and for another one. The row needed nothing more from that writer."""
+        """Like `_last`, by whether the client is strict. It is set only if `Comparisons.settle` had nothing to do."""
 
     def add_link(self, link: Link, parent: Catalog) -> None:
         """Add a reference to the declarations of this table and its parent."""

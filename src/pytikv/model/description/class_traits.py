@@ -149,7 +149,7 @@ def class_code(cls: Any) -> dict[str, str]:
 
 
 def reading_texts(cls: type) -> dict[type, str]:
-    """Return the text of the functions that a class and those within it run in a read, with all their helpers."""
+    """Return, for a class and each class nested in it, the text of the functions that a read runs and their helpers."""
     owners = [one for one in dict.fromkeys(TYPES.classes_within(cls)) if not is_library(one)]
     return {owner: helper_text(code, owner) for owner in owners if (code := _reading_functions(owner))}
 

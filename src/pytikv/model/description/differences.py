@@ -195,7 +195,7 @@ def stopped_queries(stored: Description | None, declared: Description, evidence:
 
 
 def abandoned_index(name: str, why: str) -> Difference:
-    """Return the difference of a release that cannot maintain an index in use."""
+    """Return the difference that reports an index which is in use, and which this release cannot maintain."""
     reason = (
         f"this release cannot maintain the index ({why}), so its write stops the queries of the release before, and "
         "its writes too if the index is unique. First deploy one that does not query it"
@@ -213,7 +213,7 @@ def _index_form(description: Description, name: str) -> object:
 
 
 def has_same_expiry(stored: Description, declared: Description) -> bool:
-    """Tell whether both descriptions let rows expire by the same field, under any of its names, or by none."""
+    """Tell whether two descriptions have the same expiry field, allowing for renames, or both have none."""
     if stored.expires is None or declared.expires is None:
         return stored.expires == declared.expires
     pairs = Matching(stored, declared).top.pairs

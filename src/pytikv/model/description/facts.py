@@ -1,8 +1,9 @@
 """What the rows of a table can contain, beyond its stored description. No I/O.
 
-This is the member `facts` of the catalog row, which earlier versions of pytikv keep as it is. It has the *classes* that
-give a field another type or default than the description, or have further fields. A class that only has fewer fields
-adds nothing to them, so it is not noted. `verdicts` compares a declaration with all of them.
+This is the member `facts` of the catalog row, which earlier versions of pytikv leave unchanged. It tells which fields a
+row can lack. It also lists the *classes* that have used the table and that differ from the description: they give a
+field another type or default, or have further fields. A class that merely has fewer fields puts nothing new into the
+rows, so it is not listed. `verdicts` compares a declaration with all listed classes.
 """
 
 from __future__ import annotations
@@ -25,7 +26,7 @@ from pytikv.model.errors import SchemaError
 from pytikv.model.records.renames import names_for
 
 UNREVIEWED: Final = ""
-"""The use of a class by a client that is not strict. Those of strict clients are READS and WRITES."""
+"""The `use` of a class whose client is not strict. For a strict client it is READS or WRITES."""
 RETIRED: Final = "retired"
 """The state of a class that has not been used since `apply` stored another description."""
 RETURNED: Final = "returned"
@@ -50,13 +51,13 @@ class KnownClass(NamedTuple):
     code: str
     """The result of `source_digest`."""
     description: Mapping[str, Any]
-    """In the stored form, because programs decode the catalog row far more often than they need this."""
+    """The description as JSON values. It is decoded on demand, because most reads of the catalog row do not need it."""
     use: str = UNREVIEWED
     state: str = ""
 
     @staticmethod
     def of(description: Description, use: str, state: str = "") -> KnownClass:
-        """Return the class of a declaration."""
+        """Return the entry for a declaration, given its description."""
         return KnownClass(source_digest(description), json.loads(encode(description)), use, state)
 
 
@@ -68,19 +69,23 @@ class Facts(NamedTuple):
     lacking: frozenset[str] | None = None
     """The described fields that a row can lack, named as by `stored_fields`. None: all of them."""
     filling: frozenset[str] = frozenset()
-    """Those that every row will have when the running migration ends, unless a writer leaves them out before."""
+    """The fields that every row will have when the running migration ends, unless a writer omits them meanwhile."""
     began: int = 0
-    """When the last such migration began."""
+    """When the last migration that fills fields began."""
     unstored: frozenset[str] = frozenset()
-    """The fields that accepted code may read with other values than the rows store."""
+    """The fields whose stored values may differ from what programs read, because accepted code changes them."""
     storing: frozenset[str] = frozenset()
-    """Those whose values the running migration stores as they are read."""
+    """The `unstored` fields that the running migration rewrites with the values that programs read."""
     lineage: Mapping[str, int] = {}
-    """The fields of the applied classes, named as by `lineage_names`."""
+    """Which applied classes had each field; see `lineage`. The keys come from `lineage_names`."""
 
     @staticmethod
     def decode(held: Mapping[str, Any], *, is_complete: bool) -> Facts:
-        """Read the member of the catalog row. `is_complete`: no earlier version of pytikv has written unnoticed."""
+        """Decode the member `facts` of the catalog row.
+
+        `is_complete` is false if an earlier version of pytikv may have written rows without updating the facts. Any row
+        may then lack any field.
+        """
         classes = tuple(KnownClass(*(one[name] for name in KnownClass._fields)) for one in held.get("classes", ()))
         of_code: dict[str, Any] = {name: frozenset(held.get(name, ())) for name in ("unstored", "storing")}
         facts = Facts(classes, began=held.get("began", 0), lineage=held.get("lineage", {}), **of_code)
@@ -92,14 +97,14 @@ class Facts(NamedTuple):
     def encode(self) -> dict[str, Any]:
         """Return the member of the catalog row."""
         held = without_empty(self._asdict() | {"classes": [one._asdict() for one in self.classes]})
-        # An empty set is not the same as none.
+        # An empty `lacking` must be stored too, because a missing one means that rows can lack any field.
         return held if self.lacking is None else held | {"lacking": self.lacking}
 
     # --- which fields a row can lack ----------------------------------------------------------------------------------
 
     @property
     def knows_rows(self) -> bool:
-        """Whether anything here relies on each writer to note the fields that it leaves out."""
+        """Whether the facts promise that rows have some fields, so that writers must report the fields they omit."""
         return self.lacking is not None or bool(self.filling)
 
     def filled(self, stored: Description) -> frozenset[str]:
@@ -107,7 +112,7 @@ class Facts(NamedTuple):
         return frozenset() if self.lacking is None else stored_fields(stored) - self.lacking
 
     def gaps(self, stored: Description, writer: Description) -> frozenset[str]:
-        """Return the fields that are taken to be in every row, and that a writer may leave out."""
+        """Return a writer's *gaps*: the fields that it may omit, although every row is thought to have them."""
         if writer is stored or not self.knows_rows:
             return frozenset()
         return (self.filled(stored) | self.filling) - stored_fields(writer)
@@ -129,13 +134,13 @@ class Facts(NamedTuple):
         return frozenset(place for place, _, _ in places) - lacking
 
     def with_unstored(self, fields: Collection[str]) -> Facts:
-        """Return the facts when the rows may store other values in some fields than programs read."""
+        """Return the facts with some fields added to `unstored`."""
         return self._replace(unstored=self.unstored.union(fields), storing=self.storing.difference(fields))
 
     # --- which classes have been used ---------------------------------------------------------------------------------
 
     def described(self, stored: Description) -> list[tuple[KnownClass, Description]]:
-        """Return the classes with their descriptions. Programs do not depend on them, so a damaged one is left out."""
+        """Return the classes with their decoded descriptions. A damaged entry is skipped, so it stops no program."""
         found = []
         for one in self.classes:
             with contextlib.suppress(SchemaError):
@@ -173,8 +178,8 @@ class Facts(NamedTuple):
     def after_use(self, stored: Description, declared: Description, use: str, *, is_first: bool = False) -> Facts:
         """Return the facts after a program has used the table.
 
-        Only a first use may push out a class that is not retired. Otherwise many programs would do that in turn for
-        ever, as they have different classes if a default differs at each start.
+        When the list is full, only the first use of a release (`is_first`) may evict a class that is not retired.
+        Otherwise programs could evict each other's classes forever, for example if a default differs at each start.
         """
         new = KnownClass.of(declared, use)
         if own := next((one for one in self.classes if one.code == new.code), None):
@@ -189,7 +194,8 @@ class Facts(NamedTuple):
             return self
         if any(one.use in (WRITES, use) and _covers(described, declared) for one, described in live):
             return self
-        # The class before the new one stays even if the new one covers it, because `plan` still compares the two.
+        # Drop the classes that the latest writer covers. That writer's class stays even if the new class covers it,
+        # because `plan` still compares the two.
         latest = [described for one, described in live if one.use == WRITES][-1:]
         covered = [one for one, its in live if any(other is not its and _covers(other, its) for other in latest)]
         return self._with_classes([*(one for one in self.classes if one.state or one not in covered), new])
@@ -201,7 +207,7 @@ class Facts(NamedTuple):
         services = _other_services(stored, [pair for pair in older if pair[0].use == WRITES], declared)
         kept, code = list[KnownClass](), source_digest(declared)
         for one, its in [*older, (KnownClass.of(stored, WRITES), stored), *newer]:
-            # Of an unreviewed class, `memory` keeps the names.
+            # An unreviewed class can be dropped, because `memory` keeps the names of its fields.
             if one.code != code and one.use != UNREVIEWED and not _covers(declared, its):
                 is_beside = one.state != RETIRED and any(_belongs_to(other, its, declared) for other in services)
                 kept.append(one._replace(state=BESIDE if is_beside else RETIRED))
@@ -222,8 +228,9 @@ def _other_services(
 ) -> list[Description]:
     """Return the applied classes of other services.
 
-    The declaration follows the class that has most of its fields. Another service lacks some of these, and has fields
-    of its own. So two services are told apart once their releases have taken turns.
+    The declaration is taken as the next release of the class that shares most of its fields. A class of another service
+    shares fewer fields with it, and has fields of its own. So two services can be told apart once they have applied
+    their releases alternately.
     """
     followed = max([stored, *(its for _, its in reversed(older))], key=lambda its: len(_shared(declared, its)))
     applied = [stored, *(its for one, its in older if one.state == BESIDE)]
@@ -236,7 +243,10 @@ def _other_services(
 
 
 def _belongs_to(service: Description, one: Description, declared: Description) -> bool:
-    """Tell whether a class has fields that only another service has, and none that only the declaration has."""
+    """Tell whether the class `one` is a release of another `service`, and not of the declaration's service.
+
+    It then shares a field with `service` that the declaration lacks, and shares no field with the declaration alone.
+    """
     has_theirs = _shared(one, service) - _shared(one, declared)
     return bool(has_theirs) and _shared(declared, one) <= _shared(declared, service)
 
@@ -247,7 +257,7 @@ def _shared(one: Description, other: Description) -> set[str]:
 
 
 def _covers(whole: Description, part: Description) -> bool:
-    """Tell whether a class differs from another one only in what it leaves out."""
+    """Tell whether the class `part` differs from `whole` only in what it leaves out."""
     return all(one.change in _ONLY_LESS for one in differences(whole, part))
 
 
@@ -271,7 +281,7 @@ def fields_digest(description: Description) -> str:
 def lineage_names(description: Description) -> frozenset[str]:
     """Return all names under which a class stores values, such as `lines` and `lines/price`.
 
-    They leave out the names of nested classes, which may differ between programs.
+    The names of nested classes are left out, because they may differ between programs.
     """
     paths = [name.split("/") for _, _, names in _places(description) for name in names]
     return frozenset(f"{path[0]}/{path[-1]}" if len(path) > 1 else path[0] for path in paths)

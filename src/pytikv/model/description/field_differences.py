@@ -277,7 +277,10 @@ def _validates_default(record: Schema, field: FieldDescription) -> bool:
 
 
 def _differs_by_none(field: FieldMatch, narrow: FieldDescription, wide: FieldDescription) -> bool:
-    """Tell whether one side of a field allows the other's type, or None. In protobuf, a default would become None."""
+    """Tell whether the type of `wide` is that of `narrow` plus None.
+
+    This is never true in protobuf, where a stored default would be read as None.
+    """
     is_alike = arms_of(wide.schema) == [*arms_of(narrow.schema), NULL]
     return field.unmatched == [field.new.schema] and is_alike and not field.new.number
 

@@ -34,7 +34,7 @@ TYPES: Final = Types(BY_CLASS, _is_record, _classes_within)
 
 
 def keep_code(owner: type, functions: list[Any]) -> None:
-    """Let later fingerprints of a class and some functions come from today's source, even if the files change."""
+    """Cache the source of a class and some functions, so that later edits of the files change no fingerprint."""
     keep_sources_of([*_classes_within(owner), *functions])
 
 

@@ -1,7 +1,8 @@
 """Tell the fields that a program has removed from those of other services, by the classes that were applied. No I/O.
 
-Programs have no names, so a declaration is known only by its fields. If it may as well follow a class from before a
-field was added, that field may belong to another service.
+Programs have no names, so a declaration is known only by its fields. Suppose that it lacks a field. If it could just as
+well descend from a class from before that field was added, then it has not necessarily removed the field: the field may
+belong to another service.
 """
 
 from __future__ import annotations
@@ -9,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Collection, Mapping
 
 Lineage = Mapping[str, int]
-"""A bit mask for each field. Bit n is set if the nth applied class had the field. That takes little room for many."""
+"""A bit mask for each field, to save space. Bit n is set if the nth applied class had the field."""
 
 
 def extended(lineage: Lineage, names: Collection[str]) -> Lineage:
@@ -21,11 +22,15 @@ def extended(lineage: Lineage, names: Collection[str]) -> Lineage:
 
 
 def removed_by(lineage: Lineage, names: Collection[str]) -> frozenset[str]:
-    """Return the fields that a class lacks, and that all classes had which it may follow."""
+    """Return the fields that a class with the fields `names` has removed.
+
+    A field counts as removed if the class lacks it, and every possible predecessor of the class had it.
+    """
     removed = set()
     for name in lineage.keys() - names:
         last = lineage[name].bit_length() - 1
-        # The classes up to the last one with this field that have all which the class has in common with that one.
+        # Start with all classes up to the last one that had this field. A possible predecessor must have every field
+        # that this last class shares with `names`.
         candidates = (2 << last) - 1
         for shared in _fields_of(lineage, last).intersection(names):
             candidates &= lineage[shared]

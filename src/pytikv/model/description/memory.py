@@ -84,13 +84,13 @@ class Memory(NamedTuple):
 
     @property
     def has_room(self) -> bool:
-        """Whether `writers` would show a further program."""
+        """Whether `writers` has room for another program."""
         return len(self.writers) < _MAX_WRITERS
 
     def after_write(self, stored: Description, writer: Description, *, is_strict: bool = False) -> Memory:
         """Return the memory after a write by a program whose description differs from the stored one.
 
-        A strict one is not among the `writers`, because `releases` has it.
+        A strict writer is not added to `writers`, because `releases` records it.
         """
         matching = Matching(stored, writer)
         added = [(one.old_name, [field.identity for field in one.added]) for one in matching.records]
@@ -163,7 +163,10 @@ class Memory(NamedTuple):
         return kept._replace(retired=retired, former_members=self._former_members(matching), reshaped=reshaped)
 
     def seen_from(self, before: Description, stored: Description, others: Iterable[Description]) -> Memory:
-        """Return the memory for a comparison with another class than the stored one: what it lacks is retired."""
+        """Return the memory to use when a declaration is compared with the class `before` instead of `stored`.
+
+        The fields of `stored` and of `others` that `before` lacks count as retired.
+        """
         retired: list[tuple[str, Iterable[str]]] = [*self._retired_after(Matching(stored, before), {}).items()]
         for other in others:
             records = Matching(other, before).records

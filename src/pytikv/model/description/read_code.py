@@ -1,6 +1,6 @@
 """Find the changes in the code that a class runs on its stored values, and tell which of them a read can check. No I/O.
 
-Most are `READING_CHANGED`: a read notices what they do if it compares its record with the stored row.
+Most changes are `READING_CHANGED`: a read can detect their effect by comparing its record with the stored row.
 """
 
 from __future__ import annotations
@@ -15,9 +15,9 @@ from pytikv.model.description.matching import TOP, FieldMatch, Matching
 from pytikv.model.description.value import Description
 
 _WRITING: Final = ("serializers", "setting json_encoders", "setting ser_")
-"""How the labels of the code begin that only runs in a write."""
+"""The label prefixes of code that runs only in a write."""
 _FOR_ALL_FIELDS: Final = ("setting", "metaclass")
-"""How the labels of the code begin that acts on fields without naming them."""
+"""The label prefixes of code that acts on fields without naming them."""
 _OF_VALUES: Final = frozenset({"default", "factory", "values"})
 """The labels of the fingerprints that stand for declared values, as within a named tuple."""
 _CHECKED: Final = "which also runs on the stored rows: check that its validators and hooks read them as before"
@@ -57,7 +57,7 @@ def _code_within(schema: Any) -> dict[str, str]:
 
 
 def field_of(name: str) -> str:
-    """Return the field of the table's class that the name of a step is in. `TOP` stands for the class itself."""
+    """Return the top-level field in the name of a step, such as `a` for `a.b`. `TOP` stands for the class itself."""
     return name.partition(".")[0]
 
 
@@ -89,7 +89,10 @@ def has_other_factory(field: FieldMatch) -> bool:
 
 
 def other_factory(field: FieldMatch) -> Difference:
-    """Return the difference for such a field. A read notices it, because only a row without the field is affected."""
+    """Return the difference for a field with `has_other_factory`.
+
+    A read can check this change, because it affects only rows that lack the field.
+    """
     reason = "has other code for its default: check that rows which lack the field are read as before"
     return Difference(Change.FACTORY_CHANGED, field.name, reason)
 
@@ -106,7 +109,7 @@ def indexed_fields(*descriptions: Description) -> set[str]:
 
 
 def recoded_fields(matching: Matching, *, when_read: bool = False) -> set[str]:
-    """Return the fields of the table's class within which other code runs, as `field_of` does."""
+    """Return the top-level fields whose code has changed, at any depth. `when_read` ignores code that only writes."""
     changes = [(site.name, label) for site in _sites(matching) for label in changed_labels(site.old, site.new)]
     return {field_of(name) for name, label in changes if not (when_read and label.startswith(_WRITING))}
 
@@ -127,7 +130,8 @@ def code_differences(matching: Matching) -> Iterator[Difference]:
     read = recoded_fields(matching, when_read=True)
     for name, labels in changed.items():
         field, listed = field_of(name), ", ".join(sorted(labels))
-        # Code that reads and code that writes can change so that a value is misread, and stored again as it was.
+        # If the reading and the writing code both change, a misread value may encode to the stored bytes again. A
+        # read's comparison would then miss the change.
         is_mirrored = field in written and bool(read if field == TOP else read & {field, TOP})
         is_for_all_fields = field == TOP and any(label.startswith(_FOR_ALL_FIELDS) for label in labels)
         if field in indexed or (indexed and is_for_all_fields):

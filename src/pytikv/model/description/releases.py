@@ -27,10 +27,10 @@ READS: Final = "reads"
 WRITES: Final = "writes"
 
 _SINCE_FACTS: Final = "#facts"
-"""Marks a release whose first use was after pytikv 0.3.0. It is among the reviews, because that version keeps those."""
+"""Marks a release first used after pytikv 0.3.0. It is stored as an accepted name, because 0.3.0 preserves those."""
 _MAX_RELEASES: Final = 64
 _IN_DOUBT: Final = {use: f"{use} in doubt" for use in (READS, WRITES)}
-"""What stands among the accepted names in place of a use that pytikv 0.3.0 must not see."""
+"""For each use, the accepted name that is stored instead of it, so that pytikv 0.3.0 does not see a use in doubt."""
 _LIBRARIES: Final = ("pydantic", "sqlmodel")
 
 Fingerprints = Mapping[str, str]
@@ -124,7 +124,10 @@ class Release(NamedTuple):
     accepted: tuple[str, ...] = ()
     """The names of its reviewed steps."""
     is_doubted: bool = False
-    """Whether it has only run with compared reads. pytikv 0.3.0 compares none, so there it counts as not run."""
+    """Whether it has only run with its code in doubt; see `catalog.doubts`.
+
+    pytikv 0.3.0 does not check the reads of such code, so the release must look unused to that version.
+    """
 
     @staticmethod
     def of(description: Description) -> Release:
@@ -208,7 +211,7 @@ class Releases(NamedTuple):
         return own is not None and bool(own.use)
 
     def predates_facts(self, release: Release) -> bool:
-        """Tell whether pytikv 0.3.0 has let a release in, which then could write any row."""
+        """Tell whether pytikv 0.3.0 has admitted a release. That version allowed an admitted release any write."""
         return any(one.use and _SINCE_FACTS not in one.accepted for one in self.same_as(release))
 
     def has_run(self, release: Release, stored: Stored, memory: Memory) -> bool:
@@ -254,10 +257,10 @@ class Releases(NamedTuple):
         return Releases(tuple(known[-_MAX_RELEASES:]), self._adopted(memory))
 
     def after_restore(self, replaced: Releases) -> Releases:
-        """Return the state of a restored table that takes the place of one with other releases.
+        """Return the releases of a restored table, with the reviews from the table that it has `replaced`.
 
-        A release that came after the backup is compared with the restored rows. So it gets its own reviews, and those
-        of the releases that led to it.
+        A release that is newer than the backup will be compared with the restored rows. So it keeps its own reviews,
+        and also gets the reviews of the releases between the backup and itself.
         """
         restored, reviewed = self, set[str]()
         for release in replaced.known:

@@ -43,12 +43,12 @@ def to_review(before: Description, declared: Description, evidence: Evidence, re
 
 
 def review_of(shown: Iterable[Difference]) -> set[str]:
-    """Return what to store when some steps are accepted: each name with its kind, and alone for pytikv 0.3.0."""
+    """Return the names to store for accepted steps: each name with its kind, and the bare name for pytikv 0.3.0."""
     return {text for one in shown for text in (one.name, f"{one.name} {one.change.name}")}
 
 
 def is_accepted(difference: Difference, accepted: Collection[str]) -> bool:
-    """Tell whether a review has shown a difference. One by pytikv 0.3.0 has only the name, and covers all kinds."""
+    """Tell whether a difference was accepted. A review by pytikv 0.3.0 has only the name, and covers all its kinds."""
     if review_of([difference]).issubset(accepted):
         return True
     kinds = {f"{difference.name} {kind.name}" for kind in Change}
@@ -69,7 +69,8 @@ def _is_harmless(difference: Difference, declared: Description) -> bool:
     # These rows raise RowError too, but a search by key or index passes them without a read.
     if difference.change in (Change.MEMBER_REMOVED, Change.NONE_REMOVED):
         return not _is_searched(difference.name.partition(".")[0], declared)
-    # Reads compare their records with the rows. But a hook of the class itself may also compute index entries.
+    # Reads check changed code by comparing each record with its row. That is not enough for a hook of the whole class,
+    # whose step has no name, because the hook may also compute indexed values.
     if difference.change is Change.READING_CHANGED:
         return bool(difference.name)
     if difference.change is Change.UPGRADE_NEEDED:

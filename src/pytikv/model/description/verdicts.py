@@ -41,7 +41,7 @@ class _Other(NamedTuple):
     names: frozenset[str]
     """Its fields at any depth, by the names that the declaration has for them."""
     shared: frozenset[str]
-    """Those that the declaration has too."""
+    """The `names` that the declaration has too."""
     is_extended: bool
     """Whether the declaration has further fields."""
 
@@ -59,7 +59,10 @@ class _Other(NamedTuple):
 
 
 class Verdict:
-    """The comparison of one declaration. Its own class is left out, so that its first write changes no result."""
+    """Compares one declaration with the known classes of its table.
+
+    The declaration's own class is left out, so that the result is the same before and after its first write.
+    """
 
     def __init__(self, stored: Description, facts: Facts, declared: Description, *, has_unreviewed: bool) -> None:
         self._declared = declared
@@ -72,7 +75,7 @@ class Verdict:
         nearest = max(self._applied, key=lambda one: one.likeness)
         others = [one for one in others if one.state != RETIRED or _is_continued(one, nearest)]
         self._all = [*(one for one in others if one.state), described, *(one for one in others if not one.state)]
-        """The oldest first."""
+        """All classes to compare with, oldest first."""
         self._closest = self._find_closest()
 
     @property
@@ -83,7 +86,8 @@ class Verdict:
     def _find_closest(self) -> list[_Other]:
         writers = [one for one in self._all if one.use == WRITES]
 
-        # Only `apply` shows that a class with fewer fields than an older one is a release, and not a script.
+        # A class with a subset of another's fields may be a mere script. It counts as a release only if `apply` has
+        # replaced the larger class.
         def is_part_of(one: _Other, other: _Other) -> bool:
             is_replaced = other.state == RETIRED or (bool(other.state) and one in self._applied)
             return one.names < other.names and not is_replaced
@@ -109,13 +113,14 @@ class Verdict:
             evidence = evidence._replace(memory=memory)
         found = [one for one in compare(other.description, self._declared, evidence) if self._counts(other, one)]
         for later in self._successors(other) if found else ():
-            # That class was let in with the same difference, and the declaration agrees with it.
+            # Skip a difference if `later` was admitted with that same difference, and the declaration agrees with
+            # `later`.
             past = Evidence(evidence.memory)
             reviewed = {(one.change, one.name) for one in compare(other.description, later.description, past)}
             reviewed -= {(one.change, one.name) for one in compare(later.description, self._declared, past)}
             if later.use == READS:
                 reviewed = {(change, name) for change, name in reviewed if change in _OF_READERS}
-            # A class needs no review of a hook whose fields it lacks.
+            # If `later` lacks some fields, it may have been admitted without a review of the class's hooks.
             if other.shared - later.shared:
                 reviewed.discard((Change.READING_CHANGED, ""))
             found = [one for one in found if (one.change, one.name) not in reviewed]
@@ -134,7 +139,7 @@ class Verdict:
         return True
 
     def _successors(self, other: _Other) -> list[_Other]:
-        """Return the classes that strict clients have let in, and that are newer or closer than another one."""
+        """Return the admitted classes that are newer than `other`, or more like the declaration."""
         newer = self._all[self._all.index(other) + 1 :]
         admitted = [one for one in self._all if one is not other and one.use != UNREVIEWED]
         return [one for one in admitted if other.use == UNREVIEWED or one in newer or one.likeness > other.likeness]
@@ -143,7 +148,8 @@ class Verdict:
 def _is_continued(retired: _Other, applied: _Other) -> bool:
     """Tell whether a declaration follows a retired class, as a release or a script of another service does.
 
-    One that has all that the applied class has brought follows that class instead, and uses the old names anew.
+    A declaration that has every field which the applied class has added follows the applied class instead. If it also
+    has retired fields, it is reusing their names.
     """
     left_out = applied.names - applied.shared
     if retired.is_extended:
@@ -159,9 +165,9 @@ def needed_fields(applied: Description, writer: Description) -> list[Difference]
 
 
 def still_needed(applied: Description, stored: Stored, facts: Facts, writer: Description) -> list[Difference]:
-    """Like `needed_fields`, without those to which a later release has given a constant default.
+    """Like `needed_fields`, without the fields to which a later release has given a constant default.
 
-    Such a release has all fields of the applied class. A script with fewer does not speak for the service.
+    Only a class with all fields of the applied class counts as such a release. One with fewer may be a script.
     """
     needed = needed_fields(applied, writer)
     for one, its in facts.described(stored.description) if needed else ():
@@ -173,13 +179,13 @@ def still_needed(applied: Description, stored: Stored, facts: Facts, writer: Des
 
 
 def have_one_default(classes: list[Description], lender: Description, names: Collection[str]) -> bool:
-    """Tell whether all classes that can read a row without some fields of the `lender` give them the same values."""
+    """Tell whether the classes agree with `lender` on the defaults of the fields `names`, or require those fields."""
     pairs = [pair for one in classes for pair in Matching(lender, one).top.pairs]
     return all(new.is_required or new.default == old.default for old, new in pairs if old.name in names)
 
 
 def borrowed_revisions(classes: list[Description], writer: Description) -> tuple[tuple[str, ...], ...]:
-    """Return the revisions of some classes whose field a writer lacks, each with all its stored names."""
+    """Return the revision fields of `classes` that a writer lacks but can increment, each with its stored names."""
     found = set()
     for one in classes:
         if one.revision is not None and _can_borrow_revision(one, writer):
@@ -188,14 +194,14 @@ def borrowed_revisions(classes: list[Description], writer: Description) -> tuple
 
 
 def ignored_revision(applied: Description, writer: Description) -> list[Difference]:
-    """Return the revision of an applied class if a writer neither declares nor borrows it."""
+    """Return a REVISION_REMOVED difference if a writer neither declares nor borrows an applied class's revision."""
     if applied.revision is None or writer.revision is not None or _can_borrow_revision(applied, writer):
         return []
     return [one for one in differences(applied, writer) if one.change is Change.REVISION_REMOVED]
 
 
 def _can_borrow_revision(lender: Description, writer: Description) -> bool:
-    # A class that has the field sets it as it likes, and a message cannot be changed without its class.
+    # A class that has the field sets it as it likes, and a protobuf message cannot be changed without its class.
     lacking = [field.name for field in Matching(lender, writer).top.removed]
     return lender.revision in lacking and writer.codec != "protobuf"
 

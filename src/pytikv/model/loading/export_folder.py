@@ -42,10 +42,10 @@ class PartFiles(NamedTuple):
         return self.folder / f"all-{rows}.{self.suffix}"
 
     def pieces(self, rows: int) -> list[Path]:
-        """Return pieces that have each of the first `rows` rows once. Raises InvalidArgument if one is missing."""
+        """Return the pieces that together hold the first `rows` rows. Raises InvalidArgument if one is missing."""
         names = [path.name for path in self.folder.glob("*")]
         firsts = {int(found[2]): int(found[1]) for found in map(_PIECE.match, names) if found}
-        # A piece begins where another one has ended, so the way backwards never leads into a dead end.
+        # Repeated steps may leave overlapping pieces. Each begins where another ended, so follow them from the end.
         chain, end = [], rows
         while end:
             if end not in firsts:
@@ -82,8 +82,8 @@ class Identity(NamedTuple):
 class ExportLedger(FileLedger):
     """The ledger in a working directory.
 
-    `ts`: the timestamp that the caller has asked for. `is_spoiled` tells whether one can no longer be read. `admit`
-    gets the number of parts before anything is written, and may refuse it.
+    `ts` is the timestamp that the caller has asked for, or None. `is_spoiled` tells whether a timestamp can no longer
+    be read. `admit` gets the number of parts before anything is written, and may raise to refuse the export.
     """
 
     def __init__(
@@ -165,7 +165,7 @@ class ExportLedger(FileLedger):
             raise InvalidArgument(f"{path} is not a valid export manifest: {error}") from None
 
     def _adopt_files(self, state: State) -> None:
-        """Make the file of each part that a manifest calls finished its only piece."""
+        """Convert the files of pytikv 0.3.0 and earlier: the file of each finished part becomes its only piece."""
         assert state.record.ts is not None
         for part in state.parts:
             file = self._folder.path / f"{part.number:05}.{self._folder.suffix}"

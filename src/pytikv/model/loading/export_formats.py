@@ -28,7 +28,7 @@ class Files(Protocol):
     identity: str
 
     async def write(self, txn: Reader, plan: Plan, out: BinaryIO, goes_on: Callable[[int], bool]) -> Written:
-        """Write the rows of a plan for as long as `goes_on`, which gets the number of rows of each page."""
+        """Write the rows of a plan. After each page, call `goes_on` with its row count, and stop if that is false."""
         ...
 
     def join(self, parts: Sequence[Path], out: BinaryIO) -> None:

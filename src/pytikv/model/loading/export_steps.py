@@ -1,4 +1,4 @@
-"""The work of an export's job: each step writes the next rows of a part as a piece."""
+"""The work function of an export: each step writes the next rows of a part to one file, called a piece."""
 
 from __future__ import annotations
 

@@ -179,7 +179,10 @@ class FileExport:
 
 
 def _is_moved(file: Path, target: Path) -> bool:
-    """Try to give a file a new name. An existing target must keep its permissions and links, so it needs a copy."""
+    """Try to rename a file to `target`, and tell whether that worked.
+
+    An existing target is not replaced, because it must keep its permissions and links. The caller copies instead.
+    """
     if target.is_symlink() or target.exists():
         return False
     try:
@@ -191,7 +194,7 @@ def _is_moved(file: Path, target: Path) -> bool:
 
 
 async def _release(db: AsyncTransactionClient, ts: int) -> None:
-    """Delete the barrier that a failed job has left for its next call. One that cannot be deleted expires."""
+    """Delete the GC barrier that a failed job has left for its next call. If that fails, the barrier expires later."""
     with contextlib.suppress(TikvError):
         await db.delete_gc_barrier(barrier_name("export", ts))
 

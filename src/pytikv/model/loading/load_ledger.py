@@ -40,7 +40,7 @@ def is_ledger(path: Path) -> bool:
 
 
 class LoadLedger(FileLedger):
-    """Keeps the parts of a load. It also continues a `Checkpoint`, which counts the rows through all files."""
+    """Keeps the parts of a load. It can also continue from a `Checkpoint`, one row count for all files."""
 
     def __init__(self, path: Path, place: Place, files: FileSet) -> None:
         super().__init__(path, load_label(place, files), source_of_checkpoint(files.name, place.name))
@@ -48,7 +48,10 @@ class LoadLedger(FileLedger):
         self._found: State | None = None
 
     def find(self, new: list[Part], note: Note, *, keeps_last: bool = False) -> list[Part] | None:
-        """Return the parts of an earlier run, or None. `new`: those of a new load. Raises InvalidArgument."""
+        """Return the parts with the progress of an earlier run, or None. Raises InvalidArgument.
+
+        `new` has the parts that a new load would have.
+        """
         parts = self._of_ledger(new, note, keeps_last) if is_ledger(self._path) else self._of_checkpoint(new, note)
         if parts is not None:
             self._found = State(Record(self.label, self.identity), parts)
@@ -159,7 +162,7 @@ class PartStream:
         return sum(map(rows_of, self._parts))
 
     def save(self, acknowledged: int, *, now: bool = False) -> None:
-        """Store the positions of the parts after so many rows of the stream."""
+        """Store the position that each part has after the first `acknowledged` rows of the stream."""
         assert self._ledger is not None
         if not self._is_written:
             self._ledger.write(State(Record(self._ledger.label, self._ledger.identity), self._parts))

@@ -1,4 +1,4 @@
-"""The arguments of a load as plain values, which a worker can get, and the objects that are made of them."""
+"""The options of a load as plain values that can be sent to workers, and the objects that a load builds from them."""
 
 from __future__ import annotations
 
@@ -54,7 +54,7 @@ def release_of(
     *,
     strict: bool = False,
 ) -> Release:
-    """Return the release that loads rows into a table."""
+    """Return the `Release` of a table: what its class expects of the rows that a load reads."""
     rows = table.rows
     oldest = (rows.stored.upgrades or rows.codec).version
     own = [one.owns[0] for one in rows.writer.way.participants if one.owns is not None]

@@ -1,4 +1,4 @@
-"""The report of a load, and what a load says when it ends."""
+"""The report of a load, and the notes, warnings and errors with which a load ends."""
 
 from __future__ import annotations
 
@@ -78,7 +78,7 @@ def warn_of(report: LoadReport, table: str, note: str) -> None:
 
 @dataclasses.dataclass
 class Ending:
-    """What a load says when it has ended, whether the caller or its workers have written the rows."""
+    """Adds the final notes, warnings and errors of a load, whether the caller or its workers have written the rows."""
 
     _table: str
     _report: LoadReport
@@ -92,7 +92,7 @@ class Ending:
     has_new_ids: bool = False
 
     def conclude(self) -> None:
-        """Add the last notes, and log the shortfall. Raises IncompleteWrite if a strict load has stopped."""
+        """Add the last notes, and log what was not written. Raises IncompleteWrite if a strict load has stopped."""
         report = self._report
         # The times of drafts are not those of the source.
         if not self._deferred.names:

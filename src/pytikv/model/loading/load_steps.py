@@ -1,8 +1,8 @@
-"""The works of a parallel load: write the next rows of a part, or recall the keys that earlier runs have written.
+"""The work functions of a parallel load: write the next rows of a part, or reread the keys of earlier runs' rows.
 
-A turn is one step. It begins at the position that the caller knows, whatever the store says, so that the caller gets
-the keys of every row once. A text file must be read from its start to get there. So a step goes on for several times as
-long as that took, which keeps its share of the work small.
+Each turn is one step. It begins at the position that the caller knows, even if the store has a later one, so that the
+caller gets the key of every row once. A text file must be read from its start to reach that position. A step therefore
+works for several times as long as this search took, so that searching stays a small share of the time.
 """
 
 from __future__ import annotations
@@ -45,11 +45,11 @@ class Step(NamedTuple):
     advice: tuple[int, str] | None = None
     kept_times: int = 0
     missing: int = 0
-    """The recalled rows that the table does not have."""
+    """How many of the rows that `recall` has read are missing from the table."""
 
 
 class _NotedKeys(Duplicates):
-    """Also lists the keys."""
+    """A `Duplicates` that also collects all keys in `keys`."""
 
     def __init__(self) -> None:
         super().__init__()
@@ -88,7 +88,7 @@ class _Slice:
                 worthwhile_at = now + min(_WORK_PER_SEARCH * (now - began_at), LONGEST_STEP_S)
             elif self._is_enough(began_at, worthwhile_at):
                 return
-            # The rows are passed on one by one, because the reader notes what the source gives for the latest.
+            # Yield the rows one by one, because the reader remembers the source's fields only for the latest row.
             for row in itertools.chain(some, itertools.islice(rows, min(_ROWS_PER_LOOK, self._most_rows) - 1)):
                 self.rows += 1
                 yield row
@@ -104,7 +104,7 @@ class _Slice:
 
 @dataclasses.dataclass(frozen=True)
 class LoadSteps:
-    """The works of one call. `is_resumed`: an earlier run may have written rows beyond the positions."""
+    """The work functions of one load. With `is_resumed`, an earlier run may have written rows beyond the positions."""
 
     table: Table[Any]
     files: FileSet
@@ -136,7 +136,10 @@ class LoadSteps:
             await _store(turn, turn.slot, part)
 
     async def recall(self, turn: Turn) -> None:
-        """Implements `Work`, for parts whose `notes` have the number of `acknowledged` rows."""
+        """Implements `Work`: read the keys of the rows that earlier runs have written, and write nothing.
+
+        The part's note "acknowledged" is the number of these rows.
+        """
         layout, keys = self.table.rows.layout, []
         reader = PartReader(self.files, self._load(turn).release)
         rows = _Slice(reader, turn, turn.part.notes["acknowledged"], self.most_rows)

@@ -30,7 +30,7 @@ from pytikv.transfer.readers import BadRow
 _MORE, _ALL, _STOP = object(), object(), object()
 
 PLAIN_WAVE_ROWS = 32
-"""Plain rows are worth their columns in waves of this many rows."""
+"""The smallest wave for which encoding column by column pays off; see `plain_rows`."""
 
 _REFUSALS: Final = (InvalidArgument, KeyExists, TransactionTooLarge)
 _DRAFTS_STAY: Final = (
@@ -60,11 +60,11 @@ class Progress(Protocol):
     exists: bool
 
     def load(self) -> int:
-        """Return the number of an earlier run."""
+        """Return the number of rows that an earlier run has acknowledged."""
         ...
 
     def save(self, acknowledged: int, *, now: bool = False) -> None:
-        """Store the number."""
+        """Store the number of acknowledged rows."""
 
     def remove(self) -> None:
         """Forget the load, because it is complete."""
@@ -81,7 +81,7 @@ class Loader:
         on_progress: Is called with the report after each wave.
         duplicates: Gets the keys of each wave.
         can_repeat: Whether the rows may be written again, although there is no `state`.
-        is_resumed: Whether that may have happened.
+        is_resumed: Whether an earlier run may have written some of the rows.
     """
 
     def __init__(
@@ -121,7 +121,7 @@ class Loader:
         self._collected: list[Collected] = []
         """The latest rows of the wave, which become plain rows together."""
         self._key_bytes = 0
-        """What the keys and entries of a row took in the last wave, on average. 0 if that wave had few rows."""
+        """The average size of a row's keys and index entries in the last wave, or 0 if that wave had few rows."""
         self._passed = 0
         self._has_failed = False
         self._sampled = False
@@ -142,7 +142,7 @@ class Loader:
         return self._conclude()
 
     async def write_all(self) -> LoadReport:
-        """Like `run`, but leave the `Ending` to the caller."""
+        """Like `run`, but the caller must call `Ending.conclude`."""
         with contextlib.closing(self._calls()) as calls:
             for call in calls:
                 await call
@@ -414,7 +414,7 @@ class Loader:
         report = self.report
         report.rows, report.seconds = self._writer.result.written, backend_of(self._db).rt.now() - self._began_s
         report.errors += map(self._located, sorted(refused))
-        # The lines of several files do not tell their order.
+        # Line numbers from several files do not give the order of the rows, so sort only those of a single source.
         if self._source.locate is None:
             report.errors.sort()
         self._losses.count_kept_times(self._added[at].operation for at in self._latest.values() if at not in errors)

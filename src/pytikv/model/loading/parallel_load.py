@@ -1,7 +1,8 @@
 """The caller's side of a load with workers: it runs the job, sums up the reports of the steps, and compares their keys.
 
-The positions are in the progress file, or without one in the store. A stored job is continued only by a call with the
-same arguments and unchanged files, and only if its rows are still there, because nobody has asked for it.
+The positions are in the progress file, or in the store if there is no such file. Since the user has not asked to
+resume, a job in the store is continued only if the arguments and the files are unchanged, and the written rows still
+exist.
 """
 
 from __future__ import annotations
@@ -56,7 +57,7 @@ def refuse_order(load: Load) -> None:
 
 @dataclasses.dataclass
 class ParallelLoad:
-    """One call of a load with an executor. `_parts` are those of a new job."""
+    """One call of a load with an executor. `_parts` are the parts to use if no earlier job is continued."""
 
     _load: Load
     _files: FileSet
@@ -119,7 +120,7 @@ class ParallelLoad:
             await forget_job(self._db, self._label.name)
 
     async def _prepare(self, steps: LoadSteps, earlier: list[Part]) -> None:
-        """Do what comes before the first row: the checks, and then the split or the look at the earlier rows."""
+        """Run the checks before the first row. Then recall the keys of earlier runs, or split the regions."""
         try:
             self._load.losses.check_wave(0)
         except InvalidArgument as error:

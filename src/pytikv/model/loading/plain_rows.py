@@ -1,7 +1,7 @@
 """Encode and insert the new rows of a large load without making objects for their entries and changes.
 
-Most rules of a table have nothing to say about a row that is new. If that holds for all of them, a load keeps each row
-as a *plain row*: a tuple of its stored keys and values. The keys of a wave are made column by column. A plain row
+Most rules of a table (see `Participant`) do nothing for a new row. If that is true of all its rules, a load keeps each
+row as a *plain row*: a tuple of its stored keys and values. The keys of a wave are made column by column. A plain row
 becomes a `NewRow` as soon as it needs a rule, for example because its key exists.
 """
 
@@ -49,7 +49,7 @@ class PlainRows:
         self._pick = rows.records.key_picker(self._fields)
 
     def __getattr__(self, name: str) -> Any:
-        """Leave the rest of `RowWriter` to the table's own."""
+        """Delegate the other members of `RowWriter` to the table's writer."""
         return getattr(self._rows.writer, name)
 
     @property
@@ -73,7 +73,7 @@ class PlainRows:
         try:
             return self._with_keys(*zip(*collected, strict=True))
         except InvalidArgument:
-            # The usual way has an error that names the value.
+            # Encode the rows one by one, because that raises an error which names the bad value.
             for _, value, _, _ in collected:
                 self._operation_of(value)
             raise

@@ -35,11 +35,11 @@ class _Range(NamedTuple):
     low: bytes
     high: bytes
     step: int | None
-    """The place of its packed keys in the list, or None if they are in the map."""
+    """The index of the range's packed keys in `SharedKeys._steps`, or None if they were unpacked into `_parts`."""
 
 
 class Shared(NamedTuple):
-    """How many keys of a step came before. One of them is `key`, which the part `earlier` had."""
+    """`keys` counts the keys of a step that earlier steps had too. `key` is one of them, from the part `earlier`."""
 
     keys: int
     key: bytes
@@ -51,13 +51,13 @@ class SharedKeys:
 
     def __init__(self) -> None:
         self._ranges: list[_Range] = []
-        """Ascending and without overlaps."""
+        """The key ranges of the steps so far, ascending and without overlaps."""
         self._steps: LargeList[tuple[int, bytes]] = LargeList()
         self._parts = LargeMap()
         """The number of the part that had a key."""
 
     def add(self, part: int, keys: PackedKeys) -> Shared | None:
-        """Take the keys of a step, and return those that earlier steps had."""
+        """Add the keys of a step. Return how many of them earlier steps had, with an example, or None if none."""
         first = bisect.bisect_left(self._ranges, keys.low, key=operator.attrgetter("high"))
         end = bisect.bisect_right(self._ranges, keys.high, key=operator.attrgetter("low"))
         overlapped = self._ranges[first:end]

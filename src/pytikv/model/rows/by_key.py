@@ -80,9 +80,9 @@ class Rows(Generic[R]):
         self.writer: Writer[R] = Writer(encoder, self.catalog, self.other_versions, tuple(filter(None, participants)))
         self.checks = self.writer.checks
         self.origin: Callable[[], tuple[Any, ...]] | None = None
-        """Set by a declared table, so that the workers of its jobs can get the rows."""
+        """Implements `__reduce__`. A declared table sets it, so that jobs can send this object to their workers."""
         self.relatives: Sequence[object] = ()
-        """In such a worker, the tables that came with the rows. References do not keep their tables alive."""
+        """In a worker, keeps the related tables alive that were unpickled with this object. References do not."""
 
     def __reduce__(self) -> tuple[Any, ...]:
         if self.origin is None:

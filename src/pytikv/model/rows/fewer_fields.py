@@ -1,4 +1,4 @@
-"""The writes of a strict client whose class lacks fields of other programs. They must not stop these programs.
+"""The writes of a strict client whose class lacks fields of other programs. They must not break those programs.
 
 An update keeps such fields, and so does a put of an existing row. Only a new row lacks them.
 """
@@ -49,14 +49,14 @@ class Gaps(Participant):
             await self._sharing.require_review(backend, duty.needed)
             await self._sharing.note_gaps(backend, duty.gaps)
         elif written:
-            # Within a field of its class, any write may add a record or leave out a value.
+            # Even an update may add a nested record or omit a value, within the fields that the writer's class has.
             own = write.encoder.records
             names = {own.wire_names.get(name, name) for name in own.fields}
             await self._sharing.note_gaps(backend, frozenset(gap for gap in duty.gaps if gap.split("/")[0] in names))
 
 
 class BorrowedRevisions(Participant):
-    """Raises the revisions that the class lacks, so that other programs notice their stale records."""
+    """Increments the revision fields that the class lacks, so that other programs notice their stale records."""
 
     sees_records = False
 

@@ -64,7 +64,7 @@ class Indexes(Participant):
         if old := [row.old for row in write.rows if row.old is not None and row.row_key not in before]:
             before |= await OldEntries(write, pending).of(old)
         for index in write.duty.borrowed.values() if old else ():
-            # The records of the rows lack the fields of this index.
+            # The decoded records lack the fields of this index, so pass only the stored values.
             bare = [StoredRow(row.key, row.encoded_key, row.row_key, row.values[:1]) for row in old]
             for row_key, entries in (await OldEntries(write, pending, index).of(bare)).items():
                 before[row_key] += entries

@@ -18,7 +18,7 @@ from pytikv.model.storage.stored_rows import StoredRow
 
 
 class OldEntries:
-    """The search of one write, in the layout of its duty or in one `borrowed` index."""
+    """Finds the index entries of one write's old rows: in the indexes of its duty, or in one `borrowed` index."""
 
     def __init__(self, write: Write[Any], pending: Pending, borrowed: Borrowed | None = None) -> None:
         self._txn, self._read = pending.txn, pending.read

@@ -23,7 +23,7 @@ class Participant:
     sees_records = True
     """Whether the rule looks at new records. Those of a batch are then decoded from their bytes."""
     sees_unread_records = True
-    """Whether it does so in a write without a read too."""
+    """Whether the rule also looks at new records in a put that skips the read of the old rows."""
     allows_plain_rows = False
     """Whether a load may insert new rows without this rule's hooks. `loading.plain_rows` checks what remains."""
 

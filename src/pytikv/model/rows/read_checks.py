@@ -1,6 +1,6 @@
 """Refuse the rows that a strict client would read with other values than they store, while its code is in doubt.
 
-`catalog.doubts` decides when that is. Reads first ask `Admission.has_doubts`, so that they cost nothing more without.
+`catalog.doubts` decides when code is in doubt. Reads test `Admission.has_doubts` first, so other tables pay nothing.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from pytikv.model.storage.layout import given_key
 
 
 class _ChangedRowError(RowError, SchemaError):
-    """It names a row, and `accept` lifts it like the other refusals of a changed class."""
+    """A RowError because it names a row, and a SchemaError because `accept` lifts the refusal."""
 
 
 class ReadChecks:
@@ -51,7 +51,7 @@ class ReadChecks:
     def require_update(
         self, backend: TxnBackend, row_key: bytes, values: Sequence[bytes], replaced: Collection[str]
     ) -> None:
-        """Like `require`, before an update. It may replace the fields that would come back changed."""
+        """Like `require`, before an update. The fields in `replaced` are exempt, since the update sets them."""
         if (doubt := self._catalog.admission.doubt(backend)) is None:
             return
         try:

@@ -1,8 +1,8 @@
 """Tell whether a record has the values that its row stores. No I/O.
 
-The record is encoded again. Usually that gives the stored bytes. If not, both are compared by the table's description,
-because they may differ without any change: in the members of other releases, in the defaults of fields that the row
-lacks, in the order of a set, or in the way a time or a number is written.
+The record is encoded again. Usually that gives the stored bytes. If not, the two encodings are compared field by field,
+using the table's description, because the bytes may differ although no value does: in the members of other releases, in
+the defaults of fields that the row lacks, in the order of a set, or in the way a time or a number is written.
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ _ABSENT: Final = _Absent()
 
 
 class ChangedValue(NamedTuple):
-    """A field that is read otherwise than it is stored. Both values are as the codec has them."""
+    """A field whose value in the record differs from the stored value. Both values are in the codec's plain form."""
 
     field: str
     stored: Any
@@ -39,7 +39,7 @@ class ChangedValue(NamedTuple):
 
 
 class StoredValues:
-    """Compares the records of one table as far as a doubt asks for it."""
+    """Compares the records of one table with their rows, in the fields that a `Doubt` covers."""
 
     def __init__(self, declared: Description, records: Records[Any], codec: RowCodec[Any], doubt: Doubt) -> None:
         self._declared = declared
@@ -108,7 +108,8 @@ class StoredValues:
                 yield ChangedValue(name, _ABSENT, after)
                 continue
             if before is _ABSENT:
-                # Code may fill a new field, though not with the time, and a computed default differs each time.
+                # Code may fill in a new field, except with the current time. A computed default differs at each read,
+                # so it cannot be compared.
                 may_fill = (record, field.stored_name) not in self._doubt.defaults
                 if not field.default or (may_fill and field.name not in self._doubt.timed):
                     continue
@@ -125,7 +126,7 @@ class StoredValues:
         return any(self._is_same_as(arm, stored, read) for arm in self._arms(schema, stored, read))
 
     def _arms(self, schema: Schema, stored: Any, read: Any) -> list[Schema]:
-        """Return the alternatives of a type. A record is one only if it has the members that were read."""
+        """Return the alternatives of a type, without the record types that lack a member of the value `read`."""
         arms = arms_of(schema.get(DECLARED, schema))
         if len(arms) == 1 or not isinstance(read, dict):
             return arms
@@ -145,7 +146,7 @@ class StoredValues:
         return scalar is not None and _is_same_scalar(scalar.cls, stored, read)
 
     def _is_same_map(self, arm: Schema, stored: dict[Any, Any], read: dict[Any, Any]) -> bool:
-        # A default is described as JSON has it, where all keys are texts.
+        # The description holds defaults as JSON, where all keys are strings.
         before, after = ({str(key): value for key, value in one.items()} for one in (stored, read))
         values = arm.get("additionalProperties", {})
         return before.keys() == after.keys() and all(self._is_same(values, before[key], after[key]) for key in before)

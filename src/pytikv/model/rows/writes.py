@@ -140,7 +140,7 @@ class Way:
                 self._others.note(pending.txn, row.row_key, row.old.values[0])
 
     def _check_old_rows(self, write: Write[R], backend: TxnBackend) -> None:
-        """Refuse to update a row that comes back changed, unless the update gives those fields constant values."""
+        """Refuse to update a row if code in doubt changes its fields, unless the update sets those to constants."""
         for row in write.rows:
             assert row.old is not None
             fields, compute = (write.fields, write.compute) if row.fields is None else (row.fields, row.compute)
@@ -156,7 +156,7 @@ class Way:
             raise KeyExists("a record of the batch needs a look at the stored rows")
         revise(write, steps.revise)
         if any(index.is_unique for index in write.duty.layout.schema.indexes.values()):
-            # Without old rows, this is all that `compare` would note.
+            # There are no old rows, so `RowChange.compare` would only set these claims.
             for row, new in write.written():
                 row.claims = [entry for entry in new.entries if entry.is_exclusive]
         return decide(write, steps.decide)

@@ -1,9 +1,9 @@
-"""Walks over the pairs of a table, as jobs of `pytikv.jobs`. `walk` has their steps.
+"""Walks over the key-value pairs of a table, run as jobs of `pytikv.jobs`. The module `walk` has their steps.
 
 A walk makes one or more *passes*, one after the other. A stored walk keeps its parts in the store: each step reads its
 part, processes the next pairs, and writes the part, all in one transaction. Other walks start again after an error.
 
-With an executor of other processes, the steps are pickled. So they are methods of objects that hold no client.
+If the executor uses other processes, the steps are pickled. So they must be methods of objects that hold no client.
 """
 
 from __future__ import annotations
@@ -54,12 +54,12 @@ class Pass(NamedTuple):
     """A pass over some spans.
 
     Attributes:
-        spans: The keys.
-        step: Processes their pairs.
-        is_counted: Whether these count as `Progress.rows`.
+        spans: The key ranges.
+        step: Processes the pairs in these ranges.
+        is_counted: Whether the pairs count as `Progress.rows`.
         is_reported: Whether the steps are reported, and their changes count.
-        repeats: The number of an earlier pass. This one then exists only in a continued walk, and gets what that pass
-            had done before the interruption. None: it gets all its spans.
+        repeats: The number of an earlier pass. This pass then exists only in a continued walk, and covers the keys
+            that the earlier pass had done before the interruption. With None, it covers all its spans.
         is_for_continued: Whether the pass exists only in a continued walk.
     """
 
@@ -82,7 +82,7 @@ def table_label(place: Place) -> str:
 
 
 async def forget_changes(db: AsyncTransactionClient, place: Place) -> None:
-    """Let the unfinished loads and named jobs of a table start again, because its rows are about to be deleted."""
+    """Forget a table's unfinished loads, backfills and deletions, because its rows are about to be deleted."""
     kinds = ("load", "backfill", "delete")
     await forget_jobs(db, lambda label: label.kind in kinds and label.table == table_label(place))
 
@@ -90,7 +90,10 @@ async def forget_changes(db: AsyncTransactionClient, place: Place) -> None:
 async def stored_ledger(
     db: AsyncTransactionClient, place: Place, label: Label, identity: object, *, replaces: bool = True
 ) -> Ledger:
-    """Return the ledger of a table's job. A restore changes the rows but not the positions, so it ends the job."""
+    """Return the ledger of a table's job.
+
+    A restore changes the rows but not the job's positions, so the last restore is part of the job's identity.
+    """
     restored = await last_restore(await db.snapshot(), [prefix_range(place.head)])
     return StoreLedger(db, label, repr((place.is_text, restored, identity)), replaces=replaces)
 
@@ -119,7 +122,7 @@ class _Stagger:
 
 
 class _Work:
-    """What the works of both kinds of walks have in common."""
+    """Base of the two work functions of walks: `_Stepping`, which writes, and `_Looking`, which reads."""
 
     def __init__(self, db: AsyncTransactionClient, pace: Pace) -> None:
         self._pace = dataclasses.replace(pace, executor=None)
@@ -127,7 +130,7 @@ class _Work:
         self._stagger = _Stagger(backend_of(db).rt) if takes_turns else None
 
     def _size(self, turn: Turn) -> int:
-        """Return the rows of a step. Another program may have changed the rate."""
+        """Return the number of rows for a step, at the turn's rate, which another program may have changed."""
         return dataclasses.replace(self._pace, rate=turn.rate).step_rows
 
     async def _wait_for_others(self) -> None:
@@ -202,9 +205,10 @@ def _begun_at(part: Part, after: bytes) -> Part:
 
 
 def _with_later_passes(passes: Sequence[Pass], parts: list[Part]) -> list[Part]:
-    """Add the parts that an interruption calls for. Those of earlier interruptions stay as far as they are.
+    """Return `parts` and the further parts that only a continued walk needs; see `Pass.repeats`.
 
-    So a walk ends even if each of its calls is too short for a whole pass.
+    Parts added after earlier interruptions keep their progress. So a walk ends even if each of its calls is too short
+    for a whole pass.
     """
     parts = list(parts)
     for stage, one in enumerate(passes):
@@ -221,9 +225,9 @@ def _with_later_passes(passes: Sequence[Pass], parts: list[Part]) -> list[Part]:
 
 
 def _done_ranges(parts: Sequence[Part], repeated: Sequence[Part]) -> list[tuple[bytes, bytes]]:
-    """Return the ranges that some parts have done, without those of the parts that repeat them already."""
+    """Return the key ranges that `parts` have finished, except those that the `repeated` parts already cover."""
     if any(part.position is not None or part.is_done for part in repeated):
-        # The repetition has begun, so what it lacks was done in the same call.
+        # The repeating pass has begun. Any range that it lacks was done in the same call, and needs no repetition.
         return []
     ends = {part.start: part.end for part in repeated}
     ranges = []
@@ -241,7 +245,10 @@ def _progress(tally: Tally, position: bytes | None) -> Progress:
 
 
 class Walk:
-    """Passes over the pairs of some ranges at one pace. `read` replaces the scan of a step; `small`: see `Steps`."""
+    """Walks over the pairs of some key ranges at one pace.
+
+    `read` replaces the scan with which a step gets its pairs. `small` is passed to `Steps`.
+    """
 
     def __init__(
         self,
@@ -259,7 +266,7 @@ class Walk:
         self._read = read
 
     async def run(self, spans: Spans, step: Step, after: bytes | None = None) -> Progress:
-        """Process all pairs behind the key `after`, and store no position. Return the last progress."""
+        """Process all pairs after the key `after`, and store no position. Return the last progress."""
         return await self.run_passes(MemoryLedger(_UNSTORED), [Pass(spans, step)], after=after)
 
     async def run_passes(
@@ -270,9 +277,9 @@ class Walk:
         after: bytes | None = None,
         finish: Callable[[Job, list[Part]], Awaitable[object]] | None = None,
     ) -> Progress:
-        """Make or continue some passes, and await `finish`, unless another caller has finished the job.
+        """Start or continue some passes. Then await `finish`, unless another caller has finished the job.
 
-        `after` is the position of the counted pass that an earlier version has left.
+        The pass with `is_counted` begins after the key `after`, such as a position stored by pytikv 0.3.0.
         """
 
         def report(tally: Tally) -> None:

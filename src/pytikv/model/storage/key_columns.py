@@ -1,6 +1,6 @@
 """The keys and index entries of many rows at once, column by column. No I/O.
 
-The result is that of `Layout` for each row, in a third of the time. It covers the tables of `is_regular`.
+The results equal those of `Layout` for each row, and take a third of the time. The table must pass `is_regular`.
 """
 
 from __future__ import annotations
@@ -40,7 +40,7 @@ def key_fields(layout: Layout) -> list[str]:
 
 
 def key_columns(layout: Layout, columns: Columns) -> KeyColumns:
-    """Return the keys of the rows with some values. Raises InvalidArgument without naming the row."""
+    """Return the keys of the rows whose values are in `columns`. Raises InvalidArgument without naming the row."""
     schema = layout.schema
     encoded = _encoded(schema.key, columns)
     head = schema.place.rows_head
@@ -75,7 +75,7 @@ def _entries(
     encoded = _encoded(index.parts, columns)
     if index.is_unique:
         tails, hashed, values = encoded, list(encoded), _owners(layout, columns, encoded_keys)
-        # Any number of rows may have None, so such an entry has the form of the other indexes.
+        # Any number of rows may have None, so such an entry has the form of a non-unique entry.
         for at in _rows_with_none(index.fields, columns):
             tails[at], hashed[at], values[at] = tails[at] + encoded_keys[at], encoded_keys[at], BARE_ENTRY
     else:

@@ -72,7 +72,7 @@ class Entry:
 
 
 class End(enum.Enum):
-    """Stands for a value that is stored before or after all others of its part. The texts are those of text keys."""
+    """Stands for a value that sorts before or after all values of a key part. Text keys use the enum's values."""
 
     FIRST = "\0"
     LAST = "\U0010ffff"
@@ -471,7 +471,7 @@ class Layout:
     # --- positions: stored keys without their head --------------------------------------------------------------------
 
     def values_in(self, index: IndexSchema | None, position: bytes, fields: Collection[str]) -> dict[str, Any]:
-        """Return those of some fields that a position has. That of a unique entry lacks the row's key."""
+        """Return the values of `fields` in a position. The position of a unique entry lacks the row's key."""
         parts = self.schema.key if index is None else (*index.parts, *self.schema.key)
         pairs = zip(parts, self._plain(decode(position)), strict=False)
         return {part.field: value for part, value in pairs if part.field in fields}

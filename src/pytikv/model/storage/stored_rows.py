@@ -71,7 +71,7 @@ class StoredRows(Generic[R]):
         # Every row stores its key, so no default applies to it.
         inexact = records.inexact_fields
         self.inexact_fields = None if inexact is None else inexact.difference(layout.schema.key_fields)
-        """If not all fields may be read so: those that may not. None stands for all."""
+        """Without `has_exact_fields`, the fields that need the whole record. None means all fields."""
 
     def places(self, encoded_key: bytes) -> list[bytes]:
         """Return the stored keys of a row's values, the main one first."""

@@ -35,14 +35,15 @@ Found = tuple[bytes, bytes]
 Spans = Sequence[tuple[bytes, bytes]]
 """Half-open ranges of stored keys, in ascending order."""
 StepSpans = Iterable[tuple[bytes, bytes]]
-"""The same for a step, which may pass over them several times."""
+"""Like `Spans`, for one step, which may iterate over them several times."""
 
 
 @dataclasses.dataclass(frozen=True, slots=True)
 class Pace:
-    """Rows in a step, steps at once, rows per second of all steps together, and where they run.
+    """How fast a walk goes, and where its steps run. Raises WrongType, InvalidArgument.
 
-    Raises WrongType, InvalidArgument.
+    `batch` is the number of rows in a step, `jobs` the number of steps at once, and `rate` the limit in rows per second
+    for all steps together.
     """
 
     batch: int = BATCH
@@ -63,7 +64,7 @@ class Pace:
 
 
 def behind(spans: StepSpans, after: bytes | None) -> Spans:
-    """Return the parts of spans behind a key. None is before all keys."""
+    """Return the parts of the spans that come after a key. None is before all keys."""
     start = b"" if after is None else after + b"\0"
     return [(max(low, start), high) for low, high in spans if start < high]
 
@@ -102,7 +103,7 @@ class Steps:
 
     A step that has conflicts is retried with half as many rows, so that one busy row does not hold up the others. A
     single row gets a pessimistic transaction, in which the step must lock it and use its newest value. Such a step
-    succeeds however busy the row is. `causal` is the option of the transactions, and `small` that of `check_step`.
+    succeeds however busy the row is. `causal` is passed to the transactions, and `small` to `check_step`.
     """
 
     def __init__(

@@ -1,7 +1,7 @@
 """Count the expired rows that wait for a sweep, without reading any row. Writes nothing.
 
-The count looks where the next sweep would: in the index on the time from the position of the last sweep on, and in the
-late notes. So it does not cross the entries that earlier sweeps have deleted.
+The count looks where the next sweep would: in the expiry index after the position of the last sweep, and in the late
+notes (see `sweep`). So it does not cross the entries that earlier sweeps have deleted.
 """
 
 from __future__ import annotations
@@ -19,14 +19,14 @@ from pytikv.types import Timestamp
 
 
 class Backlog(NamedTuple):
-    """`rows` are overdue. `swept` is the timestamp at which the last finished sweep began, or 0."""
+    """`rows` counts the overdue rows. `swept` is the timestamp at which the last finished sweep began, or 0."""
 
     rows: int = 0
     swept: int = 0
 
 
 async def backlog(snapshot: AsyncSnapshot, layout: Layout, now: int, *, grace_s: float, limit: int) -> Backlog:
-    """Count the overdue rows of a declared or reflected table, up to `limit`. None are known without a ready index.
+    """Count the overdue rows of a declared or reflected table, up to `limit`. Without a ready index, count 0.
 
     If a sweep has finished within `grace_s`, a row is overdue only that long after it has expired.
     """
@@ -39,7 +39,7 @@ async def backlog(snapshot: AsyncSnapshot, layout: Layout, now: int, *, grace_s:
 
     position = json.loads(await snapshot.get(layout.sweep_key(index.name)) or b"{}")
     swept = position.get("swept", 0)
-    # The position is void if the index was built again, or if a restore has brought it from another clock.
+    # The position is invalid if the index was built again, or if a restore has brought it from another clock.
     if not row.since.get(index.name, 0) < position.get("first", 0) <= swept <= now:
         swept = 0
     grace_began = now - Timestamp.compose(int(grace_s * 1000))
@@ -53,7 +53,7 @@ async def backlog(snapshot: AsyncSnapshot, layout: Layout, now: int, *, grace_s:
 
 
 def _index_on_time(schema: TableSchema) -> IndexSchema | None:
-    """A reflected table does not name this index, so it is found by its form."""
+    """Return the expiry index, or None. A reflected table does not name this index, so it is found by its form."""
     if schema.expires is None:
         return None
     for index in schema.indexes.values():

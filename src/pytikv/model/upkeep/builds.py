@@ -114,7 +114,7 @@ class Build(TableJob):
                         owners.put(entry.key, row.row_key)
 
         with contextlib.closing(owners):
-            # The values of all rows must meet in one place.
+            # Finding duplicates needs the values of all rows in one process, so no workers are used.
             in_caller = dataclasses.replace(self._pace, executor=None)
             await Walk(self._db, in_caller).look(self._layout.ranges(None), look)
 
@@ -137,7 +137,7 @@ class Build(TableJob):
         return await walk.run_passes(ledger, passes, after=after, finish=finish)
 
     async def _end_if_unwanted(self) -> None:
-        """Raise SchemaError if the index was taken out of use. Its parts are then void."""
+        """Raise SchemaError if the index was taken out of use. The stored job is then obsolete."""
         row = await self._db.run(self._catalog.read)
         if self._is_wanted(row):
             return
@@ -250,7 +250,10 @@ class Build(TableJob):
         return found
 
     async def _put_new_entries(self, txn: AsyncTransaction, rows: Sequence[StoredRow]) -> int | None:
-        """Like `_put_entries` in the usual case: each row has one entry, and no value is taken. Otherwise None."""
+        """A faster `_put_entries` for the usual case: each row has one entry, and no unique value is taken.
+
+        In any other case, write no entry and return None.
+        """
         index = self._schema.indexes[self._name]
         if self._has_leftovers or any(row.record is None for row in rows):
             return None
@@ -262,7 +265,7 @@ class Build(TableJob):
         if not pairs or len(pairs) < len(rows) or max(map(len, pairs)) > MAX_KEY:
             return None
         await txn.lock_keys([row.row_key for row in rows])
-        # The key of any other entry contains that of its row, so it is written without a read.
+        # The key of a non-unique entry contains the row's key and cannot be taken, so only unique entries are read.
         if index.is_unique and await read_to_write(txn, list(pairs)):
             return None
         await write_all(txn, pairs)

@@ -132,7 +132,7 @@ class _Findings:
     problems: list[Problem] = dataclasses.field(default_factory=list)
     repaired: int = 0
     digests: dict[str, list[int]] = dataclasses.field(default_factory=dict)
-    """Of the correct entries, by their index."""
+    """The digests of the correct entries, by the name of their index."""
     doubts_all: bool = False
 
 
@@ -257,7 +257,7 @@ class Check(TableJob):
         snapshot: AsyncSnapshot,
         found: list[Found],
     ) -> _Findings:
-        """Look for the rows of the entries in some buckets. None: of all entries, which were not counted yet."""
+        """Find the dangling entries among those in some buckets. If `buckets` is None, check and count all entries."""
         doubted = found if buckets is None else [entry for entry in found if _digest(entry) % _BUCKETS in buckets]
         keys = await Claims(self._rows, snapshot, name).dangling(doubted, trusts_unknown=True)
         problems = [Problem("dangling", name, key, None) for key in keys if key not in self._known]

@@ -77,7 +77,7 @@ async def stored_tables(
 
 
 def _end_of_range(ranges: Sequence[tuple[bytes, bytes]], key: bytes) -> bytes | None:
-    """Return the end of that of some sorted ranges which has a key, or None."""
+    """Return the end of the range that contains a key, or None. The ranges are sorted."""
     at = bisect.bisect_right(ranges, key, key=lambda bounds: bounds[0])
     if at and key < ranges[at - 1][1]:
         return ranges[at - 1][1]

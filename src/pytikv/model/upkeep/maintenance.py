@@ -5,7 +5,8 @@ All of these walk over the table in batches (`storage.jobs`) and can be interrup
 * **build** is in `builds`.
 * **migrate** rewrites each row that was written with an older schema version, and builds the marks which say that none
   is left. If an older release has written during an interruption, the marks begin anew, and so does the migration.
-  Version 0.1.0 leaves no such trace, so unless the client is strict, it ends with the rows before its positions.
+  Version 0.1.0 leaves no such trace, so unless the client is strict, a continued migration finally passes once more
+  over the rows that were done before the interruption.
 * **drop** deletes the entries of an index that is no longer declared.
 
 Each step of a drop also locks the catalog row, so it conflicts with any change of state.
@@ -175,7 +176,7 @@ class Maintenance(TableJob):
         passes = [Pass(rows, self._step)]
         if not self._schema.is_text and (self._may_miss_writes or after is not None or not version):
             passes.append(Pass(rows, self._step, is_counted=False, repeats=0))
-        # The finished parts count only if they have lost the fields that this call deletes.
+        # An interrupted job is continued only if it deleted the same fields as this call does.
         retired = None if fields is None else await fields.retired_names()
         ledger = await stored_ledger(self._db, place, label, (sorted(began.items()), retired))
         if fields is not None:
@@ -199,7 +200,8 @@ class Maintenance(TableJob):
     ) -> int:
         """Like `_step`, for rows that store no version.
 
-        Only the position keeps them from being converted twice. So it is in the catalog, and is restored with them.
+        Only the position keeps these rows from being converted twice. So it is stored in the catalog row, and a restore
+        brings it back together with the rows.
         """
         count = await self._step(txn, found, position)
 

@@ -105,7 +105,7 @@ class LinkCheck(TableJob):
             self._on_progress(Progress(progress.rows, 0, progress.position or b""))
 
     async def _step(self, txn: AsyncTransaction, found: Sequence[Found], position: bytes | None) -> int:
-        """Return the number of orphans, which the part keeps as its changes."""
+        """Return the number of orphans. The walk adds it to the part's count "changed"."""
         return len(await self._orphans(snapshot_at(backend_of(txn), txn.start_ts), found))
 
     async def _orphans(self, snapshot: AsyncSnapshot, found: Sequence[Found]) -> list[Orphan]:
@@ -118,7 +118,10 @@ class LinkCheck(TableJob):
         return len(orphans), str(orphans[0]) if orphans else ""
 
     async def _refusal(self, parts: Sequence[Part]) -> SchemaError | None:
-        """Search the parts again that had orphans, because those may have been corrected during an interruption."""
+        """Return the error for the orphans in some parts, or None.
+
+        The parts are searched again, because their orphans may have been corrected during an interruption.
+        """
         count, example = 0, ""
 
         def add(result: tuple[int, str]) -> None:

@@ -2,8 +2,8 @@
 
 It also stores the values that accepted code reads, so that a later release can remove that code.
 
-It deletes only what its own program has removed (`description.lineage`), and no other program uses. When it has passed
-all rows, the catalog knows that none lacks a field of the class (`description.facts`).
+It deletes only fields that its own program has removed (`description.lineage`) and that no other program uses. When it
+has passed all rows, the catalog knows that no row lacks a field of the class (`description.facts`).
 """
 
 from __future__ import annotations
@@ -39,7 +39,7 @@ _ANY_CHANGE: Final = Doubt([])
 
 
 class SettledFields(TableJob):
-    """The fields of one migration. Its steps may run at once."""
+    """Deletes and fills the fields for one migration. Several of its steps may run at once."""
 
     _began = 0
     _filling: frozenset[str] = frozenset()
@@ -48,7 +48,7 @@ class SettledFields(TableJob):
     _deleted: frozenset[str] = frozenset()
 
     async def begin(self, *, is_continued: bool) -> None:
-        """Announce the fields that will be in every row, and wait until all writers tell when they leave one out."""
+        """Announce the fields that will be in every row, and wait until all writers know that they must report gaps."""
         comparisons = self._catalog.comparisons
 
         async def announce(txn: AsyncTransaction, row: CatalogRow) -> None:
@@ -59,7 +59,7 @@ class SettledFields(TableJob):
             filling = wanted & row.facts.filling if is_continued else wanted - row.facts.filled(stored)
             if filling != row.facts.filling:
                 row.facts = row.facts._replace(filling=filling, began=int(txn.start_ts))
-                # With another class, it leaves one only if that class is not among these.
+                # With another class, such a version leaves a trace only if the class is not yet in `writers`.
                 row.memory = row.memory._replace(writers=frozenset())
             storing = self._fields_to_store(row) & (row.facts.storing if is_continued else row.facts.unstored)
             row.facts = row.facts._replace(storing=storing)
@@ -70,7 +70,10 @@ class SettledFields(TableJob):
             await Leases.of(self._backend, self._catalog.key).outwait(self._backend)
 
     def _fields_to_store(self, row: CatalogRow) -> frozenset[str]:
-        """Return the fields that the class's code may change, if that is applied and trusted. There is no way back."""
+        """Return the fields that the class's code may change in a read, so that the migration stores their values.
+
+        That cannot be undone, so the result is empty unless the class is applied and its code is not in doubt.
+        """
         admission, comparisons = self._catalog.admission, self._catalog.comparisons
         if row.description != comparisons.digest or admission.doubt(self._backend) is not None:
             return frozenset()
@@ -80,7 +83,8 @@ class SettledFields(TableJob):
         """Settle the fields of some rows, and return the stored keys of those that have changed."""
         if not found:
             return set()
-        # A program notes its fields before it writes them, so this shows all that these rows have got.
+        # A program records its fields in the catalog before it writes them, so a new read of the catalog shows every
+        # field that these rows can have.
         backend = backend_of(txn)
         names, groups = await self._retired(backend)
         rows = self._stored.all_at(dict(found))
@@ -105,7 +109,7 @@ class SettledFields(TableJob):
         return changed.union(row.row_key for row in due)
 
     async def _store_read_values(self, txn: AsyncTransaction, rows: Sequence[StoredRow]) -> set[bytes]:
-        """Store what the class reads where a row has another value, and return the stored keys of these rows."""
+        """Rewrite the rows that the class reads with other values than they store. Return their stored keys."""
         due: dict[frozenset[str], list[StoredRow]] = {}
         left: set[str] = set()
         for row in await self._stored.whole(txn.batch_get, rows):
@@ -127,7 +131,7 @@ class SettledFields(TableJob):
         return self._storing.intersection(one.field for one in self._rows.checks.changes(_ANY_CHANGE, values, record))
 
     def _changes_again(self, record: Any) -> bool:
-        """Tell whether a record would be read with other values once it is stored, as if code doubles a number."""
+        """Tell whether a record would be read with other values once it is stored, as when code doubles a number."""
         value = self._rows.codec.encode(record)
         return bool(self._rows.checks.changes(_ANY_CHANGE, [value], self._rows.codec.decode([value])))
 
@@ -147,7 +151,7 @@ class SettledFields(TableJob):
             is_applied = row.description == self._catalog.comparisons.digest
             if is_applied and (done := facts.storing & self._storing):
                 facts = facts._replace(unstored=facts.unstored - done, storing=facts.storing - done)
-            # A retired class still lends its types to the writers of its indexes.
+            # Retired classes stay while the table has undeclared indexes, because writers borrow their types.
             if stored is not None and is_applied and self._schema.indexes.keys() >= row.index_states.keys():
                 facts = facts._replace(classes=_remaining(facts, stored))
             row.facts = facts
@@ -164,7 +168,7 @@ class SettledFields(TableJob):
         return not codec.is_plain and codec.version_of(row.values[0]) > codec.version
 
     async def _retired(self, backend: TxnBackend) -> tuple[Names, list[str]]:
-        """Return the fields and groups that this program has removed, and that none has used since `apply`."""
+        """Return the fields and groups that this program has removed, and that no program has used since `apply`."""
         catalog = (await Leases.of(backend, self._catalog.key).read(backend)).row
         declared = self._catalog.comparisons.declared
         stored = await self._catalog.comparisons.stored(backend, catalog)
@@ -237,7 +241,7 @@ class SettledFields(TableJob):
 
 
 def _records(declared: Description, fields: dict[str, Any]) -> Iterator[tuple[str, str, dict[str, Any]]]:
-    """Yield a row and its nested records, each after what `Facts.lacking` puts before its fields, and its name."""
+    """Yield a row and its nested records, each as: its prefix in `Facts.lacking`, its record name, its members."""
     yield "", TOP, fields
     for field in declared.fields.values():
         for record, members in records_within(declared, field.schema, fields.get(field.stored_name)):

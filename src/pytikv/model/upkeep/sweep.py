@@ -73,10 +73,11 @@ class Position(NamedTuple):
 
 @dataclasses.dataclass(slots=True)
 class Unattended:
-    """The state of regular sweeps that no program of the table has asked for.
+    """The state of periodic sweeps that run outside the table's own programs, as in `pytikv maintain`.
 
-    They are guarded whatever the client is. One that deletes nothing also writes no position, so that a store and its
-    copy stay equal. It leaves its `position` here, which is valid as long as the store has the value `stored`.
+    Such sweeps always use `SweepGuard`, even if the client is not strict. A sweep that deletes nothing writes no
+    position, so that a store and its copy stay equal. It keeps its `position` here instead. That position is valid as
+    long as the position key in the store has the value `stored`.
     """
 
     stored: bytes | None = None
@@ -170,7 +171,7 @@ class Sweep(TableJob):
             await write_all(txn, {self._layout.sweep_key(self._name): json.dumps(position._asdict()).encode()})
 
     async def _is_outdated(self, reader: Reader, position: Position) -> bool:
-        """Tell whether a restore may have brought back entries behind a position."""
+        """Tell whether a restore may have brought back entries that a sweep position has already passed."""
         return position.swept <= await last_restore(reader, self._schema.place.ranges([self._name]))
 
     def _spans(self, after: int, upto: int) -> list[Span]:

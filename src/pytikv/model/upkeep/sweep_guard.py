@@ -1,4 +1,4 @@
-"""Keeps a sweep from deleting live rows, and from writing into a restore.
+"""Keeps a sweep from deleting live rows, and from writing to a range that is being restored.
 
 A declaration may be older than the applied release, so the stored description says whether rows expire. A restore or a
 copy fails if another program writes to its range. Both can change while a sweep runs, so each transaction checks them.
@@ -33,7 +33,7 @@ class SweepRefused(SchemaError):
 class SweepGuard:
     """The checks of the sweeps of one declared table.
 
-    `allows_new`: a declaration that the store has never described may have another expiry, as before its `apply`.
+    With `allows_new`, a declaration that has never been applied may have another expiry than the stored description.
     """
 
     def __init__(self, rows: Rows[Any], *, allows_new: bool = False) -> None:
@@ -44,7 +44,7 @@ class SweepGuard:
         """The last stored description that passed the check."""
 
     async def ranges(self, reader: Reader) -> list[Range]:
-        """Return the ranges that a sweep may write to. It also maintains the indexes of other releases."""
+        """Return the ranges that a sweep may write to. They include the indexes of other releases."""
         row = CatalogRow.decode(await reader.get(self._place.catalog_key))
         return self._place.ranges({*self._rows.schema.indexes, *row.index_states})
 

@@ -69,7 +69,7 @@ class TableJob:
     def _may_miss_writes(self) -> bool:
         """Whether version 0.1.0 may have written during an interruption. It leaves no trace in the catalog.
 
-        Strict clients rely on the catalog for all their rules, so they share no table with that version.
+        This is false for a strict client: all its rules need the catalog, so it cannot share a table with that version.
         """
         return not self._backend.config.strict
 

@@ -1,7 +1,7 @@
 """Collect evidence about the backups in a folder. Only those of the examined store and keyspace count.
 
-A *series* is the backups with the same kinds and range, either with logs or without. Its folders do not matter, because
-many schedules begin a new parent folder each month.
+A *series* is a group of backups with the same kinds of data and the same range, which all have a log or all have none.
+Their folders do not matter, because many schedules begin a new parent folder each month.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ async def backups(site: Site, deadline: float) -> ev.Backups:
         raise CannotCheck("name their folder with --backups")
     found = ev.Backups(folder.name, folder.max_age_s)
     try:
-        # A folder that hangs is a finding, so the wait ends before that of the check.
+        # A folder that hangs must become a finding, so stop waiting shortly before the check's own deadline.
         listed = await site.rt.with_deadline(folder.backups(site.rt), deadline - _SPARE_S)
     except (TikvError, OSError, ValueError) as error:
         return found._replace(problem=" ".join(str(error).split()) or "the listing took too long")

@@ -1,7 +1,7 @@
 """Turn the evidence about forgotten duties into findings. No I/O.
 
 A finding that needs action has a `Kind`, and its advice has the command that cures it. `doctor` prints these findings,
-and `maintain` exports them. The limits here are the only ones: an alert just waits for a finding to last.
+and `maintain` exports them. All thresholds are here: the alert rules only require a finding to last a while.
 """
 
 from __future__ import annotations

@@ -201,7 +201,7 @@ class Unready(NamedTuple):
 
 
 class TableState(NamedTuple):
-    """What is due in a table.
+    """The maintenance that a table needs.
 
     Attributes:
         label: The name, with the prefix if that is needed to tell tables apart.

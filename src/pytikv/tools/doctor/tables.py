@@ -1,7 +1,7 @@
 """Collect evidence about tables: indexes and references that are not ready, and expired rows. Writes nothing.
 
-A table costs some reads of single keys, and at most `PILE` entries of its index on the time. No more than a few rows
-are read. The tables that are not declared are searched for, and judged by their stored descriptions.
+A table costs some reads of single keys, and at most `PILE` entries of its expiry index. No more than a few rows are
+read. The tables that are not declared are searched for, and judged by their stored descriptions.
 """
 
 from __future__ import annotations
@@ -28,10 +28,13 @@ from pytikv.tools.doctor.site import Site
 from pytikv.transfer.escape import escape
 
 PILE: Final = 1000
-"""So many overdue rows are a finding, and no more are counted."""
+"""The number of overdue rows that becomes a finding. Counting stops there."""
 _GRACE_S: Final = 3600.0
 _OTHER_KEYS: Final = 1000
-"""A search for tables ends after so many keys that belong to none. Only the last one without declarations goes on."""
+"""A search for tables ends after this many keys that belong to no table.
+
+If no tables are declared, the final search over all keys uses the default limit of `stored_tables` instead.
+"""
 _TUPLE_HEADS: Final = b"\x02"
 
 _STORED_STATES: Final = {

@@ -79,7 +79,7 @@ class Endpoints(MetricsServer):
         super().__init__(port, host)
 
     async def beat(self, rt: Runtime) -> None:
-        """Show for ever that the event loop runs."""
+        """Update a heartbeat until cancelled, so that `/health` can tell that the event loop is running."""
         while True:
             self._beat_at = time.monotonic()
             await rt.sleep(_BEAT_S)

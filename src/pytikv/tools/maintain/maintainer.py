@@ -132,7 +132,7 @@ class Maintainer:
     async def _work_whenever_possible(self) -> None:
         while True:
             await self._work_in_turn(self._work_regularly)
-            # These are the business of the next holder now.
+            # The copy that gets the turn next runs these tasks, so their errors no longer concern this copy.
             for task in ("gc", *self._sweeps):
                 self._status.errors.pop(task, None)
             await self._rt.sleep(RENEW_S)

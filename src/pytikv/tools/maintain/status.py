@@ -14,7 +14,7 @@ from pytikv.tools.doctor.findings import Finding, Kind
 
 
 class Event(NamedTuple):
-    """Something that happened. `text` says it to people, and `facts` to programs."""
+    """Something that happened. `text` describes it for people, and `facts` for programs."""
 
     name: str
     text: str
@@ -67,7 +67,7 @@ class Status:
             self._tell(Event("recovery", f"{task} works again", {"task": task}))
 
     def note_skip(self, task: str, reason: str) -> None:
-        """Record why a task does nothing, or with an empty reason that it does its work."""
+        """Record why a task does nothing, or pass an empty reason if the task does its work."""
         if reason and reason != self._skipped.get(task):
             self._tell(Event("skip", f"{task} is skipped: {reason}", {"task": task, "reason": reason}))
         self._skipped[task] = reason

@@ -65,7 +65,7 @@ class Turn:
         if self.held_until() is None:
             return
         until = await self._set()
-        # Two copies work if somebody has deleted the barrier of the first. Then the names decide which one goes on.
+        # If somebody has deleted the first copy's barrier, two copies may be working. The lower name then goes on.
         if any(rival < self._name for rival in await self._rivals()):
             return
         if self.held_until() is not None:

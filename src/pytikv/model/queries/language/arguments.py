@@ -169,7 +169,8 @@ def check_choice(records: Records[R], method: str, fields: Iterable[object], *, 
 def _refuse_foreign(records: Records[R], method: str, column: Column) -> None:
     """Raise RowError for a column that only shares its name with a field of this table.
 
-    That of another release of the table, or of another table with the same class, can mean nothing but this field.
+    A column of another release of the table, or of another table with the same class, is accepted, because it can only
+    mean this field.
     """
     subjects = column._subjects()  # noqa: SLF001 (it is hidden only from users)
     foreign = [one for one in subjects if one.table != records.table and one.cls is not records.cls]

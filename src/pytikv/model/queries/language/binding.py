@@ -1,4 +1,4 @@
-"""Put the results of subqueries into their conditions, and the table of a query into its `Has`. No I/O."""
+"""Bind conditions: replace subqueries by their results, and tell each `Has` the table of its query. No I/O."""
 
 from __future__ import annotations
 
@@ -53,7 +53,7 @@ class Relation(Condition):
 
 
 def with_results(query: Query, results: Results) -> Query:
-    """Return a query with some results in the places of their subqueries."""
+    """Return a query in which the subqueries in `results` are replaced by their values."""
     conditions: list[Condition] = []
     for condition in query.conditions:
         condition = bound(condition, results, query.is_negated)
@@ -77,7 +77,7 @@ def _joined_lists(condition: Condition) -> Condition:
 
 
 def bound(condition: Condition, results: Results, is_negated: bool) -> Condition:
-    """Return a condition with some results in the places of their subqueries."""
+    """Return a condition in which the subqueries in `results` are replaced by their values."""
 
     def with_values(node: Condition, is_negated: bool) -> Condition:
         use = Use(cast("InQuery", node), is_negated)
@@ -109,7 +109,7 @@ def related_to(outer: object, condition: Condition) -> Condition:
 def _replaced(
     condition: Condition, cls: type, replace: Callable[[Condition, bool], Condition], is_negated: bool
 ) -> Condition:
-    """Return a condition in which those of a class are replaced. `replace` also learns whether one is negated."""
+    """Replace each inner condition of the class `cls`. `replace` gets that condition, and whether it is negated."""
     if isinstance(condition, cls):
         return replace(condition, is_negated)
     if isinstance(condition, WITH_PARTS):

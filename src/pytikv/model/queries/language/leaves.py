@@ -25,7 +25,7 @@ _BELOW: Final = cast("dict[bool, Callable[[object, object], bool]]", {False: ope
 """The comparison with a bound, by whether the range includes the bound."""
 _OR_EQUAL: Final = {False: "", True: "="}
 SIMPLE: Final = frozenset({int, str, bytes})
-"""The classes of most values in lists. A list of these needs no look at each value."""
+"""The classes of most values in lists. A list with only these classes needs no check of each value."""
 _ADDRESS_MODULES: Final = ("ipaddress", "pydantic.networks")
 
 

@@ -14,12 +14,12 @@ class QueryWarning(UserWarning):
 
 
 class Rules(NamedTuple):
-    """How the queries of `Select` differ from those of the earlier calls."""
+    """How the queries of `Select` differ from those of the earlier calls, such as `Table.query`."""
 
     tries_paths: bool
-    """Whether the data chooses the path. Otherwise the form does, and the rows come in the order of that path."""
+    """Whether several paths may be tried on the data. Otherwise the query's form fixes the path and the row order."""
     is_strict: bool
-    """Whether a doubtful query is refused for every client, and a whole table is never read unasked."""
+    """Whether a doubtful query is refused for every client, and a scan of the table must be allowed explicitly."""
 
 
 _SELECT: Final = Rules(tries_paths=True, is_strict=True)

@@ -1,7 +1,7 @@
 """Conditions whose values come from another query: `c.author.in_(follows.select(user=7).values("author"))`. No I/O.
 
 A subquery is either *read* whole, or *asked* about the values that some rows of the outer query have. Either way the
-condition is then *bound* to the result, and is a list like any other.
+condition is then *bound* to the result, and works like `in_` with a list.
 
 A None among the values never adds a row to the outermost query. So it is left out, except under a negation, where it
 excludes the rows that have None. The negations around a subquery count for the subqueries within it too.
@@ -49,11 +49,11 @@ class Subquery:
 
     @abstractmethod
     def _check_plan(self, query: Query) -> Sequence[Condition]:
-        """Return the conditions that a form of that query cannot search. Raises an error unless it can run."""
+        """Plan a variant of the subquery, and return the conditions left as filters. Raises if it cannot run."""
 
     @abstractmethod
     def _value_types(self) -> Sequence[ValueType]:
-        """Return the types of these fields."""
+        """Return the types of the fields that the subquery returns."""
 
     @abstractmethod
     def _pieces(self) -> Sequence[str | Condition]:
@@ -61,11 +61,11 @@ class Subquery:
 
     @abstractmethod
     async def _read_rows(self, reads: Any, query: Query) -> Sequence[Row]:
-        """Return these values for a form of the query."""
+        """Run a variant of the subquery, and return the values of its fields."""
 
     @abstractmethod
     def _finds_single_keys(self, query: Query) -> bool:
-        """Tell whether a form of the query names its rows by their keys, or by unique values."""
+        """Tell whether a variant of the subquery names its rows by their keys, or by unique values."""
 
 
 @loads_older_pickles
@@ -134,7 +134,8 @@ def _can_ask(condition: InQuery) -> bool:
     if source._as_subquery().is_sliced:
         return False
     for own, other in zip(condition.kinds, source._value_types(), strict=True):
-        # A read converts the values to the outer type, and only equal types are sure to give the same the other way.
+        # Reading converts the subquery's values to the outer type. Asking converts the other way, which is sure to give
+        # the same rows only if the types are equal.
         if own.is_loose or other.is_loose or own.key_classes != other.key_classes:
             return False
     use = Use(condition, is_negated=True)
@@ -147,7 +148,7 @@ def _can_ask(condition: InQuery) -> bool:
 
 
 class Use(NamedTuple):
-    """A subquery in its place. `is_negated`: an odd number of negations stands around it."""
+    """One occurrence of a subquery in a query. `is_negated`: it is inside an odd number of negations."""
 
     condition: InQuery
     is_negated: bool
@@ -174,7 +175,7 @@ class Use(NamedTuple):
         return query._replace(conditions=(*own, *query.conditions), anchor=query.fields or (), max_distinct=None)
 
     async def read(self, reads: object, query: Query) -> list[Row]:
-        """Return the rows of a form of the subquery, in the types of the outer fields. Raises RowError for a misfit."""
+        """Run a variant of the subquery, and convert its rows to the outer fields' types. Raises RowError."""
         kinds = self.condition.kinds
         rows = await self.condition.source._read_rows(reads, query)
         if not (self.is_negated and kinds[0].allows_none and len(kinds) == 1):
@@ -183,7 +184,7 @@ class Use(NamedTuple):
         return list(zip(*columns, strict=True))
 
     def check(self, query: Query) -> None:
-        """Raise an error unless a form of the subquery can run."""
+        """Raise an error unless a variant of the subquery can run."""
         self.condition.source._check_plan(query)
 
     def finds_single_keys(self, question: Query) -> bool:

@@ -1,1 +1,1 @@
-"""A query and a declaration go in, and a plan or a refusal comes out. No I/O."""
+"""Turn a query and a table's declaration into a plan, or refuse the query. No I/O."""

@@ -29,7 +29,7 @@ R = TypeVar("R")
 MAX_ARMS: Final = 64
 """A longer chain of `|` over several fields is only a filter."""
 _MAX_DEPTH: Final = 16
-"""So is one in which `&` and `|` are nested more deeply."""
+"""A condition in which `&` and `|` are nested more deeply is also only a filter."""
 _MAX_LEADING: Final = 4
 """With more subqueries, they are either all read or all asked."""
 _NOTHING: Final = frozenset[str]()
@@ -157,7 +157,7 @@ class Chooser(Generic[R]):
         return self._with_unions(task, self._planner.rivals(task.query, task.left_out), task.query.conditions)
 
     def _with_unions(self, task: _Task, plans: Sequence[Plan], conditions: Sequence[Condition]) -> list[Node]:
-        """Return some plans, and a union for each of some conditions that has one."""
+        """Return `plans`, and a union for each of the `conditions` that can be searched as a union."""
         for plan in plans:
             if _is_few_keys(plan):
                 return [plan]
@@ -200,7 +200,11 @@ def _parts_of(term: Condition) -> Sequence[Condition]:
 
 
 def _whatever_the_values(plan: Callable[[Query, frozenset[str]], Plan], query: Query, left_out: frozenset[str]) -> Plan:
-    """Plan a query with the results of its subqueries. Its form has passed, so many values must not make it fail."""
+    """Plan a query that has the results of its subqueries.
+
+    The query was accepted before the results were known. So if they have too many values for a key or an index, the
+    table is scanned instead of raising an error.
+    """
     try:
         return plan(query, left_out)
     except RowError:
@@ -208,7 +212,7 @@ def _whatever_the_values(plan: Callable[[Query, frozenset[str]], Plan], query: Q
 
 
 def _is_few_keys(plan: Plan) -> bool:
-    """Tell whether a plan reads so few single keys that no other one is worth a request."""
+    """Tell whether a plan reads so few single keys that no other plan is worth trying."""
     if len(plan.points) > FIRST_KEYS:
         return False
     return all(span.start in plan.points for group in plan.spans for span in group)
@@ -238,7 +242,10 @@ def _sorts_few(union: Union) -> bool:
 
 
 def _sets_to_read(readable: Sequence[Use]) -> Iterator[list[Use]]:
-    """Yield all subqueries, then each alone, and then none. Those that cannot be asked are in every set."""
+    """Yield the sets of subqueries to read whole: all, each alone, and none.
+
+    A subquery that cannot be asked is in every set.
+    """
     needed = [use for use in readable if not use.condition.can_ask]
     optional = [use for use in readable if use.condition.can_ask]
     yield list(readable)

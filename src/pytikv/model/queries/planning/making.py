@@ -23,14 +23,14 @@ from pytikv.settings.strictness import Hazard, report
 R = TypeVar("R")
 
 MAX_RANGES: Final = 1024
-"""Beyond so many ranges, a field becomes a filter if it can. Single keys do not count."""
+"""If a path needs more ranges than this, a field becomes a filter if possible. Single keys do not count."""
 MAX_COMBINATIONS: Final = 65_536
 """The most keys or ranges that several lists of values may give together. One list may have any length."""
 KEPT_BY_KEYS: Final = frozenset({type(None), *(scalar.cls for scalar in SCALARS if scalar.is_kept_by_keys)})
 
 
 class TooManyRanges(RowError):
-    """`field` is the last one that the path searches."""
+    """A path needs too many ranges. `field` is the last field that the path searches."""
 
 
 class Request(NamedTuple):

@@ -16,7 +16,7 @@ used only if it is named, and the query reads the whole table if it has no other
 If the query has an order, only the paths that give it take part (`orders`). Rows are sorted in memory only if no path
 does and the query allows it.
 
-The earlier calls always take this path. A `Select` also tries its `rivals`.
+The earlier calls always take the path that is chosen here. A `Select` also tries other paths; see `rivals`.
 """
 
 from __future__ import annotations

@@ -65,7 +65,10 @@ class Planner(Generic[R]):
         return self._with_pending(query, plan_of)
 
     def _with_pending(self, query: Query, plan_of: Callable[[Query, bool], Plan]) -> Plan:
-        """Call `plan_of` with a query and with whether it asks subqueries. Those that can be read will be."""
+        """Make a plan with `plan_of`, and set its `pending` to the subqueries that can be read whole.
+
+        `plan_of` gets a query, and whether that query has subqueries left that must be asked.
+        """
         subqueries = subqueries_in(query)
         if not subqueries:
             return plan_of(query, False)
@@ -74,7 +77,7 @@ class Planner(Generic[R]):
         def plan_with(results: Results) -> Plan:
             return plan_of(with_results(query, results), len(readable) < len(subqueries))
 
-        # The path does not depend on the values, so a query that has none is refused before anything is read.
+        # The path does not depend on the values, so a query without a path is refused before anything is read.
         plan = plan_with(dict.fromkeys(readable, ()))
         if readable:
             plan.pending = Pending(readable, plan_with, query.changes_rows)
@@ -86,9 +89,9 @@ class Planner(Generic[R]):
         return Request(query, searches, asks_subqueries, left_out)
 
     def rivals(self, query: Query, left_out: frozenset[str], one_of: frozenset[str] = _NOTHING) -> list[Plan]:
-        """Return a plan for each path that may be the cheapest. They ask all subqueries that are left.
+        """Return a plan for each path that may be the cheapest. The plans ask all remaining subqueries.
 
-        With `one_of`, each must search one of these fields.
+        With `one_of`, each path must search one of these fields.
         """
         request = self._request(query, bool(subqueries_in(query)), left_out)
         while True:
@@ -223,7 +226,7 @@ class Planner(Generic[R]):
 
 
 def _with_fewer_indexes(plan: Plan | None) -> Iterator[Plan]:
-    """Yield a plan, and those that it replaces once its index is built."""
+    """Yield a plan and its fallbacks, which ran instead while its index was not built."""
     while plan is not None:
         yield plan
         plan = plan.fallback()

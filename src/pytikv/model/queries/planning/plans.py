@@ -20,7 +20,7 @@ if TYPE_CHECKING:
     from pytikv.model.queries.planning.trees import Tree
 
 FIRST_KEYS: Final = 100
-"""The first page of each path in a trial. A path that has no more rows is narrow, and wins at once."""
+"""The size of each path's first page in a trial. A path with no more rows than this is *narrow*, and wins at once."""
 _MANY_TERMS: Final = 8
 
 
@@ -86,7 +86,7 @@ class Plan:
     has_rivals: bool = False
     """Whether another path may be cheaper."""
     choices: Callable[[frozenset[str]], Tree | None] | None = dataclasses.field(default=None, compare=False)
-    """If this is set, the plan itself does not run. It returns all ways to the rows that avoid some indexes."""
+    """If this is set, the plan itself does not run. The function gets the indexes to avoid, and returns the `Tree`."""
     is_stand_in: bool = False
     """Whether only `choices` can find the rows. The plan, which would read the whole table, then serves for cursors."""
     _ranges: list[Range] | None = dataclasses.field(default=None, compare=False)

@@ -37,7 +37,7 @@ def mark_of_rank(layout: Layout, order: Sequence[Part], rank: bytes) -> Mark:
 
 
 def _mark_of_open_rank(order: Sequence[Part], rank: bytes) -> Mark | None:
-    """Return the values in a rank that `rank_of` has ended early. None if it is another rank."""
+    """Return the values in a rank that `rank_of` has cut short with `_AFTER_ALL`. Return None for any other rank."""
     for count in range(len(order) + 1):
         values, rest = decode_first(rank, count)
         if rest == _AFTER_ALL:
@@ -51,7 +51,7 @@ def _by_fields(order: Sequence[Part], values: Sequence[object]) -> dict[str, obj
 
 
 def rank_of(layout: Layout, order: Sequence[Part], mark: Mark, encoded_key: bytes | None = None) -> bytes:
-    """Return the rank of a mark. A mark lacks values only where the earlier ones belong to a single row."""
+    """Return the rank of a mark. A mark may lack its last values if the first ones identify a single row."""
     rank = b""
     for part in order:
         if part.field not in mark:
@@ -69,7 +69,7 @@ def _encoded_key(layout: Layout, mark: Mark) -> bytes | None:
 
 
 def position_of(plan: Plan, mark: Mark, order: Sequence[Part]) -> bytes | None:
-    """Return the position of a plan after which the rows follow a mark. None if the mark lacks the row's key."""
+    """Translate a mark into a position of a plan, to continue after it. None if that needs a key the mark lacks."""
     layout, index = plan.layout, plan.index
     if plan.sort is not None:
         return rank_of(layout, plan.sort, mark)

@@ -1,7 +1,8 @@
-"""Find the paths that may be the cheapest for a query. Which of them is, only the data can tell. No I/O.
+"""Find the paths that may be the cheapest for a query. Only running them shows which one is. No I/O.
 
-A path is left out if another one is as good whatever the data: it searches the same conditions or more, it gives the
-order if the first one does, it needs no rows if the first one needs none, and it has few ranges if the first one has.
+A path is left out if another path is at least as good whatever the data. That other path must search the same
+conditions or more, and have each advantage that the first path has: giving the query's order, needing only index
+entries and no rows, and having few ranges.
 """
 
 from __future__ import annotations

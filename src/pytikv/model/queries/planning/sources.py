@@ -188,7 +188,8 @@ class Sources(Generic[R]):
         if kind.allows_none:
             query = query._replace(conditions=(*query.conditions, ~self._types.column(field).in_([None])))
         order = (Part(field, isinstance(aggregate, Max)),)
-        # The query is allowed already, and a path that reads in this order only runs beside those that search.
+        # `scan` is safe here: the query has been accepted, and a scan in this order only races against the paths that
+        # search its conditions.
         query = query._replace(order=order, limit=1, max_sorted=None, takes_any_rows=True, scan=True)
         return self._reading(query, (field,))
 

@@ -37,9 +37,9 @@ class AfterSubqueries(NamedTuple):
     subqueries: Sequence[Use]
     node_with: Callable[[Results], Node]
     preview: Node
-    """The paths of `node_with`, without the values."""
+    """The result of `node_with` for empty results. It shows the paths before the subqueries are read."""
     is_complete: bool
-    """Whether these are all subqueries that can be read. No other option can then be cheaper once they are."""
+    """Whether `subqueries` has all that can be read. Once they are read, no other option can be cheaper."""
 
 
 Node: TypeAlias = Plan | Trial | Union | AfterSubqueries
@@ -50,7 +50,7 @@ class Tree(NamedTuple):
 
     root: Node
     order: tuple[Part, ...] | None
-    """The parts that decide before the table's key does. None: any order."""
+    """The fields to order by, before the table's key breaks ties. None: any order."""
     constants: Mapping[str, object]
     """The fields for which the query allows a single value, and these values."""
 

@@ -46,7 +46,7 @@ class Builder(Generic[R]):
             case trees.Union():
                 return Union(reads, [functools.partial(self.step, one) for one in node.arms], self._order)
             case trees.AfterSubqueries():
-                # A race would pass over this error whenever another option wins.
+                # Check now, because a race would ignore this error whenever another option wins.
                 for use in innermost_first(node.subqueries):
                     check_with_none(use)
                 return Deferred(functools.partial(self._after_subqueries, node, reads), is_sure=node.is_complete)

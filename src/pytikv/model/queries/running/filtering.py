@@ -60,7 +60,7 @@ def _before_and_after_asking(
     before: list[Condition] = []
     after: list[Condition] = []
     for plain, condition in zip(given, filters, strict=True):
-        # A subquery may be meant to protect a later condition from values that it would report.
+        # A later condition that reports doubtful values must not see the rows that a subquery excludes.
         if subqueries_of([condition]) or (after and condition is not plain):
             after.append(condition)
         else:

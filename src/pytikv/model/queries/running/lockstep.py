@@ -102,14 +102,14 @@ class SideBySide(Generic[T]):
         return value
 
     async def advance(self) -> None:
-        """Run up to the next request or to the result, unless the call stands at one."""
+        """Run up to the next request or to the result, unless the call is already paused there."""
         if self._stop is None:
             self._call = self._call or self._function()
             self._stop = await _resume(self._call, None)
 
     @staticmethod
     async def send(reads: Reads, calls: Sequence[SideBySide[T]]) -> None:
-        """Send the requests at which some calls stand."""
+        """Send the requests for which some calls have paused."""
         waiting = {call: call._stop.jobs for call in calls if isinstance(call._stop, _Jobs)}  # noqa: SLF001
         if waiting:
             await reads.run([job for jobs in waiting.values() for job in jobs])

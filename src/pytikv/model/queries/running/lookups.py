@@ -47,7 +47,7 @@ class Lookups:
     async def bound_for(
         self, conditions: Sequence[Condition], rows: Sequence[Any], read: Callable[[Any, str], object]
     ) -> list[Condition]:
-        """Return conditions without subqueries, which have the same results for some rows."""
+        """Return the conditions with each subquery replaced by its values, as far as `rows` need them."""
         is_negated = self._query.is_negated
         results: dict[Use, Collection[Row]] = {}
         for use in subqueries_of(conditions, is_negated):
@@ -62,7 +62,7 @@ class Lookups:
         return [bound(condition, results, is_negated) for condition in conditions]
 
     async def _among(self, use: Use, values: Sequence[Row]) -> list[Row]:
-        """Return those of some values that a subquery has."""
+        """Return the `values` that the subquery's result contains."""
         answers = self._answers.setdefault(use, {})
         if len(answers) > MAX_HELD:
             answers.clear()
@@ -80,7 +80,7 @@ class Lookups:
         if varying <= 1 and use.finds_single_keys(together):
             return await use.read(self._reads, together)
 
-        # A value may have any number of rows, and the first one is answer enough.
+        # A value may have any number of rows, and finding the first is enough.
         questions = [use.question([one])._replace(limit=1, changes_rows=changes_rows) for one in values]
         found = await in_lockstep(self._reads, [functools.partial(_answer, use, question) for question in questions])
         return [one for one, rows in zip(values, found, strict=True) if rows]

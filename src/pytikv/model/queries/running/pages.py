@@ -1,6 +1,7 @@
 """Run a query and return its rows in pages. Nothing is read before the first page is requested.
 
-This is the top of the steps in `steps`. It settles on a plan, makes the steps, and applies the offset and the limit.
+`RowPages` is the top of the tree of steps; see `steps`. It chooses the final plan, makes the steps, and applies the
+offset and the limit.
 """
 
 from __future__ import annotations
@@ -44,7 +45,7 @@ class RowPages(Generic[R]):
         query: Gives `offset`, `limit`, `where` and `fields`. Its other parts are in the plan.
         after: The position of the last row of an earlier page; see `take`. The offset lies before it.
         reads_all: Whether the caller will take all rows of the query.
-        reads: Those of another query, if this one is a part of it.
+        reads: The `Reads` of an outer query, if this query is a part of it.
     """
 
     def __init__(
@@ -228,7 +229,7 @@ class RowPages(Generic[R]):
         return page if end - start == len(page.rows) else page.between(start, end)
 
     def _report_waste(self) -> None:
-        """Judge a query that has ended. What the losers of a race have read is no sign of a missing index."""
+        """Log a finished query if it has read far too many rows. The reads of a race's losers do not count."""
         if self._query.rules.tries_paths and self.rows_read >= MIN_WASTE:
             read = sum([run.rows_read for run in self.runs if run.is_used])
             report_waste(self._rows, self.plan, read, self.rows_returned + self._query.offset)

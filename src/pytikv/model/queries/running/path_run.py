@@ -78,7 +78,7 @@ class PathRun(Generic[R]):
 
     @property
     def is_used(self) -> bool:
-        """Whether the result rests on this path. That of a race rests on some of its options."""
+        """Whether the result depends on what this path has read. In a race, that is true only of some options."""
         return self._stake is None or not self._stake.is_void()
 
     async def next_page(self) -> Loaded:
@@ -94,7 +94,7 @@ class PathRun(Generic[R]):
         return END
 
     def returned(self, count: int) -> None:
-        """Note that the caller needs so many rows fewer."""
+        """Count rows as returned, so that fewer are requested from now on."""
         self.rows_found += count
         if self._wanted is not None:
             self._wanted -= count
@@ -169,7 +169,7 @@ class PathRun(Generic[R]):
 
     async def skip(self, count: int) -> int:
         """Skip up to `count` pairs at the beginning without reading their rows, and return their number."""
-        # By the key the pairs are the rows, so a scan of keys alone first finds the place.
+        # Without an index, the pairs are whole rows. So a separate scan of only the keys finds the position.
         is_separate = self.plan.index is None and not self._keys_only
         demand = self._demand._replace(rows=count) if is_separate else self._demand
         stored = self._stored = self._open(None, demand, keys_only=self._keys_only or is_separate)

@@ -4,10 +4,10 @@ TiKV has no statistics, so only reading can tell which path is the cheapest. The
 and each doubles its pages. One that has received more bytes than the others waits for them. So k options receive at
 most 2k times the bytes of the best one, plus their first pages.
 
-Rows are returned as soon as any option finds them, each row once. An option wins early if it is narrow, and one leaves
-early if it has more rows to fetch than another has in all.
+Rows are returned as soon as any option finds them, each row once. An option wins early if it has at most `FIRST_KEYS`
+rows left to fetch. An option drops out early if it must fetch at least as many rows as another option has left.
 
-A serializable transaction depends only on the options whose rows the caller's knowledge rests on.
+A serializable transaction checks only the reads of those options on which the result depends; see `Stake`.
 """
 
 from __future__ import annotations
@@ -156,7 +156,7 @@ class Race:
 
 
 def lead_allowed(options: int) -> float:
-    """Return how many times the bytes of the most frugal option another one may have before it waits.
+    """Return the factor by which an option may exceed the lowest byte count of all options before it must wait.
 
     A request at most doubles the bytes of its option. The others then have 2k - 1 times the bytes of the best one.
     """
@@ -164,7 +164,7 @@ def lead_allowed(options: int) -> float:
 
 
 def still_running(outlooks: Sequence[Outlook]) -> list[int]:
-    """Return the places of the options that may still be the cheapest."""
+    """Return the indexes in `outlooks` of the options that may still be the cheapest."""
     ended = {at: one.rows_left for at, one in enumerate(outlooks) if one.rows_left is not None}
     places = list(range(len(outlooks)))
     if ended:

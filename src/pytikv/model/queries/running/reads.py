@@ -23,7 +23,10 @@ RESPONSE_BYTES: Final = 64
 
 
 class Stake:
-    """What one option of a race has received, and whether the result depends on it. `outer`: that of a race above."""
+    """The bytes that one option of a race has received (`spent`), and whether the result depends on it (`counts`).
+
+    `outer` is the stake of the enclosing option, if the race is nested in another race.
+    """
 
     __slots__ = ("_outer", "counts", "spent")
 
@@ -62,9 +65,9 @@ class Reads:
         self.run: Run = self.parallel.run
         """Runs jobs that use `parallel`."""
         self._bind: Callable[[ParallelReads], Read] | None = functools.partial(_direct_read, txn)
-        """Makes `read` for another `parallel`. None if `read` is shared with other queries, and then always counts."""
+        """Makes `read` for another `parallel`. None if other queries share `read`, whose reads cannot be taken back."""
         self.read: Read = _direct_read(txn, self.parallel)
-        """Reads keys, outside of such a job."""
+        """Reads keys. It must be called outside the jobs of `run`."""
 
     def apart(self, unused: Callable[[], Unused]) -> Reads:
         """Return reads that a serializable transaction notes separately, and of which `unused` may take some back."""

@@ -1,4 +1,4 @@
-"""Settle on the plan that runs: read its subqueries, and pass over indexes that are not built."""
+"""Choose the plan that finally runs: read its subqueries, and skip indexes that are not built."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ R = TypeVar("R")
 
 
 async def with_subqueries(txn: Reader, plan: Plan, reads: Reads | None = None) -> Plan:
-    """Return a plan with the results of its subqueries, unless it has the choice not to read them."""
+    """Return a plan with the results of its subqueries, unless its `choices` decide whether to read them."""
     if plan.pending is None or plan.choices is not None:
         return plan
     subqueries, plan_with, changes_rows = plan.pending

@@ -28,7 +28,7 @@ class Sorting(NamedTuple):
 
     order: Sequence[Part]
     fields: Fields
-    """The form in which it returns them."""
+    """The fields of the returned rows, or None for records."""
     after: bytes | None
     """The rank of the last row of an earlier page."""
     wanted: int | None
@@ -37,7 +37,7 @@ class Sorting(NamedTuple):
     """More rows than these raise RowError."""
 
     def fields_needed(self, records: Records[Any]) -> Fields:
-        """Return the form in which it takes rows."""
+        """Return the fields that the sort needs from its input, or None for records."""
         sorted_by = [part.field for part in self.order]
         if self.fields is None or not records.fields.keys() >= set(sorted_by):
             return None

@@ -1,4 +1,4 @@
-"""What all steps of a running query have in common, and the small ones.
+"""What all steps of a running query have in common, and the small steps `Matching` and `Deferred`.
 
 A step returns its rows in pages, and gets them from the steps below it:
 

@@ -31,7 +31,10 @@ R = TypeVar("R")
 
 
 class Judge(Generic[R]):
-    """The conditions of one query. Subqueries that its plan still has are asked, unless they are among `results`."""
+    """Checks records against the conditions of one query.
+
+    A subquery that the plan has not read yet is asked about the records, unless `results` has its values.
+    """
 
     def __init__(
         self, rows: Rows[R], plan: Plan, query: Query, txn: AsyncTransaction, results: Results | None = None

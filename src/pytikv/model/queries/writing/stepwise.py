@@ -51,7 +51,7 @@ R = TypeVar("R")
 
 _CONSTANTS: Final = frozenset({type(None), bool, int, float, bytes, datetime.datetime, datetime.date})
 _NAME: Final = re.compile(r"[\w.-]{1,100}")
-"""The jobs that pytikv names itself have a colon."""
+"""A valid name for a user's job. It has no colon, so it cannot clash with the names that pytikv gives to jobs."""
 
 
 def check_name(name: object) -> None:
@@ -77,7 +77,7 @@ class StepwiseChange(Generic[R]):
         self._plan = plan
         """The plan that judges the rows."""
         self._walked = plan
-        """The plan that finds them."""
+        """The plan whose ranges are walked to find the rows."""
         self._query = query
         self._function = function
         self._listed_at: int | None = None
@@ -99,7 +99,7 @@ class StepwiseChange(Generic[R]):
     async def run(
         self, db: AsyncTransactionClient, pace: Pace, on_progress: OnProgress | None, name: str | None
     ) -> Progress:
-        """Change all rows. A job with a name continues."""
+        """Change all rows. With a `name`, the job is stored, and continues an interrupted job of that name."""
         walk = Walk(db, pace, on_progress, read=self._read)
         if name is not None:
             return await self._run_named(db, walk, name)
@@ -168,7 +168,7 @@ class StepwiseChange(Generic[R]):
         return len(await rows.writer.update_rows(txn, keys, {}, compute=compute, skips_expired=True))
 
     async def _due(self, reader: Reader, pairs: Sequence[Found]) -> list[bytes]:
-        """Return the encoded keys of the rows that are changed at some pairs."""
+        """Return the encoded keys of the rows to change when the walk reaches these pairs."""
         keys = list(keys_of_rows(self._walked, pairs))
         if self._walked is not self._plan and self._query.named is not None:
             # The index that the query names has no entry for some rows, such as those with an empty list.
@@ -181,7 +181,7 @@ class StepwiseChange(Generic[R]):
         return list(dict.fromkeys(due))
 
     async def _first_entries(self, reader: Reader, keys: Sequence[bytes]) -> dict[bytes, bytes]:
-        """Return the first entry that the walk meets of each of some rows. A row is changed only there."""
+        """Return, for each row, the first of its index entries that the walk meets. The row is changed only there."""
         entries = {key: sorted(own) for key, own in (await self._entries_in_plan(reader, keys)).items() if own}
         there = await reader.batch_get([own[0] for own in entries.values()])
         # Only a damaged index lacks an entry.
