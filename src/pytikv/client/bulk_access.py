@@ -34,7 +34,7 @@ def scan_pages(
 
 
 def put_all(txn: Transaction, pairs: Mapping[bytes, bytes]) -> None:
-    """Like `batch_put`, for keys and values that are known to be bytes, so that no pair is looked at alone."""
+    """Like `batch_put`, for keys and values that are known to be bytes, so the check of each pair is skipped."""
     if not txn._core._write_at_once(pairs):
         txn.batch_put(pairs)
 

@@ -22,7 +22,7 @@ Client = AsyncBase[Any] | BlockingBase[Any]
 
 
 class Address(NamedTuple):
-    """All that another process needs to connect like a client. Its own environment has no say."""
+    """All that another process needs to connect like a client. That process's environment is ignored."""
 
     kind: type[BlockingBase[Any]]
     place: Target
@@ -79,7 +79,7 @@ def address_of(client: Client) -> Address:
 
 @contextlib.contextmanager
 def blocking_client(client: Client) -> Iterator[BlockingBase[Any]]:
-    """Provide a client that any thread may use: this one, or a blocking one like it. Raises InvalidArgument."""
+    """Provide a client that any thread may use: `client` itself, or a blocking equivalent. Raises InvalidArgument."""
     if isinstance(client, BlockingBase):
         yield client
         return

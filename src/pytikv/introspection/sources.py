@@ -21,7 +21,7 @@ class _Kept(NamedTuple):
     namespace: Mapping[str, Any]
     """The module's global names. Holding them keeps their id in use."""
     spec: object
-    """A reload gives the module another one."""
+    """The module's `__spec__`. A reload replaces it, which shows that `data` is out of date."""
     data: bytes
 
 
@@ -40,7 +40,7 @@ def keep_sources(namespaces: Iterable[Mapping[str, Any]]) -> None:
         _keep(namespace)
         places.add(_place(namespace))
     for module in list(sys.modules.values()) if places else ():
-        # A look at a module of another class may load it.
+        # A module of another class may be lazy, and reading its attributes would load it.
         if type(module) is types.ModuleType and is_from_file(namespace := vars(module)):
             file, top = namespace["__loader__"].path, str(namespace.get("__name__")).partition(".")[0]
             if any(file.startswith(top, len(folder) + 1) and file.startswith(start) for folder, start in places):

@@ -462,7 +462,7 @@ class Table(EarlierQueries[R], TableUpdates[R], TableUpkeep[R], TakesFields):
 
 
 class _Origin(NamedTuple):
-    """Lets another process declare a table again, with those that its references and cascades need."""
+    """Lets another process declare a table again, with the tables that its references and cascades need."""
 
     relations: Relations
     arguments: dict[str, Any]

@@ -47,7 +47,7 @@ async def _store(backend: TxnBackend, table: Table[Any], doubt: Doubt | None, sh
     if not await catalog.admission.accept(backend, names, recoded):
         raise SchemaError(f"table {table.name!r} has no description to store a review in: run pytikv table apply")
     if doubt is not None:
-        # Programs that compare their reads look for a review once in each lease.
+        # Programs with code in doubt check for a review only once in each lease, so wait until all have noticed it.
         await Leases.of(backend, catalog.key).outwait(backend)
 
 

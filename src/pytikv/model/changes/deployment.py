@@ -216,7 +216,7 @@ async def _carry_out(
 
 
 async def _settle_code(db: AsyncTransactionClient, table: Table[Any], planned: Plan) -> None:
-    """Where strict clients are in use, `plan_of` has tried code in doubt on all rows. Store the result."""
+    """Store whether code in doubt changes any row. If strict clients are in use, `plan_of` has tried all rows."""
     admission = table.rows.catalog.admission
     if admission.code and planned.review.doubt and (is_strict(db) or planned.review.releases.known):
         mark = admission.code.doubted if planned.changed_rows else admission.code.original

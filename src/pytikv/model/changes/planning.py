@@ -97,7 +97,7 @@ class Plan:
     stopped: list[Difference] = dataclasses.field(default_factory=list)
     """The writes that wait for an index. They need a decision where strict clients are in use."""
     changed_rows: dict[str, str] = dataclasses.field(default_factory=dict)
-    """The fields that come back changed in the sample, each with an example."""
+    """The fields that the class reads with other values than the sampled rows store, each with an example."""
     warnings: dict[Difference, Step] = dataclasses.field(default_factory=dict)
     """The other unsafe steps, and the notes. `plan_of` adds them."""
 
@@ -118,11 +118,11 @@ async def plan_of(db: AsyncTransactionClient, table: Table[Any], sample: int | N
 
 
 def _warnings(table: Table[Any], planned: Plan, is_used_strictly: bool) -> dict[Difference, Step]:
-    """Return all changes that need a decision, with what a strict client makes of each. `accept` stores just these."""
+    """Return all changes that need a decision, each with a strict client's verdict. `accept` stores only these."""
     review = planned.review
     risky = {(one.change, one.name): one for one in review.changes}
     doubted = {(one.change, one.name): one for one in (review.doubt.steps if review.doubt else ())}
-    # The review's words for code in doubt have the rows that come back changed.
+    # For code in doubt, prefer the review's reason, because it gives examples of changed rows.
     with_rows = {kind: risky[kind] for kind in doubted.keys() & risky.keys()}
     found = [with_rows.get((one.change, one.name), one) for one in planned.found]
     actions = {one: one.change.verdict for one in found}

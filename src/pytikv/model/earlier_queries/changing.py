@@ -1,6 +1,6 @@
 """Update or delete the rows of a query, in many small transactions, for `update_where` and `delete_where`.
 
-They are a job of `pytikv.jobs` with a single part, whose position is that of the query. So the rows are changed in the
+Each call is a job of `pytikv.jobs` with a single part, which keeps the query's position. So the rows are changed in the
 query's order, also from the end, which a walk of `queries.writing.stepwise` would not do.
 
 Each transaction finds its rows itself and judges their whole records, so a row is changed only if it meets the

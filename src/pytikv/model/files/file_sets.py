@@ -37,12 +37,12 @@ PART_ROWS = 50_000
 """Small row groups are joined until a part has this many rows."""
 
 _LINES: Final = 10**12
-"""While a folder of text files is loaded, the line of a row has the number of its file in front."""
+"""In a folder of text files, a row's internal line is (number of its part + 1) * `_LINES` + its line in the file."""
 _LINE_IN_TEXT: Final = re.compile(r"(?<=in line )\d{13,}")
 
 
 def rows_of(part: Part) -> int:
-    """Return the position of a part."""
+    """Return the number of rows that a part has done, which is its position."""
     return part.counts.get("rows", 0)
 
 

@@ -62,7 +62,7 @@ class ParquetRows:
         self._above = {name: text for name, text in above.items() if self._column(name) in self._wanted.known}
         self._differing: set[str] = set()
         self.done = 0
-        """The number of rows of the latest file up to which it was read."""
+        """The number of rows, from the start of the latest file, that have been read or skipped."""
 
     def _column(self, name: str) -> str:
         return self._wanted.columns_of([name])[0]

@@ -27,7 +27,7 @@ class Contents:
         self._record = record
         self._names, self._values = self._present()
         self._forms: dict[str, object] = {}
-        """Of the values that can change in place."""
+        """The `_form` of each value that can change in place, by its field."""
         if not _UNCHANGING.issuperset(map(type, self._values)):
             pairs = zip(self._names, self._values, strict=True)
             self._forms = {name: _form(value) for name, value in pairs if type(value) not in _UNCHANGING}

@@ -96,7 +96,7 @@ def has_plain_defaults(view: ClassView) -> bool:
 
 
 def fields_with_computed_defaults(view: ClassView) -> frozenset[str]:
-    """Return the fields that have another default than `has_plain_defaults` allows, or have one in a nested record."""
+    """Return the fields whose default is not a plain constant, or whose nested records have such a default."""
     plain = [field for field in view.fields if _has_plain_default(field) and _are_plain_within(field.hint)]
     return frozenset(field.name for field in view.fields).difference(field.name for field in plain)
 

@@ -22,7 +22,7 @@ T = TypeVar("T")
 
 _COLUMNS: Final = ["job", "done", "speed", "limit", "time left", "last step"]
 _STALLED_S: Final = 60
-"""A job without a step for so long has no speed, and so no time left."""
+"""After this many seconds without a step, a job is listed without a speed and without an estimate of the time left."""
 
 JobArgument = Annotated[str, typer.Argument(metavar="JOB", help="The name that `pytikv jobs ls` shows.")]
 

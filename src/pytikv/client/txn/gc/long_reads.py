@@ -32,7 +32,7 @@ current_long_read: Final = _current.get
 
 
 class LongRead:
-    """One call or stream that may become long. Its reads must be `during` it. Use it in one task at a time."""
+    """One call or stream that may become long. Run its reads with `during`. Use it in one task at a time."""
 
     # The defaults are in the class, because every count makes such an object.
     _due_at: float | None = None

@@ -255,7 +255,7 @@ def _barriers_of(states: Iterable[pdpb.GCState]) -> Iterator[GcBarrier]:
 
 
 def _is_barrier(listed: GcBarrier) -> bool:
-    """PD also lists expired barriers, and the safe point of garbage collection itself."""
+    """Tell whether a listed entry is a live barrier. PD also lists expired barriers, and GC's own safe point."""
     return listed.ttl_s > 0 and listed.name != _GC_WORKER
 
 

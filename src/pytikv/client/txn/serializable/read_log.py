@@ -224,7 +224,7 @@ class Reads:
         return page
 
     def used(self) -> tuple[Mapping[bytes, Seen], list[SeenPage], list[Range]]:
-        """Return the keys and the pages that count, and the sorted ranges of these pages that do not."""
+        """Return the keys and the pages that count, and the sorted ranges within these pages that do not count."""
         if self.unused is None:
             return self.keys, self.pages, []
         unused = self.unused()
