@@ -14,8 +14,8 @@ from pytikv.jobs.cutting import cut
 from pytikv.jobs.engine import Job
 from pytikv.jobs.errors import JobCancelled, WorkerFailed
 from pytikv.jobs.ledgers import FileLedger, MemoryLedger
-from pytikv.jobs.parts import file_parts, totals
-from pytikv.jobs.stored import BlockingLedger, cancel_job, limit_job
+from pytikv.jobs.parts import Part, totals
+from pytikv.jobs.stored import cancel_job, limit_job
 from tests.jobs.counting import LABEL, SPANS, Increment, call, counters, fill, job_of, process_pool, run, stored_jobs
 from tests.support.places import place
 
@@ -211,7 +211,7 @@ def test_a_blocking_work_continues_from_a_file(db, tmp_path, jobs):
             turn.advance(turn.part.moved(None, is_done=line == 3, rows=1), 1, turn.part.name)
 
     async def plan():
-        return file_parts("xyz")
+        return [Part(number, name=name) for number, name in enumerate("xyz")]
 
     path, results = tmp_path / "state", []
     with pytest.raises(Stop):
@@ -226,26 +226,6 @@ def test_a_blocking_work_continues_from_a_file(db, tmp_path, jobs):
     assert not path.exists()
 
 
-def test_a_blocking_work_keeps_its_parts_in_the_store(db):
-    def step(txn, slot):
-        part = runtime_of(txn).run(slot.read(core_of(txn))).moved(None, is_done=True, rows=1)
-        runtime_of(txn).run(slot.write(core_of(txn), part))
-        return part
-
-    def work(turn):
-        turn.advance(turn.clients[0].run(step, turn.slot), 1)
-
-    async def plan():
-        return file_parts("xyz")
-
-    with pytest.raises(Stop):
-        Job([db], BlockingLedger(db, LABEL, ""), work, plan, on_progress=stop_at(2)).run_blocking()
-    assert (stored_jobs(db)[0].finished_parts, stored_jobs(db)[0].units_left) == (2, 1)
-    job = Job([db], BlockingLedger(db, LABEL, ""), work, plan)
-    job.run_blocking()
-    assert (job.is_continued, job.tally.counts, stored_jobs(db)) == (True, {"rows": 1}, [])
-
-
 @pytest.mark.own_server("a real collection takes minutes")
 def test_all_parts_of_a_reading_job_see_one_timestamp_that_a_collection_spares(new_place, tmp_path):
     async def work(turn):
@@ -253,7 +233,7 @@ def test_all_parts_of_a_reading_job_see_one_timestamp_that_a_collection_spares(n
         turn.advance(turn.part.moved(None, is_done=True, rows=sum(map(int, values)) + 1), 1)
 
     async def plan():
-        return file_parts("xyz")
+        return [Part(number, name=name) for number, name in enumerate("xyz")]
 
     def read(core, **options):
         return Job([core], FileLedger(tmp_path / "state", LABEL, ""), work, plan, reads_from=core, **options).run()

@@ -34,7 +34,7 @@ class Job:
             transaction client.
         ledger: Keeps the parts. If it has an unfinished job, this call continues it.
         work: The work function, which advances a part; see `Turn`.
-        plan: Returns the parts of a new job, numbered from 0; see `cutting.cut` and `parts.file_parts`.
+        plan: Returns the parts of a new job, numbered from 0; see `cutting.cut`.
         extend: Gets the parts of a continued job, and may append further ones.
         refine: Gets the parts of a new or continued job, and may cut them smaller, as `cutting.refine` does. Only a job
             with an executor or several `jobs` calls it.
@@ -99,8 +99,7 @@ class Job:
 
         The job gets a runtime of its own. So the work function, the ledger, `plan`, `finish` and the callbacks may all
         make blocking calls of the clients, and must not await the asyncio clients inside them (`core_of`). For the same
-        reason, hold a `HeldBarrier` and pass `ts`, in place of `reads_from`, and use `BlockingLedger` in place of
-        `StoreLedger`.
+        reason, hold a `HeldBarrier` and pass `ts`, in place of `reads_from`, and keep the ledger outside the store.
         """
         with contextlib.closing(CallerRuntime()) as rt:
             return rt.run(self._run(rt))

@@ -117,14 +117,6 @@ class Record(NamedTuple):
         return Record(**known)
 
 
-def file_parts(names: Iterable[str], sizes: Iterable[int] | None = None) -> list[Part]:
-    """Return a part for each file."""
-    parts = [Part(number, name=name) for number, name in enumerate(names)]
-    if sizes is None:
-        return parts
-    return [part._replace(size=size) for part, size in zip(parts, sizes, strict=True)]
-
-
 def totals(parts: Iterable[Part]) -> Counter[str]:
     """Return the sums of the parts' counts."""
     sums = Counter[str]()

@@ -10,9 +10,8 @@ import contextlib
 from collections.abc import Awaitable, Callable
 from typing import Final, NamedTuple, TypeVar
 
-from pytikv.client.txn.blocking.client import TransactionClient
 from pytikv.client.txn.client import AsyncTransactionClient
-from pytikv.client.txn.for_tables.access import Reader, backend_of, core_of, run_own, runtime_of, snapshot_at, write_all
+from pytikv.client.txn.for_tables.access import Reader, backend_of, run_own, snapshot_at, write_all
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import CommitUndetermined, InvalidArgument
 from pytikv.jobs.arguments import check_rate
@@ -263,40 +262,3 @@ async def cancel_job(db: AsyncTransactionClient, name: str) -> None:
         await txn.put(record_key(name), encode(record._replace(is_cancelled=True)))
 
     await _change(db, cancel)
-
-
-class BlockingLedger:
-    """A `StoreLedger` of a blocking client, for `Job.run_blocking`. Its methods block."""
-
-    def __init__(self, db: TransactionClient, label: Label, identity: str, *, replaces: bool = False) -> None:
-        self.label = label
-        self.identity = identity
-        self._core = StoreLedger(core_of(db), label, identity, replaces=replaces)
-        self._run = runtime_of(db).run
-
-    async def load(self) -> State | None:
-        """See `Ledger.load`."""
-        return self._run(self._core.load())
-
-    async def begin(self, state: State, found: State | None) -> State:
-        """See `Ledger.begin`."""
-        return self._run(self._core.begin(state, found))
-
-    def slot(self, number: int) -> Slot:
-        """See `Ledger.slot`."""
-        return self._core.slot(number)
-
-    def note(self, part: Part) -> None:
-        """See `Ledger.note`: the step has stored it."""
-
-    async def poll(self, record: Record) -> Record:
-        """See `Ledger.poll`."""
-        return self._run(self._core.poll(record))
-
-    async def confirm(self, parts: list[Part]) -> list[Part]:
-        """See `Ledger.confirm`."""
-        return self._run(self._core.confirm(parts))
-
-    async def close(self) -> None:
-        """See `Ledger.close`."""
-        self._run(self._core.close())
