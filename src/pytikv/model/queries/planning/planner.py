@@ -164,6 +164,7 @@ class Planner(Generic[R]):
     def _shape(self, request: Request) -> Shape:
         query, searches, rules = request.query, request.searches, request.query.rules
         kinds: list[tuple[str, Kind]] = [(field, search.kind) for field, search in searches.items()]
+        long_lists = [field for field, search in searches.items() if len(search.values) > FIRST_KEYS]
         return Shape(
             tuple(kinds),
             query.order,
@@ -178,7 +179,7 @@ class Planner(Generic[R]):
             query.anchor,
             query.fields if rules.tries_paths else None,
             rules.tries_paths and query.limit is not None,
-            frozenset([field for field, search in searches.items() if len(search.values) > FIRST_KEYS]),
+            frozenset(long_lists) if rules.tries_paths else _NOTHING,
         )
 
     def _may_be_none(self, searches: Mapping[str, Search]) -> frozenset[str]:
