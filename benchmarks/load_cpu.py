@@ -36,15 +36,20 @@ def lines(rows: int, rounds: int, sources: Sequence[str]) -> list[Line]:
 
 
 def _line(workers: Sequence[harness.Worker], source: str, rows: int, rounds: int) -> Line:
-    then, now = entries = [harness.Entry(worker.name, worker, source, operations=rows) for worker in workers]
+    entries = [harness.Entry(worker.name, worker, source, operations=rows) for worker in workers]
     # The first run writes the file.
     for worker in workers:
         worker.run(source, rows)
     harness.interleave(entries, rounds=rounds, round_seconds=0)
+    return cpu_line(f"load of {source}", *entries)
+
+
+def cpu_line(what: str, then: harness.Entry, now: harness.Entry) -> Line:
+    """Return the CPU time of a job as a multiple of that in 0.3.0, by the medians of alternating rounds."""
     ratios = [after / before for after, before in zip(now.cpu_seconds, then.cpu_seconds, strict=True)]
     now_us, then_us = (statistics.median(entry.cpu_seconds) * 1e6 for entry in (now, then))
     return Line(
-        f"load of {source}, times the client's CPU time in 0.3.0",
+        f"{what}, times the client's CPU time in 0.3.0",
         unit="x",
         value=round(statistics.median(ratios), 2),
         goal=_GOAL,

@@ -10,22 +10,18 @@ from __future__ import annotations
 import contextlib
 import dataclasses
 import random
-import statistics
 import sys
-from typing import Final
 
 import harness
 import instructions
 import report
+from load_cpu import BEFORE, cpu_line
 from report import Line
 
 import pytikv
 from pytikv.backup import backup
 from pytikv.model import Table
 from pytikv.model.bulk import load
-
-BEFORE: Final = "f4ee9b90"
-_GOAL: Final = 0.5
 
 
 @dataclasses.dataclass
@@ -57,17 +53,7 @@ def line(rows: int, rounds: int) -> Line:
             stack.callback(worker.close)
             entries.append(harness.Entry(name, worker, "restore", operations=rows))
         harness.interleave(entries, rounds=rounds, round_seconds=0)
-    then, now = entries
-    ratios = [after / before for after, before in zip(now.cpu_seconds, then.cpu_seconds, strict=True)]
-    now_us, then_us = (statistics.median(entry.cpu_seconds) * 1e6 for entry in (now, then))
-    return Line(
-        "restore, times the client's CPU time in 0.3.0",
-        unit="x",
-        value=round(statistics.median(ratios), 2),
-        goal=_GOAL,
-        detail=f"{now_us:.0f} µs for a row against {then_us:.0f}",
-        load=harness.load(),
-    )
+    return cpu_line("restore", *entries)
 
 
 if __name__ == "__main__":

@@ -245,7 +245,7 @@ class Markers:
 
 
 class Fence(NamedTuple):
-    """Lets the steps of a pass write only while the run has its marker. Raises TakenOver.
+    """Lets a restore or a copy write only while its marker is still in the store. Raises TakenOver.
 
     `markers` is None on an executor, whose workers cannot agree on lanes. The number of a piece then gives the lane.
     """
@@ -255,7 +255,7 @@ class Fence(NamedTuple):
 
     @staticmethod
     def of(markers: Markers, marker: Unfinished, job: Job) -> Fence:
-        """Return the fence for the passes of a run."""
+        """Return the fence with which a restore or a copy checks its marker in each transaction."""
         return Fence(replace(marker, done=[]), markers if job.executor is None else None)
 
     def transact(self, store: Store, number: int, work: Callable[[Transaction], T]) -> T:

@@ -33,12 +33,10 @@ class Explanation(str):
 def explain_plan(rows: Rows[R], plan: Plan, query: Query) -> Explanation:
     """Describe a plan without running it."""
     tree = plan.choices and plan.choices(frozenset())
-    if tree is not None and not isinstance(tree.root, Plan):
-        text = described(tree.root) + _further_filters(rows, query)
-        return _explanation(text, rows, plan)
-    if tree is not None and isinstance(tree.root, Plan):
-        plan = tree.root
-    return _explanation(_path_text(rows, plan, query, needs_of(rows, plan, query)), rows, plan)
+    node = plan if tree is None else tree.root
+    if isinstance(node, Plan):
+        return _explanation(_path_text(rows, node, query, needs_of(rows, node, query)), rows, node)
+    return _explanation(described(node) + _further_filters(rows, query), rows, plan)
 
 
 async def explain_run(txn: Reader, rows: Rows[R], plan: Plan, query: Query) -> Explanation:

@@ -71,7 +71,8 @@ class StoredValues:
         records = {TOP: self._declared.fields, **self._nested}
         places = {(record, field.stored_name) for record, fields in records.items() for field in fields.values()}
         doubt = self._doubt._replace(defaults=places)
-        return StoredValues(self._declared, self._records, self._codec, doubt)._of_row  # noqa: SLF001
+        other = StoredValues(self._declared, self._records, self._codec, doubt)
+        return other._of_row
 
     def _plain(self, values: Sequence[bytes]) -> Mapping[str, Any]:
         return plain_fields(self._codec, self._records, values, by_field=True)

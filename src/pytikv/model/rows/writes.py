@@ -140,7 +140,10 @@ class Way:
                 self._others.note(pending.txn, row.row_key, row.old.values[0])
 
     def _check_old_rows(self, write: Write[R], backend: TxnBackend) -> None:
-        """Refuse to update a row if code in doubt changes its fields, unless the update sets those to constants."""
+        """Refuse to update a row that an unaccepted validator or hook would read with changed values.
+
+        An update may go ahead if it replaces all of these values with constants.
+        """
         for row in write.rows:
             assert row.old is not None
             fields, compute = (write.fields, write.compute) if row.fields is None else (row.fields, row.compute)

@@ -1,4 +1,4 @@
-"""Keep garbage collection from passing a call that turns out to read for a long time, such as the count of a table.
+"""Keep garbage collection from removing the versions that a long call still reads, such as the count of a table.
 
 The scans of such a call look at the clock before each page. After `SHORT_S` they set a GC barrier at their timestamp,
 and renew it from then on. So a short call sends no request for it, and no task outlives a stream that is dropped: its

@@ -157,7 +157,7 @@ class Unused(NamedTuple):
     ranges: Iterable[Range] = ()
     keys: Collection[bytes] = ()
     is_all: bool = False
-    """Whether the result does not depend on any of the reads."""
+    """Whether all reads are unused, as those of a path that has lost a race."""
 
 
 class Reads:

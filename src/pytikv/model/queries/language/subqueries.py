@@ -166,7 +166,7 @@ class Use(NamedTuple):
 
     def inner(self) -> list[Use]:
         """Return the subqueries that are read before this one is."""
-        return [use for use in subqueries_in(self.query()) if use.condition.can_read]
+        return readable_in(self.query())
 
     def question(self, rows: Collection[Row]) -> Query:
         """Return a query for the subquery's rows that have some values. With several fields, it may find more."""
@@ -219,6 +219,11 @@ def subqueries_of(conditions: Iterable[Condition], is_negated: bool = False) -> 
 def subqueries_in(query: Query) -> list[Use]:
     """Like `subqueries_of`, for a query that may be a subquery itself."""
     return subqueries_of(query.conditions, query.is_negated)
+
+
+def readable_in(query: Query) -> list[Use]:
+    """Return those subqueries of a query that can be read whole. The others can only be asked about rows."""
+    return [use for use in subqueries_in(query) if use.condition.can_read]
 
 
 def innermost_first(uses: Iterable[Use]) -> list[Use]:

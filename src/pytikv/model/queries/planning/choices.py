@@ -18,7 +18,7 @@ from pytikv.model.errors import RowError
 from pytikv.model.queries.language.binding import with_lists_joined, with_results
 from pytikv.model.queries.language.conditions import AllOf, AnyOf, Condition, NoneOf
 from pytikv.model.queries.language.query import Query
-from pytikv.model.queries.language.subqueries import Results, Use, subqueries_in, subqueries_of
+from pytikv.model.queries.language.subqueries import Results, Use, readable_in, subqueries_of
 from pytikv.model.queries.planning.planner import Planner
 from pytikv.model.queries.planning.plans import FIRST_KEYS, Plan
 from pytikv.model.queries.planning.trees import AfterSubqueries, Node, Tree, Union, gives_order, trial_of
@@ -112,9 +112,8 @@ class Chooser(Generic[R]):
         """Tell whether a query may run although it has no fixed plan."""
         if any(_is_allowed_union(query, option) for option in options):
             return True
-        readable = [use for use in subqueries_in(query) if use.condition.can_read]
         try:
-            self._planner.plan(with_lists_joined(with_results(query, dict.fromkeys(readable, ()))), left_out)
+            self._planner.plan(with_lists_joined(_with_empty_results(query)), left_out)
         except RowError:
             return False
         return True
@@ -131,7 +130,7 @@ class Chooser(Generic[R]):
 
     def _options(self, task: _Task) -> Iterator[Node]:
         """Yield an option for each useful set of subqueries to read whole."""
-        readable = [use for use in subqueries_in(task.query) if use.condition.can_read]
+        readable = readable_in(task.query)
         for read in _sets_to_read(readable):
             if not read:
                 yield from self._without_subqueries(task)
@@ -178,12 +177,17 @@ class Chooser(Generic[R]):
 
     def _refuse_order_of_terms(self, query: Query, left_out: frozenset[str]) -> None:
         """Raise the error of a term if a union could find the rows, but not in the query's order."""
-        query = with_results(query, dict.fromkeys([use for use in subqueries_in(query) if use.condition.can_read], ()))
+        query = _with_empty_results(query)
         for divided in filter(_may_divide, query.conditions):
             if self._union(_Task(query, left_out), divided) is not None:
                 for term, _ in _terms(query, divided):
                     others = [one for one in query.conditions if one is not divided]
                     self._planner.plan(query._replace(conditions=(*others, *_parts_of(term))), left_out)
+
+
+def _with_empty_results(query: Query) -> Query:
+    """Return a query whose subqueries have no values. It has the form, and so the paths, that real values give."""
+    return with_results(query, dict.fromkeys(readable_in(query), ()))
 
 
 def _terms(query: Query, divided: Condition) -> Iterator[tuple[Condition, Query]]:

@@ -23,6 +23,7 @@ from pytikv.model.queries.running.observing import noted
 from pytikv.model.queries.running.pages import RowPages
 from pytikv.model.queries.running.path_run import trusts_entries
 from pytikv.model.queries.running.settling import settled, with_subqueries
+from pytikv.model.queries.running.steps import reader_of_fields
 from pytikv.model.records.fields import Field
 from pytikv.model.records.hints import arms_but_none, is_a
 from pytikv.model.rows.by_key import Rows
@@ -124,7 +125,7 @@ class Grouping(Generic[R]):
     async def _of_rows(self, txn: Reader, plan: Plan, query: Query, totals: Totals) -> Accumulation:
         pages = RowPages(txn, self._rows, plan, query, reads_all=True)
         step, fields = Accumulation(self._rows.records, totals), totals.fields()
-        get: Any = self._rows.records.get if query.fields is None else dict.__getitem__
+        get = reader_of_fields(self._rows.records, query.fields)
 
         async def read() -> None:
             while rows := await pages.next_page():

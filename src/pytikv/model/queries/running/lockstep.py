@@ -107,19 +107,28 @@ class SideBySide(Generic[T]):
             self._call = self._call or self._function()
             self._stop = await _resume(self._call, None)
 
-    @staticmethod
-    async def send(reads: Reads, calls: Sequence[SideBySide[T]]) -> None:
-        """Send the requests for which some calls have paused."""
-        waiting = {call: call._stop.jobs for call in calls if isinstance(call._stop, _Jobs)}  # noqa: SLF001
-        if waiting:
-            await reads.run([job for jobs in waiting.values() for job in jobs])
-        for call in waiting:
-            call._stop = None  # noqa: SLF001
+    @property
+    def jobs(self) -> Sequence[Job] | None:
+        """The requests for which the call has paused, or None if it waits for none."""
+        return self._stop.jobs if isinstance(self._stop, _Jobs) else None
+
+    def note_sent(self) -> None:
+        """Let `advance` resume the call, now that its requests have their responses."""
+        self._stop = None
 
     def close(self) -> None:
         """Give up the call that is under way."""
         if self._call is not None:
             self._call.close()
+
+
+async def send_together(reads: Reads, calls: Sequence[SideBySide[T]]) -> None:
+    """Send the requests for which some calls have paused."""
+    waiting = {call: call.jobs for call in calls if call.jobs is not None}
+    if waiting:
+        await reads.run([job for jobs in waiting.values() for job in jobs])
+    for call in waiting:
+        call.note_sent()
 
 
 async def _run(jobs: Sequence[Job]) -> None:

@@ -18,7 +18,7 @@ from typing import Final
 from pytikv.model.errors import RowError
 from pytikv.model.queries.planning.plans import FIRST_KEYS
 from pytikv.model.queries.running.loading import Loaded
-from pytikv.model.queries.running.lockstep import SideBySide, paused_reads
+from pytikv.model.queries.running.lockstep import SideBySide, paused_reads, send_together
 from pytikv.model.queries.running.ranks import ranks_of
 from pytikv.model.queries.running.reads import RESPONSE_BYTES, Reads, Stake
 from pytikv.model.queries.running.steps import MAX_HELD, Outlook, Step
@@ -29,7 +29,7 @@ _FIRST_REQUESTS: Final = 100
 
 
 class _Runner:
-    """One option of a race."""
+    """One option of a race: its step, the paused call of that step, and the bytes and rows that it has got."""
 
     def __init__(self, reads: Reads, make: Callable[[Reads], Step]) -> None:
         self.stake = Stake(reads.stake)
@@ -63,7 +63,7 @@ class Race:
 
     def outlook(self) -> Outlook:
         """See `Step`."""
-        outlooks = [runner.step.outlook() for runner in self._runners]
+        outlooks = self._outlooks()
         left = min([one.rows_left for one in outlooks if one.rows_left is not None], default=None)
         return Outlook(left, min(one.rows_at_least for one in outlooks), min(one.rows_held for one in outlooks))
 
@@ -106,7 +106,7 @@ class Race:
         most = self._lead * min(runner.stake.spent for runner in self._runners)
         if self._is_first_trip:
             most, self._is_first_trip = max(most, _FIRST_REQUESTS * RESPONSE_BYTES), False
-        await SideBySide.send(self._reads, [runner.run for runner in self._runners if runner.stake.spent <= most])
+        await send_together(self._reads, [runner.run for runner in self._runners if runner.stake.spent <= most])
 
     def _keep(self, runners: list[_Runner]) -> None:
         for runner in self._runners:

@@ -8,7 +8,7 @@ from pytikv.client.txn.for_tables.access import Reader
 from pytikv.model.errors import SchemaError
 from pytikv.model.queries.language.binding import with_results
 from pytikv.model.queries.language.query import Query
-from pytikv.model.queries.language.subqueries import subqueries_in
+from pytikv.model.queries.language.subqueries import readable_in
 from pytikv.model.queries.planning.plans import Plan
 from pytikv.model.queries.planning.trees import Tree
 from pytikv.model.queries.running.lookups import read_whole
@@ -28,7 +28,7 @@ async def with_subqueries(txn: Reader, plan: Plan, reads: Reads | None = None) -
 
 async def with_subqueries_read(reads: Reads, query: Query) -> Query:
     """Return a query with the results of the subqueries that can be read, for when many plans will be made of it."""
-    uses = [use for use in subqueries_in(query) if use.condition.can_read]
+    uses = readable_in(query)
     return with_results(query, await read_whole(reads, uses, query.changes_rows)) if uses else query
 
 

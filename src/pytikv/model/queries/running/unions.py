@@ -7,7 +7,7 @@ import operator
 from collections.abc import Callable, Sequence
 
 from pytikv.model.queries.running.loading import END, Loaded
-from pytikv.model.queries.running.lockstep import SideBySide, paused_reads
+from pytikv.model.queries.running.lockstep import SideBySide, paused_reads, send_together
 from pytikv.model.queries.running.ranks import RankedRow, page_of, ranked_rows
 from pytikv.model.queries.running.reads import Reads
 from pytikv.model.queries.running.steps import Outlook, Step
@@ -61,7 +61,7 @@ class Union:
                 await arm.run.advance()
                 if arm.run.has_result and (page := arm.take()).rows:
                     return page
-            await SideBySide.send(self._reads, [arm.run for arm in arms if not arm.has_ended])
+            await send_together(self._reads, [arm.run for arm in arms if not arm.has_ended])
         return END
 
     async def _next_merged(self, order: Sequence[Part]) -> Loaded:
@@ -70,7 +70,7 @@ class Union:
                 await arm.run.advance()
                 if arm.run.has_result:
                     arm.waiting = ranked_rows(arm.take(), order)
-            await SideBySide.send(self._reads, [arm.run for arm in empty])
+            await send_together(self._reads, [arm.run for arm in empty])
 
         # The next page of an arm may have any rank after its last one.
         open_ends = [arm.waiting[-1].rank for arm in self._arms if arm.waiting and not arm.step.is_done]
