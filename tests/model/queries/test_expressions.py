@@ -129,7 +129,7 @@ others = Table("other", User, key="id", prefix=b"expressions/")
         (lambda: users.count(None, c.age is None), WrongType, "but this is False"),
         (lambda: users.explain(others.c.id == 1), RowError, "condition on field 'id' of table 'other'"),
         (lambda: users.explain((c.age == 1) | (c.city == "a")), RowError, "pass scan=True"),
-        (lambda: users.explain(order_by="price"), RowError, "declare Index('price'). For a small result, use sorted("),
+        (lambda: users.explain(order_by="price"), RowError, "declare Index('price'). To sort a small result in"),
     ],
 )
 def test_mistakes_are_refused_at_once(make, error, text):

@@ -248,7 +248,7 @@ def test_a_cascade_that_is_too_large_writes_nothing(db, monkeypatch, limit, on_d
     users.put_many(db, [Row(1), Row(2)])
     posts.put_many(db, [Row(0, 2), *(Row(id, 1) for id in range(1, 5))])
     with db.begin() as txn:
-        with pytest.raises(TransactionTooLarge, match=r"first remove the rows of table 'post'.*delete_where"):
+        with pytest.raises(TransactionTooLarge, match=r"first remove the rows of table 'post'.*delete_in_steps"):
             users.delete(txn, 1)
         users.delete(txn, 2)
     assert (list(users.query(db)), posts.count(db, parent=1), posts.count(db, parent=2)) == ([Row(1)], 4, 0)

@@ -175,6 +175,8 @@ class AsyncTransactionClient(AsyncAdministration):
     ) -> AsyncAttempts:
         """Return a loop of transactions that ends with the first success. This is `run` for a block.
 
+        This is an earlier call. New programs should use `run`, whose retries do not depend on the code around it.
+
             async for txn in db.attempts():
                 async with txn:
                     ...

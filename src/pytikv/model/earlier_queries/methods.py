@@ -107,6 +107,8 @@ class EarlierQueries(Generic[R]):
     def query(self, txn: object, *conditions: Condition, **keywords: object) -> object:
         """Iterate over the rows that meet all conditions: `users.query(db, users.c.age >= 18, city="Oslo")`.
 
+        This is an earlier call. New programs should use `select(...).iter(db)` or `select(...).all(db)`.
+
         Without conditions, all rows are returned. They are fetched in pages, and come in the order `order_by` or that
         of the index that is used. Writes during the loop do not change its rows.
 
@@ -149,6 +151,8 @@ class EarlierQueries(Generic[R]):
     def explain(self, /, *arguments: object, **keywords: object) -> object:
         """Describe how a query is run, such as "1 range of index 'age', filtered by city". Takes its arguments.
 
+        This is an earlier call. New programs should use `select(...).explain()`.
+
         Without a transaction it reads nothing, so it assumes that all indexes are built. With a transaction, snapshot
         or client it runs the query, and also tells how many rows were read and how many of them were returned.
         """
@@ -172,7 +176,10 @@ class EarlierQueries(Generic[R]):
         self, txn: AsyncReadable, *conditions: Condition, **keywords: object
     ) -> Coroutine[Any, Any, R | None]: ...
     def first(self, txn: object, *conditions: Condition, **keywords: object) -> object:
-        """Return the first row of a query, or None. Takes the arguments of `query` except `limit`."""
+        """Return the first row of a query, or None. Takes the arguments of `query` except `limit`.
+
+        This is an earlier call. New programs should use `select(...).first(db)`.
+        """
         query = self._parser.parse("first", conditions, keywords, is_strict(txn))
         return reading(self.rows.schema, "first", txn, self.queries.first, query)
 
@@ -182,6 +189,8 @@ class EarlierQueries(Generic[R]):
     def count(self, txn: AsyncReadable, *conditions: Condition, **keywords: object) -> Coroutine[Any, Any, int]: ...
     def count(self, txn: object, *conditions: Condition, **keywords: object) -> object:
         """Return the number of rows of a query. Takes the arguments of `query` except `fields`.
+
+        This is an earlier call. New programs should use `select(...).count(db)`.
 
         It reads the rows themselves only if a filter needs them, or if a validator may change the indexed values.
         """
@@ -220,6 +229,8 @@ class EarlierQueries(Generic[R]):
     def page(self, txn: object, *conditions: Condition, limit: int, **keywords: object) -> object:
         """Return up to `limit` rows of a query and a cursor for the next page, or None as the cursor of the last one.
 
+        This is an earlier call. New programs should use `select(...).limit(n).page(db, cursor)`.
+
         Pass the `cursor` of the previous page with the same query; `limit`, `fields` and a function in `where` may
         differ. None and an empty text ask for the first page. A cursor is text that can be sent to a browser. If it was
         changed or belongs to another query, it raises CursorError. Each page may be read in another transaction or
@@ -248,6 +259,8 @@ class EarlierQueries(Generic[R]):
     @_options(types=None)
     def arrow(self, snapshot: object, *conditions: Condition, **keywords: object) -> object:
         """Return the rows of a query as an Arrow stream, for pandas, Polars or DuckDB. Needs the extra `arrow`.
+
+        This is an earlier call. New programs should use `select(...).arrow(db)`.
 
         Nothing is read before the first batch is requested. The types of the columns follow from the class. A value
         that does not fit its column raises RowError when it is read.
@@ -299,6 +312,9 @@ class EarlierQueries(Generic[R]):
     ) -> object:
         """Change fields of all rows of a query: `users.update_where(db, {"city": "Mumbai"}, c.city == "Bombay")`.
 
+        This is an earlier call. New programs should use `select(...).backfill(db, function)`, or
+        `select(...).update(db, ...)` for a single transaction.
+
         It works like `delete_where`, and changes each row as `update` does. If a row is refused (UniqueViolation,
         RowError), the transactions before its own stay committed. The result is false if no row was changed.
         """
@@ -336,8 +352,11 @@ class EarlierQueries(Generic[R]):
     def delete_where(self, db: object, *conditions: Condition, **keywords: object) -> object:
         """Delete all rows of a query, in transactions of up to `batch` rows: `users.delete_where(db, c.age < 18)`.
 
-        Takes the arguments of `query` except `limit` and `fields`. Each row is judged in the transaction that deletes
-        it. Rows that are written meanwhile may remain. After an interruption, call it again.
+        This is an earlier call. New programs should use `select(...).delete_in_steps(db)`, or
+        `select(...).delete(db)` for a single transaction.
+
+        Takes the arguments of `query` except `limit` and `fields`. The conditions are checked for each row in the
+        transaction that deletes it. Rows that are written meanwhile may remain. After an interruption, call it again.
 
         The result has the number of rows as `changed`, and is false if that is 0.
 

@@ -173,8 +173,8 @@ class Cascade:
             limit = f"{MAX_BYTES:,} bytes of rows" if self._bytes > MAX_BYTES else f"{MAX_ROWS:,} rows"
             raise TransactionTooLarge(
                 f"the delete in table {self._table!r} would cascade to more than {limit}, so nothing was written: "
-                f"first remove the rows of table {rows.schema.name!r} that refer to it, with delete_where or "
-                "update_where, which use many small transactions"
+                f"first remove the rows of table {rows.schema.name!r} that refer to it, with "
+                "select(...).delete_in_steps or select(...).backfill, which use many small transactions"
             )
 
 

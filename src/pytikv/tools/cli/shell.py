@@ -26,7 +26,9 @@ _SCRIPT: Final = "<standard input>"
 
 
 @command(
-    "pytikv shell", "pytikv shell --tables shop.tables", "echo 'user.query(db, user.c.age >= 18)' | pytikv shell --json"
+    "pytikv shell",
+    "pytikv shell --tables shop.tables",
+    "echo 'user.select(user.c.age >= 18).iter(db)' | pytikv shell --json",
 )
 def shell(
     plain: Annotated[bool, typer.Option("--plain", help="Use Python's own prompt, although IPython is there.")] = False,

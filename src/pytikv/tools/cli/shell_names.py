@@ -51,7 +51,7 @@ def banner(db: TransactionClient | None, kv: RawClient, tables: Mapping[str, Tab
     if db is None:
         lines = raw
     elif names:
-        lines = [f"list({names[0]}.query(db, limit=5))", f"{names[0]}.count(db)", raw[0]]
+        lines = [f"{names[0]}.select().limit(5).all(db)", f"{names[0]}.select().count(db)", raw[0]]
     else:
         lines = ["list(db.snapshot().scan(limit=5))", *raw[:2]]
     keyspace = kv.config.keyspace

@@ -141,6 +141,8 @@ class TransactionClient(Administration[AsyncTransactionClient]):
     ) -> TransactionAttempts:
         """Return a loop of transactions that ends with the first success. This is `run` for a block.
 
+        This is an earlier call. New programs should use `run`, whose retries do not depend on the code around it.
+
             for txn in db.attempts():
                 with txn:
                     ...

@@ -56,7 +56,7 @@ _SELECT_WORDS: Final = _Words(
 )
 _EARLIER_WORDS: Final = _Words(
     scan="pass scan=True",
-    sort="For a small result, use sorted(table.query(...), key=...) instead",
+    sort="To sort a small result in memory, use select(...).order_by(...).allow_sort()",
     with_index="pass index={!r}",
     without_index="leave out index=",
     filters="Not, | across fields",
