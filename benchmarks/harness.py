@@ -16,6 +16,7 @@ import contextlib
 import dataclasses
 import datetime
 import json
+import math
 import os
 import platform
 import selectors
@@ -202,7 +203,7 @@ class Worker:
         lines = self.errors.read_text(errors="replace").strip().splitlines()
         return lines[-1][:300] if lines else "it said nothing"
 
-    def run(self, case: str, n: int) -> dict[str, float]:
+    def run(self, case: str, n: int) -> dict[str, Any]:
         """Run `n` operations of a case."""
         assert self._process.stdin is not None
         self._process.stdin.write(json.dumps({"case": case, "n": n}) + "\n")
@@ -238,6 +239,8 @@ class Entry:
     operations: int = 0
     seconds: list[float] = dataclasses.field(default_factory=list)  # for one operation, by round
     cpu_seconds: list[float] = dataclasses.field(default_factory=list)
+    latencies: list[float] = dataclasses.field(default_factory=list)
+    """The seconds of each operation of all rounds, if the case reports them."""
 
     def prepare(self, round_seconds: float) -> None:
         """Find out how many operations take about `round_seconds`. A second call does nothing. Raises Unavailable."""
@@ -263,6 +266,7 @@ def interleave(entries: Sequence[Entry], *, rounds: int, round_seconds: float) -
             answer = entry.worker.run(entry.case, entry.operations)
             entry.seconds.append(answer["seconds"] / entry.operations)
             entry.cpu_seconds.append(answer["cpu_seconds"] / entry.operations)
+            entry.latencies += answer.get("latencies", ())
 
 
 def ratios(above: Entry, below: Entry) -> list[float]:
@@ -276,6 +280,11 @@ def quartiles(values: Sequence[float]) -> tuple[float, float]:
         return min(values), max(values)
     low, _, high = statistics.quantiles(values, n=4, method="inclusive")
     return low, high
+
+
+def p99(values: Sequence[float]) -> float:
+    """Return the least value that at most one in a hundred exceeds."""
+    return sorted(values)[math.ceil(0.99 * len(values)) - 1]
 
 
 def machine() -> dict[str, Any]:

@@ -12,7 +12,7 @@ import asyncio
 import contextlib
 import dataclasses
 import uuid
-from collections.abc import AsyncIterator, Callable, Coroutine
+from collections.abc import AsyncIterator, Callable, Coroutine, Iterator
 from typing import Any, TypeVar
 
 import harness
@@ -98,12 +98,19 @@ def run(benchmark: Benchmark[T], given: argparse.Namespace) -> T:
         print(on_tikv.about({"commit": harness.commit(), "simulated with seed": given.seed}))
         return _simulate(benchmark, given.seed)
     print(on_tikv.about({"commit": harness.commit(), **harness.machine(), "load": harness.load()}))
-    with contextlib.ExitStack() as stack:
-        if given.target is None:
-            url = stack.enter_context(harness.our_server()).url
-        else:
-            url = stack.enter_context(on_tikv.cluster(given.target))
+    with started(given.target) as url:
         return asyncio.run(benchmark(Store(AioRuntime(), url, is_simulated=False)))
+
+
+@contextlib.contextmanager
+def started(target: str | None) -> Iterator[str]:
+    """Yield the URL of a target: a folder with binaries, a URL, or None for a new `pytikv serve`."""
+    if target is None:
+        with harness.our_server() as server:
+            yield server.url
+    else:
+        with on_tikv.cluster(target) as url:
+            yield url
 
 
 def _simulate(benchmark: Benchmark[T], seed: int) -> T:

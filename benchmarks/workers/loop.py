@@ -35,6 +35,10 @@ BEGIN_THREADS = 100
 Case = Callable[[int], Any]
 
 
+class More(dict[str, Any]):
+    """Further results of a round, which become part of the answer."""
+
+
 def key_of(i: int) -> bytes:
     """Return the i-th key. Keys are spread evenly over the regions of the neutral server."""
     return b"bench_%08d" % (i % KEY_COUNT * KEY_STRIDE)
@@ -120,7 +124,10 @@ def idle(seconds: int) -> None:
 
 
 def serve(cases: Mapping[str, Case], **about: Any) -> None:
-    """Run rounds until standard input ends, then end the process. A case may return the seconds that count."""
+    """Run rounds until standard input ends, then end the process.
+
+    A case may return the seconds that count, or a `More`.
+    """
     print(json.dumps({"ready": True, "cases": list(cases), **about}), flush=True)
     for line in sys.stdin:
         request = json.loads(line)
@@ -137,5 +144,7 @@ def serve(cases: Mapping[str, Case], **about: Any) -> None:
             if isinstance(measured, float):
                 seconds = measured
             answer = {"n": request["n"], "seconds": seconds, "cpu_seconds": cpu}
+            if isinstance(measured, More):
+                answer |= measured
         print(json.dumps(answer), flush=True)
     os._exit(0)
