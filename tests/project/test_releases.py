@@ -1,4 +1,4 @@
-"""The version, the changelog and the list of releases agree, and the docs pin a commit that exists."""
+"""The version, the changelog and the list of releases agree, and each release is a commit that exists."""
 
 import re
 import subprocess
@@ -46,7 +46,10 @@ def test_only_one_commit_has_the_number_of_a_release(git):
     assert VERSION.is_devrelease or f'"{VERSION}"' not in previous, "list the release and set the next .dev0 version"
 
 
-def test_the_docs_pin_the_newest_release():
+def test_no_page_names_an_older_release_as_the_one_to_install():
+    """A release cannot contain its own commit, so any commit in an install line would be that of an older release."""
     pages = [ROOT / "README.md", *(ROOT / "docs").rglob("*.md")]
     pins = {pin for page in pages for pin in re.findall(r"git\+URL@?([\w.]*)", page.read_text())}
-    assert pins == {RELEASES[0][1]}
+    assert pins == {"COMMIT"}
+    readme = (ROOT / "README.md").read_text()
+    assert [version for version, commit in RELEASES if version in readme or commit[:8] in readme] == []
