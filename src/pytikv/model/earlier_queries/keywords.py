@@ -42,7 +42,10 @@ _LISTS: Final = (list, set, frozenset)
 
 @pickled_in("pytikv.model.queries.keywords")
 class Prefix(KeywordForm):
-    """The keyword form of `startswith`: `email=Prefix("a")` finds str or bytes that begin with this text."""
+    """The keyword form of `startswith`: `email=Prefix("a")` finds str or bytes that begin with this text.
+
+    It belongs to the earlier calls. With `select`, write `c.email.startswith("a")`.
+    """
 
     __slots__ = ("text",)
     instead = "write c.{}.startswith(text)"
@@ -61,6 +64,8 @@ class Not(KeywordForm):
     """The keyword form of `~`: `status=Not("paid")` or `Not(["a", "b"])`.
 
     `Not("paid")` also finds the rows where the field is None. It is only a filter, so excluded rows are read too.
+
+    It belongs to the earlier calls. With `select`, write `c.status != "paid"`.
     """
 
     __slots__ = ("_depth", "value")
