@@ -8,8 +8,9 @@ The keys are among the reserved ones, which backups and copies leave out.
 
 from __future__ import annotations
 
+import base64
 import json
-from collections.abc import Callable, Mapping
+from collections.abc import AsyncIterator, Callable, Mapping
 from typing import Any, Final, NamedTuple, TypeVar
 
 from pytikv.client.txn.for_tables.access import Reader, backend_of, snapshot_at, write_all
@@ -24,13 +25,19 @@ T = TypeVar("T")
 # These keys sort after the markers and records of restores, so catalog changes and leases do not scan over them.
 RECORDS: Final = RESERVED_PREFIX + b"running/job/"
 _PARTS: Final = RESERVED_PREFIX + b"running/part/"
+_ATTACHMENTS: Final = RESERVED_PREFIX + b"running/attachment/"
+_ATTACHMENTS_IN_PAGE: Final = 16
 _NO_MARKER: Final[Mapping[str, Any]] = {"operation": "job", "source": "", "spans": [], "identity": ""}
 """Added to every stored value. A restore reads each reserved key as a marker, and one without spans blocks nothing."""
 
 
 def encode(one: Record | Part) -> bytes:
     """Return the value to store."""
-    return json.dumps({**_NO_MARKER, "job": one.to_json()}, separators=(",", ":")).encode()
+    return _value_of(one.to_json())
+
+
+def _value_of(held: Mapping[str, Any]) -> bytes:
+    return json.dumps({**_NO_MARKER, "job": held}, separators=(",", ":")).encode()
 
 
 def decode(key: bytes, value: bytes, read: Callable[[Mapping[str, Any]], T]) -> T:
@@ -49,6 +56,17 @@ def record_key(name: str) -> bytes:
 def parts_head(run: int) -> bytes:
     """Return the prefix of the keys of a job's parts."""
     return _PARTS + b"%016x/" % run
+
+
+def attachments_head(run: int) -> bytes:
+    """Return the prefix of the keys of a job's attachments."""
+    return _ATTACHMENTS + b"%016x/" % run
+
+
+async def read_attachments(txn: Reader, run: int) -> AsyncIterator[bytes]:
+    """Yield what `Slot.attach` has stored for a job, in the order of the parts and then of the names."""
+    async for key, value in txn.scan_prefix(attachments_head(run), batch_size=_ATTACHMENTS_IN_PAGE):
+        yield decode(key, value, lambda held: base64.b64decode(held["data"]))
 
 
 async def read_record(txn: Reader, name: str) -> Record | None:
@@ -99,3 +117,8 @@ class Slot(NamedTuple):
     async def write(self, txn: AsyncTransaction, part: Part) -> None:
         """Write the part in a transaction, with the transaction's start as its `updated_ts`."""
         await write_all(txn, {self.key: encode(part._replace(updated_ts=int(txn.start_ts)))})
+
+    async def attach(self, txn: AsyncTransaction, name: bytes, data: bytes) -> None:
+        """Store up to a megabyte that only a continued job reads. Call `write` in the same transaction."""
+        key = attachments_head(self.run) + b"%08x/" % self.number + name
+        await write_all(txn, {key: _value_of({"data": base64.b64encode(data).decode()})})

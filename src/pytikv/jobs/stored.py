@@ -20,6 +20,7 @@ from pytikv.jobs.parts import Label, Part, Record, totals, units_left
 from pytikv.jobs.slots import (
     RECORDS,
     Slot,
+    attachments_head,
     decode,
     encode,
     parts_head,
@@ -36,9 +37,11 @@ _LOST_COMMITS: Final = 20
 
 
 async def _delete_parts(txn: AsyncTransaction, run: int) -> None:
-    # Locking the record may have waited for another caller, which wrote its parts after this transaction began.
-    newest = snapshot_at(backend_of(txn), None)
-    await txn.batch_delete([key async for key, _ in newest.scan_prefix(parts_head(run), keys_only=True)])
+    # The parts go first, because no step can add an attachment once its part is locked.
+    for head in (parts_head(run), attachments_head(run)):
+        # A lock may have waited for another program, which wrote keys after this transaction began.
+        newest = snapshot_at(backend_of(txn), None)
+        await txn.batch_delete([key async for key, _ in newest.scan_prefix(head, keys_only=True)])
 
 
 async def _change(db: AsyncTransactionClient, edit: Callable[[AsyncTransaction], Awaitable[T]]) -> T:

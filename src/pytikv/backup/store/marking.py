@@ -22,6 +22,7 @@ from pytikv.backup.markers import MARKER_PREFIX, Event, Unfinished, hash_of, in_
 from pytikv.backup.spans import KINDS, Kind, Span, check_kind, meet
 from pytikv.backup.store.stores import Store, is_missing, open_store, patiently
 from pytikv.calls.current import deadline
+from pytikv.client.arguments import prefix_end
 from pytikv.client.base import ConnectTarget
 from pytikv.client.bulk_access import last_restore
 from pytikv.client.pages import Pair
@@ -69,12 +70,14 @@ class Markers:
 
     def find(self, ts: int | None = None) -> list[Unfinished]:
         """Return the markers whose spans overlap ours, as of `ts` (None: now)."""
-        found = [self._decode(key, value, Unfinished) for key, value in self._scan(MARKER_PREFIX, ts)]
+        # The keys of jobs sort after the records. They are no markers, and those of a load can be large.
+        found = [self._decode(key, value, Unfinished) for key, value in self._scan(MARKER_PREFIX, RECORD_PREFIX, ts)]
         return [each for each in found if meet(each.spans, self._spans)]
 
     def restored(self, ts: int) -> set[tuple[Span, int]]:
         """Return the parts of our spans that have a record as of `ts`, each with the timestamp in that record."""
-        records = [self._decode(key, value, _Record) for key, value in self._scan(RECORD_PREFIX, ts)]
+        pairs = self._scan(RECORD_PREFIX, prefix_end(RECORD_PREFIX), ts)
+        records = [self._decode(key, value, _Record) for key, value in pairs]
         written = [(keys, record.ts) for record in records for keys in record.written]
         return {(part, until) for keys, until in written for ours in self._spans if (part := ours.within(*keys))}
 
@@ -86,9 +89,9 @@ class Markers:
         value = patiently(lambda: self._store.view("txn").get(key))
         return self._decode(key, value or b"{}", _Record).operation == _STANDBY
 
-    def _scan(self, prefix: bytes, ts: int | None) -> list[Pair]:
+    def _scan(self, start: bytes, end: bytes, ts: int | None) -> list[Pair]:
         view = self._store.view(self._kind, ts)
-        return patiently(lambda: list(view.scan_prefix(prefix)))
+        return patiently(lambda: list(view.scan(start, end)))
 
     def _decode(self, key: bytes, value: bytes, kind: type[T]) -> T:
         try:
