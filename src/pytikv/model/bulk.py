@@ -11,7 +11,8 @@ table can be used during the load, since every row is written in a transaction.
 
 *Acknowledged* is the number of rows, from the start of the source, that were written or reported. `checkpoint` names a
 file that stores this number after each wave, so that the same call continues there after a crash. Rows that are written
-twice do no harm. The file is removed when the load is complete.
+twice do no harm. The keys of the rows go into a second file, `.NAME.keys`, so that the continued load finds a repeated
+key without reading the earlier rows. Both files are removed when the load is complete.
 
 *References within the table.* A row whose parent is missing *waits*, in a temporary file if there are many, until the
 source has ended. The waiting rows are then written parents first (`loading.cycles`), and only then is a missing parent
@@ -53,16 +54,18 @@ from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.client.txn.for_tables.access import backend_of, core_of
 from pytikv.client.txn.state.open_blocks import check_write
 from pytikv.errors import InvalidArgument, TikvError, WrongType  # noqa: F401 (for the hints of LoadReport)
+from pytikv.jobs.arguments import check_rate
 from pytikv.jobs.stored import forget_job
 from pytikv.model.errors import read_only
 from pytikv.model.files.file_sets import PartReader, find_files
 from pytikv.model.files.releases import Allowed
 from pytikv.model.files.row_source import Reading, row_source
-from pytikv.model.loading.load_ledger import LoadLedger, PartStream, is_ledger, load_label
+from pytikv.model.loading.load_ledger import LoadLedger, load_label
 from pytikv.model.loading.load_options import Load, LoadOptions
 from pytikv.model.loading.load_report import LoadReport, OnLoad, Refused, warn_of
 from pytikv.model.loading.loader import Loader
 from pytikv.model.loading.parallel_load import ParallelLoad, refuse_order
+from pytikv.model.loading.part_stream import KeptStream, PartSource, PartStream
 from pytikv.model.storage.dispatch import in_client, listed
 from pytikv.model.table import ReflectedTable, Table
 
@@ -110,6 +113,7 @@ def load(
     keep_last: bool = False,
     defer_fields: Collection[str] = (),
     executor: Executor | None = None,
+    rate: float | None = None,
 ) -> LoadReport: ...
 @overload
 def load(
@@ -137,6 +141,7 @@ def load(
     keep_last: bool = False,
     defer_fields: Collection[str] = (),
     executor: Executor | None = None,
+    rate: float | None = None,
 ) -> Coroutine[Any, Any, LoadReport]: ...
 def load(
     db: Any,
@@ -163,6 +168,7 @@ def load(
     keep_last: bool = False,
     defer_fields: Collection[str] = (),
     executor: Executor | None = None,
+    rate: float | None = None,
 ) -> Any:
     """Write rows into a table, replacing rows with the same keys. Bad rows are not raised: check `is_complete`.
 
@@ -180,8 +186,7 @@ def load(
         encoding: Character encoding. None: UTF-8, UTF-16 or Windows-1252, whichever the file has.
         decimal: Decimal mark, `.` or `,`. None: detected per column.
         date_format: `DD/MM/YYYY` or `MM/DD/YYYY`. None: detected per column.
-        time_zone: Time zone of times in the file that name none: `Europe/Berlin`, `+01:00`. None: they have no time
-            zone, so they cannot be in keys.
+        time_zone: Zone of the times that name none: `Europe/Berlin`, `+01:00`. Without one, they cannot be in keys.
         sheet: Name or number (from 1) of the sheet in a workbook. None: the only one with the needed columns.
         max_errors: Number of bad rows to skip.
         checkpoint: File that stores the progress, so that the same call continues. The rows must have their ids.
@@ -193,10 +198,10 @@ def load(
         reset_fields: Fields that may lose their stored values if the source lacks them, such as "address.zip", or True.
             Naming the field of `updated=` lets the load move the time of an unchanged row back.
         keep_last: Whether the source may have several rows with one key, of which the last is kept.
-        defer_fields: Fields that get None in this load, also in stored rows, because their parents are not loaded yet.
-            Load the source again without this argument after the parents.
+        defer_fields: Fields that get None, also in stored rows. After their parents, load the source again without it.
         executor: Its workers load files and row groups of Parquet in any order, so not with `keep_last`, new ids or a
             table that refers to itself. They must see the same paths. The same call continues after an interruption.
+        rate: The most rows per second, of all workers together. None: no limit.
 
     Raises:
         IncompleteWrite: A strict client has stopped, at a bad row or before a loss that was not allowed.
@@ -207,7 +212,7 @@ def load(
     """
     reading = Reading(format, delimiter, columns, null, encoding, decimal, date_format, time_zone, sheet)
     options = LoadOptions(drop_columns, reset_fields, keep_last, defer_fields, max_errors, max_bytes, concurrency)
-    return _load(db, table, rows, reading, options, _Course(checkpoint, split, on_progress, executor))
+    return _load(db, table, rows, reading, options, _Course(checkpoint, split, on_progress, executor, rate))
 
 
 class _Course(NamedTuple):
@@ -217,6 +222,7 @@ class _Course(NamedTuple):
     split: int
     on_progress: OnLoad | None
     executor: Executor | None
+    rate: float | None
 
     @property
     def progress_file(self) -> Path | None:
@@ -225,16 +231,21 @@ class _Course(NamedTuple):
 
 def _load(db: Any, table: Table[Any], rows: Any, reading: Reading, options: LoadOptions, course: _Course) -> Any:
     _check_arguments(db, table, rows, options.max_errors, course.split)
+    check_rate(course.rate, "rows")
     report = LoadReport()
     shared = Load(core_of(db), table, _checked(options), report, functools.partial(warn_of, report, table.name))
     if course.executor is not None:
         return _load_in_parallel(db, shared, rows, reading, course)
     if _has_parts(rows, course.progress_file):
-        return _load_parts(db, shared, str(rows), reading, course)
+        return _load_files(db, shared, str(rows), reading, course)
 
-    source = row_source(shared.release, rows, reading)
-    state = None if course.progress_file is None else source.checkpoint(course.progress_file, table.name, shared.note)
-    loader = Loader(shared, source, state, course.split, course.on_progress)
+    source, state = row_source(shared.release, rows, reading), None
+    if course.progress_file is not None:
+        parts = PartSource.of_stream(source)
+        ledger = LoadLedger(course.progress_file, table.schema.place, source.name, shared.note)
+        state = KeptStream(parts, ledger, ledger.find(parts.parts), table.rows)
+        source = state.source
+    loader = Loader(shared, source, state, course.split, course.on_progress, course.rate)
     return loader.run_blocking(db) if isinstance(db, TransactionClient) else loader.run()
 
 
@@ -251,24 +262,29 @@ def _checked(options: LoadOptions) -> LoadOptions:
 
 
 def _has_parts(rows: object, checkpoint: Path | None) -> bool:
-    """Tell whether a source is a folder, or a file whose load workers have begun."""
+    """Tell whether a source is a folder, or a file that a later call may continue."""
     if not isinstance(rows, (str, Path)) or str(rows) == "-":
         return False
-    return os.path.isdir(rows) or (checkpoint is not None and is_ledger(checkpoint))
+    return os.path.isdir(rows) or (checkpoint is not None and os.path.isfile(rows))
 
 
-def _load_parts(db: Any, shared: Load, name: str, reading: Reading, course: _Course) -> Any:
+def _load_files(db: Any, shared: Load, name: str, reading: Reading, course: _Course) -> Any:
     files, found = find_files(name, reading, shared.release)
     reader, place = PartReader(files, shared.release), shared.table.schema.place
-    label = load_label(place, files)
-    parts = reader.parts(found)
-    ledger = None if course.progress_file is None else LoadLedger(course.progress_file, place, files)
-    earlier = None if ledger is None else ledger.find(parts, shared.note, keeps_last=shared.options.keep_last)
-    stream = PartStream(files, reader, earlier or parts, ledger)
-    stream.exists = earlier is not None
-    loader = Loader(shared, stream.source, None if ledger is None else stream, course.split, course.on_progress)
+    parts = PartSource.of_files(files, reader, reader.parts(found))
+    if course.progress_file is None:
+        source, state = PartStream(parts).source, None
+    else:
+        ledger = LoadLedger(course.progress_file, place, files, shared.note)
+        earlier = ledger.find(parts.parts, keeps_last=shared.options.keep_last, by_number=not files.is_folder)
+        state = KeptStream(parts, ledger, earlier, shared.table.rows)
+        source = state.source
+    loader = Loader(shared, source, state, course.split, course.on_progress, course.rate)
+    if not files.is_folder:
+        return loader.run_blocking(db) if isinstance(db, TransactionClient) else loader.run()
 
     # This load takes the place of one that workers have left unfinished.
+    label = load_label(place, files.top)
     if isinstance(db, TransactionClient):
         in_client(db, forget_job, label.name)
         return loader.run_blocking(db)
@@ -288,9 +304,9 @@ def _load_in_parallel(db: Any, shared: Load, rows: Any, reading: Reading, course
     files, found = find_files(str(rows), reading, shared.release)
     parts, ledger = PartReader(files, shared.release).parts(found), None
     if course.progress_file is not None:
-        ledger = LoadLedger(course.progress_file, shared.table.schema.place, files)
-        ledger.find(parts, shared.note)
-    job = ParallelLoad(shared, files, parts, ledger, course.executor, course.split, course.on_progress)
+        ledger = LoadLedger(course.progress_file, shared.table.schema.place, files, shared.note)
+        ledger.find(parts)
+    job = ParallelLoad(shared, files, parts, ledger, course.executor, course.split, course.on_progress, course.rate)
     return in_client(db, lambda _: job.run())
 
 

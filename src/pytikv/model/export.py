@@ -30,6 +30,7 @@ from pytikv.client.arguments import check_count
 from pytikv.client.txn.blocking.client import TransactionClient
 from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.errors import InvalidArgument
+from pytikv.jobs.arguments import check_rate
 from pytikv.model.loading.export_report import ExportReport, OnExport
 from pytikv.model.loading.export_steps import FileForm
 from pytikv.model.loading.exporter import FileExport, export_to_stdout
@@ -62,6 +63,7 @@ def export(
     on_progress: OnExport | None = None,
     spreadsheet: bool = False,
     executor: Executor | None = None,
+    rate: float | None = None,
 ) -> ExportReport: ...
 @overload
 def export(
@@ -78,6 +80,7 @@ def export(
     on_progress: OnExport | None = None,
     spreadsheet: bool = False,
     executor: Executor | None = None,
+    rate: float | None = None,
 ) -> Coroutine[Any, Any, ExportReport]: ...
 def export(
     db: Any,
@@ -93,6 +96,7 @@ def export(
     on_progress: OnExport | None = None,
     spreadsheet: bool = False,
     executor: Executor | None = None,
+    rate: float | None = None,
 ) -> Any:
     """Write all rows of a table, as of one timestamp, into a file.
 
@@ -112,6 +116,7 @@ def export(
             apostrophe, so such a file is no copy of the data.
         executor: Runs the parts, in place of `concurrency`. Its workers must see the directory that contains the
             target, under the same path.
+        rate: The most rows per second, of all parts together. None: no limit.
 
     Raises:
         InvalidArgument: The target belongs to an unfinished export of other data, or would keep old parts.
@@ -122,6 +127,7 @@ def export(
         OSError: The file cannot be written.
     """
     check_count("concurrency", concurrency, low=1, high=64)
+    check_rate(rate, "rows")
     name = str(target)
     chosen = output_format(name, format)
     if spreadsheet and chosen != "csv":
@@ -133,6 +139,7 @@ def export(
     form = FileForm(chosen, types, delimiter_for(name, delimiter), null, spreadsheet, name.lower().endswith(".gz"))
     if name == "-":
         files = form.text_files(table.rows)
-        return on_whole_table(table.schema, "export", db, export_to_stdout, table, files, ts, on_progress, writes=False)
-    job = FileExport(table, form, Path(target), names_folder(name) or Path(target).is_dir(), on_progress)
+        arguments = (table, files, ts, rate, on_progress)
+        return on_whole_table(table.schema, "export", db, export_to_stdout, *arguments, writes=False)
+    job = FileExport(table, form, Path(target), names_folder(name) or Path(target).is_dir(), rate, on_progress)
     return on_whole_table(table.schema, "export", db, job.run, ts, concurrency, executor, writes=False)

@@ -1,4 +1,6 @@
-"""Store the progress of a load in a small file, so that the same command can resume it.
+"""Store the progress of an import of raw pairs in a small file, so that the same command can resume it.
+
+Up to pytikv 0.3.0, the loads of tables had such files too. They still read them; see `model.loading.load_ledger`.
 
 The file contains the name of the input and the number of acknowledged rows. It is replaced atomically, at most a few
 times a second, and always *after* the rows were acknowledged. A crash in between can make the next run write some rows
@@ -51,10 +53,7 @@ class Checkpoint:
             )
         self.exists = True
         if rows and state.get("stamp", self._stamp) != self._stamp:
-            self._note(
-                f"the input has changed since the earlier run, but rows up to {rows:,} are skipped: "
-                f"if they differ too, load it again without {self._path}"
-            )
+            self._note(changed_input_note(rows, self._path))
         return rows
 
     def save(self, acknowledged: int, *, now: bool = False) -> None:
@@ -69,6 +68,14 @@ class Checkpoint:
     def remove(self) -> None:
         """Remove the file, because the load is complete."""
         self._path.unlink(missing_ok=True)
+
+
+def changed_input_note(rows: int, path: Path) -> str:
+    """Return the remark for a load that skips the first rows of an input that has changed."""
+    return (
+        f"the input has changed since the earlier run, but rows up to {rows:,} are skipped: "
+        f"if they differ too, load it again without {path}"
+    )
 
 
 def _stamp_of(file: str | None) -> list[int] | None:

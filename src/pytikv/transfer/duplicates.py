@@ -14,9 +14,6 @@ class Duplicates:
         self._seen = LargeMap()
         self.count = 0
 
-    def __contains__(self, key: object) -> bool:
-        return isinstance(key, bytes) and self._seen.get(key) is not None
-
     def add(self, keys: Iterable[bytes], rows: int) -> None:
         """Take a batch into account: its keys and its number of rows."""
         distinct = dict.fromkeys(keys, b"")
@@ -34,5 +31,10 @@ class Duplicates:
     @property
     def note(self) -> str:
         """A remark for the user, if `count` is not 0."""
-        rows = "1 row has" if self.count == 1 else f"{self.count:,} rows have"
-        return f"{rows} a duplicate key: of the rows with one key, the last one is kept"
+        return duplicates_note(self.count)
+
+
+def duplicates_note(count: int) -> str:
+    """Return the remark about some rows whose keys occurred before."""
+    rows = "1 row has" if count == 1 else f"{count:,} rows have"
+    return f"{rows} a duplicate key: of the rows with one key, the last one is kept"

@@ -38,7 +38,8 @@ class Source:
         note: A remark about the encoding, for the user.
         name: Name of the file, or of the member in an archive.
         again: Opens the same text once more. None for a stream.
-        may_escape_quotes: Whether the text contains a backslash before a quote.
+        may_escape_quotes: Whether the text contains a backslash before a quote. `read_csv` clears it if that is no
+            escape.
         null: The unquoted cell that means null, in the text dump of a database.
         convert: Turns the lines of such a dump into those of CSV.
     """
@@ -83,11 +84,14 @@ def guess_format(name: str) -> str:
     raise InvalidArgument(f"cannot tell the format of {name!r} from its name: pass format='csv' or format='jsonl'")
 
 
-def open_source(name: str, encoding: str | None = None, *, keep_bytes: bool = False) -> Source:
+def open_source(
+    name: str, encoding: str | None = None, *, keep_bytes: bool = False, may_escape_quotes: bool | None = None
+) -> Source:
     """Open a file, or standard input for ``-``. `.gz` and `.zip` are decompressed; a `.zip` must contain one file.
 
-    `encoding` None: detect it. `keep_bytes`: preserve bytes that are not UTF-8 (surrogateescape). Raises
-    InvalidArgument, OSError.
+    `encoding` None: detect it. `keep_bytes`: preserve bytes that are not UTF-8 (surrogateescape). If an earlier
+    reader has found the `encoding` and `may_escape_quotes`, a file is not read in advance. Raises InvalidArgument,
+    OSError.
     """
     given = check_encoding(encoding) if encoding else None
     errors = "surrogateescape" if keep_bytes else _REFUSING
@@ -96,7 +100,10 @@ def open_source(name: str, encoding: str | None = None, *, keep_bytes: bool = Fa
         found = FoundEncoding(given) if given else find_encoding([stream.peek(_PIECE_BYTES)], keep_bytes=keep_bytes)
         text = io.TextIOWrapper(stream, encoding=found.name, errors=errors, newline="")
         return Source(text, None, lambda: 0, close, found.note, name)
-    found, may_escape = _look_through(name, given, keep_bytes=keep_bytes)
+    if given and may_escape_quotes is not None:
+        found, may_escape = FoundEncoding(given), may_escape_quotes
+    else:
+        found, may_escape = _look_through(name, given, keep_bytes=keep_bytes)
 
     def opened() -> Source:
         stack = contextlib.ExitStack()

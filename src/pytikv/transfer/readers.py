@@ -161,12 +161,14 @@ def read_csv(
     columns: Sequence[str] | None,
     nulls: frozenset[str],
     optional: Collection[str] = (),
+    after_line: int = 0,
 ) -> tuple[Head, Iterator[Piece | BadRow]]:
     """Return the header and the records of a CSV file.
 
     `delimiter` None: detect it. `columns`: names for a file without a header. `nulls`: texts that are returned as
     `QuotedText` if they are quoted. A row that ends before a required column may have been cut off, so it is bad,
-    unless that column is `optional`. Raises InvalidArgument if there are no column names.
+    unless that column is `optional`. The records begin after `after_line`, on which one must end. Raises
+    InvalidArgument if there are no column names.
     """
     lines = opened.lines()
     # The sample is small, so that the first rows of a pipe are processed soon.
@@ -175,13 +177,15 @@ def read_csv(
     for remark in head.notes:
         note(remark)
     needed = [at for at, name in enumerate(head.columns, 1) if name in wanted.required and name not in optional]
+    opened.may_escape_quotes = opened.may_escape_quotes and _escapes_by_backslash(opened, sample, head)
+    start = max(head.lines, after_line)
     records = CsvRecords(
-        itertools.chain(sample[head.lines :], lines),
+        itertools.islice(itertools.chain(sample, lines), start, None),
         delimiter=head.delimiter,
         width=len(head.names),
         min_width=max(needed, default=0),
-        line=head.lines,
-        by_backslash=opened.may_escape_quotes and _escapes_by_backslash(opened, sample, head),
+        line=start,
+        by_backslash=opened.may_escape_quotes,
         is_padded=head.is_padded,
         nulls=nulls,
         is_pipe=opened.again is None,

@@ -189,7 +189,7 @@ def test_an_interrupted_source_keeps_the_acknowledged_rows(db: Any, tmp_path: Pa
 
     with pytest.raises(KeyboardInterrupt):
         load(db, flights, rows(), checkpoint=state, max_bytes=20_000)
-    acknowledged = json.loads(state.read_bytes())["acknowledged"]
+    acknowledged = len(list(flights.query(db.snapshot())))
     assert 0 < acknowledged < 500
     report = load(db, flights, made(500), checkpoint=state, max_bytes=20_000)
     assert (report.skipped, report.is_complete) == (acknowledged, True)

@@ -17,7 +17,7 @@ from pytikv.model.files.file_sets import PartReader, find_files
 from pytikv.model.files.parquet_folders import partitions_above
 from pytikv.model.files.releases import Release
 from pytikv.model.files.row_source import Reading, row_source
-from pytikv.model.loading.load_ledger import PartStream
+from pytikv.model.loading.part_stream import PartSource, PartStream
 from pytikv.model.records.kinds import records_of
 
 
@@ -33,7 +33,7 @@ def source_of(rows, notes, cls=Row, **options):
         return row_source(release, rows, Reading(**options))
     files, found = find_files(str(rows), Reading(**options), release)
     reader = PartReader(files, release)
-    return PartStream(files, reader, reader.parts(found), None).source
+    return PartStream(PartSource.of_files(files, reader, reader.parts(found))).source
 
 
 def read(rows, cls=Row, **options):

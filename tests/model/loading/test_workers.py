@@ -8,7 +8,6 @@ import dataclasses
 import gzip
 import json
 import os
-import signal
 import subprocess
 import sys
 from pathlib import Path
@@ -21,7 +20,7 @@ from hypothesis import strategies as st
 
 import pytikv
 from pytikv.errors import IncompleteWrite, InvalidArgument
-from pytikv.jobs.errors import JobCancelled, WorkerFailed
+from pytikv.jobs.errors import JobCancelled
 from pytikv.jobs.stored import cancel_job
 from pytikv.model import Ref, RowError, Sequence, Table
 from pytikv.model.bulk import load
@@ -31,9 +30,9 @@ from pytikv.model.files.parquet_folders import fingerprint, folder_files
 from pytikv.model.loading import export_steps, parallel_load
 from pytikv.model.loading.shared_keys import SharedKeys, pack_keys
 from pytikv.model.upkeep.dropping import drop_table
-from tests.jobs.counting import call, process_pool, stored_jobs
+from tests.jobs.counting import call, stored_jobs
 from tests.jobs.test_engine import Inline
-from tests.model.loading.worked_items import Item, die_at, items
+from tests.model.loading.worked_items import Item, items
 from tests.support.paths import ROOT
 
 FORMATS = ["parquet", "csv", "jsonl"]
@@ -240,8 +239,9 @@ def test_shared_keys_are_those_of_a_set(steps):
     keys, parts = SharedKeys(), {}
     for number, step in enumerate(steps):
         known = sorted(step & parts.keys())
-        assert keys.add(number, pack_keys(step)) == ((len(known), known[0], parts[known[0]]) if known else None)
-        parts |= dict.fromkeys(step, number)
+        assert keys.add(number // 3, pack_keys(step)) == ((len(known), known[0], parts[known[0]]) if known else None)
+        parts |= dict.fromkeys(step, number // 3)
+    assert {key for at in range(256) if (key := bytes([at])) in keys} == parts.keys() - {b""}
     keys.close()
 
 
@@ -362,61 +362,6 @@ def test_a_lost_piece_is_noticed(db, tmp_path):
 
 
 # --- processes --------------------------------------------------------------------------------------------------------
-
-
-@pytest.mark.long
-def test_a_load_and_an_export_continue_after_a_worker_is_killed(served, tmp_path):
-    folder, out = save(tmp_path / "in", "jsonl"), f"{tmp_path}/out/"
-    with served.connect(strict=True) as db:
-        for job in (
-            lambda **how: load(db, items, folder, **how),
-            lambda **how: export(db, items, out, format="csv", **how),
-        ):
-            with process_pool(1) as pool:
-                pool.submit(die_at, "n80").result()
-                with pytest.raises(WorkerFailed):
-                    job(executor=pool)
-            with process_pool(1) as pool:
-                report = job(executor=pool)
-            assert report.notes
-        assert stored(db) == ITEMS
-        items.truncate(db)
-        load(db, items, out)
-        assert stored(db) == ITEMS
-
-
-CALLER = """
-import concurrent.futures, os, signal, sys
-import pytikv
-from pytikv.model.bulk import load
-from pytikv.model.export import export
-from pytikv.model.loading import export_steps, parallel_load
-from tests.model.loading.worked_items import items
-
-def die(report):
-    if report.rows >= 30:
-        os.kill(os.getpid(), signal.SIGKILL)
-
-url, action, path = sys.argv[1:]
-parallel_load.STEP_ROWS, export_steps.PIECE_ROWS = 7, 10
-how = {"executor": concurrent.futures.ThreadPoolExecutor(1), "on_progress": die, "format": "jsonl"}
-{"load": load, "export": export}[action](pytikv.TransactionClient.connect(url), items, path, **how)
-"""
-
-
-@pytest.mark.long
-def test_a_load_and_an_export_continue_after_the_caller_is_killed(served, pool, tmp_path):
-    def killed(action, path):
-        done = subprocess.run([sys.executable, "-c", CALLER, served.url, action, path], cwd=ROOT, timeout=120)
-        assert done.returncode == -signal.SIGKILL
-
-    with served.connect(strict=True) as db:
-        killed("load", save(tmp_path / "in", "jsonl"))
-        assert load(db, items, tmp_path / "in", format="jsonl", executor=pool).skipped >= 30
-        assert stored(db) == ITEMS
-        killed("export", f"{tmp_path}/out/")
-        items.delete(db, 89)
-        assert exported(export(db, items, tmp_path / "out", format="jsonl").files) == ITEMS
 
 
 @pytest.mark.long

@@ -6,6 +6,9 @@ import signal
 
 from pytikv.model import Table
 
+created = None
+"""A list that gets the id of each new item, if a test has set it."""
+
 
 @dataclasses.dataclass
 class Item:
@@ -13,6 +16,8 @@ class Item:
     name: str
 
     def __post_init__(self):
+        if created is not None:
+            created.append(self.id)
         if self.name == os.environ.get("FATAL_ITEM"):
             signal.raise_signal(signal.SIGKILL)
 

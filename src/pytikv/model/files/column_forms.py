@@ -7,7 +7,7 @@ load stops as soon as a column shows that this was wrong.
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from typing import Any, Final
 
 from pytikv.model.files.columns import Pieces, UnclearColumn
@@ -100,6 +100,16 @@ class ColumnForms:
                     "it may separate thousands, so pass decimal='point' or decimal='comma'"
                 )
         return self.given | found
+
+    def to_json(self, forms: Mapping[str, Form]) -> dict[str, list[str | None]]:
+        """Return what `of_file` has detected, as values of JSON."""
+        return {look.name: [forms[look.name].decimal, forms[look.name].order] for _, look in self._looks}
+
+    def from_json(self, held: Mapping[str, Any]) -> dict[str, Form] | None:
+        """Undo `to_json`. Return None if the format of another column must be detected."""
+        if not all(look.name in held for _, look in self._looks):
+            return None
+        return self.given | {look.name: Form(*held[look.name])._replace(zone=self._zone) for _, look in self._looks}
 
     def check(self, cells: Sequence[str]) -> None:
         """Raise UnclearColumn if this row of a stream and an earlier one disagree on the decimal mark."""

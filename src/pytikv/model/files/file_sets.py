@@ -2,7 +2,8 @@
 
 A text file is one part. A Parquet file is cut at its row groups. The position of a part is its count of rows, bad ones
 included. Its `notes` have the row of its file at which it begins (`first`), the rows of all earlier Parquet files
-(`before`), its share of the file's size (`bytes`), and the size and time of the file (`stamp`).
+(`before`), its share of the file's size (`bytes`), the size and time of the file (`stamp`), and the
+`bookmark` of a text file.
 """
 
 from __future__ import annotations
@@ -44,6 +45,20 @@ _LINE_IN_TEXT: Final = re.compile(r"(?<=in line )\d{13,}")
 def rows_of(part: Part) -> int:
     """Return the number of rows that a part has done, which is its position."""
     return part.counts.get("rows", 0)
+
+
+def advanced(part: Part, opened: OpenedRows, rows: int, *, is_done: bool, **counts: int) -> Part:
+    """Return a part after some more of its `opened` rows."""
+    part = part.moved(None, is_done=is_done, rows=rows, **counts)
+    if opened.bookmark is None:
+        return part
+    return part._replace(notes={**part.notes, "bookmark": opened.bookmark.at(rows_of(part))})
+
+
+def acknowledged_rows(parts: Sequence[Part]) -> int:
+    """Return the number of rows from the start of the source that need not be read again."""
+    finished = list(itertools.takewhile(lambda part: part.is_done, parts))
+    return sum(map(rows_of, parts[: len(finished) + 1]))
 
 
 @dataclasses.dataclass(frozen=True)
@@ -144,9 +159,12 @@ class PartReader:
             return
         with contextlib.ExitStack() as stack:
             with self._naming(file):
-                opened = stack.enter_context(open_file(self._texts, str(file.path), self._files.reading, start))
-            found = itertools.islice(opened.rows, None if stop is None else stop - start)
-            yield opened._replace(rows=self._numbered(file, found, self._files.first_line(part)))
+                reading, held = self._files.reading, part.notes.get("bookmark")
+                opened = stack.enter_context(open_file(self._texts, str(file.path), reading, start, held))
+            found = opened.rows if stop is None else itertools.islice(opened.rows, stop - start)
+            if self._files.is_folder:
+                found = self._numbered(file, found, self._files.first_line(part))
+            yield opened._replace(rows=found)
 
     def _numbered(self, file: SourceFile, rows: Iterator[Numbered | BadRow], add: int) -> Iterator[Numbered | BadRow]:
         with self._naming(file):

@@ -36,16 +36,20 @@ def frame_reader(texts: TextRows[Any], names: Sequence[str], constants: Sequence
 
 
 def frame_rows(
-    frame: Frame, reader: RowReader[Any], constants: Collection[Any] = (), done: int = 0
+    frame: Frame, reader: RowReader[Any], constants: Collection[Any] = (), done: int = 0, skip: int = 0
 ) -> Iterator[Numbered | BadRow]:
-    """Yield the records of a frame, numbered from `done` + 1. `constants`: the one value of each further column."""
+    """Yield the records of a frame, numbered from `done` + 1, without the first `skip`.
+
+    `constants` has the one value of each further column.
+    """
     width = len(frame.names)
     # Some column must be read, or nothing would count the rows.
     for values in frame.read([column.at for column in reader.columns if column.at < width] or [0]):
         columns = [values.get(at, itertools.repeat(None)) for at in range(width)]
         rows = list(zip(*columns, *map(itertools.repeat, constants), strict=False))
-        yield from reader.numbered(range(done + 1, done + len(rows) + 1), rows)
-        done += len(rows)
+        if len(rows) > skip:
+            yield from reader.numbered(range(done + skip + 1, done + len(rows) + 1), rows[skip:])
+        done, skip = done + len(rows), max(skip - len(rows), 0)
 
 
 class ParquetRows:

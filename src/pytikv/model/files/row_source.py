@@ -15,6 +15,7 @@ from pytikv._dates import datetime
 from pytikv.calls.iterators import note_use
 from pytikv.errors import InvalidArgument, WrongType
 from pytikv.model.files.arrow_input import is_frame, open_frame
+from pytikv.model.files.bookmarks import Bookmark
 from pytikv.model.files.column_forms import ColumnForms
 from pytikv.model.files.columns import Numbered, Pieces, read_by_pieces, read_each
 from pytikv.model.files.frame_rows import ParquetRows, frame_reader, frame_rows
@@ -27,7 +28,6 @@ from pytikv.model.files.text_rows import TextRows
 from pytikv.model.files.text_values import has_dates
 from pytikv.model.files.typed_cells import allows_none, typed_reader
 from pytikv.model.records.hints import reachable
-from pytikv.transfer.checkpoint import Checkpoint
 from pytikv.transfer.csv_head import Head
 from pytikv.transfer.csv_rows import BadRow, Note, Piece
 from pytikv.transfer.dump_text import read_dump
@@ -60,25 +60,17 @@ class OpenedRows(NamedTuple):
     rows: Iterator[Numbered | BadRow]
     size_bytes: int | None
     position: Callable[[], int]
+    bookmark: Bookmark | None = None
 
 
 class RowStream(NamedTuple):
     """A source of rows. A file can be opened more than once."""
 
     name: str
-    open: Callable[[], contextlib.AbstractContextManager[OpenedRows]]
-    file: str | None = None
+    open: Callable[..., AbstractContextManager[OpenedRows]]
+    """If the source is from `row_source`, this also takes a number of rows to skip."""
     locate: Callable[[BadRow], BadRow] | None = None
     """Turns the line of a bad row into the one that users see, if the source has several files."""
-
-    def checkpoint(self, path: Path, table: str, note: Note) -> Checkpoint:
-        """Return the progress file of a load of these rows into a table."""
-        return Checkpoint(path, source_of_checkpoint(self.name, table), file=self.file, note=note)
-
-
-def source_of_checkpoint(name: str, table: str) -> str:
-    """Return the text by which a progress file knows its load."""
-    return f"{name} into table {table!r}"
 
 
 def file_texts(release: Release, reading: Reading) -> TextRows[Any]:
@@ -106,7 +98,7 @@ def row_source(release: Release, rows: Any, reading: Reading) -> RowStream:
     if not isinstance(rows, Iterable):
         raise WrongType(f"rows must be an iterable, a data frame or the name of a file, not {type(rows).__name__}")
     note_use(rows)
-    return RowStream("an iterable", lambda: _opened_iterable(rows, release))
+    return RowStream("an iterable", functools.partial(_opened_iterable, rows, release))
 
 
 def checked_format(name: str, reading: Reading, note: Note) -> str:
@@ -121,32 +113,44 @@ def _file_source(texts: TextRows[Any], name: str, reading: Reading) -> RowStream
     format = checked_format(name, reading, texts.note)
     place = os.path.abspath(name) if name != "-" else name
     if format == "parquet":
-        return RowStream(place, functools.partial(_opened_parquet, texts, name), name)
-    opened = functools.partial(_opened_file, texts, name, format, reading, 0)
-    return RowStream(place if reading.sheet is None else f"sheet {reading.sheet!r} of {place}", opened, name)
+        return RowStream(place, functools.partial(_opened_parquet, texts, name))
+    opened = functools.partial(_opened_file, texts, name, format, reading)
+    return RowStream(place if reading.sheet is None else f"sheet {reading.sheet!r} of {place}", opened)
 
 
-def open_file(texts: TextRows[Any], name: str, reading: Reading, skip: int) -> AbstractContextManager[OpenedRows]:
-    """Open a text file or a workbook without its first `skip` rows. These are passed without converting them."""
-    return _opened_file(texts, name, checked_format(name, reading, texts.note), reading, skip)
+def open_file(
+    texts: TextRows[Any], name: str, reading: Reading, skip: int, held: Mapping[str, Any] | None
+) -> AbstractContextManager[OpenedRows]:
+    """Open a text file or a workbook without its first `skip` rows. These are passed without converting them.
+
+    `held` is a bookmark of the unchanged file, or None.
+    """
+    return _opened_file(texts, name, checked_format(name, reading, texts.note), reading, skip, held)
 
 
 @contextlib.contextmanager
-def _opened_file(texts: TextRows[Any], name: str, format: str, reading: Reading, skip: int) -> Iterator[OpenedRows]:
+def _opened_file(
+    texts: TextRows[Any], name: str, format: str, reading: Reading, skip: int = 0, held: Mapping[str, Any] | None = None
+) -> Iterator[OpenedRows]:
     for column in texts.wanted.columns_of(list(partitions_above(name)) if name != "-" else []):
         if column in texts.fields:
             texts.note(f"the folder {column}=... is ignored: only Parquet files get columns from the names of folders")
     if format in WORKBOOKS:
         yield _sheet_rows(texts, name, format, reading, skip)
-    else:
-        with contextlib.closing(open_source(name, reading.encoding)) as source:
-            if source.note:
-                texts.note(source.note)
-            if format == "jsonl":
-                with contextlib.closing(_json_rows(texts, source, skip)) as rows:
-                    yield OpenedRows(rows, source.size_bytes, source.position)
-            else:
-                yield OpenedRows(_csv_rows(texts, source, reading, skip), source.size_bytes, source.position)
+        return
+    bookmark = Bookmark(held, ascii(tuple(reading)))
+    facts = bookmark.facts
+    source = open_source(name, facts.get("encoding", reading.encoding), may_escape_quotes=facts.get("escapes"))
+    with contextlib.closing(source):
+        facts.update(encoding=source.text.encoding, escapes=source.may_escape_quotes)
+        if source.note:
+            texts.note(source.note)
+        if format == "jsonl":
+            with contextlib.closing(_json_rows(texts, source, skip, bookmark)) as rows:
+                yield OpenedRows(rows, source.size_bytes, source.position, bookmark)
+        else:
+            found = _csv_rows(texts, source, reading, skip, bookmark)
+            yield OpenedRows(found, source.size_bytes, source.position, bookmark)
 
 
 def _without_first(pieces: Pieces, skip: int) -> Pieces:
@@ -164,18 +168,18 @@ def _without_first(pieces: Pieces, skip: int) -> Pieces:
 
 
 @contextlib.contextmanager
-def _opened_frame(texts: TextRows[Any], rows: Any) -> Iterator[OpenedRows]:
+def _opened_frame(texts: TextRows[Any], rows: Any, skip: int = 0) -> Iterator[OpenedRows]:
     with open_frame(rows) as frame:
-        read = frame_rows(frame, frame_reader(texts, frame.names))
+        read = frame_rows(frame, frame_reader(texts, frame.names), skip=skip)
         texts.note_missing(texts.wanted.columns_of(frame.names))
         yield OpenedRows(read, None, lambda: 0)
 
 
 @contextlib.contextmanager
-def _opened_parquet(texts: TextRows[Any], name: str) -> Iterator[OpenedRows]:
+def _opened_parquet(texts: TextRows[Any], name: str, skip: int = 0) -> Iterator[OpenedRows]:
     file, source = source_file(Path(name), Path(name)), ParquetRows(texts, partitions_above(name), names_files=False)
     total = sum(source.check([file])[0])
-    with contextlib.closing(source.rows(file)) as rows:
+    with contextlib.closing(source.rows(file, 0, skip)) as rows:
         yield OpenedRows(rows, file.size_bytes, lambda: file.size_bytes * source.done // (total or 1))
 
 
@@ -190,26 +194,44 @@ def _given_form(reading: Reading) -> Form:
         raise InvalidArgument(str(error)) from None
 
 
-def _csv_rows(texts: TextRows[Any], source: Source, reading: Reading, skip: int) -> Iterator[Numbered | BadRow]:
-    def opened(text: Source, tell: Note) -> tuple[Head, Iterator[Piece | BadRow]]:
+def _csv_rows(
+    texts: TextRows[Any], source: Source, reading: Reading, skip: int, bookmark: Bookmark
+) -> Iterator[Numbered | BadRow]:
+    def opened(text: Source, tell: Note, line: int = 0) -> tuple[Head, Iterator[Piece | BadRow]]:
         optional = [name for name, field in texts.records.fields.items() if allows_none(field)]
-        return read_csv(text, texts.wanted, tell, reading.delimiter, reading.columns, texts.nulls, optional)
+        return read_csv(text, texts.wanted, tell, reading.delimiter, reading.columns, texts.nulls, optional, line)
 
-    source = read_dump(source, texts.note, reading.delimiter, null=reading.null, is_dump=reading.format == "dump")
+    # A file that is known to be no dump needs no second look.
+    if bookmark.facts.get("is_dump", True):
+        is_dump = bookmark.facts.get("is_dump", reading.format == "dump")
+        source = read_dump(source, texts.note, reading.delimiter, null=reading.null, is_dump=is_dump)
     if source.null is not None:
         reading = reading._replace(delimiter="\t")
         texts = TextRows(texts.records, null=source.null, form=texts.given, release=texts.release)
-    head, pieces = opened(source, texts.note)
-    pieces = texts.noting_ignored(head.columns, pieces)
+    start = bookmark.before(skip)
+    head, pieces = opened(source, texts.note, start.line)
+    bookmark.facts.update(is_dump=source.null is not None, escapes=source.may_escape_quotes)
+    pieces = texts.noting_ignored(head.columns, bookmark.following(pieces, start))
     texts.note_missing(head.columns)
-    records = _without_first(_empty_keys(texts).watched(head, pieces), skip)
+    records = _without_first(_empty_keys(texts).watched(head, pieces), skip - start.rows)
     detector = ColumnForms(texts.records, head.columns, texts.given)
     if source.again is None:
         return read_by_pieces(detector.checked(records), texts.columns(head.columns, detector.given))
-    with contextlib.closing(source.again()) as again:
-        _, ahead = opened(again, lambda _: None)
-        forms = detector.of_file(ahead, texts.note)
+    forms = _forms_of(source, detector, bookmark, lambda again: opened(again, lambda _: None)[1], texts.note)
     return read_by_pieces(records, texts.columns(head.columns, forms))
+
+
+def _forms_of(
+    source: Source, detector: ColumnForms, bookmark: Bookmark, pieces_of: Callable[[Source], Pieces], note: Note
+) -> dict[str, Form]:
+    """Return the formats of a file's columns. Unless the bookmark has them, read the file once more."""
+    assert source.again is not None
+    forms = detector.from_json(bookmark.facts.get("forms", {}))
+    if forms is None:
+        with contextlib.closing(source.again()) as again:
+            forms = detector.of_file(pieces_of(again), note)
+        bookmark.facts["forms"] = detector.to_json(forms)
+    return forms
 
 
 def _empty_keys(texts: TextRows[Any]) -> EmptyCells:
@@ -227,15 +249,18 @@ def _sheet_rows(texts: TextRows[Any], name: str, format: str, reading: Reading, 
     return OpenedRows(read_by_pieces(rest, reader), sheet.size_bytes, sheet.position)
 
 
-def _json_rows(texts: TextRows[Any], source: Source, skip: int) -> Generator[Numbered | BadRow, None, None]:
+def _json_rows(
+    texts: TextRows[Any], source: Source, skip: int, bookmark: Bookmark
+) -> Generator[Numbered | BadRow, None, None]:
     detector = ColumnForms(texts.records, texts.fields, texts.given)
+
+    def pieces_of(again: Source) -> Pieces:
+        objects = (found for found in read_objects(again.text) if not isinstance(found, BadRow))
+        return (([line], [reader.texts_in(text)]) for line, text in objects)
 
     @functools.cache
     def of_file() -> dict[str, Form]:
-        assert source.again is not None
-        with contextlib.closing(source.again()) as again:
-            objects = (found for found in read_objects(again.text) if not isinstance(found, BadRow))
-            return detector.of_file((([line], [reader.texts_in(text)]) for line, text in objects), texts.note)
+        return _forms_of(source, detector, bookmark, pieces_of, texts.note)
 
     def forms(text: str) -> dict[str, Form]:
         if source.again is not None:
@@ -251,7 +276,7 @@ def _json_rows(texts: TextRows[Any], source: Source, skip: int) -> Generator[Num
 
 
 @contextlib.contextmanager
-def _opened_iterable(rows: Iterable[Any], release: Release) -> Iterator[OpenedRows]:
+def _opened_iterable(rows: Iterable[Any], release: Release, skip: int = 0) -> Iterator[OpenedRows]:
     reader: MappingReader[Any] | None = None
 
     def converted(row: Any) -> Any:
@@ -265,7 +290,7 @@ def _opened_iterable(rows: Iterable[Any], release: Release) -> Iterator[OpenedRo
         return reader(row)
 
     try:
-        yield OpenedRows(read_each(enumerate(rows, 1), converted), None, lambda: 0)
+        yield OpenedRows(read_each(itertools.islice(enumerate(rows, 1), skip, None), converted), None, lambda: 0)
     finally:
         if reader is not None:
             reader.note_missing()

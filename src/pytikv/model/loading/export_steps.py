@@ -16,6 +16,7 @@ from pytikv.model.files.written import Written
 from pytikv.model.loading.export_folder import PartFiles, WorkFolder
 from pytikv.model.loading.export_formats import Files, TextFiles
 from pytikv.model.queries.language.query import Query
+from pytikv.model.queries.planning.plans import Plan
 from pytikv.model.rows.by_key import Rows
 from pytikv.model.storage.layout import Span
 from pytikv.model.table import Table
@@ -51,6 +52,13 @@ class FileForm(NamedTuple):
         return TextFiles(rows, self.format, csv, self.null, is_packed=self.is_packed)
 
 
+def rest_of(table: Table[Any], part: Part) -> Plan:
+    """Return the plan that reads the rows after the position of a part."""
+    whole = table.queries.planner.plan(Query())
+    (start, end), size = part.rest, whole.head_size
+    return dataclasses.replace(whole, spans=[[Span(start[:size], start[size:], end[size:])]])
+
+
 @dataclasses.dataclass
 class ExportSteps:
     """Exports the parts of a table. With `completes`, the last step of a part joins its pieces."""
@@ -65,7 +73,7 @@ class ExportSteps:
         return self.form.files(self.table.rows)
 
     async def work(self, turn: Turn) -> None:
-        """Implements `Work`."""
+        """Implements `Work`. A turn is one step, because the ledger learns of a worker's steps only after its turn."""
         assert turn.ts is not None
         files = self.folder.of_part(turn.ts, turn.part.number)
         if not self.folder.path.is_dir():
@@ -73,30 +81,28 @@ class ExportSteps:
                 f"a worker cannot see {self.folder.path}: export to a file system that all workers share"
             )
         files.folder.mkdir(exist_ok=True)
-        while not turn.is_over:
-            rows, written = await self._write_piece(turn, files)
-            is_done = written.last_key is None
-            position = written.last_key or turn.part.end
-            part = turn.part.moved(position, is_done=is_done, rows=rows, formulas=written.formulas)
-            if is_done and self.completes:
-                self._complete(part, files)
-            turn.advance(part, rows)
+        rows, written = await self._write_piece(turn, files)
+        is_done = written.last_key is None
+        position = written.last_key or turn.part.end
+        part = turn.part.moved(position, is_done=is_done, rows=rows, formulas=written.formulas)
+        if is_done and self.completes:
+            self._complete(part, files)
+        turn.advance(part, rows)
 
     async def _write_piece(self, turn: Turn, files: PartFiles) -> tuple[int, Written]:
         first, rows = turn.part.counts.get("rows", 0), 0
+        most_rows = min(PIECE_ROWS, turn.allowance or PIECE_ROWS)
 
         def goes_on(count: int) -> bool:
             nonlocal rows
             rows += count
-            return rows < PIECE_ROWS and out.tell() < _PIECE_BYTES
+            return rows < most_rows and out.tell() < _PIECE_BYTES
 
         def publish(temporary: Path, _: Path) -> None:
             if rows:
                 temporary.replace(files.piece(first, first + rows))
 
-        whole = self.table.queries.planner.plan(Query())
-        (start, end), size = turn.part.rest, whole.head_size
-        plan = dataclasses.replace(whole, spans=[[Span(start[:size], start[size:], end[size:])]])
+        plan = rest_of(self.table, turn.part)
         with replace_atomically(files.folder / "piece", publish) as out:
             written = await self._files.write(turn.db.snapshot(turn.ts, cache=False), plan, out, goes_on)
         return rows, written

@@ -11,6 +11,7 @@ from pathlib import Path
 from typing import Any
 
 from pytikv.client.txn.client import AsyncTransactionClient
+from pytikv.client.txn.for_tables.access import backend_of
 from pytikv.client.txn.for_tables.barrier import AsyncHeldBarrier, barrier_name
 from pytikv.errors import InvalidArgument, SnapshotTooOld, TikvError
 from pytikv.jobs.cutting import refine
@@ -22,22 +23,31 @@ from pytikv.model.loading import export_steps
 from pytikv.model.loading.export_folder import ExportLedger, Identity, PartFiles, WorkFolder
 from pytikv.model.loading.export_formats import TextFiles
 from pytikv.model.loading.export_report import ExportReport, OnExport, with_notes
-from pytikv.model.loading.export_steps import ExportSteps, FileForm
-from pytikv.model.regions import part_plan, table_parts
+from pytikv.model.loading.export_steps import ExportSteps, FileForm, rest_of
+from pytikv.model.loading.pace import Pace
+from pytikv.model.regions import TablePart, table_parts
 from pytikv.model.table import Table
 from pytikv.transfer.dumper import check_target, exported_file, standard_output, sync_directory
 
 
 async def export_to_stdout(
-    db: AsyncTransactionClient, table: Table[Any], form: TextFiles, ts: int | None, on_progress: OnExport | None
+    db: AsyncTransactionClient,
+    table: Table[Any],
+    form: TextFiles,
+    ts: int | None,
+    rate: float | None,
+    on_progress: OnExport | None,
 ) -> ExportReport:
     """Write the parts to standard output, one after another."""
+    pace, step_rows = Pace(backend_of(db).rt, rate), 0
 
     def goes_on(rows: int) -> bool:
+        nonlocal step_rows
         report.rows += rows
+        step_rows += rows
         if on_progress is not None:
             on_progress(report)
-        return True
+        return pace.allowance is None or step_rows < pace.allowance
 
     if ts is not None:
         await _check_timestamp(db, ts)
@@ -46,12 +56,21 @@ async def export_to_stdout(
         report = ExportReport(parts[0].ts, len(parts))
         out = standard_output(form.format)
         form.join([], out)  # only the header
-        for part in parts:
-            written = await form.write(db.snapshot(part.ts), part_plan(table, part), out, goes_on)
-            report.formulas += written.formulas
+        for part in _parts_of(parts):
+            while not part.is_done:
+                await pace.wait()
+                step_rows = 0
+                written = await form.write(db.snapshot(report.ts), rest_of(table, part), out, goes_on)
+                pace.spend(step_rows)
+                report.formulas += written.formulas
+                part = part.moved(written.last_key, is_done=written.last_key is None)
             report.done_parts += 1
     out.flush()
     return with_notes(report, table, has_old_rows=False)
+
+
+def _parts_of(found: Sequence[TablePart]) -> list[Part]:
+    return [Part(number, one.head + one.start, one.head + one.end) for number, one in enumerate(found)]
 
 
 async def _check_timestamp(db: AsyncTransactionClient, ts: int) -> None:
@@ -65,13 +84,20 @@ class FileExport:
     """One export into files, as a job. `export_folder` describes its working directory."""
 
     def __init__(
-        self, table: Table[Any], form: FileForm, target: Path, is_folder: bool, on_progress: OnExport | None
+        self,
+        table: Table[Any],
+        form: FileForm,
+        target: Path,
+        is_folder: bool,
+        rate: float | None,
+        on_progress: OnExport | None,
     ) -> None:
         self._table = table
         self._form = form
         self._files = form.files(table.rows)
         self._target = target
         self._is_folder = is_folder
+        self._rate = rate
         self._on_progress = on_progress
         # A worker may have another current directory.
         self._folder = WorkFolder((target.parent / f".{target.name}.export").absolute(), self._files.suffix)
@@ -103,8 +129,7 @@ class FileExport:
         self, db: AsyncTransactionClient, ledger: ExportLedger, ts: int | None, jobs: int, executor: Executor | None
     ) -> Job:
         async def plan() -> list[Part]:
-            found = await table_parts(db, self._table, job.record.ts)
-            return [Part(number, one.head + one.start, one.head + one.end) for number, one in enumerate(found)]
+            return _parts_of(await table_parts(db, self._table, job.record.ts))
 
         async def finer(parts: list[Part]) -> list[Part]:
             return await refine(db, self._table.rows.layout.ranges(None), parts, export_steps.PIECE_ROWS)
@@ -131,6 +156,7 @@ class FileExport:
             finish=finish,
             executor=executor,
             jobs=jobs,
+            rate=self._rate,
             reads_from=db,
             ts=ts,
             writes=False,

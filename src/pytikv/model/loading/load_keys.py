@@ -31,14 +31,17 @@ _LOOK_AHEAD: Final = 1000
 class LoadKeys(Generic[R]):
     """The keys of one load. `can_repeat`: it has a checkpoint, so it may write rows again.
 
+    `has_begun`: earlier rows of the source were loaded, so the rows have their ids.
+
     A load cannot wait while it fills a wave. So it takes ids from a stock, and ends the wave when that is empty.
     """
 
-    def __init__(self, rows: Rows[R], *, can_repeat: bool) -> None:
+    def __init__(self, rows: Rows[R], *, can_repeat: bool, has_begun: bool = False) -> None:
         self._rows = rows
         self._records = rows.records
         self._ids = rows.writer.ids
         self._can_repeat = can_repeat
+        self._has_begun = has_begun
         self._numbering = numbering_fields(rows.schema, rows.records)
         self._unset_keys = Duplicates()
         self._stock: list[int] = []
@@ -49,13 +52,19 @@ class LoadKeys(Generic[R]):
         """Whether any row needs a look."""
 
     def decided(self, source: Iterator[Numbered | BadRow], note: Callable[[str], None]) -> Iterator[Numbered | BadRow]:
-        """Yield the rows of a source. Before the first record, look far enough to decide whether the load `fills`."""
-        if self._ids is not None:
-            for row in source:
-                if self._is_record(row):
-                    yield from self._first_rows(self._ids, itertools.chain([row], source), note)
-                    break
-                yield row
+        """Return the rows of a source. Before the first record, they look ahead to decide whether the load `fills`."""
+        if self._ids is None or self._has_begun:
+            return source
+        return self._deciding(self._ids, source, note)
+
+    def _deciding(
+        self, ids: Ids[R], source: Iterator[Numbered | BadRow], note: Callable[[str], None]
+    ) -> Iterator[Numbered | BadRow]:
+        for row in source:
+            if self._is_record(row):
+                yield from self._first_rows(ids, itertools.chain([row], source), note)
+                break
+            yield row
         yield from source
 
     def _is_record(self, row: Numbered | BadRow) -> bool:

@@ -1,23 +1,24 @@
-"""The progress file of a load of many files. It is the ledger of a job, so calls with and without workers share it."""
+"""The progress file of a load. It is the ledger of a job, so calls with and without workers share it."""
 
 from __future__ import annotations
 
 import contextlib
-import dataclasses
 import hashlib
-from collections.abc import Generator, Iterator, Sequence
 from pathlib import Path
 from typing import Final
 
 from pytikv.errors import InvalidArgument
 from pytikv.jobs.ledgers import FileLedger, State
 from pytikv.jobs.parts import Label, Part, Record
-from pytikv.model.files.file_sets import FileSet, PartReader, rows_of
-from pytikv.model.files.row_source import Numbered, OpenedRows, RowStream, source_of_checkpoint
+from pytikv.model.files.file_sets import FileSet, acknowledged_rows, rows_of
+from pytikv.model.loading.kept_keys import KeyFile
 from pytikv.model.storage.jobs import label_of
 from pytikv.model.storage.place import Place
-from pytikv.transfer.checkpoint import Checkpoint
-from pytikv.transfer.csv_rows import BadRow, Note
+from pytikv.transfer.checkpoint import Checkpoint, changed_input_note
+from pytikv.transfer.csv_rows import Note
+
+MAX_STALE_LINES = 1000
+"""The file is written anew when it has this many more lines than twice the number of parts."""
 
 _START: Final = b'{"label"'
 
@@ -27,33 +28,42 @@ def digest(value: object) -> str:
     return hashlib.sha256(ascii(value).encode()).hexdigest()
 
 
-def load_label(place: Place, files: FileSet) -> Label:
-    """Return what the load of a file or a folder is called."""
-    return label_of(place, "load", f".{digest(str(files.top))[:8]}", f"{files.top} into table {place.name}")
+def load_label(place: Place, source: object) -> Label:
+    """Return what the load of a file, a folder or another source is called."""
+    return label_of(place, "load", f".{digest(str(source))[:8]}", f"{source} into table {place.name}")
 
 
-def is_ledger(path: Path) -> bool:
-    """Tell whether a progress file exists, and is not the `Checkpoint` of a single source."""
+def _is_ledger(path: Path) -> bool:
     with contextlib.suppress(OSError), path.open("rb") as file:
         return file.read(len(_START)) == _START
     return False
 
 
 class LoadLedger(FileLedger):
-    """Keeps the parts of a load. It can also continue from a `Checkpoint`, one row count for all files."""
+    """Keeps the parts of a load, and in `keys` the keys of their rows. `source` is its files, or else its name.
 
-    def __init__(self, path: Path, place: Place, files: FileSet) -> None:
-        super().__init__(path, load_label(place, files), source_of_checkpoint(files.name, place.name))
-        self._files = files
+    It also continues from the progress file of pytikv 0.3.0 and earlier, which has one row count for all parts.
+    """
+
+    def __init__(self, path: Path, place: Place, source: FileSet | str, note: Note) -> None:
+        self._top = str(source.top) if isinstance(source, FileSet) else None
+        name = source.name if isinstance(source, FileSet) else source
+        super().__init__(path, load_label(place, self._top or name), f"{name} into table {place.name!r}")
+        self.keys = KeyFile(path)
+        self._note = note
         self._found: State | None = None
+        self._written = State(Record(self.label, self.identity), [])
+        self._appended = 0
 
-    def find(self, new: list[Part], note: Note, *, keeps_last: bool = False) -> list[Part] | None:
+    def find(self, new: list[Part], *, keeps_last: bool = False, by_number: bool = False) -> list[Part] | None:
         """Return the parts with the progress of an earlier run, or None. Raises InvalidArgument.
 
-        `new` has the parts that a new load would have.
+        `new` has the parts that a new load would have. A file that has changed is loaded again, or with `by_number`,
+        continued after the same number of rows.
         """
-        parts = self._of_ledger(new, note, keeps_last) if is_ledger(self._path) else self._of_checkpoint(new, note)
+        parts = self._of_ledger(new, keeps_last, by_number) if _is_ledger(self._path) else self._of_checkpoint(new)
         if parts is not None:
+            self.keys.trim(parts)
             self._found = State(Record(self.label, self.identity), parts)
         return parts
 
@@ -61,7 +71,26 @@ class LoadLedger(FileLedger):
         """Return what `find` has found."""
         return self._found
 
-    def _of_ledger(self, new: list[Part], note: Note, keeps_last: bool) -> list[Part]:
+    def write(self, state: State) -> None:
+        """Replace the file."""
+        super().write(state)
+        self._written, self._appended = State(state.record, list(state.parts)), 0
+
+    def note(self, part: Part) -> None:
+        """See `Ledger.note`."""
+        self._written.parts[part.number] = part
+        self._appended += 1
+        if self._appended > len(self._written.parts) + MAX_STALE_LINES:
+            self.write(self._written)
+        else:
+            super().note(part)
+
+    def remove(self) -> None:
+        """Delete the file and its keys."""
+        super().remove()
+        self.keys.remove()
+
+    def _of_ledger(self, new: list[Part], keeps_last: bool, by_number: bool) -> list[Part]:
         state = self.read()
         assert state is not None
         if state.record.identity != self.identity:
@@ -69,30 +98,44 @@ class LoadLedger(FileLedger):
                 f"{self._path} belongs to an import of {state.record.identity}, not {self.identity}: "
                 "choose another file"
             )
-        held = {_extent(part): part for part in state.parts if rows_of(part)}
+        if not by_number or _stamps(state.parts) == _stamps(new):
+            return self._of_unchanged_files(state.parts, new, keeps_last)
+        rows = acknowledged_rows(state.parts)
+        if rows:
+            self._note(changed_input_note(rows, self._path))
+        return self._after(rows, new)
+
+    def _of_unchanged_files(self, old: list[Part], new: list[Part], keeps_last: bool) -> list[Part]:
+        held = {_extent(part): part for part in old if rows_of(part)}
         parts = []
         for part in new:
             earlier = held.get(_extent(part))
             if earlier is not None and earlier.notes["stamp"] != part.notes["stamp"]:
-                note(f"{part.name} has changed since the earlier run, and is loaded again")
+                self._note(f"{part.name} has changed since the earlier run, and is loaded again")
                 earlier = None
                 # The rows of later files must still replace those of this one.
                 if keeps_last:
                     held.clear()
+            if earlier is not None and earlier.number != part.number:
+                # The keys are kept by the numbers of the parts.
+                self.keys.remove()
             parts.append(part if earlier is None else earlier._replace(number=part.number))
         return parts
 
-    def _of_checkpoint(self, new: list[Part], note: Note) -> list[Part] | None:
-        checkpoint = Checkpoint(self._path, self.identity, file=str(self._files.top), note=note)
-        left = checkpoint.load()
-        if not checkpoint.exists:
-            return None
+    def _of_checkpoint(self, new: list[Part]) -> list[Part] | None:
+        checkpoint = Checkpoint(self._path, self.identity, file=self._top, note=self._note)
+        parts = self._after(checkpoint.load(), new)
+        return parts if checkpoint.exists else None
+
+    def _after(self, rows: int, new: list[Part]) -> list[Part]:
+        """Return the parts of a source whose first rows are done. Their keys are unknown."""
+        self.keys.remove()
         parts = []
         for part in new:
-            # Only a single text file can have such a checkpoint, and its size is unknown.
-            rows = min(left, part.size or left)
-            parts.append(part.moved(None, is_done=0 < rows == part.size, rows=rows))
-            left -= rows
+            # A source that is continued by number has parts of unknown size only if it has a single part.
+            own = min(rows, part.size or rows)
+            parts.append(part.moved(None, is_done=0 < own == part.size, rows=own))
+            rows -= own
         return parts
 
 
@@ -100,86 +143,5 @@ def _extent(part: Part) -> tuple[str, int, int]:
     return part.name, part.notes.get("first", 0), part.size
 
 
-@dataclasses.dataclass
-class _Stretch:
-    """The rest of a part within a stream. `start` and `end` count the rows of the stream."""
-
-    part: Part
-    start: int
-    end: int | None = None
-
-
-class PartStream:
-    """The parts of a load as one source of rows, for a load without workers. It is also the load's `Progress`.
-
-    The rows of earlier runs come first, from whichever parts they are, so that the load can skip them by their number.
-    """
-
-    def __init__(self, files: FileSet, reader: PartReader, parts: list[Part], ledger: LoadLedger | None) -> None:
-        self._reader = reader
-        self._parts = parts
-        self._ledger = ledger
-        self._stretches: list[_Stretch] = []
-        self._is_written = False
-        self._done_bytes = 0
-        self._opened: OpenedRows | None = None
-        self.exists = False
-        """Whether an earlier run has left a progress file, or `save` has written one."""
-        self.source = RowStream(files.name, self._open, locate=files.locator(parts))
-
-    @contextlib.contextmanager
-    def _open(self) -> Iterator[OpenedRows]:
-        self._stretches = []
-        self._done_bytes = sum(part.notes["bytes"] for part in self._parts if part.is_done)
-        with contextlib.closing(self._rows()) as rows:
-            yield OpenedRows(rows, sum(part.notes["bytes"] for part in self._parts), self._position)
-
-    def _position(self) -> int:
-        return self._done_bytes + (0 if self._opened is None else self._opened.position())
-
-    def _rows(self) -> Generator[Numbered | BadRow, None, None]:
-        for part in filter(rows_of, self._parts):
-            with self._reader.open(part, 0, rows_of(part)) as opened:
-                yield from opened.rows
-        count = self.load()
-        for part in self._parts:
-            if part.is_done:
-                continue
-            self._stretches.append(stretch := _Stretch(part, count))
-            with self._reader.open(part, rows_of(part)) as opened:
-                self._opened = opened
-                try:
-                    for row in opened.rows:
-                        count += 1
-                        yield row
-                finally:
-                    self._opened = None
-            stretch.end = count
-            self._done_bytes += part.notes["bytes"]
-
-    def load(self) -> int:
-        """Return the number of rows that earlier runs have acknowledged."""
-        return sum(map(rows_of, self._parts))
-
-    def save(self, acknowledged: int, *, now: bool = False) -> None:
-        """Store the position that each part has after the first `acknowledged` rows of the stream."""
-        assert self._ledger is not None
-        if not self._is_written:
-            self._ledger.write(State(Record(self._ledger.label, self._ledger.identity), self._parts))
-            self._is_written = self.exists = True
-        for part in _positions(self._stretches, acknowledged):
-            self._ledger.note(part)
-        self._stretches = [one for one in self._stretches if one.end is None or one.end > acknowledged]
-
-    def remove(self) -> None:
-        """Remove the file, because the load is complete."""
-        assert self._ledger is not None
-        self._ledger.remove()
-
-
-def _positions(stretches: Sequence[_Stretch], acknowledged: int) -> Iterator[Part]:
-    for one in stretches:
-        if one.end is not None and one.end <= acknowledged:
-            yield one.part.moved(None, is_done=True, rows=one.end - one.start)
-        elif acknowledged > one.start:
-            yield one.part.moved(None, rows=acknowledged - one.start)
+def _stamps(parts: list[Part]) -> list[object]:
+    return [part.notes["stamp"] for part in parts]

@@ -20,11 +20,13 @@ from pytikv.model.loading.load_keys import LoadKeys
 from pytikv.model.loading.load_options import Load
 from pytikv.model.loading.load_report import LoadReport, OnLoad, Refused
 from pytikv.model.loading.losses import Reset
+from pytikv.model.loading.pace import Pace
 from pytikv.model.loading.plain_rows import Collected, Given, PlainRows, value_of
 from pytikv.model.loading.presplit import borders_of, sample_of
+from pytikv.model.loading.shared_keys import SharedKeys, pack_keys
 from pytikv.model.loading.waiting_rows import Taken, WaitingRows
 from pytikv.model.storage.dispatch import recorded_in_client
-from pytikv.transfer.duplicates import Duplicates
+from pytikv.transfer.duplicates import duplicates_note
 from pytikv.transfer.readers import BadRow
 
 _MORE, _ALL, _STOP = object(), object(), object()
@@ -55,15 +57,19 @@ class _Writer(AsyncBatchWriter):
 
 
 class Progress(Protocol):
-    """Keeps the number of acknowledged rows, as `Checkpoint` does."""
+    """Keeps the number of acknowledged rows, and their keys."""
 
-    exists: bool
+    skipped: int
+    """The number of rows that were acknowledged before. The source begins after them."""
+    is_resumed: bool
+    """Whether an earlier run may have written rows beyond these."""
+    keys: SharedKeys
+    """Has the keys that later rows must not repeat, once the source is open."""
 
-    def load(self) -> int:
-        """Return the number of rows that an earlier run has acknowledged."""
-        ...
+    def begin_wave(self, passed: int, wave: Sequence[Taken]) -> None:
+        """Note the rows that are about to be written. They end after `passed` rows of the source."""
 
-    def save(self, acknowledged: int, *, now: bool = False) -> None:
+    def save(self, acknowledged: int) -> None:
         """Store the number of acknowledged rows."""
 
     def remove(self) -> None:
@@ -79,9 +85,7 @@ class Loader:
         state: Keeps the progress.
         split: The number of regions to create first.
         on_progress: Is called with the report after each wave.
-        duplicates: Gets the keys of each wave.
-        can_repeat: Whether the rows may be written again, although there is no `state`.
-        is_resumed: Whether an earlier run may have written some of the rows.
+        rate: The most rows per second.
     """
 
     def __init__(
@@ -91,23 +95,22 @@ class Loader:
         state: Progress | None = None,
         split: int = 0,
         on_progress: OnLoad | None = None,
-        *,
-        duplicates: Duplicates | None = None,
-        can_repeat: bool = False,
-        is_resumed: bool = False,
+        rate: float | None = None,
     ) -> None:
         self._db, self._table, self.report, self._note = load.db, load.table, load.report, load.note
         self._losses, self._deferred, self._ending = load.losses, load.deferred, load.ending
         self._wave_bytes, self._max_errors = load.options.max_bytes, load.options.max_errors
         self._source, self._state, self._split, self._on_progress = source, state, split, on_progress
-        self._duplicates = Duplicates() if duplicates is None else duplicates
-        self._is_resumed = is_resumed
-        """Whether an earlier run may have written rows beyond the acknowledged ones."""
+        self._seen = SharedKeys() if state is None else state.keys
+        self._duplicates = 0
+        self._is_resumed = state is not None and state.is_resumed
+        self._pace = Pace(backend_of(self._db).rt, rate)
         # The loader cuts the waves, not the writer, because it must know the line of each refused row.
         self._writer = _Writer(
             self._db, max_items=None, max_bytes=1 << 62, concurrency=load.options.concurrency, expect_new=True
         )
-        self._keys = LoadKeys(self._table.rows, can_repeat=can_repeat or state is not None)
+        self._passed = 0 if state is None else state.skipped
+        self._keys = LoadKeys(self._table.rows, can_repeat=state is not None, has_begun=self._passed > 0)
         self._waiting = WaitingRows(self._table.rows)
         self._plain = PlainRows(self._table.rows, self._prepare)
         self._began_s = backend_of(self._db).rt.now()
@@ -122,7 +125,6 @@ class Loader:
         """The latest rows of the wave, which become plain rows together."""
         self._key_bytes = 0
         """The average size of a row's keys and index entries in the last wave, or 0 if that wave had few rows."""
-        self._passed = 0
         self._has_failed = False
         self._sampled = False
         """Whether the source had rows when it was read for the split."""
@@ -151,19 +153,19 @@ class Loader:
     def _calls(self) -> Generator[Coroutine[Any, Any, object], None, None]:
         """Read the source, and yield the calls to the client. Each must have ended before the next is asked for."""
         report, more = self.report, _MORE
-        done = 0 if self._state is None else self._state.load()
-        self._is_resumed |= self._state is not None and self._state.exists
+        report.skipped = report.acknowledged = self._passed
         # An earlier run has split the regions before it wrote its first row.
-        if self._split and not done:
+        if self._split and not report.skipped:
             with self._source.open() as opened:
                 sample = sample_of(opened.rows)
             self._sampled = bool(sample)
             yield self._db.split(borders_of(self._table, sample, self._split), scatter=True)
-        with self._source.open() as opened, contextlib.closing(self._duplicates), contextlib.closing(self._waiting):
+        with contextlib.closing(self._seen), self._source.open() as opened, contextlib.closing(self._waiting):
             report.size_bytes = opened.size_bytes
             rows = self._losses.followed(opened.rows, lambda source: self._keys.decided(source, self._note))
-            report.skipped = report.acknowledged = self._passed = self._skip(rows, done)
             while more is _MORE and not self._has_failed:
+                if self._pace.is_limited:
+                    yield self._pace.wait()
                 more = self._fill(rows)
                 yield self._recorded(self._write_read(opened))
             if more is _ALL and self._waiting.count and not self._has_failed:
@@ -175,21 +177,10 @@ class Loader:
     def _recorded(self, write: Coroutine[Any, Any, None]) -> Coroutine[Any, Any, None]:
         return recorded_in_client(self._table.schema, "load", self._db, write)
 
-    def _skip(self, rows: Iterator[Numbered | BadRow], count: int) -> int:
-        """Pass the rows of an earlier run, and return their number. Later rows may repeat their keys."""
-        skipped = 0
-        for row in itertools.islice(rows, count):
-            skipped += 1
-            if not isinstance(row, BadRow):
-                # The earlier run has reported the rows that do not fit.
-                with contextlib.suppress(InvalidArgument):
-                    self._duplicates.remember(self._table.rows.writer.put_operation(row[1], None, True).place)
-        return skipped
-
     def _refuse_orphans(self) -> None:
         """Report the waiting rows that need no second attempt, and set `_has_failed` if they are too many."""
         allowed = self._max_errors - len(self.report.errors)
-        orphans = itertools.islice(self._waiting.take_orphans(self._duplicates), allowed + 1)
+        orphans = itertools.islice(self._waiting.take_orphans(self._seen), allowed + 1)
         self._end_wave({}, list(itertools.starmap(Refused, orphans)))
 
     def _calls_for_waiting(self) -> Generator[Coroutine[Any, Any, object], None, None]:
@@ -202,6 +193,9 @@ class Loader:
             with contextlib.closing(waves_of(self._waiting, self._table.rows, self._wave_bytes)) as waves:
                 for wave in waves:
                     drafts += len(wave.rows) if wave.form is Form.DRAFTS else 0
+                    if self._pace.is_limited:
+                        yield self._pace.wait()
+                        self._pace.spend(len(wave.rows))
                     yield self._recorded(self._write_waiting(wave))
                     if self._has_failed:
                         return
@@ -224,12 +218,12 @@ class Loader:
             if report.is_complete:
                 self._state.remove()
             else:
-                self._state.save(report.acknowledged, now=True)
+                self._state.save(report.acknowledged)
 
     def _conclude(self) -> LoadReport:
         report = self.report
         if report.duplicates and not self._losses.keep_last:
-            self._note(self._duplicates.note)
+            self._note(duplicates_note(report.duplicates))
         self._ending.has_new_ids = self._keys.fills
         self._ending.conclude()
         return report
@@ -240,8 +234,9 @@ class Loader:
         Return _MORE if rows may be left, _ALL at the end of the source, and _STOP if the load must end.
         """
         held, self._held = self._held, []
+        before, allowance = self._passed, self._pace.allowance
         try:
-            more = self._take_rows(itertools.chain(held, rows))
+            more = self._take_rows(itertools.islice(itertools.chain(held, rows), allowance))
         except InvalidArgument as error:
             if not self._passed:
                 raise  # the source cannot be read at all
@@ -249,6 +244,9 @@ class Loader:
         if not self._add_collected():
             # The load stops at an earlier row than the one that cannot be read.
             more, self._unreadable = _STOP, None
+        self._pace.spend(self._passed - before)
+        if more is _ALL and self._passed - before == allowance:
+            return _MORE
         if more is _ALL and self._sampled and not self._passed:
             raise InvalidArgument("split reads the rows twice, but this source can be read only once")
         return more
@@ -341,17 +339,16 @@ class Loader:
         report = self.report
         self._key_bytes = _key_bytes(self._added)
         try:
-            self._duplicates.add([row.operation.place for row in self._added], len(self._added))
-            self._losses.check_wave(self._duplicates.count)
+            self._count_duplicates()
+            self._losses.check_wave(self._duplicates)
             await self._keys.before_wave(backend_of(self._db), (key for _, key in self._latest))
         except TikvError as failure:
             self._fail(failure)
             return
-        # The file tells the next run that this one may have written rows.
-        if self._state is not None and not self._state.exists:
-            self._state.save(report.acknowledged, now=True)
+        if self._state is not None:
+            self._state.begin_wave(self._passed, self._added)
         errors = await self._flush()
-        report.done_bytes, report.duplicates = opened.position(), self._duplicates.count
+        report.done_bytes, report.duplicates = opened.position(), self._duplicates
         try:
             errors = self._let_wait(errors)
         except TikvError as failure:
@@ -362,6 +359,11 @@ class Loader:
             if not self._waiting.count:
                 report.acknowledged = self._passed
             self._tell_progress()
+
+    def _count_duplicates(self) -> None:
+        keys = pack_keys([row.operation.place for row in self._added])
+        shared = self._seen.add(0, keys)
+        self._duplicates += len(self._added) - keys.number + (0 if shared is None else shared.keys)
 
     def _let_wait(self, errors: dict[int, TikvError]) -> dict[int, TikvError]:
         """Keep the refused rows that later rows may help, and return the errors of the others."""
@@ -439,7 +441,7 @@ class Loader:
 
     def _tell_progress(self) -> None:
         if self._state is not None:
-            self._state.save(self.report.acknowledged, now=True)
+            self._state.save(self.report.acknowledged)
         if self._on_progress is not None:
             self._on_progress(self.report)
 

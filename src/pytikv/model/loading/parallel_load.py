@@ -1,16 +1,16 @@
 """The caller's side of a load with workers: it runs the job, sums up the reports of the steps, and compares their keys.
 
 The positions are in the progress file, or in the store if there is no such file. Since the user has not asked to
-resume, a job in the store is continued only if the arguments and the files are unchanged, and the written rows still
-exist.
+resume, a job in the store is continued only if the arguments and the files are unchanged, and a sample of the
+written rows still exists.
 """
 
 from __future__ import annotations
 
 import contextlib
 import dataclasses
-import itertools
 from concurrent.futures import Executor
+from typing import Any, Final, cast
 
 from pytikv.calls.outcome import settle
 from pytikv.client.txn.for_tables.access import backend_of
@@ -18,27 +18,55 @@ from pytikv.errors import InvalidArgument, TikvError
 from pytikv.jobs.crews import check_workers
 from pytikv.jobs.dispatch import Tally
 from pytikv.jobs.engine import Job
-from pytikv.jobs.ledgers import Ledger, MemoryLedger
+from pytikv.jobs.ledgers import Ledger, MemoryLedger, State
 from pytikv.jobs.parts import Part, totals
 from pytikv.jobs.stored import forget_job
 from pytikv.model.errors import shown
-from pytikv.model.files.file_sets import FileSet, PartReader, rows_of
-from pytikv.model.loading.load_ledger import LoadLedger, PartStream, digest, load_label
+from pytikv.model.files.file_sets import FileSet, PartReader, acknowledged_rows, rows_of
+from pytikv.model.loading.kept_keys import Coverage, StepKeys, stored_keys
+from pytikv.model.loading.load_ledger import LoadLedger, digest, load_label
 from pytikv.model.loading.load_options import Load
 from pytikv.model.loading.load_report import LoadReport, OnLoad
 from pytikv.model.loading.load_steps import LONGEST_STEP_S, LoadSteps, Step
+from pytikv.model.loading.part_stream import PartSource, PartStream
 from pytikv.model.loading.presplit import borders_of, sample_of
-from pytikv.model.loading.shared_keys import Shared, SharedKeys
+from pytikv.model.loading.shared_keys import Shared, SharedKeys, unpack_keys
 from pytikv.model.storage.jobs import stored_ledger
 from pytikv.model.storage.layout import given_key
 from pytikv.settings import strictness
 
 STEP_ROWS = 1_000_000
 """The most rows of a step, whose keys a worker keeps in memory."""
+_SAMPLE_KEYS: Final = 16
+"""How many rows of each earlier step must still exist."""
 
 
 class _Stop(Exception):
     """Ends the job. The report says why."""
+
+
+class _RowsDeleted(Exception):
+    """The stored job cannot be continued, because rows that it has written are gone."""
+
+
+@dataclasses.dataclass
+class _AsFound:
+    """A ledger whose job continues from the positions in `_found`, because the caller has the keys only up to these.
+
+    A worker of a killed run may store a later position meanwhile.
+    """
+
+    _ledger: Ledger
+    _found: State
+
+    def __getattr__(self, name: str) -> Any:
+        return getattr(self._ledger, name)
+
+    async def load(self) -> State:
+        return self._found
+
+    async def begin(self, state: State, found: State | None) -> State:
+        return (await self._ledger.begin(state, found))._replace(parts=state.parts)
 
 
 def refuse_order(load: Load) -> None:
@@ -66,14 +94,17 @@ class ParallelLoad:
     _executor: Executor
     _split: int
     _on_progress: OnLoad | None
+    _rate: float | None
 
     def __post_init__(self) -> None:
         self._db, self._report = self._load.db, self._load.report
-        self._label = load_label(self._load.table.schema.place, self._files)
+        self._label = load_label(self._load.table.schema.place, self._files.top)
         self._keys = SharedKeys()
         self._has_stopped = False
         self._has_shared_key = False
-        self._missing = 0
+        self._missing = set[bytes]()
+        self._bad_before = 0
+        """The rows that earlier runs have skipped. So many keys may be missing."""
         self._began_s = backend_of(self._db).rt.now()
 
     async def run(self) -> LoadReport:
@@ -82,15 +113,15 @@ class ParallelLoad:
         found = await ledger.load()
         steps = LoadSteps(self._load.table, self._files, self._load.options, found is not None, STEP_ROWS)
         earlier = self._parts if found is None else found.parts
-        job = self._job(steps, ledger)
+        job = self._job(steps, ledger if found is None else cast("Ledger", _AsFound(ledger, found)))
         self._begin_report(earlier)
         try:
             with contextlib.closing(self._keys), contextlib.suppress(_Stop):
-                await self._prepare(steps, earlier)
-                if self._missing > totals(earlier)["bad"]:
-                    return await self._start_again()
+                await self._prepare(steps, found)
                 await self._write(job)
                 self._report.is_complete = True
+        except _RowsDeleted:
+            return await self._start_again()
         except TikvError as error:
             settle(error, self._report.rows)
             raise
@@ -119,42 +150,65 @@ class ParallelLoad:
         else:
             await forget_job(self._db, self._label.name)
 
-    async def _prepare(self, steps: LoadSteps, earlier: list[Part]) -> None:
+    async def _prepare(self, steps: LoadSteps, found: State | None) -> None:
         """Run the checks before the first row. Then recall the keys of earlier runs, or split the regions."""
         try:
             self._load.losses.check_wave(0)
         except InvalidArgument as error:
             self._report.error = error
             raise _Stop from None
-        if self._report.skipped:
-            await self._recall(steps, earlier)
+        if found is not None and self._report.skipped:
+            await self._reread_keys(steps, found.parts, await self._recall_keys(found))
         elif self._split:
             await check_workers(backend_of(self._db).rt, [self._db], self._executor, steps)
-            stream = PartStream(self._files, PartReader(self._files, self._load.release), self._parts, None)
-            with stream.source.open() as opened:
+            reader = PartReader(self._files, self._load.release)
+            with PartStream(PartSource.of_files(self._files, reader, self._parts)).source.open() as opened:
                 sample = sample_of(opened.rows)
             await self._db.split(borders_of(self._load.table, sample, self._split), scatter=True)
 
-    async def _recall(self, steps: LoadSteps, earlier: list[Part]) -> None:
-        """Read the keys of the rows that earlier runs have written, because later rows may repeat them."""
+    async def _recall_keys(self, found: State) -> Coverage:
+        """Take the keys that earlier runs have kept, because later rows may repeat them."""
+        known = Coverage(found.parts)
+        if self._progress is not None:
+            for step in self._progress.keys.read():
+                self._recall(step, known)
+        else:
+            snapshot = await self._db.snapshot(cache=False)
+            async for step in stored_keys(snapshot, found.record.run):
+                self._recall(step, known)
+                sample = set(map(self._row_key, _spread(unpack_keys(step.keys.packed))))
+                self._missing |= sample - (await snapshot.batch_get(sample)).keys()
+                if len(self._missing) > self._bad_before:
+                    raise _RowsDeleted
+        if self._has_stopped:
+            raise _Stop
+        return known
 
-        checks = self._progress is None
+    def _recall(self, step: StepKeys, known: Coverage) -> None:
+        # A step that ran twice may have left keys that the step after it has too.
+        overlap = known.rows[step.part] - step.first
+        if known.admit(step) and (shared := self._keys.add(step.part, step.keys)) and shared.keys > overlap:
+            # The caller may have been killed before it compared these keys.
+            self._report_shared(step.part, shared)
+
+    async def _reread_keys(self, steps: LoadSteps, earlier: list[Part], known: Coverage) -> None:
+        """Let the workers read the written rows whose keys were not kept, as in a load of pytikv 0.3.0."""
+        parts = [_to_reread(at, part, known) for at, part in enumerate(filter(known.missing, earlier))]
 
         async def plan() -> list[Part]:
-            return [
-                Part(at, name=part.name, size=part.size, notes={**part.notes, **_recalled(part), "checks": checks})
-                for at, part in enumerate(filter(rows_of, earlier))
-            ]
+            return parts
 
-        ledger = MemoryLedger(self._label)
-        job = Job([self._db], ledger, steps.recall, plan, executor=self._executor, writes=False, on_result=self._take)
-        await job.run()
+        if parts:
+            ledger, work = MemoryLedger(self._label), steps.recall
+            await Job([self._db], ledger, work, plan, executor=self._executor, writes=False, on_result=self._take).run()
 
     def _job(self, steps: LoadSteps, ledger: Ledger) -> Job:
         async def plan() -> list[Part]:
             return self._parts
 
-        job = Job([self._db], ledger, steps.write, plan, executor=self._executor, turn_s=LONGEST_STEP_S)
+        job = Job(
+            [self._db], ledger, steps.write, plan, executor=self._executor, rate=self._rate, turn_s=LONGEST_STEP_S
+        )
         job.on_result, job.on_progress = self._take, self._tell
         return job
 
@@ -167,7 +221,8 @@ class ParallelLoad:
     def _take(self, step: Step) -> None:
         """Add a step to the report. Raises _Stop."""
         report, ending = self._report, self._load.ending
-        self._missing += step.missing
+        if self._progress is not None:
+            self._progress.keys.add(step.keys)
         if step.report is not None:
             report.rows += step.report.rows
             report.errors += step.report.errors
@@ -178,15 +233,18 @@ class ParallelLoad:
             ending.advice = step.advice or ending.advice
             self._load.losses.kept_times += step.kept_times
             self._has_stopped |= not step.report.is_complete or len(report.errors) > self._load.options.max_errors
-        if step.keys is not None and (shared := self._keys.add(step.part, step.keys)):
+        if shared := self._keys.add(step.keys.part, step.keys.keys):
             report.duplicates += 0 if step.report is None else shared.keys
-            self._report_shared(step.part, shared)
+            self._report_shared(step.keys.part, shared)
         if self._has_stopped:
             raise _Stop
 
-    def _report_shared(self, part: int, shared: Shared) -> None:
+    def _row_key(self, unsharded_key: bytes) -> bytes:
         layout = self._load.table.rows.layout
-        key = layout.key_of_row(layout.row_key(shared.key[len(layout.unsharded_key(b"")) :]))
+        return layout.row_key(unsharded_key[len(layout.unsharded_key(b"")) :])
+
+    def _report_shared(self, part: int, shared: Shared) -> None:
+        key = self._load.table.rows.layout.key_of_row(self._row_key(shared.key))
         names = " and ".join(dict.fromkeys(self._parts[number].name for number in sorted((shared.earlier, part))))
         text = (
             f"the source has several rows with the key {shown(given_key(key))}, in {names}, and any of them may be "
@@ -201,9 +259,10 @@ class ParallelLoad:
     def _begin_report(self, earlier: list[Part]) -> None:
         report, sums = self._report, totals(earlier)
         report.size_bytes = sum(part.notes["bytes"] for part in earlier)
-        report.skipped, report.acknowledged = sums["rows"], _acknowledged(earlier)
+        report.skipped, report.acknowledged = sums["rows"], acknowledged_rows(earlier)
         if report.skipped and self._progress is None:
             self._load.note(f"this run continues the unfinished job {self._label.name!r}, and skips its rows")
+        self._bad_before = sums["bad"]
         if sums["bad"]:
             self._load.note(f"bad rows that earlier runs have skipped: {sums['bad']:,}")
 
@@ -211,7 +270,7 @@ class ParallelLoad:
         report = self._report
         report.seconds = backend_of(self._db).rt.now() - self._began_s
         if tally.parts:
-            report.acknowledged = _acknowledged(tally.parts)
+            report.acknowledged = acknowledged_rows(tally.parts)
             report.done_bytes = sum(_bytes_read(part) for part in tally.parts)
 
     def _tell(self, tally: Tally) -> None:
@@ -231,14 +290,14 @@ class ParallelLoad:
         return report
 
 
-def _recalled(part: Part) -> dict[str, int]:
-    return {"number": part.number, "acknowledged": rows_of(part)}
+def _to_reread(number: int, part: Part, known: Coverage) -> Part:
+    notes = {**part.notes, "number": part.number, "acknowledged": rows_of(part)}
+    return Part(number, name=part.name, size=part.size, counts={"rows": known.rows[part.number]}, notes=notes)
 
 
-def _acknowledged(parts: list[Part]) -> int:
-    """Return the number of rows from the start of the source that need not be read again."""
-    finished = list(itertools.takewhile(lambda part: part.is_done, parts))
-    return sum(map(rows_of, parts[: len(finished) + 1]))
+def _spread(keys: list[bytes]) -> list[bytes]:
+    """Return some keys at even distances, with the first and the last."""
+    return keys[:: len(keys) // _SAMPLE_KEYS + 1] + keys[-1:]
 
 
 def _bytes_read(part: Part) -> int:

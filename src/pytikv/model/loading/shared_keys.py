@@ -1,4 +1,4 @@
-"""Find the keys that several steps of a parallel load have read.
+"""Find the keys that several steps of a load have read. Without workers, a step is a wave.
 
 Files are often sorted, and their ranges of keys do not overlap. So the keys of a step stay packed, in a temporary file,
 until the range of another step overlaps theirs. Only then does each key cost a look-up.
@@ -7,35 +7,58 @@ until the range of another step overlaps theirs. Only then does each key cost a 
 from __future__ import annotations
 
 import bisect
-import marshal
+import io
 import operator
+import struct
+import zlib
 from collections.abc import Iterable
-from typing import NamedTuple
+from typing import Final, NamedTuple
 
 from pytikv.transfer.large import LargeList, LargeMap
 
+_COUNT: Final = struct.Struct(">I")
+
 
 class PackedKeys(NamedTuple):
-    """The distinct keys of a step, with the lowest and the highest of them."""
+    """The distinct keys of a step, with their number, and the lowest and the highest of them.
 
-    low: bytes
-    high: bytes
-    packed: bytes
+    `packed` is compressed with zlib. It has the number of keys, the length of each, and then the keys.
+    """
+
+    number: int = 0
+    low: bytes = b""
+    high: bytes = b""
+    packed: bytes = b""
 
 
-def pack_keys(keys: Iterable[bytes]) -> PackedKeys | None:
-    """Return the keys of a step in the form that its worker sends, or None if there are none."""
-    distinct = list(dict.fromkeys(keys))
+def pack_keys(keys: Iterable[bytes]) -> PackedKeys:
+    """Return the keys of a step in the form in which they are sent and kept."""
+    distinct = dict.fromkeys(keys)
     if not distinct:
-        return None
-    return PackedKeys(min(distinct), max(distinct), marshal.dumps(distinct))
+        return PackedKeys()
+    lengths = struct.pack(f">I{len(distinct)}I", len(distinct), *map(len, distinct))
+    return PackedKeys(len(distinct), min(distinct), max(distinct), zlib.compress(lengths + b"".join(distinct), 1))
+
+
+def unpack_keys(packed: bytes) -> list[bytes]:
+    """Return the keys in `PackedKeys.packed`."""
+    if not packed:
+        return []
+    data = io.BytesIO(zlib.decompress(packed))
+    (count,) = _COUNT.unpack(data.read(_COUNT.size))
+    lengths = struct.unpack(f">{count}I", data.read(count * _COUNT.size))
+    return list(map(data.read, lengths))
 
 
 class _Range(NamedTuple):
     low: bytes
     high: bytes
-    step: int | None
-    """The index of the range's packed keys in `SharedKeys._steps`, or None if they were unpacked into `_parts`."""
+    steps: range
+    """The indexes of the range's packed keys in `SharedKeys._steps`. Empty if they were unpacked into `_parts`."""
+
+
+_LOW: Final = operator.attrgetter("low")
+_HIGH: Final = operator.attrgetter("high")
 
 
 class Shared(NamedTuple):
@@ -55,22 +78,26 @@ class SharedKeys:
         self._steps: LargeList[tuple[int, bytes]] = LargeList()
         self._parts = LargeMap()
         """The number of the part that had a key."""
+        self._last_part = -1
+
+    def __contains__(self, key: object) -> bool:
+        if not isinstance(key, bytes):
+            return False
+        self._unpack(self._overlapped(key, key))
+        return self._parts.get(key) is not None
 
     def add(self, part: int, keys: PackedKeys) -> Shared | None:
         """Add the keys of a step. Return how many of them earlier steps had, with an example, or None if none."""
-        first = bisect.bisect_left(self._ranges, keys.low, key=operator.attrgetter("high"))
-        end = bisect.bisect_right(self._ranges, keys.high, key=operator.attrgetter("low"))
-        overlapped = self._ranges[first:end]
-        if not overlapped:
-            self._ranges.insert(first, _Range(keys.low, keys.high, len(self._steps)))
-            self._steps.append((part, keys.packed))
+        if not keys.number:
+            return None
+        at = self._overlapped(keys.low, keys.high)
+        if not at:
+            self._add_packed(at.start, part, keys)
             return None
 
-        for one in overlapped:
-            if one.step is not None:
-                self._parts.update(_unpacked(*self._steps[one.step]))
-        low, high = min(keys.low, overlapped[0].low), max(keys.high, overlapped[-1].high)
-        self._ranges[first:end] = [_Range(low, high, None)]
+        self._unpack(at)
+        low, high = min(keys.low, self._ranges[at[0]].low), max(keys.high, self._ranges[at[-1]].high)
+        self._ranges[at.start : at.stop] = [_Range(low, high, range(0))]
 
         new, shared = _unpacked(part, keys.packed), None
         if known := self._parts.known(new):
@@ -78,11 +105,37 @@ class SharedKeys:
         self._parts.update(new)
         return shared
 
+    def _overlapped(self, low: bytes, high: bytes) -> range:
+        """Return the indexes of the ranges that overlap some keys."""
+        return range(
+            bisect.bisect_left(self._ranges, low, key=_HIGH), bisect.bisect_right(self._ranges, high, key=_LOW)
+        )
+
+    def _add_packed(self, at: int, part: int, keys: PackedKeys) -> None:
+        step = len(self._steps)
+        self._steps.append((part, keys.packed))
+        # A sorted part extends one range, so that the ranges do not grow with the rows.
+        for beside in range(max(at - 1, 0), min(at + 1, len(self._ranges))):
+            one = self._ranges[beside]
+            if part == self._last_part and step - 1 in one.steps:
+                steps = range(one.steps.start, step + 1)
+                self._ranges[beside] = _Range(min(one.low, keys.low), max(one.high, keys.high), steps)
+                return
+        self._ranges.insert(at, _Range(keys.low, keys.high, range(step, step + 1)))
+        self._last_part = part
+
+    def _unpack(self, indexes: range) -> None:
+        for at in indexes:
+            for step in self._ranges[at].steps:
+                self._parts.update(_unpacked(*self._steps[step]))
+            self._ranges[at] = self._ranges[at]._replace(steps=range(0))
+
     def close(self) -> None:
         """Forget the keys, and delete the temporary files."""
+        self._ranges.clear()
         self._steps.close()
         self._parts.close()
 
 
 def _unpacked(part: int, packed: bytes) -> dict[bytes, bytes]:
-    return dict.fromkeys(marshal.loads(packed), part.to_bytes(4))
+    return dict.fromkeys(unpack_keys(packed), part.to_bytes(4))

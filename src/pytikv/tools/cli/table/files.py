@@ -30,6 +30,7 @@ _SILENT = logging.NullHandler()
 _SplitOption = Annotated[
     int, typer.Option(metavar="REGIONS", min=0, max=1024, help="Number of regions to create before loading.")
 ]
+_RateOption = Annotated[float | None, typer.Option(metavar="ROWS", min=1, help="Limit for rows per second.")]
 _SourceArgument = Annotated[
     str,
     typer.Argument(
@@ -102,6 +103,7 @@ def load(
     max_errors: Annotated[int, typer.Option(min=0, help="Number of bad rows to report and skip.")] = 0,
     split: _SplitOption = 0,
     jobs: Annotated[int, typer.Option(min=1, max=1024, help="Number of transactions at once.")] = 8,
+    rate: _RateOption = None,
     losses: LossFlags = LossFlags(),
     workers: WorkerFlags = WorkerFlags(),
     flags: TableFlags = TableFlags(),
@@ -134,8 +136,8 @@ def load(
         def tell(report: LoadReport) -> None:
             nonlocal written
             written = report.acknowledged
-            detail = f"{report.rows + report.skipped:,} rows"
-            update(total=report.size_bytes, completed=report.done_bytes, detail=detail)
+            rows = report.rows + report.skipped
+            update(total=report.size_bytes, completed=report.done_bytes, detail=f"{rows:,} rows")
 
         try:
             report = load_rows(
@@ -154,14 +156,19 @@ def load(
                 on_progress=tell,
                 **losses.arguments(),
                 executor=executor,
+                rate=rate,
             )
         except IncompleteWrite as error:
             report = error.result
         except KeyboardInterrupt:
-            how = "run the same command again to resume" if is_resumable else _NOT_RESUMABLE
-            output.note(f"interrupted: rows up to {written:,} are safely written; {how}")
+            _note_interruption(written, is_resumable)
             raise typer.Exit(INTERRUPTED) from None
     _finish(report, resumable=is_resumable, as_json=flags.as_json)
+
+
+def _note_interruption(written: int, is_resumable: bool) -> None:
+    how = "run the same command again to resume" if is_resumable else _NOT_RESUMABLE
+    output.note(f"interrupted: rows up to {written:,} are safely written; {how}")
 
 
 def _executor(workers: WorkerFlags, flags: TableFlags) -> AbstractContextManager[Executor | None]:
@@ -218,6 +225,7 @@ def export(
     ] = None,
     at: Annotated[int | None, typer.Option(metavar="TIMESTAMP", help="Timestamp of the data. Default: now.")] = None,
     jobs: Annotated[int, typer.Option(min=1, max=64, help="Number of parts to read at once.")] = 4,
+    rate: _RateOption = None,
     workers: WorkerFlags = WorkerFlags(),
     flags: ReadFlags = ReadFlags(),
 ) -> None:
@@ -249,6 +257,7 @@ def export(
             ts=at,
             concurrency=jobs,
             executor=executor,
+            rate=rate,
             on_progress=lambda now: update(total=now.parts, completed=now.done_parts, detail=f"{now.rows:,} rows"),
         )
     for note in report.notes:

@@ -1,0 +1,27 @@
+"""The rate limit of a load or an export that takes its steps itself, one after the other."""
+
+from __future__ import annotations
+
+from pytikv.jobs.dispatch import Budget
+from pytikv.rt.interface import Runtime
+
+
+class Pace:
+    """Call `wait` before each step, and `spend` after it. `rate` is in rows per second, and None is no limit."""
+
+    def __init__(self, rt: Runtime, rate: float | None) -> None:
+        self._rt = rt
+        self._budget = Budget(rate, rt.now())
+        self.is_limited = rate is not None
+        self.allowance: int | None = None
+        """The rows that the present step should take, or None."""
+
+    async def wait(self) -> None:
+        """Wait until the next step may begin."""
+        if (seconds := self._budget.free_at - self._rt.now()) > 0:
+            await self._rt.sleep(seconds)
+        self.allowance = self._budget.grant(self._rt.now())
+
+    def spend(self, rows: int) -> None:
+        """Count the rows that the step has taken."""
+        self._budget.settle(self.allowance, rows)

@@ -1,0 +1,194 @@
+"""The parts of a load without workers as one source of rows, with their positions in the progress file."""
+
+from __future__ import annotations
+
+import bisect
+import contextlib
+import dataclasses
+import itertools
+import operator
+from collections.abc import Callable, Generator, Iterator, Sequence
+from contextlib import AbstractContextManager
+from typing import Any, Final, NamedTuple, cast
+
+from pytikv.jobs.ledgers import State
+from pytikv.jobs.parts import Part, Record
+from pytikv.model.files.file_sets import FileSet, PartReader, advanced, rows_of
+from pytikv.model.files.row_source import Numbered, OpenedRows, RowStream
+from pytikv.model.loading.kept_keys import Coverage, StepKeys, keys_of
+from pytikv.model.loading.load_ledger import LoadLedger
+from pytikv.model.loading.shared_keys import SharedKeys, pack_keys
+from pytikv.model.loading.waiting_rows import Taken
+from pytikv.model.rows.by_key import Rows
+from pytikv.transfer.csv_rows import BadRow
+
+_RECALLED_ROWS: Final = 1024
+_LINE: Final = operator.attrgetter("line")
+
+
+class PartSource(NamedTuple):
+    """The parts of a source. `open` gets a part and the number of its rows to skip."""
+
+    name: str
+    parts: list[Part]
+    open: Callable[[Part, int], AbstractContextManager[OpenedRows]]
+    size_bytes: int | None = None
+    locate: Callable[[BadRow], BadRow] | None = None
+
+    @staticmethod
+    def of_files(files: FileSet, reader: PartReader, parts: list[Part]) -> PartSource:
+        """Return the source for some files."""
+        size_bytes = sum(part.notes["bytes"] for part in parts)
+        return PartSource(files.name, parts, reader.open, size_bytes, files.locator(parts))
+
+    @staticmethod
+    def of_stream(rows: RowStream) -> PartSource:
+        """Return the source for an iterable, a frame or a pipe. It has one part."""
+        part = Part(0, name=rows.name, notes={"bytes": 0, "stamp": None})
+        return PartSource(rows.name, [part], lambda _, skip: rows.open(skip))
+
+
+@dataclasses.dataclass
+class _Stretch:
+    """The rest of a part within a stream. `start` and `end` count the rows of the stream."""
+
+    part: Part
+    opened: OpenedRows
+    start: int
+    end: int | None = None
+    last_line: int = 0
+
+    def within(self, rows: int) -> int:
+        """Return how many of the first `rows` rows of the stream are in this stretch."""
+        return max(min(rows, rows if self.end is None else self.end) - self.start, 0)
+
+    def is_within(self, rows: int) -> bool:
+        """Tell whether the stretch has ended within the first `rows` rows of the stream."""
+        return self.end is not None and self.end <= rows
+
+
+class PartStream:
+    """The rows that the parts have left, as `source`.
+
+    The rows of earlier runs are counted first, from whichever parts they are. `skipped` is their number.
+    """
+
+    def __init__(self, parts: PartSource) -> None:
+        self._parts = parts.parts
+        self._open_part = parts.open
+        self._size_bytes = parts.size_bytes
+        self._stretches: list[_Stretch] = []
+        self._done_bytes = 0
+        self._opened: OpenedRows | None = None
+        self.skipped = sum(map(rows_of, self._parts))
+        self.source = RowStream(parts.name, self._open, parts.locate)
+
+    @contextlib.contextmanager
+    def _open(self) -> Iterator[OpenedRows]:
+        self._stretches = []
+        self._done_bytes = sum(part.notes["bytes"] for part in self._parts if part.is_done)
+        with contextlib.closing(self._rows()) as rows:
+            # Open the first part now, so that a source that cannot be read at all raises its error.
+            next(rows, None)
+            yield OpenedRows(cast("Iterator[Numbered | BadRow]", rows), self._size_bytes, self._position)
+
+    def _position(self) -> int:
+        return self._done_bytes + (0 if self._opened is None else self._opened.position())
+
+    def _opened_parts(self) -> Generator[tuple[Part, OpenedRows], None, None]:
+        """Yield the unfinished parts, each opened at its position."""
+        for part in self._parts:
+            if not part.is_done:
+                with self._open_part(part, rows_of(part)) as opened:
+                    yield part, opened
+
+    def _rows(self) -> Generator[Numbered | BadRow | None, None, None]:
+        """Yield None when the first part is open, and then all rows."""
+        count = self.skipped
+        with contextlib.closing(self._opened_parts()) as parts:
+            for at, (part, opened) in enumerate(parts):
+                self._stretches.append(stretch := _Stretch(part, opened, count))
+                self._opened, row = opened, None
+                try:
+                    if not at:
+                        yield None
+                    for row in opened.rows:
+                        count += 1
+                        yield row
+                finally:
+                    self._opened = None
+                stretch.end, stretch.last_line = count, 0 if row is None else row[0]
+                self._done_bytes += part.notes["bytes"]
+
+
+class KeptStream(PartStream):
+    """A `PartStream` with a progress file. It is the load's `Progress`. `earlier` is what the ledger has found."""
+
+    def __init__(self, parts: PartSource, ledger: LoadLedger, earlier: list[Part] | None, rows: Rows[Any]) -> None:
+        super().__init__(parts if earlier is None else parts._replace(parts=earlier))
+        self.is_resumed = earlier is not None
+        self.keys = SharedKeys()
+        self._ledger = ledger
+        self._table_rows = rows
+        self._is_written = False
+        self._noted = self.skipped
+        """The number of rows of the stream whose keys are in the ledger."""
+
+    def _opened_parts(self) -> Generator[tuple[Part, OpenedRows], None, None]:
+        known = Coverage(self._parts)
+        for step in filter(known.admit, self._ledger.keys.read()):
+            self.keys.add(step.part, step.keys)
+        first = next((part for part in self._parts if not part.is_done), None)
+        for part in self._parts:
+            if part is not first and known.missing(part):
+                with self._open_part(part, known.rows[part.number]) as opened:
+                    self._recall(part, opened, known)
+        for part in self._parts:
+            if not part.is_done:
+                # The first part may be a stream, which can be opened only once.
+                with self._open_part(part, known.rows[part.number] if part is first else rows_of(part)) as opened:
+                    if part is first:
+                        self._recall(part, opened, known)
+                    yield part, opened
+
+    def _recall(self, part: Part, opened: OpenedRows, known: Coverage) -> None:
+        """Read the written rows of a part whose keys the ledger lacks."""
+        while count := min(known.missing(part), _RECALLED_ROWS):
+            source = itertools.islice(opened.rows, count)
+            step = keys_of(self._table_rows, part.number, known.rows[part.number], source)
+            if not known.admit(step):
+                return  # the source has become shorter
+            self.keys.add(part.number, step.keys)
+            self._ledger.keys.add(step)
+
+    def begin_wave(self, passed: int, wave: Sequence[Taken]) -> None:
+        """See `Progress.begin_wave`."""
+        # The file tells the next run that this one may have written rows.
+        self._write_once()
+        at = 0
+        for one in self._stretches:
+            first, end = one.within(self._noted), one.within(passed)
+            if first < end:
+                stop = bisect.bisect_right(wave, one.last_line, key=_LINE) if one.is_within(passed) else len(wave)
+                keys, done = pack_keys([row.operation.place for row in wave[at:stop]]), rows_of(one.part)
+                self._ledger.keys.add(StepKeys(one.part.number, done + first, done + end, keys))
+                at = stop
+        self._noted = passed
+
+    def save(self, acknowledged: int) -> None:
+        """Store the position that each part has after the first `acknowledged` rows of the stream."""
+        self._write_once()
+        for one in self._stretches:
+            rows, is_done = one.within(acknowledged), one.is_within(acknowledged)
+            if rows or is_done:
+                self._ledger.note(advanced(one.part, one.opened, rows, is_done=is_done))
+        self._stretches = [one for one in self._stretches if not one.is_within(acknowledged)]
+
+    def _write_once(self) -> None:
+        if not self._is_written:
+            self._ledger.write(State(Record(self._ledger.label, self._ledger.identity), self._parts))
+            self._is_written = True
+
+    def remove(self) -> None:
+        """See `Progress.remove`."""
+        self._ledger.remove()

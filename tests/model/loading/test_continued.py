@@ -1,0 +1,246 @@
+"""A continued load or export does only the work that is left, and still finds the keys of its earlier rows."""
+
+import contextlib
+import dataclasses
+import gzip
+import itertools
+import time
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+from pytikv.client.txn.reads.restores import RESERVED_PREFIX
+from pytikv.errors import IncompleteWrite, InvalidArgument
+from pytikv.jobs.stored import cancel_job, limit_job
+from pytikv.model import Sequence, Table
+from pytikv.model.bulk import load
+from pytikv.model.export import export
+from pytikv.model.files import bookmarks, file_sets, row_source
+from pytikv.model.files.column_forms import ColumnForms
+from pytikv.model.loading import export_steps, kept_keys, load_ledger, parallel_load
+from pytikv.model.loading.load_options import release_of
+from pytikv.transfer import csv_rows, opening
+from tests.jobs.counting import call, stored_jobs
+from tests.model.loading.test_workers import FORMATS, ITEMS, OneByOne, Stop, exported, save, stop_at, stored
+from tests.model.loading.worked_items import Item, items
+from tests.support.cases import each_pair
+
+WAYS = ["caller", "workers", "workers and store"]
+
+
+@pytest.fixture(autouse=True)
+def small_steps(monkeypatch):
+    monkeypatch.setattr(file_sets, "PART_ROWS", 15)
+    monkeypatch.setattr(parallel_load, "STEP_ROWS", 7)
+    monkeypatch.setattr(kept_keys, "CHUNK_BYTES", 50)
+    monkeypatch.setattr(load_ledger, "MAX_STALE_LINES", 3)
+    monkeypatch.setattr(bookmarks, "_ROWS_BETWEEN_MARKS", 2)
+    monkeypatch.setattr(csv_rows, "_PIECE_LINES", 3)
+
+
+@pytest.fixture
+def strict(new_place):
+    with new_place().connect(strict=True) as db:
+        yield db
+
+
+@pytest.fixture
+def made(monkeypatch):
+    """The ids of the records that are created."""
+    ids = []
+    monkeypatch.setattr("tests.model.loading.worked_items.created", ids)
+    return ids
+
+
+@contextlib.contextmanager
+def options_for(way, tmp_path):
+    with OneByOne() as pool:
+        checkpoint = None if way == "workers and store" else tmp_path / "state"
+        yield {"executor": None if way == "caller" else pool, "checkpoint": checkpoint, "max_bytes": 400}
+
+
+def interrupt(db, source, rows, **options):
+    with pytest.raises(Stop):
+        load(db, items, source, on_progress=stop_at(rows), **options)
+    return {item.id for item in stored(db)}
+
+
+@each_pair(
+    pytest.mark.parametrize("way", WAYS),
+    pytest.mark.parametrize("format", FORMATS),
+    pytest.mark.parametrize("is_file", [False, True]),
+)
+def test_a_continued_load_converts_no_earlier_row(strict, tmp_path, made, way, format, is_file):
+    source = save(tmp_path / "in", format, ITEMS) / f"0.{format}" if is_file else save(tmp_path / "in", format)
+    with options_for(way, tmp_path) as options:
+        earlier = interrupt(strict, source, 30, **options) and interrupt(strict, source, 20, **options)
+        made.clear()
+        report = load(strict, items, source, **options)
+    assert (report.skipped, set(made), stored(strict)) == (len(earlier), set(range(90)) - earlier, ITEMS)
+    assert [path.name for path in tmp_path.iterdir()] == ["in"]
+    assert list(strict.snapshot().scan_prefix(RESERVED_PREFIX + b"running/")) == []
+
+
+def test_a_continued_load_converts_no_earlier_mapping(strict, tmp_path, made):
+    rows, options = list(map(dataclasses.asdict, ITEMS)), {"checkpoint": tmp_path / "state", "max_bytes": 400}
+    earlier = interrupt(strict, iter(rows), 70, **options)
+    made.clear()
+    load(strict, items, iter(rows), **options)
+    assert (set(made), stored(strict)) == (set(range(90)) - earlier, ITEMS)
+
+
+@each_pair(
+    pytest.mark.parametrize("way", WAYS),
+    pytest.mark.parametrize("repeated", [0, 31, 59]),
+    pytest.mark.parametrize("damage", ["none", "lost", "cut", "changed"]),
+)
+def test_a_continued_load_finds_a_key_of_any_earlier_row(strict, tmp_path, way, repeated, damage):
+    rest = [Item(number, f"n{number}") for number in range(60, 130)]
+    source = save(tmp_path / "in", "csv", ITEMS[:30], ITEMS[59:29:-1], [*rest, Item(repeated, "other")])
+    with options_for(way, tmp_path) as options:
+        interrupt(strict, source, 90, **options)
+        for keys in tmp_path.glob(".state.keys"):
+            data = keys.read_bytes()
+            keys.write_bytes({"none": data, "lost": b"", "cut": data[:200], "changed": data[:99] + data[100:]}[damage])
+        with pytest.raises(IncompleteWrite, match=r"several rows with (one|the) key"):
+            load(strict, items, source, **options)
+
+
+@pytest.mark.parametrize("way", WAYS[:2])
+def test_the_rows_of_a_failed_wave_are_no_repeats_of_themselves(strict, tmp_path, way):
+    source = save(tmp_path / "in", "jsonl", [*ITEMS[:12], Item(99, "n3"), *ITEMS[12:]])
+    with options_for(way, tmp_path) as options:
+        with pytest.raises(IncompleteWrite):
+            load(strict, items, source, **options)
+        report = load(strict, items, source, max_errors=1, **options)
+    assert (report.is_complete, report.duplicates, stored(strict)) == (True, 0, ITEMS)
+
+
+def test_a_cancelled_load_leaves_no_keys_in_the_store(db, tmp_path):
+    with OneByOne() as pool:
+        interrupt(db, save(tmp_path, "csv"), 20, executor=pool)
+    call(db, cancel_job, stored_jobs(db)[0].label.name)
+    assert len(list(db.snapshot().scan_prefix(RESERVED_PREFIX + b"running/"))) == 1
+
+
+@dataclasses.dataclass
+class Line:
+    id: int = 0
+    price: float = 0.0
+
+
+def test_a_continued_load_takes_the_default_id_in_its_first_row_for_an_id(db, tmp_path):
+    lines = Table("continued_line", Line, key="id", ids=Sequence("continued_line"))
+    rows, options = [Line(5), Line(0)], {"checkpoint": tmp_path / "state", "max_bytes": 1}
+    with pytest.raises(Stop):
+        load(db, lines, rows, on_progress=stop_at(1), **options)
+    assert (load(db, lines, rows, **options).rows, lines.get(db, 0)) == (1, Line(0))
+
+
+def test_a_continued_load_neither_detects_formats_again_nor_parses_earlier_lines(db, tmp_path, monkeypatch):
+    lines, path = Table("continued_line", Line, key="id"), tmp_path / "lines.csv"
+    # Only the first row shows that the comma is the decimal mark.
+    path.write_text("id;price\n0;1,5\n" + "".join(f"{number};1,250\n" for number in range(1, 90)))
+    with pytest.raises(Stop):
+        load(db, lines, path, checkpoint=tmp_path / "state", max_bytes=400, on_progress=stop_at(70))
+    parsed, split = [], csv_rows._Reader._split
+    monkeypatch.setattr(csv_rows._Reader, "_split", lambda self, some: parsed.extend(some) or split(self, some))
+    monkeypatch.delattr(ColumnForms, "of_file")
+    monkeypatch.delattr(opening, "_look_through")
+    report = load(db, lines, path, checkpoint=tmp_path / "state")
+    assert (len(parsed) < report.rows + 3 < 25, lines.get(db, 89)) == (True, Line(89, 1.25))
+
+
+LINES = [
+    "1,a\n",
+    '2,"b\nc"\n',
+    "\n",
+    "x,y\n",
+    '3,"open\n',
+    "4,é\r\n",
+    '5,"a\\"b"\n',
+    '6,"a\\""b"\n',
+    "7,a,b\n",
+    "8,\\N\n",
+]
+
+
+@given(st.lists(st.sampled_from(LINES), max_size=16), st.sampled_from([",", "\t"]), st.booleans())
+def test_a_reader_with_a_bookmark_gives_the_rows_of_one_without(tmp_path_factory, lines, delimiter, is_packed):
+    data = "".join(["id,name\n", *lines]).replace(",", delimiter).encode("cp1252")
+    path = tmp_path_factory.getbasetemp() / ("marked.csv.gz" if is_packed else "marked.csv")
+    path.write_bytes(gzip.compress(data) if is_packed else data)
+    reading = row_source.Reading(delimiter=delimiter)
+    texts = row_source.file_texts(release_of(items, lambda _: None), reading)
+    with row_source.open_file(texts, str(path), reading, 0, None) as opened:
+        rows, held = list(opened.rows), None
+    for skip in range(len(rows) + 1):
+        with row_source.open_file(texts, str(path), reading, skip, held) as opened:
+            assert list(opened.rows) == rows[skip:]
+            held = opened.bookmark.at(skip + 1)
+
+
+def test_a_continued_export_reads_only_the_rows_that_are_left(db, tmp_path, made, monkeypatch):
+    monkeypatch.setattr(export_steps, "PIECE_ROWS", 10)
+    load(db, items, ITEMS)
+    seen = []
+
+    def stop(report):
+        seen.append(report.rows)
+        stop_at(1)(report)
+
+    with pytest.raises(Stop):
+        export(db, items, tmp_path, format="jsonl", on_progress=stop)
+    made.clear()
+    report = export(db, items, tmp_path, format="jsonl")
+    assert (min(made), exported(report.files)) == (seen[-1], ITEMS)
+
+
+# --- rate -------------------------------------------------------------------------------------------------------------
+
+
+@pytest.mark.parametrize("way", ["records", "files", "workers", "export", "export with workers", "standard output"])
+def test_a_rate_limits_the_whole_job(db, tmp_path, monkeypatch, capfd, way):
+    monkeypatch.setattr(parallel_load, "STEP_ROWS", 1000)
+    rows, seen = [Item(number, f"n{number}") for number in range(300)], []
+    source = rows if way == "records" else save(tmp_path / "in", "jsonl", rows[:100], rows[100:200], rows[200:])
+    options = {"rate": 480, "on_progress": lambda report: seen.append((report.rows, time.monotonic()))}
+    with OneByOne() as pool:
+        options["executor"] = pool if "workers" in way else None
+        if way in ("records", "files", "workers"):
+            began = time.monotonic()
+            load(db, items, source, **options)
+        else:
+            load(db, items, source)
+            began = time.monotonic()
+            export(db, items, "-" if way == "standard output" else tmp_path / "out.csv", format="csv", **options)
+    counts = [0, *(count for count, _ in seen)]
+    largest = max(end - first for first, end in itertools.pairwise(counts))
+    assert (counts[-1], largest <= 100) == (300, True)
+    # Only the latest step of a part is not yet paid for.
+    assert all(count - 100 <= 480 * (at - began) for count, at in seen)
+    if way == "standard output":
+        assert capfd.readouterr().out.split()[1:] == [f"{one.id},{one.name}" for one in rows]
+
+
+def test_the_rate_of_a_listed_load_can_be_lifted(db, tmp_path, monkeypatch):
+    monkeypatch.setattr("pytikv.jobs.dispatch.POLL_EVERY_S", 0.01)
+    rates = []
+
+    def lift(_):
+        for job in other.submit(stored_jobs, db).result():
+            rates.append(job.rate)
+            other.submit(call, db, limit_job, job.label.name, None).result()
+
+    with OneByOne() as pool, OneByOne() as other:
+        load(db, items, save(tmp_path, "csv"), executor=pool, rate=1, on_progress=lift)
+    assert (rates[0], len(rates) < 30, stored(db)) == (1, True, ITEMS)
+
+
+def test_a_bad_rate_is_refused(db, tmp_path):
+    with pytest.raises(InvalidArgument, match="at least 1 row per second"):
+        load(db, items, ITEMS, rate=0)
+    with pytest.raises(InvalidArgument, match="at least 1 row per second"):
+        export(db, items, tmp_path / "out.csv", rate=-1)
+    assert (stored(db), list(tmp_path.iterdir())) == ([], [])
