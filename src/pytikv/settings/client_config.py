@@ -80,11 +80,10 @@ class ClientConfig(_RemembersGiven):
     """
 
     api_version: int | None = field(default=None, metadata=kinds.kind(kinds.version))
-    """API version of the data, 1 or 2.
-
-    By default, clients take the version from the stores. If no store responds while they connect, they assume 1, and
-    check that before their first request.
-    A new embedded store gets 2. Stores in v1ttl mode have version 1. A mismatch is a ConfigError."""
+    """API version of the data, 1 or 2. By default, clients take the version from the stores. If no store responds while
+    they connect, they assume version 1, and check this assumption before their first request. A new embedded store gets
+    version 2. Stores in v1ttl mode have version 1. If the stores have another version than you give, the client raises
+    ConfigError."""
 
     keyspace: str | None = field(default=None, metadata=kinds.kind(kinds.text))
     """Name of the keyspace (API v2 only). None is the default keyspace. You can also give the name as the path of the
@@ -94,211 +93,223 @@ class ClientConfig(_RemembersGiven):
     """Files for TLS, or None for plaintext. In the URL: `?ca=...&cert=...&key=...`."""
 
     tls_server_name: str | None = field(default=None, metadata=kinds.kind(kinds.text))
-    """Name that the servers' certificates must contain. None: the host name of the connection."""
+    """Name that the servers' certificates must contain. With None, a certificate must contain the host name to which
+    the client connects."""
 
     timeout: float = field(default=30.0, metadata=kinds.kind(kinds.seconds(), view="all"))
-    """Seconds that a call may take, including all its retries. In a scan, each page gets this time.
-
-    `pytikv.deadline` can shorten this time. The default is long enough for new leaders to be elected after a store
+    """Seconds that a call may take, including all its retries. In a scan, the limit applies to each page separately.
+    `pytikv.deadline` can shorten the limit. The default is long enough for new leaders to be elected after a store
     failed. The timeout also limits `connect`, which gives up after at most 10 s if no member of PD responds."""
 
     sla: Sla = field(default=(), metadata=kinds.kind(_SLA_KIND))  # type: ignore[assignment]  # converted by the check
-    """Service classes and the seconds that their calls may take, such as `{"core": 0.05, "background": 0.2}`. In a URL
-    or the environment, write `core=0.05,background=0.2`, and in the TOML file a table `[sla]`. `client.sla` changes
-    them at run time."""
+    """Time limits for named kinds of calls, which are called service classes. Each class has the seconds that its calls
+    may take, as in `{"core": 0.05, "background": 0.2}`. In a URL or the environment, write `core=0.05,background=0.2`,
+    and in the TOML file write a table `[sla]`. Use `client.sla` to change the limits at run time."""
 
     service_class: str | None = field(default=None, metadata=kinds.kind(kinds.text, view="all"))
-    """Service class of the client's calls. Its time in `sla` replaces `timeout`. `pytikv.context(service_class=...)`
-    takes precedence."""
+    """Service class of the client's calls. The time limit that `sla` gives for this class is used instead of `timeout`.
+    Inside a block of `pytikv.context(service_class=...)`, the block's class is used instead."""
 
     token_provider: Callable[[], Any] | None = field(default=None, metadata=kinds.kind(_PROVIDER))
-    """Function that returns the user token, or a pair of the token and the Unix time at which it expires. In asyncio
-    clients a coroutine function is allowed. The function is called again before the token expires."""
+    """Function that returns the token with which the client authenticates, or a pair of the token and the Unix time at
+    which it expires. In asyncio clients a coroutine function is allowed. The function is called again before the token
+    expires."""
 
     rpc_timeout: float = field(default=5.0, metadata=kinds.kind(kinds.seconds(), view="all"))
-    """Seconds that one request to a store may take before it counts as lost.
-
-    A request that is repeated at the same store is limited by `timeout` instead.
-    So are requests over a range of keys, as in scans, `delete_range` and `gc`."""
+    """Seconds that one request to a store may take before it counts as lost. Two kinds of request are limited by
+    `timeout` instead: a request that is sent to the same store a second time, and a request over a range of keys, as in
+    scans, `delete_range` and `gc`."""
 
     connect_timeout: float = field(default=3.0, metadata=kinds.kind(kinds.seconds()))
     """Seconds that opening a connection may take, including the TLS handshake."""
 
     pd_timeout: float = field(default=3.0, metadata=kinds.kind(kinds.seconds()))
-    """Seconds that one request to PD may take before the next member is asked."""
+    """Seconds that one request to PD may take before the client asks the next member of PD."""
 
     use_query_region: bool = field(default=False, metadata=kinds.kind(kinds.boolean))
-    """Whether region look-ups that are needed at the same time share one message to PD. This relieves PD if many
-    regions are looked up at once; a single look-up is not faster. If PD does not support this, each look-up is a
-    request of its own."""
+    """Whether the client asks PD for the locations of several regions in one message, if it needs them at the same
+    time. Shared messages reduce the load on PD, but do not make a single look-up faster. If PD does not support them,
+    the client sends one request for each look-up."""
 
     grpc_concurrency: int = field(default=8, metadata=kinds.kind(kinds.integer(1, 64)))
     """Connections to each store in asyncio clients (a blocking client has one connection for each thread that is making
     a call)."""
 
     max_connections: int = field(default=256, metadata=kinds.kind(kinds.integer(1, 65_536)))
-    """Number of connections that one client may have open, to all stores together. Further calls wait for a free
-    connection. If the streams to PD have taken all connections, the client opens one more. Each watch has its own
-    connection to each store, in addition to this number. Waits for locks use at most half of the connections; further
-    waits share one additional connection to each store."""
+    """Number of connections that one client may have open, to all stores together. When all connections are busy,
+    further calls wait for a free connection. If the client's permanent streams to PD occupy all connections, the client
+    opens one connection more than this number. Each watch has its own connection to each store, in addition to this
+    number. Calls that are waiting for a lock occupy at most half of the connections. Any further calls that wait for a
+    lock share one additional connection to each store."""
 
     idle_timeout: float = field(default=60.0, metadata=kinds.kind(kinds.seconds()))
     """Seconds after which an unused connection is closed."""
 
     keepalive_time: float = field(default=10.0, metadata=kinds.kind(kinds.seconds(1.0)))
-    """Seconds without a response after which a connection with running calls is tested by a ping."""
+    """Seconds that a connection with running calls may be silent before the client tests it with a ping."""
 
     keepalive_timeout: float = field(default=3.0, metadata=kinds.kind(kinds.seconds(0.05)))
-    """Seconds to wait for the response to that ping before the connection counts as dead."""
+    """Seconds to wait for the response to the ping of `keepalive_time` before the connection counts as dead."""
 
     max_message_bytes: int = field(default=1 << 31, metadata=kinds.kind(kinds.integer(1 << 16, 1 << 31)))
-    """Size of the largest message accepted from a server. TiKV joins up to 128 responses in one message; if that
-    message is too large, each response is requested again on its own. A single response over the limit raises
-    ConfigError."""
+    """Size of the largest message accepted from a server. TiKV combines up to 128 responses in one message. If the
+    combined message is too large, the client repeats each of these requests separately. A single response over the
+    limit raises ConfigError."""
 
     background_worker_size: int = field(default=4, metadata=kinds.kind(kinds.integer(1, 256)))
     """Number of requests to one region that run at once in the background, to finish commits and to remove locks. If
-    more than eight regions of a store are busy, each region still gets at least one request. Lock heartbeats are not
-    limited."""
+    more than eight regions of one store have such work, each region may get fewer requests, but at least one. The
+    heartbeats that keep locks alive do not count towards this limit."""
 
     replica_read: ReplicaRead = field(
         default="leader", metadata=kinds.kind(kinds.choice(*get_args(ReplicaRead)), view="all")
     )
-    """Which replicas serve reads. Reads are linearizable with every value, because a follower asks its leader first.
-    `closest` is a replica whose store has `match_labels`, or else the leader. `learner` is a replica that has no vote,
-    or else any replica. With any value but `leader`, reads avoid slow and unreachable stores."""
+    """Which replicas serve reads. With every value of this option, a read sees all earlier writes, because a replica
+    that is not the leader checks with the leader first. `closest` chooses a replica whose store has the `match_labels`,
+    or the leader if there is no such replica. `learner` chooses a replica that has no vote in elections, or any replica
+    if there is no learner. With any value but `leader`, reads avoid slow and unreachable stores."""
 
     match_labels: Labels = field(default=(), metadata=kinds.kind(kinds.labels, view="all"))
     """Labels of the stores to prefer for replica reads, such as `{"zone": "z1"}`. In a URL or the environment, write
     `zone=z1,host=h2`."""
 
     retry_lost_writes: bool = field(default=True, metadata=kinds.kind(kinds.boolean, view="raw"))
-    """Whether a put, a delete or the deletion of a range is sent again if its response was lost.
-
-    The write may then take effect twice, and overwrite a value that another client wrote in between. If False, such a
-    call fails as UNDETERMINED. A write that went through a forwarder always fails as UNDETERMINED if its response is
-    lost."""
+    """Whether a raw put, delete or deletion of a range is sent again if its response was lost. The write may then take
+    effect twice, and overwrite a value that another client wrote in between. If False, the call instead raises an error
+    with the outcome UNDETERMINED, which means that the write may or may not have happened. A write that `forwarding`
+    has sent through another store is never sent again, and always raises that error if its response is lost."""
 
     atomic: bool = field(default=False, metadata=kinds.kind(kinds.boolean, view="raw"))
-    """Whether puts and deletes are safe to mix with compare_and_swap on the same keys. The store then runs them one
-    after another (TiKV's `for_cas`), which is slower."""
+    """Whether raw puts and deletes are safe to mix with compare_and_swap on the same keys. If True, the store runs the
+    writes to a key one after another (TiKV's `for_cas`), which is slower."""
 
     cf: str = field(default="", metadata=kinds.kind(kinds.text, view="raw"))
     """Column family of raw data, API v1 only: `default` (also the empty name), `lock` or `write`. In a cluster, `lock`
     and `write` can only be read, because they belong to transactions."""
 
     ttl: bool | None = field(default=None, metadata=kinds.kind(kinds.boolean))
-    """Whether the stores support TTL. None: the client asks the stores when necessary."""
+    """Whether the stores support raw keys with a time to live (TTL). With None, the client asks the stores when it
+    needs to know."""
 
     cas_delete: bool = field(default=False, metadata=kinds.kind(kinds.boolean))
-    """Whether the stores can delete by compare_and_swap (TiKV builds after 9.0.0-beta.2). If False, the client reads
-    the key after each such deletion, because beta.2 itself treats the request as an ordinary swap. With earlier
-    versions, such a deletion raises UnsupportedByServer whatever this option says."""
+    """Whether the stores are known to support deleting a key with compare_and_swap, as TiKV builds after 9.0.0-beta.2
+    do. If False, the client reads the key after each such deletion to check that the key is gone, because 9.0.0-beta.2
+    itself treats the request as an ordinary swap. With TiKV before 9.0.0-beta.2, such a deletion raises
+    UnsupportedByServer whatever this option says."""
 
     retry: policies.RetryPolicy | None = field(default=None, metadata=kinds.kind(policies.retry_kind))
-    """How calls are retried: number of attempts, waits by kind of error, a budget. None: calls are retried with the
-    default waits until their deadline."""
+    """How calls are retried: the number of attempts, the waits after each kind of error, and a budget for retries. With
+    None, calls are retried with the default waits until their deadline."""
 
     retry_budget: policies.RetryBudgetPolicy | None = field(
         default=None, metadata=kinds.kind(policies.retry_budget_kind)
     )
-    """Number of retries that all calls of a client may make together. A number is the ratio: 0.1 allows one retry per
-    ten responses. None: no limit. Clients from `with_options` share this state."""
+    """Limit on the retries that all calls of a client may make together. If you give a number, it is the ratio of
+    retries to responses: 0.1 allows one retry per ten responses. None: no limit. A client that you derive with
+    `with_options` uses the same budget as the original client."""
 
     breaker: policies.BreakerPolicy | None = field(default=None, metadata=kinds.kind(policies.breaker_kind))
-    """Circuit breaker for each store and PD member.
-
-    After too many failed or slow requests, the next requests fail at once (`CircuitOpen`) or go to other replicas. `on`
-    uses the defaults of the policy. None: off. Clients from `with_options` share this state."""
+    """Circuit breaker for each store and PD member. After too many failed or slow requests, the next requests fail at
+    once (`CircuitOpen`) or go to other replicas. `on` enables the breakers with the defaults of `BreakerPolicy`. None:
+    off. A client that you derive with `with_options` uses the same breakers as the original client."""
 
     bulkhead: policies.BulkheadPolicy | None = field(default=None, metadata=kinds.kind(policies.bulkhead_kind))
-    """Number of requests that may run at one address, and how many may wait. Further requests raise `Overloaded`. A
-    number sets `max_in_flight`. None: no limit. Clients from `with_options` share this state."""
+    """Limits on the number of requests that may run at one server, and on the number that may wait for that server.
+    Further requests raise `Overloaded`. If you give a number, it sets the limit on running requests, `max_in_flight`.
+    None: no limit. The requests of a client that you derive with `with_options` count towards the limits of the
+    original client."""
 
     adaptive_limit: policies.LimitPolicy | None = field(default=None, metadata=kinds.kind(policies.limit_kind))
-    """Like `bulkhead`, but the number of running requests adapts to the latency of the address. `on` uses the defaults
-    of the policy. None: off. Clients from `with_options` share this state."""
+    """Like `bulkhead`, but the number of running requests adapts to the latency of each server. `on` enables the limit
+    with the defaults of `LimitPolicy`. None: off. The requests of a client that you derive with `with_options` count
+    towards the limit of the original client."""
 
     hedge_after_ms: policies.HedgeAfter | None = field(default=None, metadata=kinds.kind(policies.hedge_kind))
-    """Milliseconds after which a read without a response is also sent to another replica; the first response counts.
-
-    `"p95"` means the time within which 95 % of such reads get their response. Both reads are linearizable, and writes
-    are never sent twice. While the leader's store has problems, other replicas serve reads at once. None: off."""
+    """Milliseconds after which a read without a response is also sent to another replica. The client uses whichever
+    response arrives first. `"p95"` means the time within which 95 % of such reads get their response. Both replicas
+    return up-to-date data. This option never sends a write twice. While the leader's store has problems, reads go to
+    other replicas without this delay. None: off."""
 
     hedge_ratio: float = field(default=0.1, metadata=kinds.kind(kinds.number(0.001, 1.0)))
-    """Share of reads that `hedge_after_ms` may send a second time."""
+    """Largest fraction of all reads that `hedge_after_ms` may send a second time."""
 
     interceptors: tuple[Interceptor, ...] = field(default=(), metadata=kinds.kind(_INTERCEPTORS))
-    """Functions that wrap every request to a store. The first function is the outermost; see `pytikv.RpcInfo`. Clients
-    from `with_options` share them."""
+    """Functions that wrap every request to a store. The first function is the outermost; see `pytikv.RpcInfo`. A client
+    that you derive with `with_options` uses the same functions."""
 
     priority: Priority = field(default="normal", metadata=kinds.kind(kinds.choice("low", "normal", "high"), view="all"))
     """Priority of the requests in the queues of the stores."""
 
     request_source: str = field(default="", metadata=kinds.kind(kinds.text, view="all"))
-    """Source of the requests, for the metrics of the stores. Empty: `external_pytikv`."""
+    """Label that identifies the sender of the requests in the metrics of the stores. If it is empty, the label is
+    `external_pytikv`."""
 
     resource_group: str = field(default="", metadata=kinds.kind(kinds.text, view="all"))
-    """Name of the resource group that pays for the requests."""
+    """Name of the resource group whose quota the requests use."""
 
     resource_control: bool = field(default=False, metadata=kinds.kind(kinds.boolean))
-    """Whether calls wait until their resource group has enough request units for them, which PD grants. If False, the
-    client does not wait, and only sends the name of the group to the stores."""
+    """Whether the client enforces the quota of its resource group. If True, each call waits until PD has granted the
+    group enough request units for that call. If False, the client does not wait, and only sends the name of the group
+    to the stores."""
 
     resource_group_tag: bytes = field(default=b"", metadata=kinds.kind(kinds.utf8, view="all"))
-    """Tag of the requests for the resource metering of the stores."""
+    """Tag under which the stores record the resources that the requests use."""
 
     batch_put_bytes: int = field(default=16 << 10, metadata=kinds.kind(kinds.integer(1, 8 << 20), view="raw"))
-    """Bytes of keys and values after which `batch_put` starts another request."""
+    """Size of one request of `batch_put`, in bytes of keys and values. Larger batches are split into several
+    requests."""
 
     batch_keys: int = field(default=512, metadata=kinds.kind(kinds.integer(1, 65_536), view="raw"))
-    """Number of keys after which a batch starts another request."""
+    """Number of keys in one request of a batch call. Larger batches are split into several requests."""
 
     batch_concurrency: int = field(default=128, metadata=kinds.kind(kinds.integer(1, 4096), view="all"))
     """Number of requests of one batch that run at once."""
 
     sync: bool = field(default=True, metadata=kinds.kind(kinds.boolean, view="all"))
     """Embedded store only: whether a write is on disk when the call returns. If False, a power failure may lose the
-    last writes; a crash of the process does not. In a URL or the environment, you can also write `on` and `off`."""
+    last writes, but a crash of the process loses nothing. In a URL or the environment, you can also write `on` and
+    `off`."""
 
     metrics: bool = field(default=False, metadata=kinds.kind(kinds.boolean))
-    """Whether the calls of all clients of the process are counted for Prometheus, as by `pytikv.metrics.install`. In
-    the environment: ``PYTIKV_METRICS=1``."""
+    """Whether calls are counted for Prometheus. Like `pytikv.metrics.install`, this option turns on the metrics for all
+    clients of the process. In the environment: ``PYTIKV_METRICS=1``."""
 
     tracing: bool = field(default=False, metadata=kinds.kind(kinds.boolean))
     """Whether calls are traced with OpenTelemetry, for all clients of the process. Needs the extra `tracing`."""
 
     slow_log: float | None = field(default=None, metadata=kinds.kind(kinds.seconds(0.0)))
-    """Seconds above which a call is logged as a warning, together with how its time was spent. None: off."""
+    """If a call takes longer than this number of seconds, the client logs a warning that shows how the time was spent.
+    None: off."""
 
     gc_interval: float | None = field(default=None, metadata=kinds.kind(kinds.seconds(1.0)))
-    """Seconds between garbage collections that the client runs in the background. One client per cluster is enough; raw
-    data needs garbage collection only with API v2. With None, the client collects only when `gc` is called."""
+    """Seconds between garbage collections that the client runs in the background. It is enough to set this option in
+    one client of each cluster. Raw data needs garbage collection only with API v2. With None, the client collects only
+    when `gc` is called."""
 
     gc_life_time: float = field(default=600.0, metadata=kinds.kind(kinds.seconds(1.0, 315_360_000.0)))
     """Seconds for which the garbage collections of `gc_interval` keep old versions readable."""
 
     forwarding: bool = field(default=False, metadata=kinds.kind(kinds.boolean))
     """Whether requests for a store that this client cannot reach go through another store, and requests for PD's leader
-    through another member. The client returns to the direct connection when that works again."""
+    through another member. The client returns to the direct connection as soon as the server is reachable again."""
 
     addresses: Addresses = field(default=(), metadata=kinds.kind(addresses_kind))
-    """Where this machine reaches the addresses that the cluster advertises, as with Docker or an SSH tunnel.
-
-    A key is `host:port`, `host` or `*`; a value is `host:port`, or `host` to keep the port. In a URL or the
-    environment, write `tikv0:20160=127.0.0.1:20161,pd0=127.0.0.1`. TLS verifies the advertised name."""
+    """Maps the addresses that the cluster advertises to the addresses at which this machine can reach the servers, as
+    is needed with Docker or an SSH tunnel. Each key is `host:port`, `host` or `*`. Each value is `host:port`, or `host`
+    to keep the port. In a URL or the environment, write `tikv0:20160=127.0.0.1:20161,pd0=127.0.0.1`. With TLS, a
+    server's certificate must contain the advertised name."""
 
     isolation: DefaultIsolation = field(
         default="SI", metadata=kinds.kind(kinds.choice(*get_args(DefaultIsolation)), view="all")
     )
     """Default isolation level of transactions. It applies to `begin`, `run` and `attempts`, and to the `update` and
-    `delete` of a query that is given the client. A table's write by key is serializable at either level."""
+    `delete` of a query that you call with the client instead of a transaction. A write of a single row with the client,
+    such as `table.put(db, record)`, is serializable at either level."""
 
     strict: bool = field(default=False, metadata=kinds.kind(kinds.boolean, view="all"))
     """Whether the client raises an error in cases where a client that is not strict gives a warning and may go on with
-    wrong data. Recommended for new programs.
-
-    It implies `isolation="serializable"`, `atomic=True` and `retry_lost_writes=False`, unless these are given."""
+    wrong data. Recommended for new programs. It implies `isolation="serializable"`, `atomic=True` and
+    `retry_lost_writes=False`, unless you set these options yourself."""
 
     def __repr__(self) -> str:
         """Show the options that differ from their defaults. A function may hold a secret, so only its name is shown."""

@@ -68,7 +68,7 @@ class KindPolicy(options.Checked):
     """Changes the waits for one kind of error. None keeps the default."""
 
     base_ms: float | None = field(default=None, metadata=options.kind(_MS))
-    """Milliseconds of the first wait. Each further wait is twice as long."""
+    """Milliseconds of the first wait. Each further wait is twice as long as the previous wait."""
 
     cap_ms: float | None = field(default=None, metadata=options.kind(_MS))
     """Milliseconds of the longest wait."""
@@ -76,7 +76,8 @@ class KindPolicy(options.Checked):
     jitter: Literal["none", "equal", "full"] | None = field(
         default=None, metadata=options.kind(options.choice("none", "equal", "full"))
     )
-    """Random part of a wait: none, half of it, or all of it."""
+    """How much of each wait is random: nothing with `none`, half of the wait with `equal`, and the whole wait with
+    `full`."""
 
     def __post_init__(self) -> None:
         options.Checked.__post_init__(self)
@@ -113,8 +114,9 @@ class RetryBudgetPolicy(options.Checked):
     """Retries per second that are always allowed."""
 
     burst: float = field(default=10.0, metadata=options.kind(options.number(1.0, 1e6)))
-    """Retries that can be saved up; a new client starts with them. Use a small number if you have many clients with few
-    requests: they may spend all these retries at once on a store that recovers."""
+    """Largest number of unused retries that the budget can hold. A new client starts with this number. Use a small
+    number if you have many clients that each send few requests. Otherwise all these clients may spend their saved
+    retries at once, on a store that is just recovering."""
 
 
 retry_budget_kind: Final = _record_or_number(RetryBudgetPolicy, "ratio", _RATIO, "a ratio such as 0.1")
@@ -125,10 +127,11 @@ class RetryPolicy(options.Checked):
     """How a call is retried: how often, for how long, and with which waits."""
 
     max_attempts: int | None = field(default=None, metadata=options.kind(options.integer(1, 1000)))
-    """Number of attempts of one call, including the first. None: until its deadline."""
+    """Number of attempts of one call, including the first. With None, the call is retried until its deadline."""
 
     total_ms: float | None = field(default=None, metadata=options.kind(_MS))
-    """Milliseconds that one call may wait between attempts, all waits together. None: until its deadline."""
+    """Total milliseconds that one call may spend waiting between its attempts. With None, the call is retried until its
+    deadline."""
 
     kinds: Mapping[str, KindPolicy] = field(default_factory=dict, metadata=options.kind(_KINDS))
     """Waits by kind of error, such as `{"tikvServerBusy": KindPolicy(base_ms=20)}`."""
@@ -148,20 +151,20 @@ class BreakerPolicy(options.Checked):
     """When requests to an address stop, and when they start again. Each store and PD member has its own breaker."""
 
     window_s: float = field(default=10.0, metadata=options.kind(options.seconds(0.1, 3600.0)))
-    """Length of the window of requests that the breaker considers, in seconds."""
+    """The breaker judges a server by the requests of this many recent seconds, which are called the window."""
 
     min_calls: int = field(default=20, metadata=options.kind(options.integer(1, 1_000_000)))
-    """Requests in the window that are needed for a decision. A quarter of them is enough if everything failed in the
-    last fifth of the window."""
+    """Number of requests that the window must contain before the breaker can open. A quarter of this number is enough
+    if all requests in the most recent fifth of the window have failed."""
 
     error_rate: float = field(default=0.5, metadata=options.kind(_RATIO))
-    """Share of failed requests that opens the breaker."""
+    """The breaker opens, and so blocks requests, if this fraction of the requests in the window has failed."""
 
     slow_s: float = field(default=1.0, metadata=options.kind(options.seconds(0.001, 600.0)))
     """Seconds after which a request counts as slow."""
 
     slow_rate: float = field(default=0.8, metadata=options.kind(_RATIO))
-    """Share of slow or failed requests that opens the breaker."""
+    """The breaker opens if this fraction of the requests in the window was slow or has failed."""
 
     open_s: float = field(default=1.0, metadata=options.kind(options.seconds(0.01, 3600.0)))
     """Seconds for which the breaker stays open before it lets test requests through. This time doubles whenever the
@@ -171,7 +174,8 @@ class BreakerPolicy(options.Checked):
     """Upper limit for `open_s` as it doubles, in seconds."""
 
     probes: int = field(default=3, metadata=options.kind(options.integer(1, 1000)))
-    """Number of test requests at once. If that many succeed, the breaker closes."""
+    """Number of test requests that may run at once. If that many test requests succeed, the breaker closes, and lets
+    all requests through again."""
 
     def __post_init__(self) -> None:
         options.Checked.__post_init__(self)
@@ -204,16 +208,17 @@ class LimitPolicy(options.Checked):
     """How many requests may run at an address, depending on its latency. They wait as in a bulkhead."""
 
     initial: int = field(default=32, metadata=options.kind(_REQUESTS))
-    """Requests that may run at first."""
+    """Number of requests that may run at one server before the limit has adapted."""
 
     min: int = field(default=1, metadata=options.kind(_REQUESTS))
-    """Requests that may always run."""
+    """Lower limit for running requests."""
 
     max: int = field(default=1024, metadata=options.kind(_REQUESTS))
-    """Upper limit for running requests. A bulkhead applies in addition."""
+    """Upper limit for running requests. If you also set `bulkhead`, both limits apply."""
 
     tolerance: float = field(default=2.0, metadata=options.kind(options.number(1.0, 100.0)))
-    """Latency at which the limit shrinks, as a multiple of the shortest latency of the address."""
+    """The limit shrinks when a server's latency reaches this multiple of the shortest latency that the server has
+    shown."""
 
     def __post_init__(self) -> None:
         options.Checked.__post_init__(self)

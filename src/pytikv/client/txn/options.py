@@ -128,9 +128,8 @@ class ReadOptions:
     """Which replicas serve the reads. None: the client's `replica_read`."""
 
     stale_read: bool = field(default=False, metadata=_FLAG)
-    """Whether any replica may respond without asking its leader.
-
-    The timestamp should be some seconds old; otherwise the leader is asked."""
+    """Whether any replica may respond without asking its leader. The snapshot's timestamp should be a few seconds old.
+    If a replica has not yet caught up to that timestamp, the read goes to the leader."""
 
     not_fill_cache: bool = field(default=False, metadata=_FLAG)
     """Whether the stores leave their block cache unchanged.
@@ -139,22 +138,25 @@ class ReadOptions:
     """
 
     cache: bool = field(default=True, metadata=_FLAG)
-    """Whether the snapshot keeps values that were read, for the next read of the same key."""
+    """Whether the snapshot caches the values that it reads, so that a second read of a key needs no request."""
 
     keys_only: bool = field(default=False, metadata=_FLAG)
     """Whether scans return `b""` instead of the values."""
 
     sample_step: int = field(default=0, metadata=_kind(_count(0, (1 << 32) - 1)))
-    """Scans return only every nth pair of a region's page. 0: all pairs."""
+    """With a value n, a scan returns only every nth pair of each page that it reads from a region. With 0, a scan
+    returns all pairs."""
 
     task_id: int = field(default=0, metadata=_kind(_count(0, _MAX_U64)))
-    """Number that groups the requests of one task in the store's scheduling. 0: none."""
+    """Number by which a store recognises the requests of one task when it schedules them. 0: none."""
 
     request_source: str | None = field(default=None, metadata=_TEXT)
-    """Source of the requests, for the metrics of the stores. None: the client's `request_source`."""
+    """Label that identifies the sender of the requests in the metrics of the stores. None: the client's
+    `request_source`."""
 
     resource_group_tag: bytes | None = field(default=None, metadata=_BYTES)
-    """Tag of the requests for the resource metering of the stores. None: the client's `resource_group_tag`."""
+    """Tag under which the stores record the resources that the requests use. None: the client's
+    `resource_group_tag`."""
 
     _context: RequestContext = field(init=False, repr=False, compare=False)
 
@@ -196,67 +198,72 @@ class TxnOptions:
     If False, conflicts appear at the commit, as WriteConflict."""
 
     isolation: TxnIsolation = field(default="SI", metadata=_kind(_choice(*get_args(TxnIsolation))))
-    """`SI` reads the state at `start_ts`, `RC` the last committed state at each read. `serializable` reads like `SI`,
-    and its commit raises ReadConflict if anything that it has read has changed. At every level, reads see the
-    transaction's own writes. If this option is left out, the client's `isolation` applies."""
+    """With `SI` (snapshot isolation), the transaction reads the data as it was at `start_ts`. With `RC` (read
+    committed), each read sees the newest committed data. `serializable` reads like `SI`, and its commit raises
+    ReadConflict if anything that it has read has changed. At every level, reads see the transaction's own writes. If
+    this option is left out, the client's `isolation` applies."""
 
     priority: Priority | None = field(default=None, metadata=_PRIORITY)
     """Priority of the requests in the queues of the stores. None: the client's `priority`."""
 
     start_ts: int | None = field(default=None, metadata=_kind(_count(1, _MAX_U64 - 1)))
-    """Timestamp at which to begin. Reads see this moment, and writes conflict with every write of the same key since
-    then, even with `pessimistic`. With None, a new timestamp is used. Two pipelined transactions must not get the same
-    timestamp."""
+    """Timestamp at which to begin. Reads see the data as it was at this timestamp. A write conflicts with any write of
+    the same key after this timestamp, even with `pessimistic`. With None, a new timestamp is used. Two pipelined
+    transactions must not get the same timestamp."""
 
     # --- commit -------------------------------------------------------------------------------------------------------
 
     async_commit: bool = field(default=True, metadata=_FLAG)
-    """Whether the commit may end when all keys are prewritten, which saves a round trip. It is used if the keys stay
-    within `async_commit_keys` and `async_commit_bytes`, and the stores agree. Otherwise the transaction uses a
-    two-phase commit (2PC)."""
+    """Whether the commit may return after its first phase, the prewrite, in which the stores lock all keys and save
+    their values. This saves a round trip. Async commit is used if the keys stay within `async_commit_keys` and
+    `async_commit_bytes`, and the stores support it for this transaction. Otherwise the transaction uses a two-phase
+    commit (2PC)."""
 
     one_pc: bool = field(default=True, metadata=_FLAG)
-    """Whether a transaction whose writes fit into one request is committed by that request."""
+    """Whether a transaction whose writes fit into one request is committed in one phase, by that single request."""
 
     causal: bool = field(default=False, metadata=_FLAG)
-    """Whether the commit timestamp is ordered only with data that this transaction read or wrote. This saves a request
-    to PD with `async_commit` and `one_pc`. An old snapshot may then show this transaction, but not an unrelated
-    transaction that had ended before this commit began."""
+    """Whether the commit timestamp need only be later than the commits of the data that this transaction read or wrote,
+    and not later than all earlier commits. This saves a request to PD with `async_commit` and `one_pc`. As a result, a
+    snapshot of the past may include this transaction and yet lack an unrelated transaction that committed earlier."""
 
     async_commit_keys: int = field(default=256, metadata=_kind(_count(1, 65_536)))
     """Largest number of keys for `async_commit`."""
 
     async_commit_bytes: int = field(default=4096, metadata=_kind(_count(1, 1 << 20)))
-    """Largest size of all keys together for `async_commit`, because they are all stored with the primary key."""
+    """Largest size of all keys together for `async_commit`, which stores a list of all keys in the lock of one key."""
 
     async_commit_window_ms: int = field(default=2000, metadata=_kind(_count(0, 60_000)))
-    """Milliseconds after the prewrite within which the commit timestamp of `async_commit` and `one_pc` must lie. If the
-    store needs a later timestamp, 2PC is used."""
+    """With `async_commit` and `one_pc`, the stores choose the commit timestamp. That timestamp may be at most this
+    number of milliseconds after the prewrite. If a store needs a later timestamp, the transaction uses a two-phase
+    commit instead."""
 
     commit_wait_until: int | None = field(default=None, metadata=_kind(_count(0, _MAX_U64 - 1)))
-    """Timestamp that the commit timestamp must exceed. The commit waits for this, up to `commit_wait_timeout_ms`. None:
-    no wait."""
+    """Timestamp that the commit timestamp must exceed. The commit waits until this timestamp has passed, for at most
+    `commit_wait_timeout_ms`. None: no wait."""
 
     commit_wait_timeout_ms: int = field(default=1000, metadata=_kind(_count(0, 60_000)))
-    """Milliseconds of the longest wait for `commit_wait_until`. After that the transaction is rolled back."""
+    """Milliseconds that the commit may wait for `commit_wait_until`. If that is not enough, the transaction is rolled
+    back."""
 
     commit_ts_check: Callable[[int], bool] | None = field(default=None, metadata=_kind(_function))
-    """Function that accepts or refuses the commit timestamp before anything is committed.
-
-    If the function returns False, the transaction is rolled back.
-    This option excludes `async_commit` and `one_pc`, where the store chooses the timestamp."""
+    """Function that accepts or refuses the commit timestamp before anything is committed. If the function returns
+    False, the transaction is rolled back. This option turns off `async_commit` and `one_pc`, because in those modes the
+    store chooses the timestamp."""
 
     # --- locks --------------------------------------------------------------------------------------------------------
 
     lock_ttl_ms: int | None = field(default=None, metadata=_kind(_count(1, 3_600_000)))
-    """Milliseconds after which the locks expire if the client is silent. None: 3 to 20 s, depending on the
-    transaction's size; 20 s in pessimistic and large transactions. Heartbeats renew the locks every 10 s, so a value
-    below 10 s lets others abort a transaction that runs for longer than the value. With None, a serializable commit or
-    a pessimistic async commit expires after 3 s of silence."""
+    """Milliseconds after which the locks expire if the client is silent. With None, the time is 3 to 20 s, depending on
+    the transaction's size, and always 20 s in pessimistic and large transactions. The client renews its locks every 10
+    s. So with a value below 10 s, the locks can expire while the transaction is still running, and other transactions
+    may then abort it. With None, the locks of a serializable commit or of a pessimistic async commit expire after 3 s
+    of silence."""
 
     fair_locking: bool = field(default=False, metadata=_FLAG)
-    """Pessimistic transactions: whether a key that changed meanwhile is locked nevertheless, instead of waiting again.
-    The caller then reads the key again. Use this option for keys that many transactions want."""
+    """For pessimistic transactions: what happens if a key changes while the transaction waits for its lock. If True,
+    the transaction gets the lock anyway, and then reads the key again. If False, it has to wait for the lock again. Use
+    this option for keys that many transactions lock at once."""
 
     # --- size ---------------------------------------------------------------------------------------------------------
 
@@ -265,39 +272,40 @@ class TxnOptions:
     memory. Such a transaction must be optimistic, and cannot use savepoints, locks, `async_commit` or `one_pc`."""
 
     max_entry_bytes: int = field(default=6 << 20, metadata=_kind(_count(1, 1 << 25)))
-    """Largest size of a key with its value.
-
-    `put` raises TransactionTooLarge above this limit. Stores accept 8 MiB by default (TiKV's
-    raftstore.raft-entry-max-size) and refuse more at the commit; messages are limited to 32 MiB."""
+    """Largest size of a key with its value. `put` raises TransactionTooLarge above this limit. Stores accept 8 MiB by
+    default (TiKV's raftstore.raft-entry-max-size), and refuse a larger entry at the commit. A message is limited to 32
+    MiB."""
 
     max_txn_bytes: int = field(default=100 << 20, metadata=_kind(_count(1, 1 << 40)))
-    """Largest size of all writes together.
-
-    `put` raises TransactionTooLarge above this limit. Does not apply to `pipelined`.
-    """
+    """Largest size of all writes together. `put` raises TransactionTooLarge above this limit. The limit does not apply
+    to a transaction with `pipelined`."""
 
     flush_keys: int = field(default=10_000, metadata=_kind(_count(1, 10_000_000)))
     """With `pipelined`, writes are flushed to the stores once they have reached both this number of keys and
     `flush_bytes`."""
 
     flush_bytes: int = field(default=16 << 20, metadata=_kind(_count(1, 1 << 31)))
-    """With `pipelined`, writes are flushed to the stores once they have reached both this size and `flush_keys`. At
-    eight times this size, they are flushed even with fewer keys, and further writes wait while such a flush runs."""
+    """With `pipelined`, writes are flushed to the stores once they have reached both this size and `flush_keys`. When
+    the unsent writes reach eight times this size, they are flushed even if they have fewer keys than `flush_keys`.
+    Further writes wait until that flush has finished."""
 
     presplit_keys: int = field(default=100_000, metadata=_kind(_count(1, 1 << 31)))
-    """Number of keys in one region above which the region is split before the prewrite."""
+    """If the transaction writes more than this number of keys in one region, the client splits that region before it
+    commits."""
 
     # --- the requests -------------------------------------------------------------------------------------------------
 
     assertions: AssertionLevel = field(default="off", metadata=_kind(_choice(*get_args(AssertionLevel))))
-    """Whether the stores check assertions that a key exists or not: `fast` checks only if this costs no read, and
-    `strict` always checks. A failed assertion raises AssertionFailed."""
+    """Whether the stores verify a write's assertion that its key already exists, or does not exist. `fast` verifies an
+    assertion only if that needs no extra read, and `strict` always verifies it. A failed assertion raises
+    AssertionFailed."""
 
     disk_full: DiskFull = field(default="not_allowed", metadata=_kind(_choice(*_DISK_FULL)))
-    """How full the disks of the stores may be for the writes to be accepted."""
+    """Whether a store should accept the writes even if its disk is almost full or already full."""
 
     txn_source: int = field(default=0, metadata=_kind(_count(0, _MAX_U64)))
-    """A number that is stored with the writes, so that readers of the change log can tell their source. 0: none."""
+    """A number that is stored with the writes, so that readers of the change log can tell where the writes came from.
+    0: none."""
 
     replica_read: ReplicaRead | None = field(default=None, metadata=_REPLICA_READ)
     """Which replicas serve the reads. None: the client's `replica_read`."""
@@ -306,16 +314,18 @@ class TxnOptions:
     """Whether reads leave the block cache of the stores unchanged."""
 
     cache: bool = field(default=True, metadata=_FLAG)
-    """Whether the transaction keeps values that were read, for the next read of the same key."""
+    """Whether the transaction caches the values that it reads, so that a second read of a key needs no request."""
 
     task_id: int = field(default=0, metadata=_kind(_count(0, _MAX_U64)))
-    """Number that groups the requests of one task in the store's scheduling. 0: none."""
+    """Number by which a store recognises the requests of one task when it schedules them. 0: none."""
 
     request_source: str | None = field(default=None, metadata=_TEXT)
-    """Source of the requests, for the metrics of the stores. None: the client's `request_source`."""
+    """Label that identifies the sender of the requests in the metrics of the stores. None: the client's
+    `request_source`."""
 
     resource_group_tag: bytes | None = field(default=None, metadata=_BYTES)
-    """Tag of the requests for the resource metering of the stores. None: the client's `resource_group_tag`."""
+    """Tag under which the stores record the resources that the requests use. None: the client's
+    `resource_group_tag`."""
 
     _read_options: ReadOptions = field(init=False, repr=False, compare=False)
     _write_context: RequestContext = field(init=False, repr=False, compare=False)
