@@ -11,6 +11,7 @@ It checks its arguments and collects them in a `Query`. The package `queries` do
 
 from __future__ import annotations
 
+import operator
 from collections.abc import AsyncIterator, Callable, Coroutine, Iterator, Mapping, Sequence
 from concurrent.futures import Executor
 from typing import TYPE_CHECKING, Any, Generic, NoReturn, Protocol, TypeVar, TypeVarTuple, overload
@@ -537,8 +538,9 @@ class Select(Subquery, Generic[T]):
         return [self._queries.types.of(field) for field in self._query.fields or ()]
 
     async def _read_rows(self, reads: Reads, query: Query) -> Sequence[Row]:
-        fields = self._query.fields or ()
-        return [tuple([row[field] for field in fields]) for row in await self._queries.rows_within(reads, query)]
+        rows = await self._queries.rows_within(reads, query)
+        columns = [map(operator.itemgetter(field), rows) for field in self._query.fields or ()]
+        return list(zip(*columns, strict=True))
 
     def _finds_single_keys(self, query: Query) -> bool:
         return bool(self._queries.plan(query).points)

@@ -30,6 +30,8 @@ UNDATED: Final = MAX_TIMESTAMP
 
 def encode_parts(values: Sequence[Any], descending: Sequence[bool]) -> bytes:
     """Encode the first parts of a key or an index."""
+    if not any(descending):
+        return encode(values[: len(descending)])
     return encode([Desc(value) if is_down else value for value, is_down in zip(values, descending, strict=False)])
 
 

@@ -69,6 +69,8 @@ class Catalog:
         self.sharing = Sharing(declaration, self.comparisons, self.admission)
         self._readable: tuple[Callable[[], object], Leases, int, int] = (lambda: None, Leases(b""), 0, 0)
         """The backend of the last read, its leases, and `until` and `generation` of the view that allowed it."""
+        self._fitting: tuple[Callable[[], object], Leases, View | None] = (lambda: None, Leases(b""), None)
+        """The backend, its leases and the view that `_view` has last found to fit."""
         self._proofs = UpgradeProofs(declaration, stored)
         self._stored = stored
         self._declared_upgrades = stored.upgrades
@@ -116,11 +118,15 @@ class Catalog:
 
     async def _view(self, backend: TxnBackend, moment: int) -> View:
         """Return a view that holds at a timestamp. Raises SchemaError if the table cannot find its rows."""
+        last_backend, leases, view = self._fitting
+        if view is not None and last_backend() is backend and leases.cached(moment) is view:
+            return view
         await self.admission.require(backend)
         leases = Leases.of(backend, self.key)
         if self._identity in leases.introduced:
             view = leases.cached(moment) or await leases.view(backend, moment)
             if view.value is not None and await self._fits(backend, view):
+                self._fitting = (weakref.ref(backend), leases, view)
                 return view
         return await self.load(backend)
 
@@ -144,6 +150,7 @@ class Catalog:
             self._lost_upgrades = lost
             self._stored.upgrades = self.declaration.refusing(own, lost)
             # The table may be used with several stores, each with its own past.
+            self._fitting = (lambda: None, Leases(b""), None)
             self._readable = (lambda: None, Leases(b""), 0, 0)
 
     async def _refuse_misfit(self, backend: TxnBackend, view: View) -> None:

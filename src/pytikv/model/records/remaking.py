@@ -129,5 +129,9 @@ def _detached(record: R) -> R:
 
 
 def _differing(one: Any, other: Any, names: Iterable[str]) -> list[str]:
-    pairs = [(name, old, new) for name in names if (old := getattr(one, name)) is not (new := getattr(other, name))]
-    return [name for name, old, new in pairs if not is_kept(old, new)]
+    found = []
+    for name in names:
+        old, new = getattr(one, name), getattr(other, name)
+        if old is not new and not is_kept(old, new):
+            found.append(name)
+    return found

@@ -132,7 +132,7 @@ class ValueType:
 
     # --- the check ----------------------------------------------------------------------------------------------------
 
-    @property
+    @functools.cached_property
     def may_object(self) -> bool:
         """Whether `objection` can find anything."""
         return self._condition_check is not None

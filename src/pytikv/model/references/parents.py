@@ -42,7 +42,7 @@ class Parent(NamedTuple):
 
 def parent_at(link: Link, key: tuple[Any, ...]) -> Parent | None:
     """Return the parent for the values of a reference's fields. If one of them is None, there is none."""
-    if any(part is None for part in key):
+    if None in key:
         return None
     row_key = link.target.row_key(link.target.encoded(key))
     return Parent(link, key, row_key, mark_key(link.target.place, row_key))
@@ -74,12 +74,16 @@ async def hold_parents(txn: AsyncTransaction, parents: Sequence[Parent]) -> dict
     if not parents:
         return {}
     refuse_unguarded(txn, parents[0].link.child.name)
-    guards = Guards.of(txn)
-    own = [one for one in parents if has_written(txn, one.row_key)]
+    own: list[Parent] = []
+    others: list[Parent] = []
+    for parent in parents:
+        (own if has_written(txn, parent.row_key) else others).append(parent)
     if own:
         _require(own, await txn.batch_get([one.row_key for one in own]))
+    if not others:
+        return {}
 
-    others = [one for one in parents if not has_written(txn, one.row_key)]
+    guards = Guards.of(txn)
     # Around the moment when a reference is added, a delete may not have known of guards.
     young = [one.row_key for one in others if one.link.is_young(txn.start_ts)]
     wanted = [one for one in others if one.mark not in guards.held]
@@ -88,7 +92,8 @@ async def hold_parents(txn: AsyncTransaction, parents: Sequence[Parent]) -> dict
         chosen = await _lock_and_read(txn, guards, wanted)
     else:
         chosen = await _read_and_lock(txn, guards, wanted)
-        await txn.lock_keys(young)
+        if young:
+            await txn.lock_keys(young)
     guards.held.update(chosen)
     return {mark: SPREAD for mark, guard in chosen.items() if guard == mark}
 

@@ -23,7 +23,9 @@ from pytikv.model.rows.new_rows import NewRow
 from pytikv.model.rows.participants import Participant
 from pytikv.model.rows.pending import Pending
 from pytikv.model.storage.layout import Entry
-from pytikv.model.storage.table_schema import TableSchema
+
+_Paths = Collection[str | None]
+"""The names of the indexes that begin with the fields of a reference, and None if the key does."""
 
 
 class _Consequences:
@@ -37,10 +39,12 @@ class _Consequences:
     async def run(self) -> None:
         await self.cascade.run()
         writes = self._pending.writes
+        stored = []
         for parent in self.parents:
-            if parent.row_key in writes and writes[parent.row_key] is None:
+            if parent.row_key not in writes:
+                stored.append(parent)
+            elif writes[parent.row_key] is None:
                 raise missing(parent)
-        stored = [parent for parent in self.parents if parent.row_key not in writes]
         writes.update(await hold_parents(self._pending.txn, stored))
 
 
@@ -78,11 +82,16 @@ class References(Participant):
 
     async def follow(self, write: Write[Any], pending: Pending) -> None:
         """Check the parents of written rows, and handle the children of deleted ones. Raises ReferenceViolation."""
+        parents = self._new_parents(write)
+        deleted = [row.old for row in write.rows if row.old] if write.kind == DELETE and write.duty.children else []
+        if not parents and not deleted:
+            return
+
         # A nested write only reports to the write that runs the cascade, so a long chain needs no recursion.
         running: _Consequences | None = pending.shared.get(_Consequences)
         consequences = running or _Consequences(pending, self._place.name)
-        consequences.parents += self._new_parents(write)
-        if write.duty.children and (deleted := [row.old for row in write.rows if row.old and row.new is None]):
+        consequences.parents += parents
+        if deleted:
             consequences.cascade.add(self._table, deleted)
         if running is None:
             pending.shared[_Consequences] = consequences
@@ -91,7 +100,7 @@ class References(Participant):
             except ReferenceViolation as error:
                 # Only a batch has rows without records. It goes on with the others, so it must know all orphans.
                 if write.kind == PUT and not write.records and len(write.rows) > 1:
-                    found = await pending.txn.batch_get([one.row_key for one in self._new_parents(write)])
+                    found = await pending.txn.batch_get([one.row_key for one in parents])
                     error._orphans = _orphans(write, found)  # noqa: SLF001 (not for programs)
                 raise
             finally:
@@ -101,7 +110,8 @@ class References(Participant):
         """See `Participant`."""
         for link in write.duty.links:
             if link.target.place == link.child:
-                parent = parent_at(link, _new_reference(write, write.encoder.schema, link, new))
+                paths = write.encoder.layout.paths_by_prefix.get(link.fields, ())
+                parent = parent_at(link, _new_reference(write, link, paths, new))
                 if parent is not None:
                     yield parent.row_key
 
@@ -118,34 +128,54 @@ class References(Participant):
         """Return the parents that the written rows refer to, unless they did so before."""
         found: list[Parent] = []
         for link in write.duty.links:
-            keys = {key: None for _, key in _changed_references(write, link)}
-            found += filter(None, [parent_at(link, key) for key in keys])
+            if changed := _changed_references(write, link):
+                found += filter(None, [parent_at(link, key) for key in dict.fromkeys(changed.values())])
         return found
 
 
-def _changed_references(write: Write[Any], link: Link) -> Iterator[tuple[RowChange[Any], tuple[Any, ...]]]:
-    """Yield the written rows with the values of a reference, unless they had these values before."""
-    schema = write.duty.layout.schema
-    for row, new in write.written():
-        key = _new_reference(write, schema, link, new)
+def _changed_references(write: Write[Any], link: Link) -> dict[RowChange[Any], tuple[Any, ...]]:
+    """Return the written rows with the values of a reference, unless they had these values before."""
+    paths = write.duty.layout.paths_by_prefix.get(link.fields, ())
+    changed = {}
+    for row in write.rows:
+        if row.new is None:
+            continue
         # A row that replaces an expired one is new.
-        if row.old is None or row.is_expired or key != _stored_reference(schema, link, row.old.key, row.before):
-            yield row, key
+        old = None if row.is_expired else row.old
+        # The key of a row never changes, and `Indexes` has found out which rows keep all their entries.
+        if old is not None and paths and (None in paths or row.before is row.new.entries):
+            continue
+        key = _new_reference(write, link, paths, row.new)
+        if old is None or key != _stored_reference(link, paths, old.key, row.before):
+            changed[row] = key
+    return changed
 
 
-def _new_reference(write: Write[Any], schema: TableSchema, link: Link, new: NewRow[Any]) -> tuple[Any, ...]:
-    """Return the values of a new row's reference. `schema` has the indexes of its entries."""
-    key = _stored_reference(schema, link, new.key, new.entries)
+def _new_reference(write: Write[Any], link: Link, paths: _Paths, new: NewRow[Any]) -> tuple[Any, ...]:
+    """Return the values of a new row's reference."""
+    key = _stored_reference(link, paths, new.key, new.entries)
     if key is None:
         return write.encoder.records.key_picker(link.fields)(new.record)
     return key
+
+
+def _stored_reference(
+    link: Link, paths: _Paths, key: tuple[Any, ...], entries: Sequence[Entry]
+) -> tuple[Any, ...] | None:
+    """Return the values of a row's reference from its key or its entries, or None if these do not have them."""
+    if None in paths:
+        return key[: len(link.fields)]
+    for entry in entries:
+        if entry.values and entry.index_name in paths:
+            return entry.values[: len(link.fields)]
+    return None
 
 
 def _orphans(write: Write[Any], stored: Collection[bytes]) -> dict[bytes, tuple[bytes, ReferenceViolation]]:
     """Return the rows of a put whose parent is neither stored nor can be written, with its key and the error."""
     children: dict[bytes, list[tuple[bytes, Parent]]] = collections.defaultdict(list)
     for link in write.duty.links:
-        for row, key in _changed_references(write, link):
+        for row, key in _changed_references(write, link).items():
             parent = parent_at(link, key)
             if parent is not None and parent.row_key not in stored:
                 children[parent.row_key].append((row.row_key, parent))
@@ -159,16 +189,3 @@ def _orphans(write: Write[Any], stored: Collection[bytes]) -> dict[bytes, tuple[
                 orphans[child] = row_key, missing(parent)
                 absent.append(child)
     return orphans
-
-
-def _stored_reference(
-    schema: TableSchema, link: Link, key: tuple[Any, ...], entries: Sequence[Entry]
-) -> tuple[Any, ...] | None:
-    """Return the values of a row's reference from its key or its entries, or None if these do not have them."""
-    size = len(link.fields)
-    if schema.key_fields[:size] == link.fields:
-        return key[:size]
-    for entry in entries:
-        if entry.values and schema.indexes[entry.index_name].fields[:size] == link.fields:
-            return entry.values[:size]
-    return None

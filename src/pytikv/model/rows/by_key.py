@@ -98,7 +98,7 @@ class Rows(Generic[R]):
 
     async def _encoded(self, txn: Reader, keys: Sequence[Any]) -> list[bytes]:
         if self._former_keys is None:
-            return [self.layout.encoded(key) for key in keys]
+            return list(map(self.layout.encoded, keys))
         return await self._former_keys.located(part_reader(txn, existence), keys)
 
     def part_with(self, fields: Sequence[str]) -> Part | None:
@@ -330,6 +330,8 @@ class Rows(Generic[R]):
 
     def groups_of(self, fields: Sequence[str]) -> list[str | None]:
         """Return the groups that contain some fields. None stands for the main value."""
+        if not self.schema.groups:
+            return [None]
         owner = {field: group for group, listed in self.schema.groups.items() for field in listed}
         return list(dict.fromkeys(owner.get(field) for field in fields)) or [None]
 

@@ -136,6 +136,12 @@ class Write(Generic[R]):
                 key = encoder.layout.key_of_row(row.row_key)
             row.old = encoder.old_row(key, row.encoded_key, row.row_key, self.seen, decodes)
 
+    def places(self) -> list[bytes]:
+        """Return the stored keys of all values of the rows."""
+        if not self.encoder.schema.groups:
+            return [row.row_key for row in self.rows]
+        return [place for row in self.rows for place in self.encoder.stored.places(row.encoded_key)]
+
     def given_changes(self) -> list[Mapping[str, Any]]:
         """Return the changes of an update that are known before its read: those of each row, or those for all."""
         return [row.fields for row in self.rows if row.fields is not None] or [self.fields]

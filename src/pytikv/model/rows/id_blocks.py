@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import functools
 import weakref
 from typing import Any
 
@@ -64,19 +65,6 @@ class IdBlocks:
         """Return `count` new ids, ascending."""
         block = self._block_of(backend)
         ids: list[int] = []
-
-        async def reserve() -> None:
-            with self._lock:
-                # Another thread's reservation may have ended since this one found the block empty.
-                if block.next < block.end:
-                    return
-            begin, end = await self._reserve(backend, self._first, max(self._size, count - len(ids)))
-            # A write of a table commits above its client's timestamps. So no snapshot has a row but not its block.
-            await now_ts(backend)
-            with self._lock:
-                block.next, block.end = begin, end
-                ids.extend(block.take(count - len(ids)))
-
         while True:
             with self._lock:
                 ids.extend(block.take(count - len(ids)))
@@ -86,7 +74,21 @@ class IdBlocks:
             # A reservation normally ends by itself, with a better error: its last attempt may begin at the end of the
             # time for a call, and then take as long again.
             more_s = 2 * (end_of_call(now, config) - now)
-            await block.reservations.run(self._key, reserve, end_of_call(now, config, more_s))
+            refill = functools.partial(self._refill, backend, block, ids, count)
+            await block.reservations.run(self._key, refill, end_of_call(now, config, more_s))
+
+    async def _refill(self, backend: TxnBackend, block: _Block, ids: list[int], count: int) -> None:
+        """Reserve the next block, and take from it what `ids` lacks to have `count` ids."""
+        with self._lock:
+            # Another thread's reservation may have ended since this one found the block empty.
+            if block.next < block.end:
+                return
+        begin, end = await self._reserve(backend, self._first, max(self._size, count - len(ids)))
+        # A write of a table commits above its client's timestamps. So no snapshot has a row but not its block.
+        await now_ts(backend)
+        with self._lock:
+            block.next, block.end = begin, end
+            ids.extend(block.take(count - len(ids)))
 
     async def skip(self, backend: TxnBackend, past: int) -> None:
         """Let all blocks that are reserved from now on, and the block of this connection, begin above `past`."""

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import itertools
 from typing import Generic, Protocol, TypeVar
 
 from pytikv.client.txn.backend.interface import TxnBackend
@@ -50,7 +51,7 @@ class Ids(Participant, Generic[R]):
         """Return new ids. The field's default is left out, because its row would count as new again."""
         ids: list[int] = []
         while len(ids) < count:
-            ids += [id for id in await self.blocks.take(backend, count - len(ids)) if id not in self._unset]
+            ids += itertools.filterfalse(self._unset.__contains__, await self.blocks.take(backend, count - len(ids)))
         return ids
 
     def is_missing(self, record: R) -> bool:
@@ -71,7 +72,7 @@ class Ids(Participant, Generic[R]):
         return self._records.with_field(record, self.field, id)
 
     async def prepare(self, write: Write[R], pending: Pending) -> None:
-        needs = [write.source == PROGRAM and self.is_needed(record) for record in write.records]
+        needs = list(map(self.is_needed, write.records)) if write.source == PROGRAM else []
         if count := sum(needs):
             ids = iter(await self.take(backend_of(pending.txn), count))
             for record, is_needed in zip(write.records, needs, strict=True):

@@ -15,13 +15,14 @@ other rows do not touch it.
 from __future__ import annotations
 
 import contextlib
+import operator
 from collections.abc import Iterator, Mapping
-from typing import Any
+from typing import Any, Final
 
 from pytikv.client.txn.for_tables.access import guard_read
 from pytikv.model.catalog.duties import Duty
 from pytikv.model.errors import SchemaError, UniqueViolation, shown
-from pytikv.model.rows.changes import DELETE, UPDATE, UPKEEP, Write
+from pytikv.model.rows.changes import DELETE, UPDATE, UPKEEP, RowChange, Write
 from pytikv.model.rows.new_rows import SURELY_STORABLE
 from pytikv.model.rows.old_entries import OldEntries
 from pytikv.model.rows.participants import Participant
@@ -29,6 +30,9 @@ from pytikv.model.rows.pending import Pending
 from pytikv.model.storage.layout import Entry, given_key
 from pytikv.model.storage.stored_rows import StoredRow
 from pytikv.settings.strictness import Hazard, report
+
+_EXACT: Final = frozenset({int, str, bytes, type(None)})
+"""Equal values of these classes have equal entries. That is not true of 1 and 1.0, for example."""
 
 
 def violation(table: str, entry: Entry) -> UniqueViolation:
@@ -60,19 +64,16 @@ class Indexes(Participant):
         return [entry.key for row in write.rows if row.new for entry in row.new.entries if entry.is_exclusive]
 
     async def read_more(self, write: Write[Any], pending: Pending) -> None:
-        before = _untouched_entries(write) if write.kind == UPDATE and not write.duty.borrowed else {}
-        if old := [row.old for row in write.rows if row.old is not None and row.row_key not in before]:
-            before |= await OldEntries(write, pending).of(old)
-        for index in write.duty.borrowed.values() if old else ():
-            # The decoded records lack the fields of this index, so pass only the stored values.
-            bare = [StoredRow(row.key, row.encoded_key, row.row_key, row.values[:1]) for row in old]
-            for row_key, entries in (await OldEntries(write, pending, index).of(bare)).items():
-                before[row_key] += entries
+        replacing = [row for row in write.rows if row.old is not None]
+        before = await _old_entries(write, pending, replacing) if replacing else {}
+        keys = []
         for row in write.rows:
             row.compare(before.get(row.row_key, ()))
-        if write.is_serializable:
+            for entry in row.claims:
+                if entry.key not in write.seen:
+                    keys.append(entry.key)  # noqa: PERF401 (most rows have no claims)
+        if before and write.is_serializable:
             _guard_kept_entries(write, pending)
-        keys = [entry.key for row in write.rows for entry in row.claims if entry.key not in write.seen]
         if not keys:
             return
         # A pessimistic transaction would lock the other entries with a request of their own.
@@ -81,21 +82,35 @@ class Indexes(Participant):
         await pending.fetch(write, keys)
 
 
-def _untouched_entries(write: Write[Any]) -> dict[bytes, list[Entry]]:
-    """Return the entries of the rows whose update has left all indexed fields alone, by the stored keys of the rows."""
-    layout = write.duty.layout
-    if layout.sees_records or write.encoder.can_drift or len(write.duty.ready) < len(layout.schema.indexes):
+async def _old_entries(write: Write[Any], pending: Pending, rows: list[RowChange[Any]]) -> dict[bytes, list[Entry]]:
+    """Return the entries that some rows have before the write, by the stored keys of the rows."""
+    found = _untouched_entries(write, rows)
+    old = [row.old for row in rows if row.old is not None and row.row_key not in found]
+    if not old:
+        return found
+    found |= await OldEntries(write, pending).of(old)
+    for index in write.duty.borrowed.values():
+        # The decoded records lack the fields of this index, so pass only the stored values.
+        bare = [StoredRow(row.key, row.encoded_key, row.row_key, row.values[:1]) for row in old]
+        for row_key, entries in (await OldEntries(write, pending, index).of(bare)).items():
+            found[row_key] += entries
+    return found
+
+
+def _untouched_entries(write: Write[Any], rows: list[RowChange[Any]]) -> dict[bytes, list[Entry]]:
+    """Like `_old_entries`, for those rows whose indexed fields keep their values. Their new entries are the answer."""
+    duty, layout = write.duty, write.duty.layout
+    # The program may have changed the record of a batch since its entries were computed.
+    if write.kind != UPDATE and not write.records:
+        return {}
+    if duty.borrowed or layout.sees_records or write.encoder.can_drift or len(duty.ready) < len(layout.schema.indexes):
         return {}
     found = {}
-    for row in write.rows:
-        if row.new is None or row.old is None or (old := row.old.record) is None:
+    for row in rows:
+        if row.new is None or row.old is None or row.old.record is None:
             continue
-        new = row.new.record
-        for name in layout.indexed_fields:
-            # Equal values, such as 1 and 1.0, can have different entries.
-            if getattr(old, name) is not getattr(new, name):
-                break
-        else:
+        old, new = layout.indexed_values(row.old.record), layout.indexed_values(row.new.record)
+        if all(map(operator.is_, old, new)) or (_EXACT.issuperset(map(type, old + new)) and old == new):
             found[row.row_key] = row.new.entries
     return found
 

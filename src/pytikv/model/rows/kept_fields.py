@@ -43,8 +43,8 @@ class KeptFields(Participant):
         if write.kind != PUT or write.source not in (PROGRAM, LOAD) or not write.is_strict:
             return
         write.keeps_unknown = True
-        places = [place for row in write.rows for place in write.encoder.stored.places(row.encoded_key)]
-        if any(place not in write.seen for place in places):
+        places = write.places()
+        if not all(map(write.seen.__contains__, places)):
             await pending.fetch(write, places)
             write.find_old_rows()
         if write.encoder.records.kind != "protobuf" and _drops_extras(write):
@@ -67,10 +67,12 @@ class KeptFields(Participant):
     def revise(self, write: Write[Any]) -> None:
         for row, new in write.written() if write.keeps_unknown else ():
             # An expired row counts as deleted.
-            if row.old is not None and not row.is_expired:
-                # A put must be able to replace a damaged row.
-                with contextlib.suppress(RowError, *REFUSALS):
-                    row.new = _keeping(write, row.old, new)
+            if row.old is None or row.is_expired:
+                continue
+            try:
+                row.new = _keeping(write, row.old, new)
+            except (RowError, *REFUSALS):
+                continue  # a put must be able to replace a damaged row
 
 
 def _drops_extras(write: Write[Any]) -> bool:
@@ -93,8 +95,7 @@ def _keeping(write: Write[Any], old: StoredRow, new: NewRow[Any]) -> NewRow[Any]
     """Return a new row with the unknown fields of the old one."""
     encoder, codec = write.encoder, write.encoder.codec
     places = encoder.stored.places(new.encoded_key)
-    values = [write.seen.get(place) for place in places]
-    held = [value for value in values if value is not None]
+    held = [value for value in map(write.seen.get, places) if value is not None]
     if encoder.stored.is_old(held[0]):
         return new  # the row needs an upgrade that is gone, so the meaning of its values is unknown
     # The record of the old row must stay as it is for other rules.

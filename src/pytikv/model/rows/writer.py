@@ -53,11 +53,12 @@ class Writer(Generic[R]):
         return Write(kind, source, self.encoder, steps.duty, steps.stamp, records)
 
     def _of_keys(self, kind: str, keys: Iterable[Any]) -> Write[R]:
-        write = self.request(kind)
+        write, layout = self.request(kind), self._layout
         for key in keys:
-            encoded = self._layout.encoded(key)
-            write.rows.append(RowChange(encoded, self._layout.row_key(encoded)))
-            write.rows[-1].given = key
+            encoded = layout.encoded(key)
+            row: RowChange[R] = RowChange(encoded, layout.row_key(encoded))
+            row.given = key
+            write.rows.append(row)
         return write
 
     def _of_rows(self, kind: str, source: str, rows: Iterable[NewRow[R]]) -> Write[R]:
@@ -83,6 +84,8 @@ class Writer(Generic[R]):
 
     def check_changes(self, changes: Mapping[str, Any]) -> None:
         """Raise RowError if an update names an unknown field or one that the table sets, or has a value of SQL."""
+        if not changes:
+            return
         records = self.encoder.records
         records.refuse_unknown(changes)
         records.refuse_sql(changes)

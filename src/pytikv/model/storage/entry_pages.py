@@ -94,10 +94,11 @@ class EntryPage:
             return False
         try:
             values = list(map(layout.pickers[index.name], records))
-            encoded = {one: layout.encode_parts(index, one) for one in set(values)}
+            distinct = set(values)
+            encoded = dict(zip(distinct, layout.encode_all(index, distinct), strict=True))
         except (RowError, TypeError):
             return False
-        return [encoded[one] for one in values] == list(self._values_and_keys()[0])
+        return list(map(encoded.__getitem__, values)) == list(self._values_and_keys()[0])
 
     def columns(self, fields: tuple[str, ...]) -> dict[str, Sequence[Any]]:
         """Return the values of some fields of the index and of the table's key."""

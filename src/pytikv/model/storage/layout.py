@@ -24,8 +24,10 @@ from __future__ import annotations
 import contextlib
 import dataclasses
 import enum
+import functools
+import operator
 import zlib
-from collections.abc import Callable, Collection, Iterable, Sequence
+from collections.abc import Callable, Collection, Container, Iterable, Sequence
 from typing import Any, Final, NamedTuple
 
 from pytikv._interrupts import pass_interrupt
@@ -124,9 +126,10 @@ class Layout:
         self._index_heads = {name: place.index_head(name) for name in schema.indexes}
         self._indexes = tuple(schema.indexes.values())
         self._bare = {name: dataclasses.replace(index, covering=()) for name, index in schema.indexes.items()}
-        self._descending = {one.name for one in self._indexes if any(part.is_descending for part in one.parts)}
-        """The indexes with a descending part."""
-        self.is_key_plain = not any(part.is_descending for part in schema.key)
+        paths = {None: schema.key, **{name: index.parts for name, index in schema.indexes.items()}}
+        self._descending = {name for name, parts in paths.items() if any(part.is_descending for part in parts)}
+        """The indexes with a descending part, and None if the key has one."""
+        self.is_key_plain = None not in self._descending
         self.key_of: Callable[[Any], tuple[Any, ...]] = records.key_picker(schema.key_fields)
         """Returns the key values of a record."""
         self.pickers = {name: records.key_picker(index.fields, index.each) for name, index in schema.indexes.items()}
@@ -137,6 +140,8 @@ class Layout:
         """Whether an index runs code of the program on a record."""
         self.indexed_fields = tuple({name: None for one in self._indexes for name in (*one.fields, *one.covering)})
         """The fields and properties that the entries of all indexes contain."""
+        self.indexed_values = records.picker(self.indexed_fields) if self.indexed_fields else lambda _: ()
+        """Returns the values that a record has in `indexed_fields`."""
         self._key_fields = schema.key_fields
         self._plain_keys = self._kinds_of_plain_keys()
         self._shards = shard_parts(schema.shards) if schema.shards else []
@@ -149,6 +154,15 @@ class Layout:
         classes = set(self._records.fields[part.field].classes or ()) - {type(None)}
         return frozenset({int}) if is_plain and classes == {int} else frozenset()
 
+    @functools.cached_property
+    def paths_by_prefix(self) -> dict[tuple[str, ...], set[str | None]]:
+        """For each tuple of leading fields: the names of the indexes that begin with it, and None for the key."""
+        found: dict[tuple[str, ...], set[str | None]] = {}
+        for name, fields in [(None, self._key_fields), *((index.name, index.fields) for index in self._indexes)]:
+            for size in range(1, len(fields) + 1):
+                found.setdefault(fields[:size], set()).add(name)
+        return found
+
     def is_computed(self, index: IndexSchema) -> bool:
         """Tell whether an index contains a property."""
         return not self._records.fields.keys() >= set(index.fields)
@@ -157,7 +171,7 @@ class Layout:
 
     def given_parts(self, key: Any) -> tuple[Any, ...]:
         """Return the values of a key that a caller passed: one value, or a tuple if the key has several parts."""
-        count = len(self.schema.key)
+        count = len(self._key_fields)
         values = key if isinstance(key, tuple) and count > 1 else (key,)
         if len(values) != count:
             fields = ", ".join(self.schema.key_fields)
@@ -170,8 +184,15 @@ class Layout:
             return encode_int(key)
         if type(key) is EncodedKey:
             return bytes(key)
-        typed = map(self._records.asked_part, self._key_fields, self.given_parts(key))
-        return self.encoded_key(tuple(typed))
+        parts = self.given_parts(key)
+        if not all(map(operator.contains, self._exact_classes, map(type, parts))):
+            parts = tuple(map(self._records.asked_part, self._key_fields, parts))
+        return self.encode_parts(None, parts)
+
+    @functools.cached_property
+    def _exact_classes(self) -> list[Collection[type]]:
+        """For each part of the key: the classes whose values need no conversion."""
+        return [self._records.type_of(name).exact for name in self._key_fields]
 
     def is_former_key(self, stored: tuple[Any, ...], proper: tuple[Any, ...]) -> bool:
         """Tell whether a row is stored under its `proper` key with numbers of other classes; see `former_keys`."""
@@ -193,14 +214,22 @@ class Layout:
 
     def encode_parts(self, index: IndexSchema | None, values: Sequence[Any]) -> bytes:
         """Encode values of the first parts of an index, or of the key (None). Raises RowError."""
-        is_plain = self.is_key_plain if index is None else index.name not in self._descending
-        if not is_plain:
+        if (None if index is None else index.name) in self._descending:
             pairs = zip(self.parts_of(index), values, strict=False)
             values = [Desc(value) if part.is_descending else value for part, value in pairs]
         try:
             return encode(values)
         except InvalidArgument as error:
             raise self._records.error(f"cannot store {shown(tuple(values))} in {path_name(index)}: {error}") from error
+
+    def encode_all(self, index: IndexSchema | None, rows: Collection[Sequence[Any]]) -> list[bytes]:
+        """Return `encode_parts` of each of some rows of values."""
+        if not self.schema.is_text and (None if index is None else index.name) not in self._descending:
+            try:
+                return list(map(encode, rows))
+            except InvalidArgument:
+                pass  # the call below names the value
+        return [self.encode_parts(index, values) for values in rows]
 
     def row_key(self, encoded_key: bytes) -> bytes:
         """Return the stored key of a row."""
@@ -275,10 +304,15 @@ class Layout:
         head = self._rows_head if index is None else self._index_heads[index]
         return [Span(head + shard, start, end) for shard in self._shards or [b""]]
 
-    def point(self, index: str | None, start: bytes, end: bytes) -> Span:
-        """Like `spans`, for the range of a whole key or a unique entry. Only one shard can have it."""
+    def groups_of(self, index: str | None, ranges: Iterable[Range], points: Container[bytes]) -> list[list[Span]]:
+        """Return the `spans` of each range. One that starts at one of `points` is a single key, in one shard only."""
         head = self._rows_head if index is None else self._index_heads[index]
-        return Span(head + self._shard(start), start, end)
+        if not self._shards:
+            return [[Span(head, start, end)] for start, end in ranges]
+        return [
+            [Span(head + self._shard(start), start, end)] if start in points else self.spans(index, start, end)
+            for start, end in ranges
+        ]
 
     def ranges(self, index: str | None) -> list[Range]:
         """Return the stored keys, one range per shard, of all rows (`index` is None) or all entries of an index."""
@@ -427,6 +461,10 @@ class Layout:
         """Return the range of keys whose first parts have these values."""
         return prefix_range(self.encode_parts(index, values))
 
+    def equal_ranges(self, index: IndexSchema | None, rows: Collection[Sequence[Any]]) -> list[Range]:
+        """Return `equals` of each of some rows of values."""
+        return list(map(prefix_range, self.encode_all(index, rows)))
+
     def leading_size(self, index: IndexSchema | None, key: bytes, count: int) -> int:
         """Return the number of bytes that the first `count` parts take in a key without its head. Raises RowError."""
         try:
@@ -439,19 +477,19 @@ class Layout:
 
         None leaves that side open. A stored None sorts first and is in no range that has a bound.
         """
-
-        def encoded(value: Any) -> bytes:
-            return self.encode_parts(index, [*before, value])
-
-        everything = self.equals(index, before)
         if low is None and high is None:
-            return everything
-        if not self.parts_of(index)[len(before)].is_descending:
-            start = prefix_range(encoded(None))[1] if low is None else encoded(low)
-            return start, everything[1] if high is None else encoded(high)
-        # In descending order the high bound comes first. It is excluded, with all keys that begin with it.
-        first = everything[0] if high is None else prefix_range(encoded(high))[1]
-        return first, encoded(None) if low is None else prefix_range(encoded(low))[1]
+            return self.equals(index, before)
+        # An open end is at the stored None on the low side, and at the end of all values on the high side.
+        low_start, low_end = self.equals(index, [*before, low])
+        high_start, high_end = self.equals(index, before if high is None else [*before, high])
+        if self.parts_of(index)[len(before)].is_descending:
+            # The high bound comes first. It is excluded, with all keys that begin with it.
+            start = high_start if high is None else high_end
+            end = low_start if low is None else low_end
+        else:
+            start = low_end if low is None else low_start
+            end = high_end if high is None else high_start
+        return start, end
 
     def of_class(self, index: IndexSchema | None, before: Sequence[Any], sample: object) -> Range:
         """Return the range of keys that begin with the values `before`, followed by a value of `sample`'s class."""

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import functools
 from collections.abc import Iterable
 from typing import Final, NamedTuple
 
@@ -32,12 +33,12 @@ class Place(NamedTuple):
     @property
     def head(self) -> bytes:
         """The first bytes of the keys of rows. Without text keys, all keys of the table begin like this."""
-        return self.prefix + (f"{self.name}_".encode() if self.is_text else encode((self.name,)))
+        return _heads(self)[0]
 
     @property
     def rows_head(self) -> bytes:
         """The first bytes that only the keys of rows have."""
-        return self.head if self.is_text else self.head + ROWS
+        return _heads(self)[1]
 
     @property
     def catalog_key(self) -> bytes:
@@ -60,3 +61,13 @@ class Place(NamedTuple):
             return [prefix_range(self.head)]
         heads = [self.head, self.catalog_key + b"_", *map(self.index_head, indexes)]
         return sorted([(self.catalog_key, self.catalog_key + b"\0"), *map(prefix_range, heads)])
+
+
+@functools.lru_cache(1024)
+def _heads(place: Place) -> tuple[bytes, bytes]:
+    """Return `head` and `rows_head`. A reference needs them for each parent row."""
+    if place.is_text:
+        head = place.prefix + f"{place.name}_".encode()
+        return head, head
+    head = place.prefix + encode((place.name,))
+    return head, head + ROWS

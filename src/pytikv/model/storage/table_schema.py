@@ -15,6 +15,7 @@ from __future__ import annotations
 
 import dataclasses
 import inspect
+import operator
 import re
 import warnings
 from collections.abc import Callable, Iterable, Mapping, Sequence
@@ -55,6 +56,9 @@ class Part(NamedTuple):
 
     field: str
     is_descending: bool = False
+
+
+_field_of: Final = operator.attrgetter("field")
 
 
 class Index:
@@ -129,7 +133,7 @@ class IndexSchema:
     @property
     def fields(self) -> tuple[str, ...]:
         """The names of its fields."""
-        return tuple(part.field for part in self.parts)
+        return tuple(map(_field_of, self.parts))
 
 
 @dataclasses.dataclass(frozen=True, slots=True)
@@ -162,7 +166,7 @@ class TableSchema:
     @property
     def key_fields(self) -> tuple[str, ...]:
         """The names of the key's fields."""
-        return tuple(part.field for part in self.key)
+        return tuple(map(_field_of, self.key))
 
     @property
     def summary(self) -> str:

@@ -302,6 +302,10 @@ class TextLayout(Layout):
             return (text, text + b"\0")
         return (text + b"_", text + b"_" + _END)
 
+    def equal_ranges(self, index: IndexSchema | None, rows: Collection[Sequence[Any]]) -> list[Range]:
+        """Implements `Layout.equal_ranges`."""
+        return [self.equals(index, values) for values in rows]
+
     def leading_size(self, index: IndexSchema | None, key: bytes, count: int) -> int:
         """Implements `Layout.leading_size`."""
         if count and self._is_last(index, self.parts_of(index)[count - 1]):

@@ -6,12 +6,12 @@ it runs together. They see the writes that the transaction had made when the `Pa
 
 from __future__ import annotations
 
-import copy
 from collections.abc import Callable, Coroutine, Mapping, Sequence
 from typing import Any
 
-from pytikv.client.pages import Pages, Paging, ScanSpec
+from pytikv.client.pages import Pages, Paging, Pair, ScanSpec
 from pytikv.client.txn import engine
+from pytikv.client.txn.operations.reads import QueryView
 from pytikv.client.txn.serializable.parts import Part
 from pytikv.client.txn.serializable.read_log import Unused
 from pytikv.client.txn.snapshot import AsyncSnapshot
@@ -23,27 +23,29 @@ class ParallelReads:
 
     __slots__ = ("_txn", "own")
 
-    def __init__(self, txn: AsyncTransaction | AsyncSnapshot) -> None:
+    def __init__(self, txn: AsyncTransaction | AsyncSnapshot, own: QueryView | None = None) -> None:
         self._txn = txn
-        self.own = txn._reads().view() if isinstance(txn, AsyncTransaction) else None
+        if own is None and isinstance(txn, AsyncTransaction):
+            own = txn._reads().view()
+        self.own = own
         """The transaction's writes before the query. None for a snapshot."""
 
     def apart(self, unused: Callable[[], Unused]) -> ParallelReads:
         """Return reads of a serializable transaction that see the same, and of which `unused` may take some back."""
         assert isinstance(self._txn, AsyncTransaction)
         assert self.own is not None
-        other = copy.copy(self)
-        other.own = self._txn._reads().apart(self.own, unused)
-        return other
+        return ParallelReads(self._txn, self._txn._reads().apart(self.own, unused))
 
     def for_part(self, part: Part) -> ParallelReads:
         """Return reads of a serializable transaction that see the same, and use only a part of each value."""
         assert self.own is not None
-        view = copy.copy(self.own)
-        view.part = part
-        other = copy.copy(self)
-        other.own = view
-        return other
+        return ParallelReads(self._txn, self.own.noted_as(self.own.reads, part))
+
+    def keep(self, pairs: Sequence[Pair]) -> None:
+        """Let an optimistic transaction answer later reads of some scanned pairs without a request."""
+        txn, own = self._txn, self.own
+        if own is not None and isinstance(txn, AsyncTransaction) and not txn.is_pessimistic:
+            txn._reads().keep({key: value for key, value in pairs if key not in own})
 
     async def run(self, jobs: Sequence[Callable[[], Coroutine[Any, Any, object]]]) -> None:
         """Run jobs, up to `batch_concurrency` at once. The first failure cancels the others and is raised."""

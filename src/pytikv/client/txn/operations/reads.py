@@ -9,8 +9,7 @@ The caller has checked the arguments, and holds the transaction's token (`state.
 
 from __future__ import annotations
 
-import copy
-from collections.abc import Callable, Coroutine, Sequence
+from collections.abc import Callable, Coroutine, Mapping, Sequence
 from typing import Any
 
 from pytikv.calls.current import end_of_call
@@ -39,6 +38,12 @@ class QueryView(FrozenWrites):
         """Where a serializable transaction notes the reads of the query."""
         self.part: Part | None = None
         """What the query uses of each value that it reads through this view. None: all of it."""
+
+    def noted_as(self, reads: Reads | None, part: Part | None) -> QueryView:
+        """Return a view of the same writes, whose reads are noted in another way."""
+        other = object.__new__(QueryView)
+        other._whole, other.moment, other.reads, other.part = self._whole, self.moment, reads, part
+        return other
 
 
 class TransactionReads:
@@ -71,6 +76,11 @@ class TransactionReads:
     async def fetch_ahead(self, keys: Sequence[bytes]) -> None:
         """Read keys into the cache. They count as read only when the program asks for them."""
         await (await self.reader()).batch_get(keys)
+
+    def keep(self, stored: Mapping[bytes, bytes]) -> None:
+        """Put pairs that a scan has got from the stores into the cache. With isolation RC there is none."""
+        if self._reader is not None:
+            self._reader.keep(stored)
 
     async def _scan_reader(self) -> engine.SnapshotReader:
         pipeline = self._writes.pipeline
@@ -146,9 +156,7 @@ class TransactionReads:
     def apart(self, view: QueryView, unused: Callable[[], Unused]) -> QueryView:
         """Return a copy of a view, whose reads are noted separately."""
         assert self._writes.log is not None
-        other = copy.copy(view)
-        other.reads = self._writes.log.new_query(unused)
-        return other
+        return view.noted_as(self._writes.log.new_query(unused), view.part)
 
     async def batch_get_in(self, view: QueryView, keys: Sequence[bytes]) -> dict[bytes, bytes]:
         """Return the pairs that exist, in any order. The keys are distinct."""

@@ -94,8 +94,13 @@ class SnapshotReader:
         value: bytes | None = answer
         return value
 
+    def keep(self, pairs: Mapping[bytes, bytes]) -> None:
+        """Cache pairs that a scan has read at this timestamp, if there is room."""
+        if self._keeps:
+            self._keep(pairs, sum(map(len, pairs)) + sum(map(len, pairs.values())))
+
     def cached_keys(self, most_bytes: int) -> list[bytes]:
-        """Return the keys that were read singly or in batches, or none if they take more than `most_bytes`."""
+        """Return the keys in the cache, or none if they take more than `most_bytes`."""
         return list(self._cache) if CACHE_BYTES - self._cache_left <= most_bytes else []
 
     async def get_with_commit_ts(self, key: bytes) -> tuple[bytes, int] | None:

@@ -63,7 +63,8 @@ def with_conditions(
                 f"a condition must compare a field of table.c, as in table.c.age >= 18, but this is {shown(given)}."
                 " A client or transaction goes to the ending, as in select(...).all(db)"
             )
-    found += [equality(types, field, value) for field, value in fields.items()]
+    for field, value in fields.items():
+        found.append(equality(types, field, value))
     return query._replace(conditions=tuple(found), where=where)
 
 

@@ -97,7 +97,7 @@ def _with_rows(condition: InQuery, rows: Collection[Row]) -> Condition:
 
 def related_to(outer: object, condition: Condition) -> Condition:
     """Return a resolved condition in which each `Relation` is about the rows of a `Select`."""
-    if not any(isinstance(node, Relation) for node, _ in leaves_of([condition], False)):
+    if not leaves_of([condition], Relation):  # type: ignore[type-abstract]  # the class only serves for `isinstance`
         return condition
 
     def placed(node: Condition, _: bool) -> Condition:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import copy
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence, Set
 from enum import Enum
 from typing import Any, Final, Generic, NoReturn, TypeVar
@@ -326,6 +327,7 @@ class FieldTypes(Generic[R]):
         self._in_keys = {*schema.key_fields, *(field for index in whole for field in index.fields)}
         self._types: dict[str, ValueType] = {}
         self._elements: dict[str, ValueType] = {}
+        self._columns: dict[str, Column] = {}
 
     def of(self, name: str) -> ValueType:
         """Return the type of a field. Raises RowError if there is no such field."""
@@ -356,6 +358,11 @@ class FieldTypes(Generic[R]):
 
     def column(self, name: str) -> Column:
         """Return the column of a field. Raises RowError."""
+        if name not in self._columns:
+            self._columns[name] = self._new_column(name)
+        return self._columns[name]
+
+    def _new_column(self, name: str) -> Column:
         kind, field = self.of(name), self.records.part(name)
         assert field is not None
         path = Path(kind.subject, hint_of(self.records.cls, field))
@@ -389,7 +396,7 @@ class Columns:
         return found
 
     def __iter__(self) -> Iterator[Column]:
-        for column in map(self.__column, self.__names):
+        for column in map(copy.copy, map(self.__column, self.__names)):
             # A loop over all columns can only mean their own names.
             column._is_listed = True  # noqa: SLF001 (it is hidden only from users)
             yield column

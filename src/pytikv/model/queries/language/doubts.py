@@ -65,7 +65,10 @@ def _may_be_doubtful(types: FieldTypes[Any], condition: Condition) -> bool:
     """Spare most queries the search: their fields have plain types, and their tables no ambiguous names."""
     if has_hidden_names(types.records.table):
         return True
-    return any(types.of(subject.field).may_object for subject in condition.subjects())
+    for subject in condition.subjects():  # noqa: SIM110 (a generator would cost more than the check)
+        if types.of(subject.field).may_object:
+            return True
+    return False
 
 
 def _uses(condition: Condition, *, is_negated: bool, is_on_element: bool) -> Iterator[_Use]:

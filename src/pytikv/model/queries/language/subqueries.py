@@ -10,9 +10,10 @@ excludes the rows that have None. The negations around a subquery count for the 
 from __future__ import annotations
 
 import dataclasses
+import itertools
 from abc import abstractmethod
-from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
-from typing import Any, Final, NamedTuple
+from collections.abc import Collection, Iterable, Mapping, Sequence
+from typing import Any, Final, NamedTuple, TypeVar
 
 from pytikv._pickles import loads_older_pickles
 from pytikv.errors import InvalidArgument, WrongType
@@ -24,6 +25,8 @@ from pytikv.model.queries.language.query import Query
 from pytikv.model.records.values import Subject, ValueType
 
 # ruff: noqa: SLF001 (the methods of `Subquery` are hidden only from the users of `Select`)
+
+C = TypeVar("C", bound=Condition)
 
 AS_LIST: Final = "in_(subquery.all(db)), but first take None out of the list, or it selects the rows that have None"
 """The advice for a place that cannot take a subquery."""
@@ -195,25 +198,27 @@ class Use(NamedTuple):
 Results = Mapping[Use, Collection[Row]]
 
 
-def leaves_of(conditions: Iterable[Condition], is_negated: bool) -> Iterator[tuple[Condition, bool]]:
-    """Yield the innermost conditions, each with whether it is negated."""
-    waiting = [(condition, is_negated) for condition in conditions]
+def leaves_of(conditions: Iterable[Condition], cls: type[C], is_negated: bool = False) -> list[tuple[C, bool]]:
+    """Return the innermost conditions of the class `cls`, each with whether it is negated."""
+    found: list[tuple[C, bool]] = []
+    waiting = list(zip(conditions, itertools.repeat(is_negated)))
     while waiting:
         node, is_negated = waiting.pop()
-        if isinstance(node, WITH_PARTS):
-            waiting += [(part, is_negated) for part in node.parts]
+        if isinstance(node, cls):
+            found.append((node, is_negated))
+        elif isinstance(node, WITH_PARTS):
+            waiting += zip(node.parts, itertools.repeat(is_negated))
         elif isinstance(node, Negation):
             waiting.append((node.inner, not is_negated))
         elif isinstance(node, Nested):
             waiting.append((node.inner, is_negated))
-        else:
-            yield node, is_negated
+    return found
 
 
 def subqueries_of(conditions: Iterable[Condition], is_negated: bool = False) -> list[Use]:
     """Return the subqueries of some conditions, each once, without those within them."""
-    found = [Use(node, negated) for node, negated in leaves_of(conditions, is_negated) if isinstance(node, InQuery)]
-    return found and list(dict.fromkeys(found))
+    found = leaves_of(conditions, InQuery, is_negated)
+    return list(map(Use._make, dict.fromkeys(found))) if found else []
 
 
 def subqueries_in(query: Query) -> list[Use]:

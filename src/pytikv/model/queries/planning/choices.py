@@ -217,9 +217,7 @@ def _whatever_the_values(plan: Callable[[Query, frozenset[str]], Plan], query: Q
 
 def _is_few_keys(plan: Plan) -> bool:
     """Tell whether a plan reads so few single keys that no other plan is worth trying."""
-    if len(plan.points) > FIRST_KEYS:
-        return False
-    return all(span.start in plan.points for group in plan.spans for span in group)
+    return len(plan.points) <= FIRST_KEYS and plan.has_only_points
 
 
 def _may_divide(condition: Condition) -> bool:

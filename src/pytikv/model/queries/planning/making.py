@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import itertools
 import math
+import operator
 from collections.abc import Mapping, Sequence
 from typing import Final, Generic, NamedTuple, TypeVar
 
@@ -16,7 +17,7 @@ from pytikv.model.queries.planning.searches import Search
 from pytikv.model.queries.planning.shapes import AccessPath
 from pytikv.model.records.fields import has_records
 from pytikv.model.records.scalars import SCALARS
-from pytikv.model.storage.layout import Layout, Range, Span
+from pytikv.model.storage.layout import Layout, Range
 from pytikv.model.storage.table_schema import MAX_SHARDS, IndexSchema
 from pytikv.settings.strictness import Hazard, report
 
@@ -27,6 +28,11 @@ MAX_RANGES: Final = 1024
 MAX_COMBINATIONS: Final = 65_536
 """The most keys or ranges that several lists of values may give together. One list may have any length."""
 KEPT_BY_KEYS: Final = frozenset({type(None), *(scalar.cls for scalar in SCALARS if scalar.is_kept_by_keys)})
+_NO_POINTS: Final = frozenset[bytes]()
+_values_of: Final = operator.attrgetter("values")
+
+_Ranges = dict[Range, tuple[object, ...]]
+"""Ranges, each with the values that all its keys begin with."""
 
 
 class TooManyRanges(RowError):
@@ -78,7 +84,7 @@ class PlanMaker(Generic[R]):
 
         ranges, points = self._ranges(request, path, served)
         is_reversed = query.reverse != path.is_backward
-        spans = self._spans(name, sorted(ranges, reverse=is_reversed), points)
+        spans = self._layout.groups_of(name, sorted(ranges, reverse=is_reversed), points)
         plan = Plan(
             self._layout, path.index, spans, list(filters), is_reversed, self.facts[name], {}, query.conditions, points
         )
@@ -100,7 +106,7 @@ class PlanMaker(Generic[R]):
         has_small_entries = path.index is not None and not path.index.covering
         return has_small_entries and not (path.ends_in_range or path.merged or self._layout.schema.shards)
 
-    def _merge(self, request: Request, path: AccessPath, plan: Plan, ranges: Mapping[Range, int]) -> None:
+    def _merge(self, request: Request, path: AccessPath, plan: Plan, ranges: _Ranges) -> None:
         """Make one group of the ranges of a plan."""
         # With a subquery, a cursor may stand in another range even if only one is left.
         if len(ranges) == 1 and not plan.has_subqueries:
@@ -109,45 +115,42 @@ class PlanMaker(Generic[R]):
         if is_limited and len(plan.points) < len(ranges) and sum(map(len, plan.spans)) > MAX_SHARDS:
             raise self._too_many(path, f"would merge more than {MAX_SHARDS} ranges of shards for order_by")
         plan.spans = [list(itertools.chain(*plan.spans))]
-        plan.ignored = {low: ranges[low, high] for low, high in sorted(ranges)}
+        ascending = sorted(ranges)
+        merged = self._layout.equal_ranges(path.index, [ranges[one][: path.merged] for one in ascending])
+        plan.ignored = {start: len(ignored) for (start, _), (ignored, _) in zip(ascending, merged, strict=True)}
 
-    def _spans(self, index: str | None, ranges: list[Range], points: frozenset[bytes]) -> list[list[Span]]:
-        """Return the group of spans for each range. A single key lies in one shard only."""
-        layout = self._layout
-        if layout.schema.shards:
-            return [[layout.point(index, *one)] if one[0] in points else layout.spans(index, *one) for one in ranges]
-        ((head, _, _),) = layout.spans(index, b"", b"")
-        return [[Span(head, start, end)] for start, end in ranges]
-
-    def _ranges(
-        self, request: Request, path: AccessPath, served: list[Search]
-    ) -> tuple[dict[Range, int], frozenset[bytes]]:
-        """Return the ranges of some searches, each with the length of its merged values, and `Plan.points`."""
-        layout, index = self._layout, path.index
-        lists = [search.values for search in (served[:-1] if path.ends_in_range else served)]
+    def _ranges(self, request: Request, path: AccessPath, served: list[Search]) -> tuple[_Ranges, frozenset[bytes]]:
+        """Return the ranges of some searches, and `Plan.points`."""
+        lists = list(map(_values_of, served[:-1] if path.ends_in_range else served))
+        most = _most_ranges(request, lists)
         has_points = self._has_points and path.finds_single_keys
         if has_points and len(lists) > 1:
             self._limit_combinations(path, lists)
-        most = _most_ranges(request, lists)
-        ranges: dict[Range, int] = {}
-        points: set[bytes] = set()
-        for count, values in enumerate(itertools.product(*lists)):
-            if self._is_text and None in values:
-                continue  # None has no text, so no key has it
-            if path.ends_in_range:
-                found = self._last_ranges(request.query, path, values, served[-1])
-            else:
-                found = [layout.equals(index, values)]
-            # Any number of rows may have None in a unique index.
-            if has_points and (index is None or None not in values):
-                points.add(found[0][0])
-            elif (count >= most and not has_points) or len(ranges) - len(points) + len(found) > most:
-                raise self._too_many(path, f"would need more than {most} ranges for this query")
-            merged = values[: path.merged]
-            ignored = len(layout.equals(index, merged)[0]) if merged else 0
-            for one in found:
-                ranges[one] = ignored
-        return ranges, frozenset(points)
+        if self._is_text:
+            # None has no text, so no key has it.
+            lists = [[value for value in values if value is not None] for values in lists]
+        if not has_points:
+            self._limit_ranges(path, math.prod(map(len, lists)), most)
+
+        combinations = list(itertools.product(*lists))
+        if path.ends_in_range:
+            ranges: _Ranges = {}
+            for values in combinations:
+                ranges |= dict.fromkeys(self._last_ranges(request.query, path, values, served[-1]), values)
+                self._limit_ranges(path, len(ranges), most)
+            return ranges, _NO_POINTS
+        ranges = dict(zip(self._layout.equal_ranges(path.index, combinations), combinations, strict=True))
+        if not has_points:
+            return ranges, _NO_POINTS
+        # Any number of rows may have None in a unique index.
+        is_key = path.index is None
+        points = frozenset([start for (start, _), values in ranges.items() if is_key or None not in values])
+        self._limit_ranges(path, len(ranges) - len(points), most)
+        return ranges, points
+
+    def _limit_ranges(self, path: AccessPath, count: int, most: int) -> None:
+        if count > most:
+            raise self._too_many(path, f"would need more than {most} ranges for this query")
 
     def _limit_combinations(self, path: AccessPath, lists: Sequence[Sequence[object]]) -> None:
         sizes = list(map(len, lists))

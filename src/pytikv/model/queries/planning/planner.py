@@ -163,8 +163,12 @@ class Planner(Generic[R]):
 
     def _shape(self, request: Request) -> Shape:
         query, searches, rules = request.query, request.searches, request.query.rules
-        kinds: list[tuple[str, Kind]] = [(field, search.kind) for field, search in searches.items()]
-        long_lists = [field for field, search in searches.items() if len(search.values) > FIRST_KEYS]
+        kinds: list[tuple[str, Kind]] = []
+        long_lists = _NOTHING
+        for field, search in searches.items():
+            kinds.append((field, search.kind))
+            if len(search.values) > FIRST_KEYS and rules.tries_paths:
+                long_lists |= {field}
         return Shape(
             tuple(kinds),
             query.order,
@@ -179,7 +183,7 @@ class Planner(Generic[R]):
             query.anchor,
             query.fields if rules.tries_paths else None,
             rules.tries_paths and query.limit is not None,
-            frozenset(long_lists) if rules.tries_paths else _NOTHING,
+            long_lists,
         )
 
     def _may_be_none(self, searches: Mapping[str, Search]) -> frozenset[str]:

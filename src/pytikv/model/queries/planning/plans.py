@@ -103,6 +103,11 @@ class Plan:
         """The number of bytes before the position in a stored key."""
         return len(self.spans[0][0].head)
 
+    @property
+    def has_only_points(self) -> bool:
+        """Whether each range is a single key."""
+        return sum(map(len, self.spans)) == len(self.points)
+
     def has_one_row(self) -> bool:
         """Tell whether the plan names its row by a whole key or a unique value, in one class or in several."""
         if not self.points:

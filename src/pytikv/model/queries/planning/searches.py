@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+import operator
+from collections.abc import Iterable, Iterator, Sequence
 from typing import Final, Literal, NamedTuple, TypeVar
 
 from pytikv.model.queries.language.binding import Bound
@@ -48,25 +49,29 @@ class Search(NamedTuple):
 
 FILTER: Final = Search("filter")
 
+_Usable = dict[Condition, Condition]
+"""The conditions on one field that an index can search, each with its result of `_searched`."""
+_field_of: Final = operator.attrgetter("field")
+
 
 def searches_of(conditions: Sequence[Condition], types: FieldTypes[R], *, trusts_types: bool) -> dict[str, Search]:
     """Return a search for each field that the conditions read.
 
     With `trusts_types`, each value is searched only in its own class, whatever the field's type is.
     """
-    by_field: dict[str, list[tuple[Condition, Condition]]] = {}
+    by_field: dict[str, _Usable] = {}
     for condition in conditions:
-        fields = {subject.field: None for subject in condition.subjects()}
+        fields = dict.fromkeys(map(_field_of, condition.subjects()))
         for field in fields:
-            usable = by_field.setdefault(field, [])
+            usable = by_field.setdefault(field, {})
             if len(fields) == 1 and (inner := _searched(condition, field in types.by_element)) is not None:
-                usable.append((condition, inner))
+                usable[condition] = inner
 
     found = {}
     for field, usable in by_field.items():
         if field in types.by_element:
             # Each condition may be met by another element, so an entry can answer only one of them.
-            usable = sorted(usable, key=lambda pair: not isinstance(pair[1], OneOf))[:1]
+            usable = dict(sorted(usable.items(), key=lambda pair: not isinstance(pair[1], OneOf))[:1])
         kind = types.searched(field)
         found[field] = _search(usable, kind, is_loose=kind.is_loose and not trusts_types)
     return found
@@ -102,55 +107,54 @@ def _nodes(condition: Condition) -> Iterator[Condition]:
             waiting += node.parts
 
 
-def _search(usable: list[tuple[Condition, Condition]], kind: ValueType, *, is_loose: bool) -> Search:
-    """Combine the conditions on one field. Each comes with its result of `_searched`."""
-    for _, inner in usable:
+def _search(usable: _Usable, kind: ValueType, *, is_loose: bool) -> Search:
+    """Combine the conditions on one field."""
+    for inner in usable.values():
         if isinstance(inner, OneOf):
             return _equality(inner, usable, kind, is_loose=is_loose)
     if is_loose:
         # Such ranges hold more rows than they should, so their complement would hold too few.
-        usable = [pair for pair in usable if not any(isinstance(one, Negation) for one in _nodes(pair[1]))]
+        usable = {given: inner for given, inner in usable.items() if not _has_negation(inner)}
     if not usable:
         return FILTER
-    within = usable[0][1] if len(usable) == 1 else AllOf(tuple([inner for _, inner in usable]))
+    parts = tuple(usable.values())
+    within = parts[0] if len(parts) == 1 else AllOf(parts)
     form = _range_kind(within)
     is_exact = not is_loose or form in ("prefix", "all")
-    return Search(form, (), within, [condition for condition, _ in usable] if is_exact else (), is_loose)
+    return Search(form, (), within, list(usable) if is_exact else (), is_loose)
 
 
-def _allowed(listed: OneOf, others: Sequence[Condition]) -> list[object]:
+def _has_negation(condition: Condition) -> bool:
+    return any(isinstance(one, Negation) for one in _nodes(condition))
+
+
+def _allowed(listed: OneOf, conditions: Iterable[Condition]) -> list[object]:
     """Return the values of a list that also meet the other conditions on its field."""
-    if not others:
-        return list(listed.values)
     # One look-up answers all `!=`, of which there may be as many as values.
     excluded: list[object] = []
     rest = []
-    for other in others:
+    for other in conditions:
         if isinstance(other, Negation) and isinstance(other.inner, OneOf):
             excluded += other.inner.values
-        else:
+        elif other is not listed:
             rest.append(other)
     wanted = AllOf((Negation(one_of(listed.subject, excluded)), *rest))
     return [value for value in listed.values if wanted.matches({listed.subject.field: value}.__getitem__)]
 
 
-def _equality(listed: OneOf, usable: list[tuple[Condition, Condition]], kind: ValueType, *, is_loose: bool) -> Search:
-    values = _allowed(listed, [inner for _, inner in usable if inner is not listed])
+def _equality(listed: OneOf, usable: _Usable, kind: ValueType, *, is_loose: bool) -> Search:
+    values = list(listed.values) if len(usable) == 1 else _allowed(listed, usable.values())
     form: Kind = "list"
     # The path of a query must not depend on how many values a subquery happens to give.
-    if len(values) == 1 and not _is_from_subquery(usable):
+    if len(values) == 1 and Bound not in map(type, usable.values()):
         form = "none" if values[0] is None else "value"
-    replaces = [condition for condition, _ in usable]
+    replaces = list(usable)
     if not is_loose:
         return Search(form, values, None, replaces)
     keys = [key for value in values for key in equal_numbers(value, kind)]
     if len(keys) != len(values):
         form = "number" if form == "value" and keys else "list"
     return Search(form, keys, None, () if kind.is_rounded else replaces)
-
-
-def _is_from_subquery(usable: list[tuple[Condition, Condition]]) -> bool:
-    return Bound in [type(inner) for _, inner in usable]
 
 
 def _range_kind(within: Condition) -> Kind:
@@ -161,4 +165,4 @@ def _range_kind(within: Condition) -> Kind:
         return "prefix" if len(classes) == 1 else "mixed"
     # `c.age >= 18, c.age != 30` is as narrow as its range.
     parts = within.parts if isinstance(within, AllOf) else (within,)
-    return "except" if all(any(isinstance(one, Negation) for one in _nodes(part)) for part in parts) else "range"
+    return "except" if all(map(_has_negation, parts)) else "range"

@@ -14,7 +14,7 @@ import functools
 import itertools
 import operator
 import types
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import Any, Final, Generic, TypeVar, cast
 
 from pytikv.client.txn.for_tables.access import Reader, reads_newest
@@ -57,6 +57,8 @@ class Loaded:
     def only(self, wanted: Iterable[object]) -> Loaded:
         """Return the rows at the places where `wanted` is true."""
         wanted = list(wanted)
+        if all(wanted):
+            return self
         return self._with(lambda column: list(itertools.compress(column, wanted)))
 
     def between(self, start: int, end: int | None) -> Loaded:
@@ -72,7 +74,11 @@ END: Final = Loaded((), ())
 
 
 def _existing(pairs: Sequence[Found], rows: Sequence[object]) -> Loaded:
-    return Loaded(pairs, rows).only([row is not None for row in rows])
+    return Loaded(pairs, rows).only(_are_present(rows))
+
+
+def _are_present(rows: Iterable[object]) -> Iterator[bool]:
+    return map(operator.is_not, rows, itertools.repeat(None))
 
 
 def rereads_rows(txn: Reader, rows: Rows[R], needs: Needs) -> bool:
@@ -192,8 +198,7 @@ class Loader(Generic[R]):
             records = [None if row is None else types.SimpleNamespace(**row) for row in loaded]
 
         # Nearly always all entries are right, and one comparison of the whole page shows that.
-        missing = [record for record in records if record is None]
-        if not missing and entries.belong_to(records):
+        if all(_are_present(records)) and entries.belong_to(records):
             return Loaded(entries.pairs, loaded)
         counts = [record is not None and await self._counts(entries, at, record) for at, record in enumerate(records)]
         return Loaded(entries.pairs, loaded).only(counts)

@@ -22,7 +22,7 @@ from pytikv.model.queries.running.filtering import Filter
 from pytikv.model.queries.running.loading import END, Loaded, Loader, rereads_rows
 from pytikv.model.queries.running.lookups import Lookups
 from pytikv.model.queries.running.page_sizes import MAX_FETCHED, Demand, paging_for
-from pytikv.model.queries.running.ranges import KeysAlong, StoredPages
+from pytikv.model.queries.running.ranges import FIRST_PAGE, KeysAlong, StoredPages
 from pytikv.model.queries.running.reads import Reads
 from pytikv.model.queries.running.steps import MAX_HELD, Outlook, in_form, reader_of_fields
 from pytikv.model.queries.running.ties import TiesByKey
@@ -85,6 +85,9 @@ class PathRun(Generic[R]):
         """See `Step`."""
         # The filters may drop a whole page, but an empty result means the end.
         while pairs := list(await self.next_stored(MAX_FETCHED)):
+            # A transaction that looks for a few rows often changes them next, and must read them for that.
+            if self.plan.index is None and self.rows_read <= FIRST_PAGE and not self._keys_only:
+                self._reads.parallel.keep(pairs)
             self._in_work = len(pairs)
             page = await self.decoded(pairs)
             self._in_work = 0

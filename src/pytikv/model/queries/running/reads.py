@@ -6,7 +6,6 @@ would meet them again in a later range.
 
 from __future__ import annotations
 
-import copy
 import functools
 from collections.abc import Awaitable, Callable, Coroutine, Mapping, Sequence
 from typing import Any, Final
@@ -69,11 +68,19 @@ class Reads:
         self.read: Read = _direct_read(txn, self.parallel)
         """Reads keys. It must be called outside the jobs of `run`."""
 
+    def _copy(self) -> Reads:
+        # `copy.copy` takes ten times as long for a class with slots.
+        other = object.__new__(Reads)
+        other.txn, other.own, other.has_points, other.stake = self.txn, self.own, self.has_points, self.stake
+        other.parallel, other.along, other.run, other.read = self.parallel, self.along, self.run, self.read
+        other._bind = self._bind  # noqa: SLF001 (it is a copy of this one)
+        return other
+
     def apart(self, unused: Callable[[], Unused]) -> Reads:
         """Return reads that a serializable transaction notes separately, and of which `unused` may take some back."""
         if self.stake is not None:
             unused = functools.partial(_unless_void, self.stake, unused)
-        other = copy.copy(self)
+        other = self._copy()
         other.parallel = self.parallel.apart(unused)
         if self._bind is not None:
             other.read = self._bind(other.parallel)
@@ -84,7 +91,7 @@ class Reads:
 
         `scans_rows`: whether the query's ranges hold rows. Entries of an index count whole.
         """
-        other, parallel = copy.copy(self), self.parallel.for_part(part)
+        other, parallel = self._copy(), self.parallel.for_part(part)
         # Another query must not take values from here, since it may use more of them.
         other.along = {}
         if scans_rows:
@@ -95,7 +102,7 @@ class Reads:
 
     def through(self, run: Run, read: Read) -> Reads:
         """Return the reads for a further query, which sees the same writes and sends its requests in another way."""
-        other = copy.copy(self)
+        other = self._copy()
         other.run, other.read, other.along, other._bind = run, read, {}, None  # noqa: SLF001 (it is a copy of this one)
         return other
 

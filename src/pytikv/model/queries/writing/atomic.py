@@ -107,10 +107,9 @@ class AtomicChange(Generic[R]):
 
     def _named_keys(self, plan: Plan) -> list[bytes] | None:
         """Return the encoded keys of the rows if the query names each by its whole key."""
-        spans = [span for group in plan.spans for span in group]
-        if plan.index is not None or plan.pending is not None or not all(span.start in plan.points for span in spans):
+        if plan.index is not None or plan.pending is not None or not plan.has_only_points:
             return None
-        return [self._rows.layout.encoded_of_row(span.head + span.start) for span in spans]
+        return [self._rows.layout.encoded_of_row(span.head + span.start) for group in plan.spans for span in group]
 
     async def _accepted(
         self, txn: AsyncTransaction, judge: Judge[R], found: Sequence[bytes], next_keys: _NextKeys
