@@ -402,7 +402,9 @@ class Table(EarlierQueries[R], TableUpdates[R], TableUpkeep[R], TakesFields):
     def insert(self, txn: AsyncWritable, record: R) -> Coroutine[Any, Any, R]: ...
     def insert(self, txn: object, record: R) -> object:
         """Write a new row and return it like `put`. Raises RowExists if its key exists, and the errors of `put`."""
-        return writing(self.schema, "insert", txn, self.rows.writer.put_one, record, True)
+        writer = self.rows.writer
+        first_try = None if writer.ids is None else writer.put_unread
+        return writing(self.schema, "insert", txn, writer.put_one, record, True, first_try=first_try)
 
     @overload  # generated
     def insert_many(self, txn: Writable, records: Iterable[R]) -> list[R]: ...

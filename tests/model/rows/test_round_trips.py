@@ -152,7 +152,7 @@ TRIPS = {
     "count of other values": 2,
     "page of keys": 2,
     "page of other values": 3,
-    "insert": 3,
+    "insert": 2,
     "insert_many": 3,
     "put": 3,
     "update": 3,

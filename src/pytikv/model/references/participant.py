@@ -83,7 +83,7 @@ class References(Participant):
     async def follow(self, write: Write[Any], pending: Pending) -> None:
         """Check the parents of written rows, and handle the children of deleted ones. Raises ReferenceViolation."""
         parents = self._new_parents(write)
-        deleted = [row.old for row in write.rows if row.old] if write.kind == DELETE and write.duty.children else []
+        deleted = [row.old for row in write.rows if row.old and row.new is None] if write.duty.children else []
         if not parents and not deleted:
             return
 

@@ -82,6 +82,8 @@ class Write(Generic[R]):
     """Limits an update or delete to the rows that are expired (True), or are not (False)."""
     reads_groups = False
     """Whether a delete reads the whole rows, because its caller returns them."""
+    may_assume_new = False
+    """Whether the commit may check that the keys of a row with a new id are free, in place of a read."""
     keeps_unknown = False
     """Whether a put keeps the stored fields that the class lacks; see `kept_fields`."""
     other_fields: Mapping[str, set[str]] | None = None

@@ -19,7 +19,7 @@ def read_to_write(txn: AsyncTransaction, keys: Sequence[bytes]) -> Awaitable[dic
 class Pending:
     """What a call has decided so far. The writes that it causes, also in other tables, share it."""
 
-    __slots__ = ("decided", "shared", "txn", "writes")
+    __slots__ = ("_assumed", "decided", "shared", "txn", "writes")
 
     def __init__(self, txn: AsyncTransaction) -> None:
         self.txn = txn
@@ -27,6 +27,7 @@ class Pending:
         self.writes: dict[bytes, bytes | None] = {}
         self.shared: dict[object, Any] = {}
         """What participants remember during the call."""
+        self._assumed: Sequence[bytes] = ()
 
     async def read(self, keys: Sequence[bytes]) -> dict[bytes, bytes]:
         """Like `read_to_write`, as if the decided changes were made."""
@@ -43,14 +44,23 @@ class Pending:
             seen |= dict.fromkeys(missing)
             seen |= await (self.read(missing) if self.writes else read_to_write(self.txn, missing))
 
+    def assume_missing(self, write: Write[Any], keys: Sequence[bytes]) -> None:
+        """Like `fetch` without a request, for keys that the write will store. The commit checks that they are new.
+
+        The transaction must be optimistic, and must serve only this call.
+        """
+        write.seen |= dict.fromkeys(keys)
+        self._assumed = keys
+
     async def apply(self) -> None:
         """Put all changes into the transaction's buffer, or none."""
         txn = self.txn
         for write in self.decided:
             if write.locks:
                 await txn.lock_keys(write.locks)
-        if write_at_once(txn, self.writes):
+        if write_at_once(txn, self.writes, self._assumed):
             return
+        assert not self._assumed
         await write_all(txn, self.writes)
         # Queries of a pessimistic transaction must find the entries that rows keep, also those newer than its start.
         for write in self.decided if txn.is_pessimistic else ():

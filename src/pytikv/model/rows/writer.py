@@ -70,6 +70,12 @@ class Writer(Generic[R]):
         """Like `put`, for one record."""
         return (await self.way.run(txn, self.request(INSERT if must_be_new else PUT, PROGRAM, (record,))))[0].record
 
+    async def put_unread(self, txn: AsyncTransaction, record: R, must_be_new: bool = False) -> R:
+        """Like `put_one`, but a row with a new id needs no read. The commit raises KeyExists if it has a taken key."""
+        write = self.request(INSERT if must_be_new else PUT, PROGRAM, (record,))
+        write.may_assume_new = True
+        return (await self.way.run(txn, write))[0].record
+
     async def put(self, txn: AsyncTransaction, records: Sequence[R], must_be_new: bool = False) -> list[R]:
         """Write rows, and return the records as they are stored. Of several with one key, the last is written.
 

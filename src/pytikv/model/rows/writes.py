@@ -116,8 +116,12 @@ class Way:
     async def _read(self, write: Write[R], steps: Steps, pending: Pending) -> None:
         """Read the old rows and all keys that the participants name, in one request. An update gets its new rows."""
         write.is_serializable = is_serializable(pending.txn)
-        await pending.fetch(write, steps.first_keys(write))
-        write.find_old_rows()
+        keys = steps.first_keys(write)
+        if write.may_assume_new and _are_keys_of_new_row(write, keys):
+            pending.assume_missing(write, keys)
+        else:
+            await pending.fetch(write, keys)
+            write.find_old_rows()
         replaces = write.kind in (PUT, INSERT)
         if not replaces and not self._catalog.may_read(pending.txn):
             await self._catalog.require_table(pending.txn)
@@ -163,6 +167,12 @@ class Way:
             for row, new in write.written():
                 row.claims = [entry for entry in new.entries if entry.is_exclusive]
         return decide(write, steps.decide)
+
+
+def _are_keys_of_new_row(write: Write[Any], keys: Iterable[bytes]) -> bool:
+    """Tell whether the only row of a write has a new id, and stores all these keys. They are then hardly ever taken."""
+    (row,) = write.rows
+    return row.new is not None and row.new.has_new_id and all(map(row.new.puts.__contains__, keys))
 
 
 def _decode_records(write: Write[R], rules: Iterable[Participant]) -> None:

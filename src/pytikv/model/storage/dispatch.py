@@ -41,8 +41,8 @@ from pytikv.client.txn.snapshot import AsyncSnapshot
 from pytikv.client.txn.state.open_blocks import check_read, check_write
 from pytikv.client.txn.state.sharing.tracker import READS, Intent
 from pytikv.client.txn.transaction import AsyncTransaction
-from pytikv.errors import WrongType
-from pytikv.model.errors import shown
+from pytikv.errors import KeyExists, Outcome, WrongType
+from pytikv.model.errors import RowExists, UniqueViolation, shown
 from pytikv.model.storage.table_schema import TableSchema
 from pytikv.observe.tables import METHOD_PREFIX
 
@@ -175,10 +175,12 @@ def writing(
     fields: Iterable[str] | None = None,
     computed: Iterable[str] = (),
     is_query: bool = False,
+    first_try: Work[T] | None = None,
 ) -> Any:
     """Like `reading`, for `work` that writes whole rows, or only `fields` and those that are `computed` from the row.
 
     With a client, it may run several times. `is_query`: it finds its rows by conditions, and not by their keys.
+    A client runs `first_try` before `work`, which then runs only if that commit has raised KeyExists.
     """
     if isinstance(txn, AsyncTransaction):
         given = None if fields is None else frozenset(fields)
@@ -190,10 +192,8 @@ def writing(
         raise WrongType("a snapshot is read-only: write in a transaction (with db.begin() as txn), or pass the client")
     if not isinstance(txn, _CLIENTS):
         raise no_transaction(txn)
-    check_write(backend_of(core_of(txn)), operation, table.name)
-
-    def attempt(own: AsyncTransaction) -> Coroutine[Any, Any, T]:
-        return recorded(table, operation, own, work, *args)
+    db = core_of(txn)
+    check_write(backend_of(db), operation, table.name)
 
     # The transaction begins within the call, so its start_ts already orders it after all calls that have returned.
     options: TransactionOptions = {"causal": True}
@@ -202,12 +202,29 @@ def writing(
         # A write by key locks all that it relies on, so a check of its reads would only cost time. But no lock keeps a
         # row from expiring.
         options["isolation"] = "SI"
-    if operation.startswith("delete"):
-        # The delete of a row with children asks for locks if it must be repeated.
-        running = run_escalating(core_of(txn), attempt, **options)
-    else:
-        running = core_of(txn).run(attempt, **options)
+
+    def run(work: Work[T]) -> Coroutine[Any, Any, T]:
+        def attempt(own: AsyncTransaction) -> Coroutine[Any, Any, T]:
+            return recorded(table, operation, own, work, *args)
+
+        if operation.startswith("delete"):
+            # The delete of a row with children asks for locks if it must be repeated.
+            return run_escalating(db, attempt, **options)
+        return db.run(attempt, **options)
+
+    running = run(work) if first_try is None else _unless_key_exists(run, first_try, work)
     return runtime_of(txn).run(running) if isinstance(txn, TransactionClient) else running
+
+
+async def _unless_key_exists(run: Work[T], first_try: Work[T], work: Work[T]) -> T:
+    try:
+        return await run(first_try)
+    except (RowExists, UniqueViolation):
+        raise
+    except KeyExists as error:
+        if error.outcome is not Outcome.NOT_APPLIED:
+            raise
+    return await run(work)
 
 
 def locking(table: TableSchema, operation: str, txn: object, work: Work[T], *args: object) -> Any:

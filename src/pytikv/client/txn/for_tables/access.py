@@ -6,7 +6,7 @@ so the type checkers see every use. A blocking object wraps an asyncio object, i
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Coroutine, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Container, Coroutine, Mapping, Sequence
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final, TypeVar, overload
 
@@ -310,12 +310,12 @@ async def _in_order(
         reset_variable(outer)
 
 
-def write_at_once(txn: AsyncTransaction, writes: Mapping[bytes, bytes | None]) -> bool:
-    """Put or delete (None) all pairs or none.
+def write_at_once(txn: AsyncTransaction, writes: Mapping[bytes, bytes | None], new: Container[bytes] = ()) -> bool:
+    """Put or delete (None) all pairs or none. If a key in `new` exists, the commit raises KeyExists.
 
     If that needs a request, as in a pessimistic or pipelined transaction, write nothing and return False.
     """
-    return txn._write_at_once(writes)
+    return txn._write_at_once(writes, new)
 
 
 def write_all(txn: AsyncTransaction, writes: Mapping[bytes, bytes | None]) -> Coroutine[Any, Any, None]:
