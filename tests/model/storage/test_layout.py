@@ -86,7 +86,7 @@ def test_the_range_of_a_class_has_all_its_values_and_no_others():
     layout = layout_of()
     values = [None, b"", "", (), -(2**3000), 0, 2**3000, -1.0, False, True, NOON, NOON.date()]
     for sample in values:
-        low, high = layout.of_class(None, (), sample)
+        low, high = layout.encoding.of_class(None, (), sample)
         found = [value for value in values if low <= encode([value]) < high]
         assert found == [value for value in values if type(value) is type(sample)]
 
@@ -95,14 +95,17 @@ def test_text_keys_serve_a_range_of_texts_only_in_their_last_part():
     unique = [Index("age", "until", "name", name="last"), Index("name", "age", name="first")]
     layout = layout_of(("id", "until", "name"), unique=unique, index=["name"], keys="text")
     paths = [None, *layout.schema.indexes.values()]
-    served = [[part.field for part in layout.parts_of(path) if layout.serves_range(path, part)] for path in paths]
+    served = [
+        [part.field for part in layout.encoding.parts_of(path) if layout.encoding.serves_range(path, part)]
+        for path in paths
+    ]
     assert served == [["until", "name"], ["until", "name"], [], []]
-    assert [layout.serves_prefix(None, part) for part in layout.schema.key] == [False, False, True]
+    assert [layout.encoding.serves_prefix(None, part) for part in layout.schema.key] == [False, False, True]
     head = b"5_2026-03-25T12:00:00.000000Z_"
-    assert layout.equals(None, [5, NOON]) == (head, head + b"\xff")
-    assert layout.equals(None, [5, NOON, "a_b"]) == (head + b"a_b", head + b"a_b\0")
-    assert layout.between(None, [5, NOON], "a_b", None) == (head + b"a_b", head + b"\xff")
-    assert layout.between(None, [5, NOON], None, "a") == (head, head + b"a")
+    assert layout.encoding.equals(None, [5, NOON]) == (head, head + b"\xff")
+    assert layout.encoding.equals(None, [5, NOON, "a_b"]) == (head + b"a_b", head + b"a_b\0")
+    assert layout.encoding.between(None, [5, NOON], "a_b", None) == (head + b"a_b", head + b"\xff")
+    assert layout.encoding.between(None, [5, NOON], None, "a") == (head, head + b"a")
     key = (5, NOON, "c_d")
     for entry in layout.entries(Row(5), head + b"c_d", key):
         index = layout.schema.indexes[entry.index_name]

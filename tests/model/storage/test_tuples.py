@@ -14,7 +14,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from pytikv.errors import InvalidArgument, WrongType
-from pytikv.model.storage.tuples import Desc, decode, encode, prefix_range
+from pytikv.model.storage.tuples import Desc, decode, encode, encode_all, prefix_range
 
 ZONES = st.sampled_from([datetime.UTC, datetime.timezone(datetime.timedelta(hours=5, minutes=30))])
 KINDS: dict[str, st.SearchStrategy[Any]] = {
@@ -76,6 +76,12 @@ TUPLE = st.lists(PART | PART.map(Desc), max_size=5).map(tuple)
 @given(TUPLE)
 def test_tuples_round_trip(values: tuple[Any, ...]) -> None:
     assert decode(encode(values)) == values
+
+
+@given(st.lists(st.sampled_from(list(KINDS.values())), min_size=1, max_size=3), st.data())
+def test_many_tuples_are_encoded_like_single_ones(kinds: list[Any], data: st.DataObject) -> None:
+    rows = data.draw(st.lists(st.tuples(*kinds), min_size=4, max_size=8))
+    assert encode_all(rows) == list(map(encode, rows))
 
 
 @given(TUPLE, TUPLE)

@@ -22,7 +22,8 @@ from pytikv.model.catalog.links import UNDATED, Link, encode_parts
 from pytikv.model.catalog.row import CatalogRow
 from pytikv.model.catalog.table_catalog import Catalog
 from pytikv.model.catalog.transitions import is_empty
-from pytikv.model.storage.layout import Range, shard_parts
+from pytikv.model.storage.key_encoding import Range
+from pytikv.model.storage.layout import shard_parts
 from pytikv.model.storage.place import Place
 from pytikv.model.storage.registry import is_registered
 from pytikv.model.storage.tuples import prefix_range

@@ -16,36 +16,34 @@ entry is the byte 01, because some clients cannot tell an empty value from a mis
 The shard of a row is 256 plus the crc32 of its encoded key modulo `shards`. For a unique entry it is computed from the
 values, since they are all that a lookup knows.
 
-Tables with text keys use `text_layout.TextLayout` instead.
+`key_encoding` has the part of a key that follows its head and shard. Tables with text keys use `text_layout` instead.
 """
 
 from __future__ import annotations
 
 import contextlib
 import dataclasses
-import enum
 import functools
 import operator
 import zlib
 from collections.abc import Callable, Collection, Container, Iterable, Sequence
-from typing import Any, Final, NamedTuple
+from typing import Any, ClassVar, Final, NamedTuple
 
 from pytikv._interrupts import pass_interrupt
 from pytikv.errors import InvalidArgument
 from pytikv.model.errors import RowError, shown
 from pytikv.model.records.classes import Records
 from pytikv.model.records.codecs import RowCodec
+from pytikv.model.storage.key_encoding import KeyEncoding, Range, without_desc
 from pytikv.model.storage.loose import Loose
 from pytikv.model.storage.place import GROUPS, NOTES, SWEEPS
-from pytikv.model.storage.table_schema import IndexSchema, Part, TableSchema, verdict
+from pytikv.model.storage.table_schema import IndexSchema, TableSchema, verdict
 from pytikv.model.storage.tuple_pages import cut, decode_column
-from pytikv.model.storage.tuples import Desc, decode, encode, encode_int, part_ends, prefix_range
+from pytikv.model.storage.tuples import decode, encode, encode_int, prefix_range
 
 FIRST_SHARD: Final = 256  # from here on all shards take the same number of bytes
 _FEW_ROWS: Final = 8
 _INSTANT_BYTES: Final = 9
-_INT_ENDS: Final = (-(2**2048), 2**2048)
-"""Ints with the lowest and the highest type code."""
 ENTRY_HEAD: Final = b"\x01"
 BARE_ENTRY: Final = ENTRY_HEAD + encode((None,))
 
@@ -58,10 +56,6 @@ class Span(NamedTuple):
     end: bytes
 
 
-Range = tuple[bytes, bytes]
-"""A half-open range of keys, with or without their head."""
-
-
 @dataclasses.dataclass(slots=True)
 class Entry:
     """An index entry of a row. `is_exclusive`: no other row may have the same key."""
@@ -71,13 +65,6 @@ class Entry:
     index_name: str
     values: tuple[Any, ...]
     is_exclusive: bool
-
-
-class End(enum.Enum):
-    """Stands for a value that sorts before or after all values of a key part. Text keys use the enum's values."""
-
-    FIRST = "\0"
-    LAST = "\U0010ffff"
 
 
 class EncodedKey(bytes):
@@ -106,13 +93,10 @@ def shard_part(data: bytes, shards: int) -> bytes:
     return encode((FIRST_SHARD + zlib.crc32(data) % shards,)) if shards else b""
 
 
-def path_name(index: IndexSchema | None) -> str:
-    """Return what messages call an index, or the key (None)."""
-    return "the key" if index is None else f"index {index.name!r}"
-
-
 class Layout:
     """The key layout of one table. Immutable."""
+
+    _encoding_class: ClassVar[type[KeyEncoding]] = KeyEncoding
 
     def __init__(self, schema: TableSchema, records: Records[Any], codec: RowCodec[Any]) -> None:
         self.schema = schema
@@ -126,10 +110,8 @@ class Layout:
         self._index_heads = {name: place.index_head(name) for name in schema.indexes}
         self._indexes = tuple(schema.indexes.values())
         self._bare = {name: dataclasses.replace(index, covering=()) for name, index in schema.indexes.items()}
-        paths = {None: schema.key, **{name: index.parts for name, index in schema.indexes.items()}}
-        self._descending = {name for name, parts in paths.items() if any(part.is_descending for part in parts)}
-        """The indexes with a descending part, and None if the key has one."""
-        self.is_key_plain = None not in self._descending
+        self.encoding = self._encoding_class(schema, records)
+        self.is_key_plain = not any(part.is_descending for part in schema.key)
         self.key_of: Callable[[Any], tuple[Any, ...]] = records.key_picker(schema.key_fields)
         """Returns the key values of a record."""
         self.pickers = {name: records.key_picker(index.fields, index.each) for name, index in schema.indexes.items()}
@@ -187,7 +169,7 @@ class Layout:
         parts = self.given_parts(key)
         if not all(map(operator.contains, self._exact_classes, map(type, parts))):
             parts = tuple(map(self._records.asked_part, self._key_fields, parts))
-        return self.encode_parts(None, parts)
+        return self.encoding.encode(None, parts)
 
     @functools.cached_property
     def _exact_classes(self) -> list[Collection[type]]:
@@ -206,30 +188,7 @@ class Layout:
         """Encode the key values of a row, without the head. Raises RowError."""
         if len(key) == 1 and type(key[0]) in self._plain_keys:
             return encode_int(key[0])
-        return self.encode_parts(None, key)
-
-    def parts_of(self, index: IndexSchema | None) -> tuple[Part, ...]:
-        """Return the parts of an index, or of the key (None)."""
-        return self.schema.key if index is None else index.parts
-
-    def encode_parts(self, index: IndexSchema | None, values: Sequence[Any]) -> bytes:
-        """Encode values of the first parts of an index, or of the key (None). Raises RowError."""
-        if (None if index is None else index.name) in self._descending:
-            pairs = zip(self.parts_of(index), values, strict=False)
-            values = [Desc(value) if part.is_descending else value for part, value in pairs]
-        try:
-            return encode(values)
-        except InvalidArgument as error:
-            raise self._records.error(f"cannot store {shown(tuple(values))} in {path_name(index)}: {error}") from error
-
-    def encode_all(self, index: IndexSchema | None, rows: Collection[Sequence[Any]]) -> list[bytes]:
-        """Return `encode_parts` of each of some rows of values."""
-        if not self.schema.is_text and (None if index is None else index.name) not in self._descending:
-            try:
-                return list(map(encode, rows))
-            except InvalidArgument:
-                pass  # the call below names the value
-        return [self.encode_parts(index, values) for values in rows]
+        return self.encoding.encode(None, key)
 
     def row_key(self, encoded_key: bytes) -> bytes:
         """Return the stored key of a row."""
@@ -278,7 +237,7 @@ class Layout:
     def key_of_row(self, row_key: bytes) -> tuple[Any, ...]:
         """Return the key values of the row stored at `row_key`."""
         key = decode(row_key[len(self._rows_head) + self._shard_bytes :])
-        return key if self.is_key_plain else self._plain(key)
+        return key if self.is_key_plain else without_desc(key)
 
     def keys_of_rows(self, row_keys: Sequence[bytes]) -> Sequence[tuple[Any, ...]]:
         """Like `key_of_row`, for many rows."""
@@ -294,10 +253,6 @@ class Layout:
     def encoded_of_row(self, row_key: bytes) -> bytes:
         """Return the encoded key of the row stored at `row_key`."""
         return row_key[len(self._rows_head) + self._shard_bytes :]
-
-    @staticmethod
-    def _plain(values: Iterable[Any]) -> tuple[Any, ...]:
-        return tuple([value.value if isinstance(value, Desc) else value for value in values])
 
     def spans(self, index: str | None, start: bytes, end: bytes) -> list[Span]:
         """Return the ranges, one per shard, of rows (`index` is None) or entries between two encoded bounds."""
@@ -426,7 +381,7 @@ class Layout:
         self, index: IndexSchema, record: Any, values: tuple[Any, ...], encoded_key: bytes, key: tuple[Any, ...]
     ) -> Entry:
         name = index.name
-        head, encoded = self._index_heads[name], self.encode_parts(index, values)
+        head, encoded = self._index_heads[name], self.encoding.encode(index, values)
         is_exclusive = index.is_unique and None not in values
         if self._shards:
             head += self._shard(encoded if is_exclusive else encoded_key)
@@ -444,85 +399,8 @@ class Layout:
 
     def unique_key(self, index: IndexSchema, values: Sequence[Any]) -> bytes:
         """Return the stored key of a unique entry. None of the values may be None."""
-        encoded = self.encode_parts(index, values)
+        encoded = self.encoding.encode(index, values)
         return self._index_heads[index.name] + self._shard(encoded) + encoded
-
-    # --- ranges, without the head ------------------------------------------------------------------------------------
-
-    def serves_range(self, index: IndexSchema | None, part: Part) -> bool:
-        """Tell whether a range of values of this part is a range of stored keys (`index` None: of rows)."""
-        return True
-
-    def serves_prefix(self, index: IndexSchema | None, part: Part) -> bool:
-        """Tell whether values with a common prefix are a range of stored keys."""
-        return not part.is_descending
-
-    def equals(self, index: IndexSchema | None, values: Sequence[Any]) -> Range:
-        """Return the range of keys whose first parts have these values."""
-        return prefix_range(self.encode_parts(index, values))
-
-    def equal_ranges(self, index: IndexSchema | None, rows: Collection[Sequence[Any]]) -> list[Range]:
-        """Return `equals` of each of some rows of values."""
-        return list(map(prefix_range, self.encode_all(index, rows)))
-
-    def leading_size(self, index: IndexSchema | None, key: bytes, count: int) -> int:
-        """Return the number of bytes that the first `count` parts take in a key without its head. Raises RowError."""
-        try:
-            return [0, *part_ends(key)][count]
-        except (InvalidArgument, IndexError) as error:
-            raise self._records.error(f"has an unreadable key in {path_name(index)}: {shown(key)}") from error
-
-    def between(self, index: IndexSchema | None, before: Sequence[Any], low: Any, high: Any) -> Range:
-        """Return the range of keys that begin with the values `before`, followed by a value from `low` to below `high`.
-
-        None leaves that side open. A stored None sorts first and is in no range that has a bound.
-        """
-        if low is None and high is None:
-            return self.equals(index, before)
-        # An open end is at the stored None on the low side, and at the end of all values on the high side.
-        low_start, low_end = self.equals(index, [*before, low])
-        high_start, high_end = self.equals(index, before if high is None else [*before, high])
-        if self.parts_of(index)[len(before)].is_descending:
-            # The high bound comes first. It is excluded, with all keys that begin with it.
-            start = high_start if high is None else high_end
-            end = low_start if low is None else low_end
-        else:
-            start = low_end if low is None else low_start
-            end = high_end if high is None else high_start
-        return start, end
-
-    def of_class(self, index: IndexSchema | None, before: Sequence[Any], sample: object) -> Range:
-        """Return the range of keys that begin with the values `before`, followed by a value of `sample`'s class."""
-        head = self.encode_parts(index, before)
-        # The first byte of a part is the code of its class. Bools and ints have several codes.
-        ends = (False, True) if isinstance(sample, bool) else _INT_ENDS if isinstance(sample, int) else (sample,)
-        codes = [self.encode_parts(index, [*before, value])[len(head)] for value in ends]
-        return head + bytes((min(codes),)), head + bytes((max(codes) + 1,))
-
-    def beginning(self, index: IndexSchema | None, before: Sequence[Any], text: Any) -> Range:
-        """Return the range of keys that begin with the values `before`, followed by a str or bytes with this prefix."""
-        low = self.encode_parts(index, [*before, text])[:-1]  # without the terminator
-        # The next byte is anything but the terminator 00, or 00 ff for a zero byte in the text.
-        cut = low.rstrip(b"\xff")
-        return low, cut[:-1] + bytes((cut[-1] + 1,))
-
-    # --- positions: stored keys without their head --------------------------------------------------------------------
-
-    def values_in(self, index: IndexSchema | None, position: bytes, fields: Collection[str]) -> dict[str, Any]:
-        """Return the values of `fields` in a position. The position of a unique entry lacks the row's key."""
-        parts = self.schema.key if index is None else (*index.parts, *self.schema.key)
-        pairs = zip(parts, self._plain(decode(position)), strict=False)
-        return {part.field: value for part, value in pairs if part.field in fields}
-
-    def position_of(self, index: IndexSchema, values: Sequence[Any], encoded_key: bytes | None) -> bytes:
-        """Return the position of an entry. A value may be an `End`. `encoded_key` is None for a unique entry."""
-        pieces = []
-        for part, value in zip(index.parts, values, strict=True):
-            if isinstance(value, End):
-                pieces.append(encode((None if value is End.FIRST else Desc(None),)))
-            else:
-                pieces.append(encode((Desc(value) if part.is_descending else value,)))
-        return b"".join(pieces) + (encoded_key or b"")
 
     # --- reading entries ----------------------------------------------------------------------------------------------
 
@@ -533,7 +411,7 @@ class Layout:
             row_key = held[0]
             if row_key is None:
                 parts = decode(key[len(self._index_heads[index.name]) + self._shard_bytes :])
-                row_key = self._plain(parts[len(index.parts) :])
+                row_key = without_desc(parts[len(index.parts) :])
             if not isinstance(row_key, tuple) or len(row_key) != len(self.schema.key):
                 raise InvalidArgument("it contains no key of a row")
             covered = held[1] if len(held) > 1 else None

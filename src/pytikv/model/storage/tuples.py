@@ -44,7 +44,7 @@ from __future__ import annotations
 import decimal
 import enum
 import struct
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Collection, Iterable, Sequence
 from typing import Any, Final
 
 from pytikv.errors import InvalidArgument, WrongType
@@ -56,6 +56,8 @@ _SMALL: Final = (b"\x14", *(b"\x15" + bytes((n,)) for n in range(1, 256)))
 _POSITIVE: Final = tuple(bytes((_ZERO + size,)) for size in range(9))
 _LONGEST: Final = 255
 _MAX_DEPTH: Final = 32
+_MANY_ROWS: Final = 6
+"""From so many tuples on, encoding them column by column is quicker."""
 _DESCENDING: Final = 0xFE
 _DAMAGE: Final = (IndexError, struct.error, ArithmeticError, ValueError)
 """Raised while bytes that are no tuple are decoded."""
@@ -114,6 +116,14 @@ def encode_each(parts: Sequence[Any]) -> list[bytes]:
     if len(kinds) == 1 and kinds <= _ENCODERS.keys():
         return list(map(_ENCODERS[kinds.pop()], parts))
     return list(map(encode, zip(parts, strict=True)))
+
+
+def encode_all(rows: Collection[Sequence[Any]]) -> list[bytes]:
+    """Return `encode` of each of some tuples of one length."""
+    if len(rows) < _MANY_ROWS:
+        return list(map(encode, rows))
+    columns = list(map(encode_each, zip(*rows, strict=True)))
+    return list(map(b"".join, zip(*columns, strict=True)))
 
 
 def _encode_part(part: Any, depth: int, end: bytes = b"\0") -> bytes:

@@ -65,7 +65,7 @@ def _index_on_time(schema: TableSchema) -> IndexSchema | None:
 def _ranges(layout: Layout, index: IndexSchema, after: int, upto: int) -> list[tuple[bytes, bytes]]:
     """Return the ranges of the entries with a time between two timestamps. `after` may be 0 for any time."""
     low = time_at(after) if after else None
-    spans = layout.spans(index.name, *layout.between(index, (), low, time_at(upto)))
+    spans = layout.spans(index.name, *layout.encoding.between(index, (), low, time_at(upto)))
     return [(span.head + span.start, span.head + span.end) for span in spans]
 
 

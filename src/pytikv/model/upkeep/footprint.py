@@ -13,7 +13,8 @@ from pytikv.model.catalog.row import CatalogRow
 from pytikv.model.catalog.row import is_catalog as is_catalog  # backups may not import the catalog
 from pytikv.model.description import stored_form
 from pytikv.model.errors import SchemaError
-from pytikv.model.storage.layout import Range, object_key
+from pytikv.model.storage.key_encoding import Range
+from pytikv.model.storage.layout import object_key
 from pytikv.model.storage.place import ROWS as ROWS
 from pytikv.model.storage.place import Place as Place
 from pytikv.model.storage.table_schema import NAME

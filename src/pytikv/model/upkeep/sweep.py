@@ -178,7 +178,7 @@ class Sweep(TableJob):
         """Return the ranges of the entries whose times are after one timestamp (0: any) and not after another."""
         index = self._schema.indexes[self._name]
         low, high = time_at(after) + _MICROSECOND if after else None, time_at(upto) + _MICROSECOND
-        return self._layout.spans(self._name, *self._layout.between(index, (), low, high))
+        return self._layout.spans(self._name, *self._layout.encoding.between(index, (), low, high))
 
     async def _follow_notes(self, swept: int, ahead: Span) -> None:
         """Settle the noted entries that the scan from `ahead` on will not reach, and delete the notes."""

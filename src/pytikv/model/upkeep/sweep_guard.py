@@ -18,7 +18,7 @@ from pytikv.model.description.differences import has_same_expiry
 from pytikv.model.description.stored_form import decode
 from pytikv.model.errors import SchemaError
 from pytikv.model.rows.by_key import Rows
-from pytikv.model.storage.layout import Range
+from pytikv.model.storage.key_encoding import Range
 
 T = TypeVar("T")
 Ts = TypeVarTuple("Ts")

@@ -81,7 +81,9 @@ class Chooser(Generic[R]):
 
     def _has_choices(self, query: Query, plan: Plan) -> bool:
         if plan.pending is not None:
-            return len(list(self._options(_Task(query, _NOTHING)))) > 1
+            # A subquery that cannot be asked leaves one way, which is to read it first.
+            can_ask = any(use.condition.can_ask for use in plan.pending.subqueries)
+            return can_ask and len(list(self._options(_Task(query, _NOTHING)))) > 1
         if _is_few_keys(plan):
             return False
         if query.has_results and with_lists_joined(query).conditions != query.conditions:

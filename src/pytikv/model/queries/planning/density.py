@@ -43,11 +43,11 @@ class Density:
         if entries is None or entries > _GAP_ENTRIES:
             return [[span] for span in spans]
         runs: list[list[Span]] = []
+        most_gap, most_values = _GAP_ENTRIES / entries, MAX_ENTRIES / entries
         first = last = size = 0
         for span in spans:
             at = int.from_bytes(span.start)
-            is_near = at - last <= _GAP_ENTRIES / entries and at - first <= MAX_ENTRIES / entries
-            if is_near and len(span.start) == size:
+            if at - last <= most_gap and at - first <= most_values and len(span.start) == size:
                 runs[-1].append(span)
             else:
                 runs.append([span])

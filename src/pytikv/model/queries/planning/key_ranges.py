@@ -13,7 +13,8 @@ from pytikv.model.queries.language.conditions import AllOf, AnyOf, Condition, Ne
 from pytikv.model.queries.language.leaves import Between, OneOf, StartsWith
 from pytikv.model.queries.language.values import equal_numbers, wider_bounds
 from pytikv.model.records.values import ValueType
-from pytikv.model.storage.layout import Layout, Range
+from pytikv.model.storage.key_encoding import Range
+from pytikv.model.storage.layout import Layout
 from pytikv.model.storage.table_schema import IndexSchema
 
 
@@ -59,7 +60,7 @@ class PartRanges:
             case OneOf():
                 return _union(self._equal(key) for value in condition.values for key in self._keys(value))
             case StartsWith():
-                return _union([self._layout.beginning(self._index, self._before, condition.text)])
+                return _union([self._layout.encoding.beginning(self._index, self._before, condition.text)])
             case AllOf():
                 return _intersection(list(map(self.of, condition.parts)))
             case AnyOf():
@@ -75,10 +76,10 @@ class PartRanges:
         return (value,) if self._loose is None else equal_numbers(value, self._loose)
 
     def _equal(self, value: object) -> Range:
-        return self._layout.equals(self._index, [*self._before, value])
+        return self._layout.encoding.equals(self._index, [*self._before, value])
 
     def _half_open(self, low: object, high: object) -> Range:
-        return self._layout.between(self._index, self._before, low, high)
+        return self._layout.encoding.between(self._index, self._before, low, high)
 
     def _between(self, wanted: Between) -> list[Range]:
         if self._loose is None or wanted.constant():
@@ -86,7 +87,7 @@ class PartRanges:
         # Keys are sorted by class first, so an open end must stop at the end of the bound's class.
         found: list[Range] = []
         for sample, low, high in wider_bounds(wanted.low, wanted.high, self._loose):
-            of_class = self._layout.of_class(self._index, self._before, sample)
+            of_class = self._layout.encoding.of_class(self._index, self._before, sample)
             found += _intersection([[of_class], self._bounded(low, high, includes_low=True, includes_high=True)])
         return _union(found)
 

@@ -17,7 +17,8 @@ from pytikv.model.queries.planning.searches import Search
 from pytikv.model.queries.planning.shapes import AccessPath
 from pytikv.model.records.fields import has_records
 from pytikv.model.records.scalars import SCALARS
-from pytikv.model.storage.layout import Layout, Range
+from pytikv.model.storage.key_encoding import Range
+from pytikv.model.storage.layout import Layout
 from pytikv.model.storage.table_schema import MAX_SHARDS, IndexSchema
 from pytikv.settings.strictness import Hazard, report
 
@@ -116,7 +117,7 @@ class PlanMaker(Generic[R]):
             raise self._too_many(path, f"would merge more than {MAX_SHARDS} ranges of shards for order_by")
         plan.spans = [list(itertools.chain(*plan.spans))]
         ascending = sorted(ranges)
-        merged = self._layout.equal_ranges(path.index, [ranges[one][: path.merged] for one in ascending])
+        merged = self._layout.encoding.equal_ranges(path.index, [ranges[one][: path.merged] for one in ascending])
         plan.ignored = {start: len(ignored) for (start, _), (ignored, _) in zip(ascending, merged, strict=True)}
 
     def _ranges(self, request: Request, path: AccessPath, served: list[Search]) -> tuple[_Ranges, frozenset[bytes]]:
@@ -139,7 +140,7 @@ class PlanMaker(Generic[R]):
                 ranges |= dict.fromkeys(self._last_ranges(request.query, path, values, served[-1]), values)
                 self._limit_ranges(path, len(ranges), most)
             return ranges, _NO_POINTS
-        ranges = dict(zip(self._layout.equal_ranges(path.index, combinations), combinations, strict=True))
+        ranges = dict(zip(self._layout.encoding.equal_ranges(path.index, combinations), combinations, strict=True))
         if not has_points:
             return ranges, _NO_POINTS
         # Any number of rows may have None in a unique index.

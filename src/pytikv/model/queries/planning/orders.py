@@ -108,7 +108,7 @@ class Ordering:
         if index is not None and not (index.is_unique and merged):
             parts += [(None, part) for part in self._schema.key]
         for owner, part in parts:
-            if part.field not in self._fixed and not self._layout.serves_range(owner, part):
+            if part.field not in self._fixed and not self._layout.encoding.serves_range(owner, part):
                 return  # its texts do not sort like its values
             yield part
 

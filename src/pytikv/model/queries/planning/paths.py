@@ -31,7 +31,8 @@ from pytikv.model.queries.planning.orders import Ordering
 from pytikv.model.queries.planning.searches import EQUAL, Kind
 from pytikv.model.queries.planning.shapes import AccessPath, Shape
 from pytikv.model.records.classes import Records
-from pytikv.model.storage.layout import Layout, path_name
+from pytikv.model.storage.key_encoding import path_name
+from pytikv.model.storage.layout import Layout
 from pytikv.model.storage.table_schema import Index, IndexSchema, Part, table_schema
 
 R = TypeVar("R")
@@ -164,9 +165,9 @@ class PathChoice(Generic[R]):
             kind = self._kinds.get(part.field, "filter")
             if kind == "filter" or (part.field in self._elements and part.field != each):
                 break
-            if kind in ("prefix", "mixed") and not self._layout.serves_prefix(index, part):
+            if kind in ("prefix", "mixed") and not self._layout.encoding.serves_prefix(index, part):
                 break  # in descending order, texts with a common prefix are not one range
-            if kind in ("range", "all", "except", "mixed") and not self._layout.serves_range(index, part):
+            if kind in ("range", "all", "except", "mixed") and not self._layout.encoding.serves_range(index, part):
                 break
             served += 1
             if kind not in EQUAL:

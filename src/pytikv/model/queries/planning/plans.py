@@ -13,7 +13,8 @@ from pytikv.model.queries.language.subqueries import Results, Use
 from pytikv.model.queries.planning.density import Density
 from pytikv.model.queries.planning.searches import Search
 from pytikv.model.queries.planning.shapes import Shape, Ties
-from pytikv.model.storage.layout import Layout, Range, Span, path_name
+from pytikv.model.storage.key_encoding import Range, path_name
+from pytikv.model.storage.layout import Layout, Span
 from pytikv.model.storage.table_schema import IndexSchema, Part
 
 if TYPE_CHECKING:
@@ -112,7 +113,7 @@ class Plan:
         """Tell whether the plan names its row by a whole key or a unique value, in one class or in several."""
         if not self.points:
             return False
-        return all(self.searches[part.field].kind != "list" for part in self.layout.parts_of(self.index))
+        return all(self.searches[part.field].kind != "list" for part in self.layout.encoding.parts_of(self.index))
 
     def filtered_fields(self) -> list[str]:
         """Return the fields that the filters read."""
@@ -195,7 +196,7 @@ class Plan:
         start = self._start_of(position)
         if start is None:
             # A subquery no longer gives the value at which a cursor stands.
-            return self.layout.leading_size(self.index, position, self.merged)
+            return self.layout.encoding.leading_size(self.index, position, self.merged)
         return self.ignored[start]
 
     def within(self, low: bytes, high: bytes) -> Plan:

@@ -10,7 +10,8 @@ from collections.abc import Collection, Mapping, Sequence
 from typing import Final
 
 from pytikv.model.queries.planning.plans import Plan
-from pytikv.model.storage.layout import End, Layout
+from pytikv.model.storage.key_encoding import End
+from pytikv.model.storage.layout import Layout
 from pytikv.model.storage.table_schema import Part
 from pytikv.model.storage.tuples import Desc, decode_first, encode
 
@@ -25,7 +26,7 @@ def mark_at(plan: Plan, position: bytes, order: Sequence[Part]) -> Mark:
     if plan.sort is not None:
         return mark_of_rank(plan.layout, plan.sort, position)
     fields = {*plan.layout.schema.key_fields, *(part.field for part in order)}
-    return plan.layout.values_in(plan.index, position, fields)
+    return plan.layout.encoding.values_in(plan.index, position, fields)
 
 
 def mark_of_rank(layout: Layout, order: Sequence[Part], rank: bytes) -> Mark:
@@ -33,7 +34,7 @@ def mark_of_rank(layout: Layout, order: Sequence[Part], rank: bytes) -> Mark:
     if rank.endswith(_AFTER_ALL) and (mark := _mark_of_open_rank(order, rank)) is not None:
         return mark
     values, encoded_key = decode_first(rank, len(order))
-    return _by_fields(order, values) | layout.values_in(None, encoded_key, layout.schema.key_fields)
+    return _by_fields(order, values) | layout.encoding.values_in(None, encoded_key, layout.schema.key_fields)
 
 
 def _mark_of_open_rank(order: Sequence[Part], rank: bytes) -> Mark | None:
@@ -84,7 +85,7 @@ def position_of(plan: Plan, mark: Mark, order: Sequence[Part]) -> bytes | None:
     # The row must not come again, whatever it has in the parts that the order ignores.
     is_reversed = plan.reverse if plan.ties is None else plan.ties.reverse
     values = [known.get(field, End.FIRST if is_reversed else End.LAST) for field in index.fields]
-    return layout.position_of(index, values, None if is_exclusive else encoded_key)
+    return layout.encoding.position_of(index, values, None if is_exclusive else encoded_key)
 
 
 def _known_values(plan: Plan, mark: Mark, ordered: Collection[str]) -> dict[str, object]:

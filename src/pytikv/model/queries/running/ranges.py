@@ -132,7 +132,7 @@ class StoredPages:
             elif self._density is None:
                 self._open += [self._scans(group, len(wave), is_first=group is wave[0]) for group in run]
             else:
-                self._open_values(self._density, [span for group in run for span in group], wave)
+                self._open_values(self._density, list(itertools.chain(*run)), wave)
 
         ranges = [one for group in self._open for one in group.ranges]
         await self._fetch(ranges)
@@ -150,13 +150,16 @@ class StoredPages:
     def _next_wave(self) -> list[list[Span]]:
         """Remove and return the next groups of ranges, at least one."""
         wave = []
-        keys = scans = 0
-        while self._waiting and keys < self._most_keys and scans < self._most_scans:
-            wave.append(group := self._waiting.pop())
-            if self._points and self._is_key(group):
-                keys += 1
+        keys, scans, points = self._most_keys, self._most_scans, self._points
+        for group in reversed(self._waiting):
+            wave.append(group)
+            if points and self._is_key(group):
+                keys -= 1
             else:
-                scans += len(group)
+                scans -= len(group)
+            if keys <= 0 or scans <= 0:
+                break
+        del self._waiting[-len(wave) :]
         return wave
 
     def _scans(self, group: Sequence[Span], groups: int, *, is_first: bool) -> OpenGroup:

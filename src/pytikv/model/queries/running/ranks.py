@@ -29,10 +29,10 @@ def ranks_of(page: Loaded, order: Sequence[Part]) -> Sequence[bytes]:
     plan = page.plan
     assert plan is not None
     layout, fields = plan.layout, [part.field for part in order]
-    marks = [layout.values_in(plan.index, stored[plan.head_size :], fields) for stored, _ in page.pairs]
+    marks = [layout.encoding.values_in(plan.index, stored[plan.head_size :], fields) for stored, _ in page.pairs]
     if len(marks[0]) < len(fields):
         # A unique entry has the row's key in its value.
-        keys = [layout.values_in(None, key, fields) for key in page.encoded_keys()]
+        keys = [layout.encoding.values_in(None, key, fields) for key in page.encoded_keys()]
         marks = [mark | key for mark, key in zip(marks, keys, strict=True)]
     return [rank_of(layout, order, mark, key) for mark, key in zip(marks, page.encoded_keys(), strict=True)]
 

@@ -18,7 +18,8 @@ from pytikv.client.pages import Paging
 from pytikv.model.queries.planning.plans import Plan
 from pytikv.model.queries.planning.shapes import Ties
 from pytikv.model.queries.running.ranges import FIRST_PAGE, StoredPages
-from pytikv.model.storage.layout import Range, Span
+from pytikv.model.storage.key_encoding import Range
+from pytikv.model.storage.layout import Span
 from pytikv.model.storage.walk import Found
 
 _LONG_RUN: Final = 512
@@ -115,7 +116,7 @@ def following_with_ties(plan: Plan, ties: Ties, position: bytes) -> list[list[Sp
 
 def _split(plan: Plan, ties: Ties, position: bytes) -> tuple[Range, bytes]:
     """Return the range of a position's run, and the bytes that sort like its row's key."""
-    size = plan.layout.leading_size(plan.index, position, ties.parts)
+    size = plan.layout.encoding.leading_size(plan.index, position, ties.parts)
     shared, rest = position[plan.ignored_at(position) : size], position[size:]
     # The last part of a text key has no terminator, so its extensions are other values.
     end = shared + (_END if rest else b"\0")

@@ -1,0 +1,151 @@
+"""How the values of a table's key or of an index become bytes, and which ranges of these bytes hold some values.
+
+All keys here lack the head that `layout` puts before them, which names the table, the index and the shard. No I/O.
+"""
+
+from __future__ import annotations
+
+import enum
+from collections.abc import Collection, Iterable, Sequence
+from typing import Any, Final
+
+from pytikv.errors import InvalidArgument
+from pytikv.model.errors import shown
+from pytikv.model.records.classes import Records
+from pytikv.model.storage import tuples
+from pytikv.model.storage.table_schema import IndexSchema, Part, TableSchema
+from pytikv.model.storage.tuples import Desc, part_ends, prefix_range
+
+_INT_ENDS: Final = (-(2**2048), 2**2048)
+"""Ints with the lowest and the highest type code."""
+
+Range = tuple[bytes, bytes]
+"""A half-open range of keys, with or without their head."""
+
+
+class End(enum.Enum):
+    """Stands for a value that sorts before or after all values of a key part. Text keys use the enum's values."""
+
+    FIRST = "\0"
+    LAST = "\U0010ffff"
+
+
+def path_name(index: IndexSchema | None) -> str:
+    """Return what messages call an index, or the key (None)."""
+    return "the key" if index is None else f"index {index.name!r}"
+
+
+def without_desc(values: Iterable[Any]) -> tuple[Any, ...]:
+    """Return decoded parts as plain values."""
+    return tuple([value.value if isinstance(value, Desc) else value for value in values])
+
+
+class KeyEncoding:
+    """The encoding of one table whose keys are tuples. Where a method takes an `index`, None stands for the key."""
+
+    def __init__(self, schema: TableSchema, records: Records[Any]) -> None:
+        self._schema = schema
+        self._records = records
+        paths = [(None, schema.key), *((name, index.parts) for name, index in schema.indexes.items())]
+        self._descending = {name for name, parts in paths if any(part.is_descending for part in parts)}
+        """The indexes with a descending part, and None if the key has one."""
+
+    def parts_of(self, index: IndexSchema | None) -> tuple[Part, ...]:
+        """Return the parts of an index, or of the key (None)."""
+        return self._schema.key if index is None else index.parts
+
+    def encode(self, index: IndexSchema | None, values: Sequence[Any]) -> bytes:
+        """Encode values of the first parts of an index, or of the key (None). Raises RowError."""
+        if (None if index is None else index.name) in self._descending:
+            pairs = zip(self.parts_of(index), values, strict=False)
+            values = [Desc(value) if part.is_descending else value for part, value in pairs]
+        try:
+            return tuples.encode(values)
+        except InvalidArgument as error:
+            raise self._records.error(f"cannot store {shown(tuple(values))} in {path_name(index)}: {error}") from error
+
+    def encode_all(self, index: IndexSchema | None, rows: Collection[Sequence[Any]]) -> list[bytes]:
+        """Return `encode` of each of some rows of values."""
+        if (None if index is None else index.name) not in self._descending:
+            try:
+                return tuples.encode_all(rows)
+            except InvalidArgument:
+                pass  # the call below names the value
+        return [self.encode(index, values) for values in rows]
+
+    # --- ranges -------------------------------------------------------------------------------------------------------
+
+    def serves_range(self, index: IndexSchema | None, part: Part) -> bool:
+        """Tell whether a range of values of this part is a range of stored keys (`index` None: of rows)."""
+        return True
+
+    def serves_prefix(self, index: IndexSchema | None, part: Part) -> bool:
+        """Tell whether values with a common prefix are a range of stored keys."""
+        return not part.is_descending
+
+    def equals(self, index: IndexSchema | None, values: Sequence[Any]) -> Range:
+        """Return the range of keys whose first parts have these values."""
+        return prefix_range(self.encode(index, values))
+
+    def equal_ranges(self, index: IndexSchema | None, rows: Collection[Sequence[Any]]) -> list[Range]:
+        """Return `equals` of each of some rows of values."""
+        return [(key, key + b"\xff") for key in self.encode_all(index, rows)]
+
+    def leading_size(self, index: IndexSchema | None, key: bytes, count: int) -> int:
+        """Return the number of bytes that the first `count` parts take in a key without its head. Raises RowError."""
+        try:
+            return [0, *part_ends(key)][count]
+        except (InvalidArgument, IndexError) as error:
+            raise self._records.error(f"has an unreadable key in {path_name(index)}: {shown(key)}") from error
+
+    def between(self, index: IndexSchema | None, before: Sequence[Any], low: Any, high: Any) -> Range:
+        """Return the range of keys that begin with the values `before`, followed by a value from `low` to below `high`.
+
+        None leaves that side open. A stored None sorts first and is in no range that has a bound.
+        """
+        if low is None and high is None:
+            return self.equals(index, before)
+        # An open end is at the stored None on the low side, and at the end of all values on the high side.
+        low_start, low_end = self.equals(index, [*before, low])
+        high_start, high_end = self.equals(index, before if high is None else [*before, high])
+        if self.parts_of(index)[len(before)].is_descending:
+            # The high bound comes first. It is excluded, with all keys that begin with it.
+            start = high_start if high is None else high_end
+            end = low_start if low is None else low_end
+        else:
+            start = low_end if low is None else low_start
+            end = high_end if high is None else high_start
+        return start, end
+
+    def of_class(self, index: IndexSchema | None, before: Sequence[Any], sample: object) -> Range:
+        """Return the range of keys that begin with the values `before`, followed by a value of `sample`'s class."""
+        head = self.encode(index, before)
+        # The first byte of a part is the code of its class. Bools and ints have several codes.
+        ends = (False, True) if isinstance(sample, bool) else _INT_ENDS if isinstance(sample, int) else (sample,)
+        codes = [self.encode(index, [*before, value])[len(head)] for value in ends]
+        return head + bytes((min(codes),)), head + bytes((max(codes) + 1,))
+
+    def beginning(self, index: IndexSchema | None, before: Sequence[Any], text: Any) -> Range:
+        """Return the range of keys that begin with the values `before`, followed by a str or bytes with this prefix."""
+        low = self.encode(index, [*before, text])[:-1]  # without the terminator
+        # The next byte is anything but the terminator 00, or 00 ff for a zero byte in the text.
+        cut = low.rstrip(b"\xff")
+        return low, cut[:-1] + bytes((cut[-1] + 1,))
+
+    # --- positions: stored keys without their head --------------------------------------------------------------------
+
+    def values_in(self, index: IndexSchema | None, position: bytes, fields: Collection[str]) -> dict[str, Any]:
+        """Return the values of `fields` in a position. The position of a unique entry lacks the row's key."""
+        parts = self._schema.key if index is None else (*index.parts, *self._schema.key)
+        pairs = zip(parts, without_desc(tuples.decode(position)), strict=False)
+        return {part.field: value for part, value in pairs if part.field in fields}
+
+    def position_of(self, index: IndexSchema, values: Sequence[Any], encoded_key: bytes | None) -> bytes:
+        """Return the position of an entry. A value may be an `End`. `encoded_key` is None for a unique entry."""
+        pieces = []
+        for part, value in zip(index.parts, values, strict=True):
+            if isinstance(value, End):
+                pieces.append(tuples.encode((None if value is End.FIRST else Desc(None),)))
+            else:
+                pieces.append(tuples.encode((Desc(value) if part.is_descending else value,)))
+        return b"".join(pieces) + (encoded_key or b"")
