@@ -174,7 +174,7 @@ class ClientConfig(_RemembersGiven):
     `zone=z1,host=h2`."""
 
     retry_lost_writes: bool = field(default=True, metadata=kinds.kind(kinds.boolean, view="raw"))
-    """Whether a raw put, delete or deletion of a range is sent again if its response was lost. The write may then take
+    """Whether a raw put, a raw delete or any range deletion is resent if its response is lost. The write may then take
     effect twice, and overwrite a value that another client wrote in between. If False, the call instead raises an error
     with the outcome UNDETERMINED, which means that the write may or may not have happened. A write that `forwarding`
     has sent through another store is never sent again, and always raises that error if its response is lost."""

@@ -255,7 +255,7 @@ class TxnOptions:
 
     lock_ttl_ms: int | None = field(default=None, metadata=_kind(_count(1, 3_600_000)))
     """Milliseconds after which the locks expire if the client is silent. With None, the time is 3 to 20 s, depending on
-    the transaction's size, and always 20 s in pessimistic and large transactions. The client renews its locks every 10
+    the transaction's size, and 20 s in most pessimistic and large transactions. The client renews its locks every 10
     s. So with a value below 10 s, the locks can expire while the transaction is still running, and other transactions
     may then abort it. With None, the locks of a serializable commit or of a pessimistic async commit expire after 3 s
     of silence."""
