@@ -81,6 +81,17 @@ def test_a_range_may_lack_rows_only_if_no_index_can_disagree(place, catalog, is_
     refuse_cut_tables(scan, [Span("raw", row(place, b"2"), b"")], "")
 
 
+@pytest.mark.parametrize("size", [128, 129, 1000])
+@pytest.mark.parametrize("place", [USER, TEXT])
+def test_a_table_is_found_around_a_bound_however_long_its_prefix_is(place, size):
+    place = place._replace(prefix=b"p" * size)
+    scan, cut = scan_of(stored(place, catalog=INDEXED)), [Span("txn", row(place, b"2"), b"")]
+    with pytest.raises(BackupError, match="only a part of table 'user'"):
+        refuse_cut_tables(scan, cut, "")
+    assert table_search.tables_in(scan, cut, []) == [place]
+    assert table_search.describes_a_table(scan, place.description_key)
+
+
 def test_a_lost_range_names_the_tables_that_its_bounds_or_the_manifest_show():
     scan = scan_of({}, USER.catalog_key, TEXT.catalog_key)
     assert table_search.tables_in(scan, [Span("txn", b"", USER.catalog_key + b"\0")], []) == [USER]

@@ -26,8 +26,6 @@ from pytikv.model.upkeep.footprint import (
 Scan = Callable[[Span], Iterator[Pair]]
 """Iterates over the pairs of a span in a backup or a store."""
 
-_MAX_PREFIX_BYTES: Final = 128
-
 
 def spans_of(ranges: Iterable[tuple[bytes, bytes]]) -> list[Span]:
     """Return ranges as transactional spans."""
@@ -104,7 +102,7 @@ def _tables_around(scan: Scan, spans: Sequence[Span], catalogs: Iterable[bytes] 
     bounds = {key for span in spans if span.kind == "txn" for key in (span.start, span.end) if key}
     evident = {place_of(key) or place_of(key[:-1]) for key in bounds} | set(map(place_of, catalogs))
     # A key between two keys of a table begins with the table's prefix.
-    prefixes = sorted({key[:size] for key in bounds for size in range(min(len(key), _MAX_PREFIX_BYTES) + 1)})
+    prefixes = sorted({key[:size] for key in bounds for size in range(len(key) + 1)})
     possible = {place_of(prefix + ROWS) for prefix in prefixes}
     for prefix in prefixes:
         with contextlib.suppress(BackupDamaged):
