@@ -186,8 +186,9 @@ class Archive:
         if part in self._lost:
             raise BackupDamaged(self._lost[part])
         with as_damage(self.folder.path(part.file)):
-            found, blocks = unpack(part.file, self.folder.read(part.file, part.size), self.plan.id, self._decrypt)
-            # Manifests of earlier releases list no catalogs.
+            found, blocks = unpack(
+                part.file, self.folder.read(part.file, part.size), self.plan.id, self._decrypt, lists_catalogs=False
+            )
             if replace(found, catalogs=part.catalogs) != part:
                 raise ValueError("it is not what the manifest describes")
         for block in blocks:

@@ -25,7 +25,7 @@ from pytikv.errors import format_key
 
 BLOCK_BYTES: Final = 1 << 20
 BLOCK_PAIRS: Final = 1024
-STEP_PAIRS: Final = 2048
+STEP_PAIRS: Final = 4096
 """Small blocks are written and checked together, up to so many pairs and `BLOCK_BYTES`. That saves requests,
 while more pairs would cost more in garbage collection and page faults."""
 PART_BYTES: Final = 4 << 20
@@ -38,6 +38,8 @@ PART_NAME: Final = re.compile(r"(txn|raw)-[0-9]{6,12}-[0-9]{6,12}-[0-9a-f]{16}\.
 
 CATALOG_START: Final = b'{"indexes"'
 _MAX_CATALOGS: Final = 100
+_KEPT_PAIRS: Final = 100_000
+"""A part with more pairs is decoded again after its check, because each decoded pair takes 100 bytes more memory."""
 _LEVEL: Final = 1
 _COLUMN: Final = Meta(max_length=MAX_BLOCK_PAIRS)
 Count = Annotated[int, Meta(ge=0)]
@@ -80,6 +82,8 @@ class Block(msgspec.Struct, array_like=True, dict=True):
         low = bisect_left(self.keys, span.start)
         high = bisect_left(self.keys, span.end) if span.end else len(self.keys)
         end = min(self.end or span.end, span.end or self.end)
+        if (low, high, end) == (0, len(self.keys), self.end):
+            return self
         return Block(end, self.keys[low:high], self.values[low:high], self.expires[low:high])
 
     def select(self, wanted: list[int]) -> Block:
@@ -229,8 +233,13 @@ def as_damage(where: str) -> Iterator[None]:
         raise BackupDamaged(f"{where} is damaged: {error}") from None
 
 
-def unpack(name: str, data: bytes, backup_id: str, decrypt: Cipher | None = None) -> tuple[Part, Iterator[Block]]:
-    """Check a whole file. Return its description and its blocks. Raises ValueError with the reason."""
+def unpack(
+    name: str, data: bytes, backup_id: str, decrypt: Cipher | None = None, *, lists_catalogs: bool = True
+) -> tuple[Part, Iterator[Block]]:
+    """Check a whole file. Return its description and its blocks. Raises ValueError with the reason.
+
+    The search for catalog rows takes as long as the hash, so leave it out if the manifest lists them.
+    """
     sha256 = hashlib.sha256(data).hexdigest()
     if name != _name(stem_of(name), sha256, is_encrypted=decrypt is not None):
         raise ValueError("its SHA-256 is wrong")
@@ -241,7 +250,8 @@ def unpack(name: str, data: bytes, backup_id: str, decrypt: Cipher | None = None
         raise ValueError("it belongs to another backup")
     pairs = payload = expiring = 0
     catalogs: list[bytes] = []
-    has_catalogs = CATALOG_START in plain
+    has_catalogs = lists_catalogs and CATALOG_START in plain
+    kept: list[Block] = []
     rest: Span | None = head.span
     for block in _blocks(plain):
         rest = _follow(rest, block)
@@ -252,10 +262,12 @@ def unpack(name: str, data: bytes, backup_id: str, decrypt: Cipher | None = None
         payload += block.size
         expiring += block.expiring
         catalogs += block.catalogs() if has_catalogs else []
+        if pairs <= _KEPT_PAIRS:
+            kept.append(block)
     if rest is not None:
         raise ValueError("its blocks do not cover its range")
     part = Part(name, head.span, len(data), sha256, pairs, payload, expiring, _listed(head.span, catalogs))
-    return part, _blocks(plain)
+    return part, iter(kept) if pairs <= _KEPT_PAIRS else _blocks(plain)
 
 
 def decompress(data: bytes) -> bytes:

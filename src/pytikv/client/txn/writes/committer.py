@@ -61,6 +61,7 @@ from pytikv.client.txn.writes.plan import (
     Plan,
     Terms,
     choose_protocol,
+    commit_bytes,
     max_commit_ts,
     mutation_key,
     needs_quick_beat,
@@ -336,7 +337,8 @@ class Committer:
         else:
             # The groups that the prewrite found can be reused.
             groups = [(region, list(map(mutation_key, some))) for region, some in found]
-        return [(region, part) for region, keys in groups for part in batches(keys, len)]
+        most = commit_bytes(self.backend.prewrite_bytes)
+        return [(region, part) for region, keys in groups for part in batches(keys, len, most)]
 
     # --- after the commit point, or a failure -------------------------------------------------------------------------
 

@@ -58,6 +58,8 @@ from pytikv.types import LOGICAL_BITS, Timestamp
 
 PREWRITE_BYTES: Final = 64 << 10
 """Larger than in client-go (16 KiB), so that more transactions fit into one request and can use 1PC."""
+BULK_PREWRITE_BYTES: Final = 256 << 10
+"""For clients that only restore or copy. No other transaction waits for their keys, and each request costs CPU time."""
 HEARTBEAT_BYTES: Final = 32 << 20
 PRESPLIT_BYTES: Final = 32 << 20
 SPLIT_KEYS_MAX: Final = 2048
@@ -209,6 +211,11 @@ def sizes(mutations: Iterable[Mutation]) -> list[tuple[bytes, int]]:
     return [(key, size) for key, _, size, _ in mutations]
 
 
+def commit_bytes(prewrite_bytes: int) -> int:
+    """Return the bytes of keys in one commit request, for a backend whose prewrites have `prewrite_bytes`."""
+    return max(min(prewrite_bytes, BULK_PREWRITE_BYTES) // 4, BATCH_BYTES)
+
+
 def split_keys(mutations: Sequence[Mutation], limit: int = PRESPLIT_BYTES) -> list[bytes]:
     """Return the keys at which to split a region before these sorted mutations are written."""
     return [mutation_key(batch[0]) for batch in batches(mutations, write_size, limit)[1:]][:SPLIT_KEYS_MAX]
@@ -309,7 +316,8 @@ def add_mutations(request: kvrpcpb.PrewriteRequest | kvrpcpb.FlushRequest, batch
     for key, value, _, intent in batch:
         added = add()
         added.key = key
-        added.value = value
+        if value:
+            added.value = value
         if intent.op:
             added.op = intent.op  # type: ignore[assignment]  # the stub knows the enum's members only
         if intent.assertion:
