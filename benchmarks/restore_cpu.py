@@ -32,7 +32,8 @@ class Member:
     note: str
 
 
-def _save(folder: str, rows: int) -> None:
+def save_members(folder: str, rows: int) -> None:
+    """Write a backup with so many rows."""
     rng, table = random.Random(1), Table("member", Member, key="id", unique=["email"], index=["city"])
     members = (Member(n, f"member{n}@example.org", f"city {n % 997}", rng.randbytes(170).hex()) for n in range(rows))
     with pytikv.TransactionClient.connect("embedded://:memory:") as db:
@@ -44,7 +45,7 @@ def line(rows: int, rounds: int) -> Line:
     """Return the CPU time as a multiple of that before."""
     with contextlib.ExitStack() as stack:
         folder = str(stack.enter_context(harness.scratch()))
-        _save(folder, rows)
+        save_members(folder, rows)
         url = stack.enter_context(harness.our_server(api_version=2)).url
         packages = {"0.3.0": stack.enter_context(instructions.source_at(BEFORE)), "now": harness.ROOT / "src"}
         entries = []

@@ -9,12 +9,12 @@ import fsspec
 import pytest
 
 import pytikv
-from pytikv.backup import BackupError, PartsLost, RangeChanged, TakenOver, backup, copy, restore, unfinished, verify
+from pytikv.backup import BackupError, PartsLost, RangeChanged, TakenOver, backup, copy, restore, unfinished
 from pytikv.backup.format import parts
 from pytikv.backup.store import marking, writer
 from pytikv.errors import InvalidArgument, WrongType
 from pytikv.jobs import dispatch, engine
-from pytikv.jobs.errors import JobCancelled, WorkerFailed
+from pytikv.jobs.errors import JobCancelled
 from pytikv.jobs.stored import cancel_job, limit_job
 from tests.backup.following import at_once
 from tests.backup.running import command, interrupted_backup
@@ -118,27 +118,6 @@ def test_a_process_pool_and_the_option_of_the_commands(data, keyspaces, source, 
         restore(folder, restored, replace=True, executor=pool)
     command("copy", restored, copied, "--processes", 1)
     assert data.both(copied) == data.both(source)
-
-
-@pytest.mark.long
-@pytest.mark.process
-@pytest.mark.parametrize("operation", [backup, restore, copy])
-def test_a_killed_worker_fails_the_run_which_a_new_pool_continues(data, keyspaces, source, tmp_path, operation):
-    fuse, folder, target = tmp_path / "fuse", tmp_path / "backup", keyspaces()
-    if operation is restore:
-        backup(source, folder)
-    ends = {backup: (source, folder), restore: (folder, target), copy: (source, target)}[operation]
-    fuse.touch()
-    with process_pool(fuse) as pool, pytest.raises(WorkerFailed, match="a worker has died"):
-        operation(*ends, executor=pool)
-    assert not any(marker.is_stopped for marker in unfinished(target)), "a worker's raw write may still arrive"
-    with process_pool() as pool:
-        report = operation(*ends, executor=pool)
-    assert (report.continued, report.pairs) == (True, PAIRS)
-    if operation is backup:
-        verify(folder, source)
-    else:
-        assert data.both(target) == data.both(source)
 
 
 def test_workers_encrypt_decrypt_and_read_the_log_and_tasks_show_no_secret(data, keyspaces, source, folder):

@@ -13,7 +13,7 @@ import pytest
 
 import pytikv
 from pytikv.backup import BackupDamaged, BackupError
-from pytikv.backup.folder.chains import Chains, parts_ahead
+from pytikv.backup.folder.chains import Chains, Rest, parts_ahead
 from pytikv.backup.folder.claims import Claim
 from pytikv.backup.folder.folders import Entry, Folder
 from pytikv.backup.folder.locations import path_mistake, url_mistake, without_secrets
@@ -207,7 +207,7 @@ def test_spare_jobs_write_up_to_three_parts_while_the_next_is_read(monkeypatch, 
             yield parts.Block(end, [], [], [])
 
     place.write = write
-    steps = Chains(place, PLAN.id, None, parts_ahead(jobs, 1)).steps(Piece(0, PLAN.regions[0], {}), read)
+    steps = Chains(place, PLAN.id, None, parts_ahead(jobs, 1)).steps(Piece(0, PLAN.regions[0], Rest(0, 0, {})), read)
     written = [step.result.part for step in steps if step.result]
     assert [part.span.end for part in written] == ends
     assert max(unwritten) <= ahead

@@ -1,11 +1,16 @@
-"""Worker processes with small parts, one of which can be made to die."""
+"""Worker processes with small parts, one of which can be made to die.
+
+As a program, this is a caller that dies: `workers.py OPERATION FROM TO PREFIX PAIRS` is killed after so many pairs.
+"""
 
 import itertools
 import multiprocessing
 import os
 import signal
+import sys
 from concurrent.futures import ProcessPoolExecutor
 
+import pytikv.backup
 from pytikv.backup.format import parts
 from pytikv.jobs import turns
 
@@ -30,3 +35,16 @@ def prepare(fuse=None):
 
 def process_pool(fuse=None):
     return ProcessPoolExecutor(2, multiprocessing.get_context("spawn"), prepare, (fuse,))
+
+
+def call_until_killed(operation, origin, target, prefix, pairs):
+    def die(report):
+        if report.pairs >= int(pairs):
+            os.kill(os.getpid(), signal.SIGKILL)
+
+    prepare()
+    getattr(pytikv.backup, operation)(origin, target, prefix=prefix.encode(), jobs=3, on_progress=die)
+
+
+if __name__ == "__main__":
+    call_until_killed(*sys.argv[1:])

@@ -14,7 +14,9 @@ from pytikv.client.raw.blocking import RawClient
 from pytikv.client.txn.blocking.client import Snapshot, Transaction, TransactionClient
 from pytikv.client.txn.for_tables import portions
 from pytikv.client.txn.reads import restores
+from pytikv.client.txn.reads.unchanged import Seen, is_unchanged
 from pytikv.client.txn.watching import new_watch
+from pytikv.client.txn.writes.plan import BULK_PREWRITE_BYTES
 from pytikv.client.watch.blocking import Watch
 from pytikv.client.watch.changes import Change
 from pytikv.types import KeyRange
@@ -23,6 +25,12 @@ from pytikv.types import KeyRange
 def confirm_version(client: RawClient | TransactionClient) -> None:
     """Ask the stores for their API version, if the client has only assumed it."""
     client._rt.run(client._core._backend.confirm_version())
+
+
+def use_large_requests(db: TransactionClient) -> None:
+    """Let a client that writes only large batches send them in fewer requests."""
+    backend = db._core._backend
+    backend.prewrite_bytes = max(backend.prewrite_bytes, BULK_PREWRITE_BYTES)
 
 
 def scan_pages(
@@ -42,6 +50,16 @@ def put_all(txn: Transaction, pairs: Mapping[bytes, bytes]) -> None:
 def last_restore(snapshot: Snapshot, ranges: Sequence[tuple[bytes, bytes]]) -> int:
     """Return the timestamp of the last restore or copy into any of some ranges, or 0."""
     return snapshot._rt.run(restores.last_restore(snapshot._core, ranges))
+
+
+def are_unchanged(db: TransactionClient, seen: Sequence[Seen]) -> list[bool]:
+    """Ask about all ranges at once; see `unchanged.is_unchanged`."""
+    backend = db._core._backend
+
+    async def ask() -> list[bool]:
+        return await backend.rt.gather(*(is_unchanged(backend, each) for each in seen))
+
+    return db._rt.run(ask())
 
 
 def flush_portion(txn: Transaction, writes: Mapping[bytes, bytes | None]) -> None:

@@ -206,7 +206,9 @@ class JobStatus(NamedTuple):
         return self.units_left / min(self.speed, self.rate or self.speed)
 
 
-def _status(record: Record, parts: list[Part], now_ts: int) -> JobStatus:
+def status_of(record: Record, parts: list[Part], now_ts: int) -> JobStatus:
+    """Return the progress of a job at a timestamp."""
+
     def seconds(since: int, until: int) -> float:
         return max(Timestamp(until).physical_ms - Timestamp(since).physical_ms, 0) / 1000
 
@@ -232,7 +234,7 @@ async def list_jobs(db: AsyncTransactionClient) -> list[JobStatus]:
     now_ts = await db.current_timestamp()
     snapshot = snapshot_at(backend_of(db), now_ts)
     records = await _read_records(snapshot)
-    return [_status(one, await read_parts(snapshot, one.run), now_ts) for one in records if not one.is_cancelled]
+    return [status_of(one, await read_parts(snapshot, one.run), now_ts) for one in records if not one.is_cancelled]
 
 
 def _no_job(name: str) -> InvalidArgument:

@@ -20,11 +20,12 @@ from msgspec.structs import replace
 
 from pytikv._version import __version__
 from pytikv.backup.errors import BackupError
-from pytikv.backup.folder.chains import Chains, Link, found_by_region, parts_ahead
+from pytikv.backup.folder.chains import Chains, Link, Rest, found_by_region, parts_ahead
 from pytikv.backup.folder.claims import Claim
 from pytikv.backup.folder.documents import read_outline
 from pytikv.backup.folder.encryption import Recipients
 from pytikv.backup.folder.folders import Folder
+from pytikv.backup.folder.ledger import FolderLedger
 from pytikv.backup.follow.following import Follower
 from pytikv.backup.follow.log_writer import LogWriter
 from pytikv.backup.follow_options import Follow, follow_options
@@ -215,7 +216,8 @@ class _Run:
                     plan = self._begin(reader.ts)
                 else:
                     self._resume(plan)
-                parts = self._complete(plan)
+                ledger = FolderLedger(self.folder, plan, is_secret=self.recipients is not None)
+                parts = self._complete(plan, ledger)
                 if self.follower is not None:
                     self.follower.note.hold(plan.ts or 0)
         except SnapshotTooOld as error:
@@ -224,26 +226,39 @@ class _Run:
             raise clocks.collected(self.source, at, has_begun=self._claim.is_used or plan is not None) from error
         if self.job.executor is not None:
             self._claim.remove_drafts(parts)
-        self._claim.finish(self._encode(Manifest(plan, parts, _now("microseconds"))), parts)
+        try:
+            self._claim.finish(self._encode(Manifest(plan, parts, _now("microseconds"))), parts)
+        finally:
+            # If the folder is not as this run has written it, the next run must check every file.
+            ledger.remove()
         self.job.describe(plan.ts, parts)
         return parts
 
-    def _complete(self, plan: Plan) -> list[Part]:
+    def _complete(self, plan: Plan, ledger: FolderLedger) -> list[Part]:
         """Write what the folder does not hold yet. Return all parts in order."""
 
+        def count(part: Part) -> None:
+            job.report.add(part.span.kind, part.pairs, part.payload)
+
         def add(link: Link) -> None:
-            by_region[link.region].append(link.part)
+            ledger.add(link)
             if not link.is_new:
-                job.report.add(link.part.span.kind, link.part.pairs, link.part.payload)
+                count(link.part)
 
         job, found = self.job, found_by_region(self._claim.parts)
-        by_region: list[list[Part]] = [[] for _ in plan.regions]
+        if job.report.continued:
+            ledger.take_over()
+        pieces = []
+        for region, chain in enumerate(ledger.chains):
+            for part in chain:
+                count(part)
+            if (rest := ledger.rest(region)) is not None:
+                pieces.append((rest, Rest(region, len(chain), found.get(region, {}))))
         encrypt = self.recipients.encrypt if self.recipients else None
-        ahead = parts_ahead(job.jobs, len(plan.regions)) if job.executor is None else 0
+        ahead = parts_ahead(job.jobs, len(pieces)) if job.executor is None else 0
         steps = partial(_save_steps, Chains(self.folder, plan.id, encrypt, ahead), plan.ts, job)
-        pieces = [(region, found.get(number, {})) for number, region in enumerate(plan.regions)]
-        run_pass(job, [self.source], steps, pieces, add, opened=[self.folder])
-        return [part for chain in by_region for part in chain]
+        run_pass(job, [self.source], steps, pieces, add, opened=[self.folder], ledger=ledger)
+        return [part for chain in ledger.chains for part in chain]
 
     def _to_continue(self, at: Timestamp | None) -> Plan | None:
         """Return the plan of the unfinished backup, or None if it must begin again. Raises BackupError."""

@@ -1,7 +1,7 @@
 """Writes each region of a plan as a chain of parts.
 
-The part files also record a backup's progress. A continued run checks the existing parts, and resumes reading where
-each chain ends.
+A continued run begins where the ledger's chains end. It checks and adopts any further parts that the folder has, and
+then resumes reading.
 """
 
 from __future__ import annotations
@@ -25,6 +25,14 @@ Found = Mapping[str, Sequence[str]]
 """The files that earlier runs have left of one region, by their names without the hash."""
 
 _MAX_AHEAD: Final = 3
+
+
+class Rest(NamedTuple):
+    """The detail of a piece: the number of its region, that of its first part, and what earlier runs have left."""
+
+    region: int
+    first: int
+    found: Found
 
 
 class Link(NamedTuple):
@@ -62,19 +70,19 @@ class Chains(NamedTuple):
         return _in_worker, tuple(self)
 
     def steps(self, piece: Piece, read: ReadSpan) -> Generator[Step, None, None]:
-        """Complete the chain of a region. `piece.number` is the region's number, and `piece.detail` its `Found`."""
+        """Complete the chain of a region. `piece.detail` is its `Rest`."""
         rest: Span | None = piece.span
-        number = piece.steps
-        while rest is not None and (part := self._adopt(piece, number, rest)) is not None:
+        region, first, found = piece.detail
+        number = first + piece.steps
+        while rest is not None and (part := self._adopt(found, _stem(rest.kind, region, number), rest)) is not None:
             rest, number = rest.after(part.span.end), number + 1
-            yield Step(piece.span.kind, 0, 0, rest, Link(piece.number, part, is_new=False))
+            yield Step(piece.span.kind, 0, 0, rest, Link(region, part, is_new=False))
         if rest is not None:
-            yield from self._extend(piece.number, number, rest, read)
+            yield from self._extend(region, number, rest, read)
 
-    def _adopt(self, piece: Piece, number: int, rest: Span) -> Part | None:
+    def _adopt(self, found: Found, stem: str, rest: Span) -> Part | None:
         """Return a sound part of an earlier run that begins where `rest` does."""
-        found: Found = piece.detail
-        sound = filter(None, map(self._examine, found.get(_stem(rest.kind, piece.number, number), ())))
+        sound = filter(None, map(self._examine, found.get(stem, ())))
         return next((part for part in sound if part.span.start == rest.start), None)
 
     def _examine(self, name: str) -> Part | None:

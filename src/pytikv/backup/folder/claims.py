@@ -16,7 +16,7 @@ from pytikv.backup.folder.documents import lost_manifest, read_outline
 from pytikv.backup.folder.folders import TEMPORARY, Folder, Unreadable, final_name
 from pytikv.backup.format import manifests
 from pytikv.backup.format.logs import is_log_file
-from pytikv.backup.format.manifests import MANIFEST, MAX_MANIFEST_BYTES, PLAN, Label, Plan
+from pytikv.backup.format.manifests import LEDGER, MANIFEST, MAX_MANIFEST_BYTES, ORDERS, PLAN, Label, Plan
 from pytikv.backup.format.parts import PART_NAME, Part, stem_of
 
 VOLUME_FILES = frozenset({"lost+found"})
@@ -25,7 +25,7 @@ VOLUME_FILES = frozenset({"lost+found"})
 def is_backup_file(name: str) -> bool:
     """Return whether a backup writes files with this name."""
     name = final_name(name)
-    return name in (PLAN, MANIFEST) or PART_NAME.match(name) is not None or is_log_file(name)
+    return name in (PLAN, MANIFEST, LEDGER, ORDERS) or PART_NAME.match(name) is not None or is_log_file(name)
 
 
 class Claim:

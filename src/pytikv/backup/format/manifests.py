@@ -22,6 +22,9 @@ LOG_FORMAT: Final = 3
 """Only the heads of logs have it. Versions that would take merged segments for missing ones ask for an upgrade."""
 PLAN: Final = "backup-plan.json"
 MANIFEST: Final = "manifest.json"
+LEDGER: Final = "backup-job.json"
+ORDERS: Final = "backup-orders.json"
+"""Only an unfinished backup needs these two; see `folder/ledger.py`."""
 MAX_MANIFEST_BYTES: Final = 256 << 20
 """Enough for about three terabytes, or one with encryption."""
 
@@ -181,7 +184,7 @@ EncryptedT = TypeVar("EncryptedT")
 
 
 def decode_head(kind: type[PlainT], data: bytes, where: str) -> PlainT:
-    """Like `decode_plan`, for the head of a log, which is never encrypted."""
+    """Like `decode_plan`, for the head of a log or a ledger, which are never encrypted."""
     return _decode(data, kind, kind, where, LOG_FORMAT)
 
 

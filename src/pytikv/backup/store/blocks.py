@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import time
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from functools import partial
 from typing import NamedTuple
 
@@ -15,16 +15,21 @@ from pytikv.backup.store import occupancy
 from pytikv.backup.store.marking import Fence
 from pytikv.backup.store.passes import Steps
 from pytikv.backup.store.reader import PAGE_BYTES
+from pytikv.backup.store.receipts import Receipts, Written, summary
 from pytikv.backup.store.stores import Store
 from pytikv.client.bulk_access import put_all
 from pytikv.client.txn.blocking.client import Transaction
 
 
 class BlockWriter(NamedTuple):
-    """Writes blocks as long as its `fence` allows. With `joins`, small blocks share a transaction."""
+    """Writes blocks as long as its `fence` allows. With `joins`, small blocks share a transaction.
+
+    Transactional steps leave `receipts`, unless that is None.
+    """
 
     fence: Fence
     joins: bool
+    receipts: Receipts | None = None
 
     def steps(self, store: Store, piece: Piece, blocks: Iterable[Block]) -> Steps:
         """Write the blocks of a piece in order. Raises RangeChanged rather than overwrite a pair.
@@ -34,27 +39,46 @@ class BlockWriter(NamedTuple):
         span = piece.span
         if span.kind == "txn" and self.joins:
             blocks = joined_blocks(blocks)
+        # The last step, if its receipt still lacks the commit timestamp.
+        owed: list[Written] = []
         for own, block in occupancy.with_spans(span, blocks):
             with store.large_writes if block.size > PAGE_BYTES else contextlib.nullcontext():
-                if span.kind == "txn":
-                    live = self._write_txn(store, own, block, piece.number)
-                else:
+                if span.kind == "raw":
                     live = self._write_raw(store, own, block)
-            written = occupancy.summary(own, live, expired=len(block.keys) - len(live.keys))
+                    written = summary(own, live, expired=len(block.keys) - len(live.keys))
+                else:
+                    written = self._write_txn(store, piece.number, summary(own, block), block, owed)
+            if block.keys:
+                owed = [written] if written.commit_ts else []
             yield Step(span.kind, written.pairs, written.size, span.after(block.end), written)
+        if pairs := self._receipts_of(owed):
+            self.fence.transact(store, piece.number, lambda txn: put_all(txn, pairs))
 
-    def _write_txn(self, store: Store, span: Span, block: Block, number: int) -> Block:
-        def put(wanted: slice, txn: Transaction) -> None:
+    def _receipts_of(self, steps: Sequence[Written]) -> dict[bytes, bytes]:
+        return {} if self.receipts is None else dict(map(self.receipts.pair, steps))
+
+    def _write_txn(self, store: Store, number: int, step: Written, block: Block, owed: Sequence[Written]) -> Written:
+        """Write a block, its receipt and those of `owed`. Return the step, with its commit timestamp if it has one."""
+
+        def put(wanted: slice, receipts: Sequence[Written], txn: Transaction) -> Transaction | None:
             pairs = dict(zip(block.keys[wanted], block.values[wanted], strict=True))
-            for key in occupancy.own_keys(txn, span, block):
+            present = occupancy.own_keys(txn, step.span, block)
+            for key in present:
                 pairs.pop(key, None)
+            pairs |= self._receipts_of(receipts)
             put_all(txn, pairs)
+            # A key that is not written again can change before the commit without a conflict.
+            return None if present else txn
 
-        # A large value is the last of its block. With other pairs in its request, it could exceed a Raft entry.
-        for wanted in (slice(-1), slice(-1, None)) if block.size > PAGE_BYTES else (slice(None),):
-            if block.keys[wanted]:
-                self.fence.transact(store, number, partial(put, wanted))
-        return block
+        if not block.keys:
+            return step
+        rest = slice(None)
+        if block.size > PAGE_BYTES and len(block.keys) > 1:
+            # A large value is the last of its block. With other pairs in its request, it could exceed a Raft entry.
+            self.fence.transact(store, number, partial(put, slice(-1), ()))
+            rest = slice(-1, None)
+        only = self.fence.transact(store, number, partial(put, rest, [*owed, step]))
+        return step if only is None else step._replace(commit_ts=int(only.commit_ts or 0))
 
     def _write_raw(self, store: Store, span: Span, block: Block) -> Block:
         """Write the pairs that have not expired, and return them."""

@@ -3,13 +3,10 @@
 from __future__ import annotations
 
 import time
-import zlib
 from collections.abc import Iterable, Iterator, Sequence
 from functools import partial
-from itertools import repeat
-from typing import Final, NamedTuple
-
-from msgspec.structs import replace
+from itertools import islice, repeat
+from typing import Final
 
 from pytikv.backup.errors import RangeChanged
 from pytikv.backup.format import parts
@@ -18,10 +15,11 @@ from pytikv.backup.job import Job, Piece, Step
 from pytikv.backup.markers import RESERVED, Unfinished
 from pytikv.backup.plan.entry import TargetFacts
 from pytikv.backup.plan.table_search import spans_of, text_tables
-from pytikv.backup.spans import KIND_NAMES, KINDS, Kind, Span, joined, pieces
+from pytikv.backup.spans import KIND_NAMES, KINDS, Kind, Span, pieces
 from pytikv.backup.store.marking import Fence, Markers
 from pytikv.backup.store.passes import Steps, run_pass
 from pytikv.backup.store.reader import Reader
+from pytikv.backup.store.receipts import DIGEST_RANGE, Receipts, Written, caught_up, confirmed, digest
 from pytikv.backup.store.stores import Store, edge_key, patiently
 from pytikv.client.raw.blocking import RawClient
 from pytikv.client.txn.blocking.client import Snapshot, Transaction
@@ -29,51 +27,10 @@ from pytikv.client.txn.for_tables.range_deletes import delete_first
 from pytikv.errors import format_key
 from pytikv.model.upkeep.footprint import Footprint, Place, footprint, is_catalog
 
-_DIGEST_RANGE: Final = 1 << 63
+_CONFIRMED_AT_ONCE: Final = 16
+"""So many receipts are confirmed together. A spot check asks about the first of each such group."""
 EXPIRY_SLACK_S: Final = 30
 """Stores take and tell the remaining time, so an expiry time shifts by the duration of the requests."""
-
-
-def _digest(block: Block) -> int:
-    """Return a checksum of pairs. The sum of such checksums does not depend on where blocks end."""
-    return sum(map(zlib.crc32, block.values, map(zlib.crc32, block.keys)))
-
-
-class Written(NamedTuple):
-    """What a marker counts of a block that was written into `span`."""
-
-    span: Span
-    pairs: int
-    size: int
-    digest: int
-    expiring: int
-    expired: int
-    last_expiry: int
-
-
-def summary(span: Span, live: Block, expired: int) -> Written:
-    """Sum up the pairs that were written. `expired` is the number of those that were left out."""
-    return Written(span, len(live.keys), live.size, _digest(live), live.expiring, expired, max(live.expires, default=0))
-
-
-def counting(marker: Unfinished, written: Written) -> Unfinished:
-    """Return a marker that also counts a block."""
-
-    def plus(total: int | None) -> int | None:
-        # The markers of earlier releases have no digests.
-        return None if total is None else (total + written.digest) % _DIGEST_RANGE
-
-    marker = replace(marker, done=joined([*marker.done, written.span]), payload=marker.payload + written.size)
-    if written.span.kind == "txn":
-        return replace(marker, txn_pairs=marker.txn_pairs + written.pairs, txn_digest=plus(marker.txn_digest))
-    return replace(
-        marker,
-        raw_pairs=marker.raw_pairs + written.pairs,
-        raw_digest=plus(marker.raw_digest),
-        expiring=marker.expiring + written.expiring,
-        expired=marker.expired + written.expired,
-        last_expiry=max(marker.last_expiry, written.last_expiry),
-    )
 
 
 def observe_target(store: Store, spans: Sequence[Span], tables: Sequence[Footprint] = ()) -> TargetFacts:
@@ -81,7 +38,7 @@ def observe_target(store: Store, spans: Sequence[Span], tables: Sequence[Footpri
     markers = Markers(store, spans)
     # This is read first, so that the writer notices any run that the other facts miss.
     last_restore = markers.last_restore()
-    found = markers.find()
+    found = [caught_up(store, marker) for marker in markers.find()]
     live = [_as_stored(store, table.place) for table in tables]
     prefixes = sorted({table.place.prefix for table in tables if table.place.is_text})
     ranges = [bounds for table in (*tables, *live) for bounds in (*table.data, *table.notes)]
@@ -156,7 +113,7 @@ def with_spans(span: Span, blocks: Iterable[Block]) -> Iterator[tuple[Span, Bloc
 def refuse_strays(store: Store, span: Span, blocks: Iterable[Block]) -> None:
     """Raise RangeChanged unless all pairs in `span` are in its `blocks`, which are read only as far as needed.
 
-    The marker is saved now and then, so an interrupted run has written more than the marker says.
+    Raw steps and earlier releases leave no receipts, so an interrupted run may have written more than its marker says.
     """
     view = store.view(span.kind)
     last = max((edge_key(view, rest, last=True) or b"" for rest in span.without(RESERVED)), default=b"")
@@ -168,28 +125,62 @@ def refuse_strays(store: Store, span: Span, blocks: Iterable[Block]) -> None:
             return
 
 
-def refuse_changes(store: Store, marker: Unfinished, spans: Sequence[Span], job: Job) -> None:
-    """Read `spans`. Raises RangeChanged unless they have the pairs that the marker has counted, and no others."""
+def refuse_changes(
+    store: Store, marker: Unfinished, spans: Sequence[Span], job: Job, *, is_spot_check: bool = False
+) -> None:
+    """Raise RangeChanged unless `spans` have the pairs that the marker has counted, and no others.
+
+    It reads only the pairs that no confirmed receipt stands for. A spot check believes most receipts without asking.
+    """
 
     def add(counted: tuple[Kind, int]) -> None:
         digests[counted[0]] += counted[1]
 
     digests = dict.fromkeys(KINDS, 0)
     step = job.step("checking the range")
-    run_pass(step, [store], partial(_count_steps, step), zip(store.regions(spans), repeat(None)), add)
+    steps = partial(_count_steps, step, Receipts.of(marker), is_spot_check)
+    run_pass(step, [store], steps, zip(store.regions(spans), repeat(None)), add)
     _compare(marker, "txn", step.report.txn_pairs, digests["txn"])
     _compare(marker, "raw", step.report.raw_pairs, digests["raw"])
 
 
-def _count_steps(job: Job, stores: Sequence[Store], piece: Piece) -> Steps:
-    span = piece.span
-    # Each piece gets its own reader with a new timestamp, so that garbage collection does not overtake a long check.
-    reader = Reader(stores[0], [span], None, job)
-    for block in reader.read(span, with_expiry=False, most=parts.STEP_PAIRS):
-        yield Step(span.kind, len(block.keys), 0, span.after(block.end), (span.kind, _digest(block)))
+def _count_steps(job: Job, receipts: Receipts, is_spot_check: bool, stores: Sequence[Store], piece: Piece) -> Steps:
+    def read(gap: Span) -> Steps:
+        # Each gap gets its own reader with a new timestamp, so that garbage collection does not overtake a long check.
+        for block in Reader(store, [gap], None, job).read(gap, with_expiry=False, most=parts.STEP_PAIRS):
+            yield Step(span.kind, len(block.keys), 0, span.after(block.end), (span.kind, digest(block)))
+
+    store, span = stores[0], piece.span
+    rest: Span | None = span
+    for written in _unchanged_steps(store, receipts.within(store, span), is_spot_check):
+        if rest is not None and rest.start < written.span.start:
+            yield from read(Span(span.kind, rest.start, written.span.start))
+        rest = span.after(written.span.end)
+        yield Step(span.kind, written.pairs, 0, rest, (span.kind, written.digest))
+    if rest is not None:
+        yield from read(rest)
 
 
-def _compare(marker: Unfinished, kind: Kind, pairs: int, digest: int) -> None:
+def _unchanged_steps(store: Store, steps: Iterator[Written], is_spot_check: bool) -> Iterator[Written]:
+    while group := list(islice(steps, _CONFIRMED_AT_ONCE)):
+        asked = group[:1] if is_spot_check else group
+        doubtful = set(asked) - confirmed(store, asked)
+        yield from _joined([written for written in group if written not in doubtful])
+
+
+def _joined(steps: Iterable[Written]) -> list[Written]:
+    """Add up the steps that touch, because each step of a pass has a cost."""
+    found: list[Written] = []
+    for step in steps:
+        if found and found[-1].span.end == step.span.start:
+            last = found.pop()
+            span = Span("txn", last.span.start, step.span.end)
+            step = Written(span, last.pairs + step.pairs, last.size + step.size, last.digest + step.digest)
+        found.append(step)
+    return found
+
+
+def _compare(marker: Unfinished, kind: Kind, pairs: int, total: int) -> None:
     if kind == "txn":
         written, expected = marker.txn_pairs, marker.txn_digest
         least = most = written
@@ -199,7 +190,7 @@ def _compare(marker: Unfinished, kind: Kind, pairs: int, digest: int) -> None:
     name = KIND_NAMES[kind]
     if not least <= pairs <= most:
         raise RangeChanged(f"it has {pairs:,} {name} keys where {written:,} were written")
-    if pairs == written and expected not in (None, digest % _DIGEST_RANGE):
+    if pairs == written and expected not in (None, total % DIGEST_RANGE):
         raise RangeChanged(f"some of its {name} pairs are not those that were written")
 
 

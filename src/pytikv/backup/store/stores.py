@@ -13,7 +13,7 @@ from pytikv.backup.format.manifests import Origin
 from pytikv.backup.markers import RESERVED
 from pytikv.backup.spans import KIND_NAMES, KINDS, Kind, Span
 from pytikv.client.base import ConnectTarget
-from pytikv.client.bulk_access import confirm_version
+from pytikv.client.bulk_access import confirm_version, use_large_requests
 from pytikv.client.raw.blocking import RawClient
 from pytikv.client.raw.client import AsyncRawClient
 from pytikv.client.txn.blocking.client import Snapshot, Transaction, TransactionClient
@@ -128,6 +128,8 @@ class Store:
                 connect: Any = TransactionClient.connect if kind == "txn" else RawClient.connect
                 client = connect(self.first, max_message_bytes=_MAX_RESPONSE_BYTES)
                 self._clients[kind] = self._stack.enter_context(client)
+                if isinstance(client, TransactionClient):
+                    use_large_requests(client)
         return self._clients[kind]
 
     def transact(self, work: Callable[[Transaction], T]) -> T:

@@ -21,8 +21,9 @@ from pytikv.backup.store import marking, occupancy
 from pytikv.backup.store.blocks import BlockWriter
 from pytikv.backup.store.clocks import wait_for_clock
 from pytikv.backup.store.marking import Fence, Markers
-from pytikv.backup.store.occupancy import Written, clear
+from pytikv.backup.store.occupancy import clear
 from pytikv.backup.store.passes import Opened, Steps, run_pass
+from pytikv.backup.store.receipts import Receipts, Written, counting, delete_receipts
 from pytikv.backup.store.stores import Store, patiently
 from pytikv.calls.current import deadline
 from pytikv.client.txn.blocking.client import Transaction
@@ -110,7 +111,7 @@ class Writer:
                         )
 
     def refuse_changes(self, left: Iterable[tuple[Span, Iterable[Block]]]) -> None:
-        """Raise RangeChanged if the run continues, and somebody else has written into its range.
+        """Raise RangeChanged if the run continues, and a spot check shows that somebody else has changed its range.
 
         `left` has the spans that are still to be written, with their blocks. Few of these are read.
         """
@@ -118,7 +119,7 @@ class Writer:
             return
         try:
             with self._naming_changes():
-                occupancy.refuse_changes(self._store, self.marker, self.marker.done, self._job)
+                occupancy.refuse_changes(self._store, self.marker, self.marker.done, self._job, is_spot_check=True)
                 for span, blocks in left:
                     occupancy.refuse_strays(self._store, span, blocks)
         except RangeChanged as error:
@@ -191,6 +192,7 @@ class Writer:
             self._last_restore = self._markers.last_restore()
         with self._heartbeat(marker):
             clear(self._store, self._markers, marker, marker.spans, self._job)
+        delete_receipts(self._store, self._markers, marker)
         self._forget_job(marker)
         self._markers.remove(marker, Event.WITHDRAW)
 
@@ -258,8 +260,9 @@ class Writer:
             elif on_other is not None:
                 on_other(result)
 
+        fence = Fence.of(self._markers, self.marker, self._job)
         # A rate asks for an even load, and so for small steps.
-        blocks = BlockWriter(Fence.of(self._markers, self.marker, self._job), joins=not self._job.rate)
+        blocks = BlockWriter(fence, joins=not self._job.rate, receipts=Receipts.of(self.marker))
         stores = [self._store, *sources]
         self._summary = ledger = self._ledger(size)
         with self._naming_changes():
@@ -281,11 +284,11 @@ class Writer:
         with self._naming_changes():
             writer = BlockWriter(Fence(self.marker, self._markers), joins=False)
             for step in writer.steps(self._store, Piece(0, span), blocks):
-                self._with_remains = occupancy.counting(self._with_remains or self.marker, step.result)
+                self._with_remains = counting(self._with_remains or self.marker, step.result)
                 self._job.advance(span.kind, step.pairs, step.size)
 
     def _record(self, written: Written) -> None:
-        self.marker = occupancy.counting(self.marker, written)
+        self.marker = counting(self.marker, written)
         if monotonic() >= self._saved_at + SAVE_EVERY_S:
             self._markers.save(self.marker)
             self._saved_at = monotonic()
@@ -302,6 +305,7 @@ class Writer:
             checked_at = int(patiently(self._store.txn.current_timestamp))
         with self._naming_changes(), self._heartbeat(self.marker):
             occupancy.refuse_changes(self._store, self._with_remains or self.marker, self.marker.spans, self._job)
+        delete_receipts(self._store, self._markers, self.marker)
         if self.marker.follows:
             checked = replace(self.marker, untouched_until=checked_at)
             self.marker = self._markers.change(self.marker, Event.FOLLOW, checked)

@@ -1,9 +1,10 @@
-"""`jobs ls`, `jobs limit` and `jobs cancel`: the unfinished jobs of a store, from any machine."""
+"""`jobs ls`, `jobs limit` and `jobs cancel`: the unfinished jobs of a store or a folder, from any machine."""
 
 from __future__ import annotations
 
-from collections.abc import Callable, Coroutine
-from typing import TYPE_CHECKING, Annotated, Any, Final, TypeVar
+import contextlib
+from collections.abc import Callable, Coroutine, Iterator
+from typing import TYPE_CHECKING, Annotated, Any, Final, Protocol, TypeVar
 
 import typer
 
@@ -25,72 +26,118 @@ _STALLED_S: Final = 60
 """After this many seconds without a step, a job is listed without a speed and without an estimate of the time left."""
 
 JobArgument = Annotated[str, typer.Argument(metavar="JOB", help="The name that `pytikv jobs ls` shows.")]
+FolderOption = Annotated[
+    str | None, typer.Option("--folder", metavar="FOLDER", help="The folder of a backup, in place of the store.")
+]
 
 
-@command("pytikv jobs ls", "pytikv jobs ls --url tikv://pd1:2379/shop --json")
-def ls(url: UrlOption = DEFAULT_URL, as_json: JsonOption = False) -> None:
+class _Jobs(Protocol):
+    """Where jobs keep their progress."""
+
+    def statuses(self) -> list[JobStatus]: ...
+
+    def limit(self, name: str, rate: float | None) -> None: ...
+
+    def cancel(self, name: str) -> None: ...
+
+
+class _StoreJobs:
+    def __init__(self, db: TransactionClient) -> None:
+        self._db = db
+
+    def statuses(self) -> list[JobStatus]:
+        from pytikv.jobs.stored import list_jobs
+
+        return self._call(list_jobs)
+
+    def limit(self, name: str, rate: float | None) -> None:
+        from pytikv.jobs.stored import limit_job
+
+        self._call(limit_job, name, rate)
+
+    def cancel(self, name: str) -> None:
+        from pytikv.jobs.stored import cancel_job
+
+        self._call(cancel_job, name)
+
+    def _call(self, function: Callable[..., Coroutine[Any, Any, T]], *arguments: Any) -> T:
+        from pytikv.client.txn.for_tables.access import core_of, runtime_of
+
+        return runtime_of(self._db).run(function(core_of(self._db), *arguments))
+
+
+@contextlib.contextmanager
+def _opened(url: str, folder: str | None) -> Iterator[_Jobs]:
+    if folder is None:
+        with transaction_client(url, reads=True) as db:
+            yield _StoreJobs(db)
+        return
+    from pytikv.backup.folder.folders import Folder
+    from pytikv.backup.folder.ledger import FolderJobs
+
+    with Folder(folder) as opened:
+        yield FolderJobs(opened)
+
+
+@command(
+    "pytikv jobs ls", "pytikv jobs ls --url tikv://pd1:2379/shop --json", "pytikv jobs ls --folder /backups/monday"
+)
+def ls(url: UrlOption = DEFAULT_URL, folder: FolderOption = None, as_json: JsonOption = False) -> None:
     """List the unfinished jobs with their progress, speed and time left.
 
     If the last step of a job was minutes ago, no program runs it. The call or command that began it continues it.
     """
-    from pytikv.jobs.stored import list_jobs
-
-    with transaction_client(url, reads=True) as db:
-        found = _call(db, list_jobs)
+    with _opened(url, folder) as place:
+        found = place.statuses()
     output.listing(map(_record, found), _COLUMNS, list(map(_row, found)), as_json=as_json)
 
 
 @command("pytikv jobs limit slugs 5000", "pytikv jobs limit restore:1f0c9a2b 20MB")
 def limit(
     name: JobArgument,
-    rate: Annotated[str, typer.Argument(help="Rows per second, or bytes such as 20MB for a restore or copy; or none.")],
+    rate: Annotated[
+        str, typer.Argument(help="Rows per second, or bytes such as 20MB for a backup, restore or copy; or none.")
+    ],
     url: UrlOption = DEFAULT_URL,
+    folder: FolderOption = None,
     as_json: JsonOption = False,
 ) -> None:
     """Change the rate of a running job. It applies within seconds, and until the job is called again."""
-    from pytikv.jobs.stored import limit_job
-
     wanted = parse_rate(rate)
     if wanted is None and rate != "none":
         raise Failure(f"RATE must be a number such as 5000 or 20MB, or none, not {rate!r}", code=USAGE)
-    with transaction_client(url, reads=True) as db:
-        unit = _find(db, name).label.unit
+    with _opened(url, folder) as place:
+        unit = _find(place, name).label.unit
         if unit != "bytes" and "b" in rate.lower():
             raise Failure(f"job {name!r} counts {unit}, not bytes", advice=f"give {unit} per second", code=USAGE)
-        _call(db, limit_job, name, wanted)
+        place.limit(name, wanted)
     text = f"job {name} has no limit" if wanted is None else f"job {name} is limited to {_speed(wanted, unit)}"
     output.result({"name": name, "rate": wanted, "unit": unit}, text, as_json=as_json)
 
 
 @command("pytikv jobs cancel slugs", "pytikv jobs cancel build:user.age --yes")
 def cancel(
-    name: JobArgument, yes: YesOption = False, url: UrlOption = DEFAULT_URL, as_json: JsonOption = False
+    name: JobArgument,
+    yes: YesOption = False,
+    url: UrlOption = DEFAULT_URL,
+    folder: FolderOption = None,
+    as_json: JsonOption = False,
 ) -> None:
     """Stop a job and delete its positions, so that it would start again. What it has written stays.
 
-    A restore or a copy only stops: its range stays unfinished, and the same command continues it.
+    A backup, restore or copy only stops: it stays unfinished, and the same command continues it.
     """
-    from pytikv.jobs.stored import cancel_job
-
-    with transaction_client(url, reads=True) as db:
-        status = _find(db, name)
+    with _opened(url, folder) as place:
+        status = _find(place, name)
         if not yes:
-            confirm_deletion(f"the job {name}", url)
-        _call(db, cancel_job, name)
+            confirm_deletion(f"the job {name}", url if folder is None else "its folder")
+        place.cancel(name)
     done = _amount(status.units, status.label.unit)
     output.result(_record(status), f"cancelled job {name} after {done}", as_json=as_json)
 
 
-def _call(db: TransactionClient, function: Callable[..., Coroutine[Any, Any, T]], *arguments: Any) -> T:
-    from pytikv.client.txn.for_tables.access import core_of, runtime_of
-
-    return runtime_of(db).run(function(core_of(db), *arguments))
-
-
-def _find(db: TransactionClient, name: str) -> JobStatus:
-    from pytikv.jobs.stored import list_jobs
-
-    for status in _call(db, list_jobs):
+def _find(place: _Jobs, name: str) -> JobStatus:
+    for status in place.statuses():
         if status.label.name == name:
             return status
     raise Failure(f"there is no unfinished job {name!r}", advice="`pytikv jobs ls` lists them")
