@@ -116,9 +116,10 @@ class ClientConfig(_RemembersGiven):
     expires."""
 
     rpc_timeout: float = field(default=5.0, metadata=kinds.kind(kinds.seconds(), view="all"))
-    """Seconds that one request to a store may take before it counts as lost. Two kinds of request are limited by
-    `timeout` instead: a request that is sent to the same store a second time, and a request over a range of keys, as in
-    scans, `delete_range` and `gc`."""
+    """Seconds that one request to a store may take before it counts as lost. There are two exceptions. A
+    compare_and_swap, or a request over a range of keys such as a scan, may take all the time that its call has left.
+    And if a store has already been too late once in a call, the next request to that store may take nine tenths of the
+    time that the call has left."""
 
     connect_timeout: float = field(default=3.0, metadata=kinds.kind(kinds.seconds()))
     """Seconds that opening a connection may take, including the TLS handshake."""
@@ -192,10 +193,10 @@ class ClientConfig(_RemembersGiven):
     needs to know."""
 
     cas_delete: bool = field(default=False, metadata=kinds.kind(kinds.boolean))
-    """Whether the stores are known to support deleting a key with compare_and_swap, as TiKV builds after 9.0.0-beta.2
-    do. If False, the client reads the key after each such deletion to check that the key is gone, because 9.0.0-beta.2
-    itself treats the request as an ordinary swap. With TiKV before 9.0.0-beta.2, such a deletion raises
-    UnsupportedByServer whatever this option says."""
+    """Whether the client trusts the stores to delete a key with compare_and_swap. TiKV builds after 9.0.0-beta.2
+    support such a deletion. In the build 9.0.0-beta.2, the request seems to succeed but the key stays. So with False,
+    the client reads the key after each such deletion, and raises UnsupportedByServer if the key still has its value.
+    With a TiKV older than 9.0.0-beta.2, the deletion always raises that error."""
 
     retry: policies.RetryPolicy | None = field(default=None, metadata=kinds.kind(policies.retry_kind))
     """How calls are retried: the number of attempts, the waits after each kind of error, and a budget for retries. With
@@ -290,8 +291,9 @@ class ClientConfig(_RemembersGiven):
     """Seconds for which the garbage collections of `gc_interval` keep old versions readable."""
 
     forwarding: bool = field(default=False, metadata=kinds.kind(kinds.boolean))
-    """Whether requests for a store that this client cannot reach go through another store, and requests for PD's leader
-    through another member. The client returns to the direct connection as soon as the server is reachable again."""
+    """Whether the client uses a detour to a server that it cannot reach. If a store is unreachable, another store
+    passes the requests on. If PD's leader is unreachable, another member of PD passes them on. The client returns to
+    the direct connection as soon as the server is reachable again."""
 
     addresses: Addresses = field(default=(), metadata=kinds.kind(addresses_kind))
     """Maps the addresses that the cluster advertises to the addresses at which this machine can reach the servers, as

@@ -108,10 +108,10 @@ class RetryBudgetPolicy(options.Checked):
     Beyond this budget, calls end with the error at hand. The first retry after a broken connection does not count."""
 
     ratio: float = field(default=0.1, metadata=options.kind(_RATIO))
-    """Retries that each response adds to the budget."""
+    """Number of retries that each response adds to the budget. With 0.1, ten responses earn one retry."""
 
     min_per_s: float = field(default=0.1, metadata=options.kind(options.number(0.0, 1e6)))
-    """Retries per second that are always allowed."""
+    """Number of retries that are added to the budget each second, even if no response arrives."""
 
     burst: float = field(default=10.0, metadata=options.kind(options.number(1.0, 1e6)))
     """Largest number of unused retries that the budget can hold. A new client starts with this number. Use a small
@@ -151,11 +151,14 @@ class BreakerPolicy(options.Checked):
     """When requests to an address stop, and when they start again. Each store and PD member has its own breaker."""
 
     window_s: float = field(default=10.0, metadata=options.kind(options.seconds(0.1, 3600.0)))
-    """The breaker judges a server by the requests of this many recent seconds, which are called the window."""
+    """Length of the window, in seconds. The breaker counts only the requests in the window: with 10, it counts the
+    requests of the last 10 s."""
 
     min_calls: int = field(default=20, metadata=options.kind(options.integer(1, 1_000_000)))
-    """Number of requests that the window must contain before the breaker can open. A quarter of this number is enough
-    if all requests in the most recent fifth of the window have failed."""
+    """Number of requests that the window must contain before the breaker can open. Once the window has that many, the
+    breaker also opens for a server that has just stopped responding, even below `error_rate`. A server counts as
+    stopped if it has responded to no request in the last fifth of the window (at least 1 s). That time must contain at
+    least 4 requests, and at least a quarter of `min_calls`."""
 
     error_rate: float = field(default=0.5, metadata=options.kind(_RATIO))
     """The breaker opens, and so blocks requests, if this fraction of the requests in the window has failed."""
@@ -167,8 +170,9 @@ class BreakerPolicy(options.Checked):
     """The breaker opens if this fraction of the requests in the window was slow or has failed."""
 
     open_s: float = field(default=1.0, metadata=options.kind(options.seconds(0.01, 3600.0)))
-    """Seconds for which the breaker stays open before it lets test requests through. This time doubles whenever the
-    breaker opens again soon after it has closed, and varies randomly by a fifth."""
+    """Seconds for which the breaker stays open before it lets test requests through. This time doubles if a test
+    request fails or is slow, or if the breaker opens again less than `window_s` after it has closed. The time also
+    varies randomly by up to a fifth."""
 
     open_cap_s: float = field(default=10.0, metadata=options.kind(options.seconds(0.01, 3600.0)))
     """Upper limit for `open_s` as it doubles, in seconds."""
@@ -191,10 +195,10 @@ class BulkheadPolicy(options.Checked):
     """How many requests may run at one address, and how many may wait."""
 
     max_in_flight: int = field(default=256, metadata=options.kind(_REQUESTS))
-    """Number of requests that may run at one address at the same time."""
+    """Number of requests that may run at one server at the same time."""
 
     max_queue: int = field(default=1024, metadata=options.kind(options.integer(0, 1_000_000)))
-    """Requests that may wait; further requests raise `Overloaded`."""
+    """Number of requests that may wait for one server. Further requests raise `Overloaded`."""
 
     max_queue_s: float = field(default=0.1, metadata=options.kind(options.seconds(0.001, 600.0)))
     """Seconds that a request may wait before it raises `Overloaded`. Its deadline may end the wait earlier."""
@@ -217,8 +221,9 @@ class LimitPolicy(options.Checked):
     """Upper limit for running requests. If you also set `bulkhead`, both limits apply."""
 
     tolerance: float = field(default=2.0, metadata=options.kind(options.number(1.0, 100.0)))
-    """The limit shrinks when a server's latency reaches this multiple of the shortest latency that the server has
-    shown."""
+    """How much slower a server may become before the limit is lowered. For example, a server responds in 5 ms at best
+    under low load. With 2.0, a mean latency of up to 10 ms does not hold the limit back. Above 10 ms, the limit grows
+    more slowly, and then shrinks as the latency rises further."""
 
     def __post_init__(self) -> None:
         options.Checked.__post_init__(self)

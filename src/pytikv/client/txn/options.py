@@ -254,11 +254,11 @@ class TxnOptions:
     # --- locks --------------------------------------------------------------------------------------------------------
 
     lock_ttl_ms: int | None = field(default=None, metadata=_kind(_count(1, 3_600_000)))
-    """Milliseconds after which the locks expire if the client is silent. With None, the time is 3 to 20 s, depending on
-    the transaction's size, and 20 s in most pessimistic and large transactions. The client renews its locks every 10
-    s. So with a value below 10 s, the locks can expire while the transaction is still running, and other transactions
-    may then abort it. With None, the locks of a serializable commit or of a pessimistic async commit expire after 3 s
-    of silence."""
+    """Milliseconds after which the transaction's locks expire if the client stops renewing them. The client renews its
+    locks every 10 s. So with a value below 10 s, the locks can expire while the transaction is still running, and other
+    transactions may then abort it. With None, the client chooses the time. It chooses 3 to 20 s depending on the size
+    of the writes, and 20 s for most pessimistic and large transactions. It chooses 3 s for a serializable commit and
+    for a pessimistic async commit, and renews these locks more often."""
 
     fair_locking: bool = field(default=False, metadata=_FLAG)
     """For pessimistic transactions: what happens if a key changes while the transaction waits for its lock. If True,
