@@ -6,6 +6,9 @@
 With a folder, each part gets a new cluster of one store. With a URL, the parts write under new prefixes and delete
 them, but they leave a region border and catalog entries. API v1 must not mix raw and transactional data, so the part
 `raw` runs on a URL only if you name it alone.
+
+pytikv's clients are strict, so their transactions are serializable and their raw writes atomic. client-go's raw writes
+are atomic too. Times are the medians of all calls. A ratio compares the mean times of two turns that follow each other.
 """
 
 from __future__ import annotations
@@ -28,6 +31,8 @@ from pytikv.client.arguments import prefix_end
 from pytikv.cluster import LocalCluster
 
 _TURN_SECONDS = 0.05
+_LEAST_FOR_P99 = 200
+"""A row with fewer calls shows no P99."""
 
 
 class Row(NamedTuple):
@@ -47,6 +52,7 @@ ROWS = {
         Row("raw gets, 64 in flight", "raw_in_flight", 1280, items=1),
         Row("raw scan, pairs", "raw_scan", 1, items=100_000),
         Row("raw put", "raw_put", 30),
+        Row("raw `batch_put` of 100 keys", "raw_batch_put", 20),
     ),
     "transactions": (
         Row("snapshot `batch_get` of 100 keys", "batch_get", 20),
@@ -81,7 +87,7 @@ def compare(url: str, part: str, turns: int) -> Iterator[list[str]]:
             client.split([f"{prefix}b".encode()])
         workers = []
         for contender in (OURS, THEIRS):
-            worker = dataclasses.replace(contender, arguments=(prefix,)).start(url, harness.ALL_CORES)
+            worker = dataclasses.replace(contender, arguments=(prefix,)).start(f"{url}?strict=true", harness.ALL_CORES)
             workers.append(stack.enter_context(contextlib.closing(worker)))
         workers[0].run("load" if part == "raw" else "load_txn", 1)
         for row in ROWS[part]:
@@ -93,9 +99,20 @@ def compare(url: str, part: str, turns: int) -> Iterator[list[str]]:
 def _cells(row: Row, ours: Entry, theirs: Entry) -> list[str]:
     ratios = harness.ratios(ours, theirs)
     low, high = harness.quartiles(ratios)
-    times = [_figure(statistics.median(entry.seconds), row.items) for entry in (ours, theirs)]
+    times = [_median(row, entry) for entry in (ours, theirs)]
+    tails = [_tail(entry) for entry in (ours, theirs)]
     cpu = [duration(statistics.median(entry.cpu_seconds) / (row.items or 1)) for entry in (ours, theirs)]
-    return [row.title, *times, f"{statistics.median(ratios):.2f} ({low:.2f}–{high:.2f})", " / ".join(cpu)]
+    ratio = f"{statistics.median(ratios):.2f} ({low:.2f}–{high:.2f})"
+    return [row.title, *times, " / ".join(tails) if all(tails) else "", ratio, " / ".join(cpu)]
+
+
+def _median(row: Row, entry: Entry) -> str:
+    """Return the median of the turns' rates, or of all calls' times."""
+    return _figure(statistics.median(entry.seconds if row.items else entry.latencies), row.items)
+
+
+def _tail(entry: Entry) -> str:
+    return duration(harness.p99(entry.latencies)) if len(entry.latencies) >= _LEAST_FOR_P99 else ""
 
 
 def tables(target: str, rows: int, rounds: int) -> Iterator[list[str]]:
@@ -145,6 +162,8 @@ def _arguments() -> argparse.Namespace:
     given.parts = given.parts or [part for part in PARTS if part != "raw" or not is_url]
     if not given.target:
         parser.error("the target is empty")
+    if is_url and "?" in given.target:
+        parser.error("the URL must have no options, because client-go would not get them")
     if min(given.turns, given.rounds) < 1 or given.rows < table_rates.MIN_ROWS:
         parser.error(f"--turns and --rounds must be at least 1, and --rows at least {table_rates.MIN_ROWS}")
     if is_url and "raw" in given.parts and set(given.parts) != {"raw"}:
@@ -160,7 +179,8 @@ def main() -> None:
     given = _arguments()
     print(about({"commit": harness.commit(), **harness.machine(), "load": harness.load()}))
     if compared := [part for part in ROWS if part in given.parts]:
-        print_head("pytikv", "client-go", "pytikv's time ÷ client-go's", "client CPU, pytikv / client-go")
+        both = "pytikv / client-go"
+        print_head("pytikv", "client-go", f"P99, {both}", "pytikv's time ÷ client-go's", f"client CPU, {both}")
     for part in compared:
         with cluster(given.target) as url:
             for cells in compare(url, part, given.turns):

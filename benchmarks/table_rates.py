@@ -1,4 +1,7 @@
-"""What the everyday work with a table costs in a given store, for `on_tikv.py`. Every step checks its result."""
+"""What the everyday work with a table costs in a given store, with a strict client, for `on_tikv.py`.
+
+Every step checks its result.
+"""
 
 from __future__ import annotations
 
@@ -36,7 +39,7 @@ class Cost(NamedTuple):
 
 def measure(url: str, rows: int, rounds: int) -> dict[str, Cost]:
     """Return the median cost of each step. Each round has new tables, and deletes them."""
-    with pytikv.TransactionClient.connect(url) as db, harness.scratch() as folder:
+    with pytikv.TransactionClient.connect(url, strict=True) as db, harness.scratch() as folder:
         source = _write_csv(folder / "users.csv", rows)
         found = [_one_round(db, source, rows) | _backup_round(db, folder, rows) for _ in range(rounds)]
     return {
@@ -59,16 +62,17 @@ def _write_csv(path: Path, rows: int) -> Path:
 
 def _one_round(db: pytikv.TransactionClient, source: Path, rows: int) -> dict[str, Cost]:
     users = table_of_users(f"bench_{uuid.uuid4().hex[:8]}")
+    everyone = users.select().allow_scan()
 
     def by_index() -> int:
-        return sum(len(list(users.query(db.snapshot(), city=f"city {number}"))) for number in range(_CITIES))
+        return sum(len(users.select(city=f"city {number}").all(db)) for number in range(_CITIES))
 
     try:
         rates = {
             "`load` from CSV, rows": _of_rows(lambda: bulk.load(db, users, source).rows, rows),
-            "`query` of the whole table, rows": _of_rows(lambda: len(list(users.query(db.snapshot()))), rows),
-            "the same as Arrow, rows": _of_rows(lambda: len(pyarrow.table(users.arrow(db.snapshot()))), rows),
-            "`query` by an index, rows": _of_rows(by_index, rows),
+            "`select` of the whole table, rows": _of_rows(lambda: len(everyone.all(db)), rows),
+            "the same as Arrow, rows": _of_rows(lambda: len(pyarrow.table(everyone.arrow(db.snapshot()))), rows),
+            "`select` by an index, rows": _of_rows(by_index, rows),
         }
         return {title: _of_calls(call) for title, call in _calls(db, users, rows).items()} | rates
     finally:
@@ -83,7 +87,8 @@ def _calls(db: pytikv.TransactionClient, users: Table[User], rows: int) -> dict[
         assert users.by(db, email=f"user{number}@example.org") is not None
 
     def page(number: int) -> None:
-        assert len(users.page(db, limit=_PAGE_ROWS, city=f"city {number % _CITIES}").rows) == _PAGE_ROWS
+        first = users.select(city=f"city {number % _CITIES}").limit(_PAGE_ROWS).page(db)
+        assert len(first.rows) == _PAGE_ROWS
 
     def insert(number: int) -> None:
         users.insert(db, User(rows + number, f"new{number}@example.org", "new city", 0, "n" * 80))

@@ -7,9 +7,11 @@
 
     apt-get install postgresql && pip install 'psycopg[binary]'
     python benchmarks/tpcc.py --simulate --postgres       # starts PostgreSQL, which also runs in virtual time
+    python benchmarks/tpcc.py ~/.tiup --postgres          # real TiKV beside PostgreSQL, in real time
 
 This measures contention, and its figures are no tpmC. The shop is small, with 30 customers in a district. Workers are
-tasks of one process, do not pause, and choose a warehouse for each call. The rate counts all five transactions.
+tasks of one process, do not pause, and choose a warehouse for each call. The rate counts all five transactions. Times
+and the client's CPU time are those of a call with its retries.
 
 After each row of the table, the twelve consistency conditions of the specification are checked, and the totals are
 compared with the acknowledged commits. The exit code is 1 if a check fails.
@@ -23,12 +25,14 @@ import importlib.util
 import itertools
 import math
 import random
+import statistics
 from collections.abc import AsyncIterator, Iterable
 
 import beside_sql
+import harness
 import stores
 from harness import Unavailable
-from on_tikv import print_head, print_row
+from on_tikv import duration, print_head, print_row
 from shop.calls import MIX, Terminal
 from shop.conditions import Totals, faults_of
 from shop.on_pytikv import PytikvShop, Tables
@@ -85,10 +89,13 @@ def _attempts(tallies: Iterable[Tally]) -> str:
     return f"{attempts / calls:.2f}" if calls else "-"
 
 
-def _cells(race: Race) -> list[str]:
+def _cells(race: Race, store: Store) -> list[str]:
     by_kind = " / ".join(_attempts([tally]) for tally in race.tallies.values())
     attempts = _attempts(race.tallies.values())
-    return [f"{race.commits_a_second:,.0f}", attempts, by_kind, f"{race.longest_s:.2f} s", str(race.gave_up)]
+    times = [duration(pick(race.latencies)) for pick in (statistics.median, harness.p99, max)]
+    # In the simulation, the server runs in this process too.
+    cpu = "-" if store.is_simulated else duration(race.cpu_s / len(race.latencies))
+    return [f"{race.commits_a_second:,.0f}", attempts, by_kind, *times, cpu, str(race.gave_up)]
 
 
 async def compare(store: Store, given: argparse.Namespace) -> list[str]:
@@ -101,14 +108,15 @@ async def compare(store: Store, given: argparse.Namespace) -> list[str]:
         shops = await stack.enter_async_context(pytikv_shops(store, rows, given.isolation)) | sql_shops
 
         kinds = " / ".join(kind.__name__ for kind in MIX)
-        print_head("warehouses", "workers", "commits a second", "attempts", kinds, "longest call", "gave up")
+        times = ("median", "P99", "longest call", "client CPU")
+        print_head("warehouses", "workers", "commits a second", "attempts", kinds, *times, "gave up")
         for warehouses, workers, (title, shop) in itertools.product(given.warehouses, given.workers, shops.items()):
             before = Totals.of(await shop.rows())
             # Every shop gets the same calls.
             terminal = Terminal(Size(warehouses, given.items), random.Random(f"{given.seed}/{warehouses}/{workers}"))
             race = Race(store.rt, shop, terminal, given.seconds)
             await race.run(workers)
-            print_row([title, str(warehouses), str(workers), *_cells(race)])
+            print_row([title, str(warehouses), str(workers), *_cells(race, store)])
             if faults := faults_of(before, race.added, await shop.rows()):
                 return faults
     return []

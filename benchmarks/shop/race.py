@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import dataclasses
+import time
 from collections.abc import Callable
 from typing import Protocol
 
@@ -43,7 +44,10 @@ class Race:
     def __init__(self, rt: Runtime, shop: Shop, terminal: Terminal, seconds: float) -> None:
         self.tallies = {kind: Tally() for kind in MIX}
         self.gave_up = 0
-        self.longest_s = 0.0
+        self.latencies: list[float] = []
+        """The seconds of each call, with its retries."""
+        self.cpu_s = 0.0
+        """The CPU time of this process during the run."""
         self.added = Totals()
         """What the acknowledged commits have added to the shop."""
         self._rt = rt
@@ -57,14 +61,15 @@ class Race:
         return self._commits_in_time / self._seconds
 
     async def run(self, workers: int) -> None:
-        until = self._rt.now() + self._seconds
+        until, cpu_before = self._rt.now() + self._seconds, time.process_time()
         await self._rt.gather(*(self._work(worker, until) for worker in range(workers)))
+        self.cpu_s = time.process_time() - cpu_before
 
     async def _work(self, worker: int, until: float) -> None:
         while (began := self._rt.now()) < until:
             has_committed = await self._call(worker, self._terminal.next_call())
             ended = self._rt.now()
-            self.longest_s = max(self.longest_s, ended - began)
+            self.latencies.append(ended - began)
             if has_committed and ended <= until:
                 self._commits_in_time += 1
 

@@ -1,6 +1,7 @@
 // Worker for client-go. The arguments are PD's address and an optional prefix of all keys. It has the cases of
 // `ours_like_go.py`, which writes the keys, and follows the protocol of `loop.py`. It is built in the module interop/go,
-// which pins the version of client-go.
+// which pins the version of client-go. If the address ends with `?strict=true`, raw writes are atomic, like those of a
+// strict client of pytikv.
 package main
 
 import (
@@ -42,6 +43,8 @@ var (
 	scanStart = []byte(keyPrefix + "scan_")
 	scanEnd   = []byte(keyPrefix + "scan`")
 
+	batchValues = makeValues(batchKeys)
+
 	// client-go uses async commit and 1PC only with a session id.
 	ctx = util.SetSessionID(context.Background(), 1)
 
@@ -56,6 +59,17 @@ func makeKeys(prefix string) [][]byte {
 	}
 	return made
 }
+
+func makeValues(count int) [][]byte {
+	made := make([][]byte, count)
+	for i := range made {
+		made[i] = value
+	}
+	return made
+}
+
+// A round runs n operations. It returns the seconds of each one, if they run one after the other.
+type round func(n int) ([]float64, error)
 
 // An operation gets its number within the round.
 type operation func(i int) error
@@ -77,6 +91,10 @@ func (c clients) rawPut(i int) error {
 func (c clients) rawBatchGet(i int) error {
 	found, err := c.raw.BatchGet(ctx, part(i, batchKeys))
 	return checked(err, len(found) == batchKeys && bytes.Equal(found[batchKeys-1], value))
+}
+
+func (c clients) rawBatchPut(i int) error {
+	return c.raw.BatchPut(ctx, part(i, batchKeys), batchValues)
 }
 
 func (c clients) get(i int) error {
@@ -167,19 +185,22 @@ func checked(err error, right bool) error {
 	return err
 }
 
-func oneByOne(run operation) func(n int) error {
-	return func(n int) error {
-		for i := 0; i < n; i++ {
+func oneByOne(run operation) round {
+	return func(n int) ([]float64, error) {
+		latencies := make([]float64, n)
+		for i := range latencies {
+			began := time.Now()
 			if err := run(i); err != nil {
-				return err
+				return nil, err
 			}
+			latencies[i] = time.Since(began).Seconds()
 		}
-		return nil
+		return latencies, nil
 	}
 }
 
-func manyInFlight(run operation) func(n int) error {
-	return func(n int) error {
+func manyInFlight(run operation) round {
+	return func(n int) ([]float64, error) {
 		var taken atomic.Int64
 		var running sync.WaitGroup
 		failures := make([]error, inFlight)
@@ -193,7 +214,7 @@ func manyInFlight(run operation) func(n int) error {
 			}(&failures[slot])
 		}
 		running.Wait()
-		return errors.Join(failures...)
+		return nil, errors.Join(failures...)
 	}
 }
 
@@ -202,14 +223,17 @@ func main() {
 	must(err)
 	log.ReplaceGlobals(quiet, properties)
 	var c clients
-	c.raw, err = rawkv.NewClientWithOpts(ctx, strings.Split(os.Args[1], ","))
+	addresses, isStrict := strings.CutSuffix(os.Args[1], "?strict=true")
+	c.raw, err = rawkv.NewClientWithOpts(ctx, strings.Split(addresses, ","))
 	must(err)
-	c.db, err = txnkv.NewClient(strings.Split(os.Args[1], ","))
+	c.raw.SetAtomicForCAS(isStrict)
+	c.db, err = txnkv.NewClient(strings.Split(addresses, ","))
 	must(err)
-	serve(map[string]func(int) error{
+	serve(map[string]round{
 		"raw_get":        oneByOne(c.rawGet),
 		"raw_put":        oneByOne(c.rawPut),
 		"raw_batch_get":  oneByOne(c.rawBatchGet),
+		"raw_batch_put":  oneByOne(c.rawBatchPut),
 		"raw_scan":       oneByOne(c.rawScan),
 		"raw_in_flight":  manyInFlight(c.rawGet),
 		"get":            oneByOne(c.get),
@@ -223,7 +247,7 @@ func main() {
 }
 
 // serve runs rounds until standard input ends.
-func serve(cases map[string]func(int) error) {
+func serve(cases map[string]round) {
 	output := json.NewEncoder(os.Stdout)
 	must(output.Encode(map[string]any{"ready": true, "version": version()}))
 	for lines := bufio.NewScanner(os.Stdin); lines.Scan(); {
@@ -234,8 +258,11 @@ func serve(cases map[string]func(int) error) {
 		must(json.Unmarshal(lines.Bytes(), &request))
 		runtime.GC()
 		cpu, started := cpuSeconds(), time.Now()
-		err := cases[request.Case](request.N)
+		latencies, err := cases[request.Case](request.N)
 		response := map[string]any{"n": request.N, "seconds": time.Since(started).Seconds(), "cpu_seconds": cpuSeconds() - cpu}
+		if latencies != nil {
+			response["latencies"] = latencies
+		}
 		if err != nil {
 			response = map[string]any{"error": err.Error()}
 		}

@@ -1,13 +1,14 @@
 """Worker for pytikv with the cases of `client_go.go`: the same keys, calls and checks.
 
 The arguments are the URL and an optional prefix of all keys. Calls that run one after the other use the blocking
-clients, and calls in flight use asyncio. All options are defaults, except in 2PC.
+clients, and calls in flight use asyncio. All options are those of the URL, except in 2PC.
 """
 
 from __future__ import annotations
 
 import asyncio
 import sys
+import time
 from collections.abc import Awaitable, Callable, Iterable
 from typing import Any
 
@@ -55,6 +56,7 @@ def cases(url: str) -> dict[str, loop.Case]:
         "raw_get": raw_get,
         "raw_put": lambda i: raw.put(KEYS[i % loop.KEY_COUNT], VALUE),
         "raw_batch_get": lambda i: _batch_get(raw, _part(i, loop.BATCH)),
+        "raw_batch_put": lambda i: raw.batch_put(dict.fromkeys(_part(i, loop.BATCH), VALUE)),
         "raw_scan": lambda _: _scan(raw),
         "get": get,
         "1pc": lambda i: write(_part(i, 1)),
@@ -106,9 +108,13 @@ def _scan(reader: pytikv.RawClient | pytikv.Snapshot) -> None:
 
 
 def _one_by_one(operation: Callable[[int], None]) -> loop.Case:
-    def run(n: int) -> None:
+    def run(n: int) -> loop.More:
+        latencies = []
         for i in range(n):
+            began = time.perf_counter()
             operation(i)
+            latencies.append(time.perf_counter() - began)
+        return loop.More(latencies=latencies)
 
     return run
 
