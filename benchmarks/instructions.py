@@ -102,15 +102,15 @@ def _counted(source: Path, worker: str, *arguments: str) -> tuple[list[int], str
 
 
 @contextlib.contextmanager
-def source_at(commit: str) -> Iterator[Path]:
-    """Extract the package of a commit into a temporary directory."""
-    packed = subprocess.run(["git", "archive", commit, "src"], cwd=harness.ROOT, capture_output=True, check=False)
+def source_at(commit: str, folder: str = "src") -> Iterator[Path]:
+    """Extract the package of a commit, or another of its folders, into a temporary directory."""
+    packed = subprocess.run(["git", "archive", commit, folder], cwd=harness.ROOT, capture_output=True, check=False)
     if packed.returncode:
         raise harness.Unavailable(f"the commit {commit} is not in this clone")
     with tempfile.TemporaryDirectory() as directory:
         with tarfile.open(fileobj=io.BytesIO(packed.stdout)) as archive:
             archive.extractall(directory, filter="data")
-        yield Path(directory) / "src"
+        yield Path(directory) / folder
 
 
 if __name__ == "__main__":

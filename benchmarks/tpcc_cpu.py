@@ -4,17 +4,19 @@
     python benchmarks/tpcc_cpu.py ~/.tiup                 # starts one real PD and TiKV
     python benchmarks/tpcc_cpu.py --profile tpcc.prof     # also writes a profile, for `python -m pstats`
 
-Both versions run today's program (`shop/on_pytikv.py`) with a strict client, and make the same calls in alternating
-rounds, one transaction at a time. The calls include those of C functions. Requests for timestamps are not counted.
+Both versions run today's program (`shop/on_pytikv.py`) with a strict client. The third column has 0.3.0 with the first
+form of that program, which wrote the rows of a Delivery one district at a time. All make the same calls in alternating
+rounds, one transaction at a time. Python calls include those of C functions. Requests for timestamps are not counted.
 """
 
 from __future__ import annotations
 
 import argparse
 import contextlib
+import shutil
 import statistics
 import uuid
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from pathlib import Path
 
 import harness
@@ -28,10 +30,11 @@ import pytikv
 from pytikv.client.arguments import prefix_end
 
 _ROUND_CALLS = 25
+_FIRST_PROGRAM = "614617b1"
 
 
 @contextlib.contextmanager
-def _worker(name: str, package: Path, url: str, *arguments: str) -> Iterator[Worker]:
+def start_worker(name: str, package: Path, url: str, *arguments: str) -> Iterator[Worker]:
     """Start a worker with a shop of its own, and delete the shop afterwards."""
     prefix = f"bench_{uuid.uuid4().hex[:8]}/"
     with pytikv.TransactionClient.connect(url) as db:
@@ -42,27 +45,33 @@ def _worker(name: str, package: Path, url: str, *arguments: str) -> Iterator[Wor
             db.delete_range(prefix.encode(), prefix_end(prefix.encode()))
 
 
-def _print_counts(title: str, now: float, then: float, total: int) -> None:
-    digits = 0 if then > 100 * total else 2
-    ratio = f"{now / then:.2f}" if then else "-"
-    on_tikv.print_row([title, f"{now / total:,.{digits}f}", f"{then / total:,.{digits}f}", ratio])
+@contextlib.contextmanager
+def _release_with_first_program() -> Iterator[Path]:
+    """Yield a folder with the packages `pytikv` of 0.3.0 and `shop` of `_FIRST_PROGRAM`."""
+    with instructions.source_at(BEFORE) as package, instructions.source_at(_FIRST_PROGRAM, "benchmarks/shop") as shop:
+        shutil.copytree(shop, package / "shop")
+        yield package
 
 
-def compare(now: Worker, then: Worker, rounds: int, counted: int) -> None:
-    """Print the table."""
-    on_tikv.print_head("now", "0.3.0", "now ÷ 0.3.0")
-    entries = [Entry(worker.name, worker, "mix", operations=_ROUND_CALLS) for worker in (now, then)]
+def _print_costs(title: str, costs: Sequence[float], digits: int) -> None:
+    now, *earlier = costs
+    ratios = " / ".join(f"{now / then:.2f}" if then else "-" for then in earlier)
+    on_tikv.print_row([title, *(f"{cost:,.{digits}f}" for cost in costs), ratios])
+
+
+def compare(workers: Sequence[Worker], rounds: int, counted: int) -> None:
+    """Print the table. The first worker is compared with the others."""
+    on_tikv.print_head(*(worker.name for worker in workers), "now ÷ each of them")
+    entries = [Entry(worker.name, worker, "mix", operations=_ROUND_CALLS) for worker in workers]
     harness.interleave(entries, rounds=rounds, round_seconds=0)
     # The rounds have different mixes, so only their mean is the cost of the specified mix.
-    ours, before = (statistics.mean(entry.cpu_seconds) for entry in entries)
-    on_tikv.print_row(["client CPU", f"{ours * 1e3:.2f} ms", f"{before * 1e3:.2f} ms", f"{ours / before:.2f}"])
+    _print_costs("client CPU, ms", [statistics.mean(entry.cpu_seconds) * 1e3 for entry in entries], digits=2)
+    _print_costs("Python calls", [worker.run("calls", counted)["calls"] / counted for worker in workers], digits=0)
 
-    _print_counts("Python calls", now.run("calls", counted)["calls"], then.run("calls", counted)["calls"], counted)
-    sent = now.run("requests", counted)["requests"]
-    sent_before = then.run("requests", counted)["requests"]
-    _print_counts("requests", sum(sent.values()), sum(sent_before.values()), counted)
-    for name in sorted({*sent, *sent_before}):
-        _print_counts(f"of them `{name}`", sent.get(name, 0), sent_before.get(name, 0), counted)
+    sent = [worker.run("requests", counted)["requests"] for worker in workers]
+    _print_costs("requests", [sum(counts.values()) / counted for counts in sent], digits=2)
+    for name in sorted(set().union(*sent)):
+        _print_costs(f"of them `{name}`", [counts.get(name, 0) / counted for counts in sent], digits=2)
 
 
 def main(arguments: list[str] | None = None) -> None:
@@ -76,11 +85,12 @@ def main(arguments: list[str] | None = None) -> None:
     print(on_tikv.about({"commit": harness.commit(), **harness.machine(), "load": harness.load()}))
     with contextlib.ExitStack() as stack:
         url = stack.enter_context(stores.started(given.target))
-        released = stack.enter_context(instructions.source_at(BEFORE))
         profile = [] if given.profile is None else [given.profile]
-        now = stack.enter_context(_worker("now", harness.ROOT / "src", url, given.seed, *profile))
-        then = stack.enter_context(_worker("0.3.0", released, url, given.seed))
-        compare(now, then, given.rounds, given.counted)
+        workers = [stack.enter_context(start_worker("now", harness.ROOT / "src", url, given.seed, *profile))]
+        earlier = {"0.3.0": instructions.source_at(BEFORE), "0.3.0, first program": _release_with_first_program()}
+        for name, package in earlier.items():
+            workers.append(stack.enter_context(start_worker(name, stack.enter_context(package), url, given.seed)))
+        compare(workers, given.rounds, given.counted)
 
 
 if __name__ == "__main__":

@@ -78,6 +78,8 @@ CREATE INDEX ON lines (supplier, item)
 """
 _BY_ID = "(warehouse, district, id) = (%s, %s, %s)"
 _BY_ORDER = "(warehouse, district, order_id) = (%s, %s, %s)"
+_KEYS = "(SELECT %s::int, * FROM unnest(%s::int[], %s::int[]))"
+"""The keys of some orders, from a warehouse, their districts and their ids."""
 
 
 def _json(rows: list[Any]) -> str:
@@ -160,25 +162,41 @@ async def order_status(session: Session, call: OrderStatus) -> int:
 
 
 async def delivery(session: Session, call: Delivery) -> int:
-    delivered = 0
+    oldest = []
     for district in DISTRICTS:
-        place = (call.warehouse, district)
-        oldest = await session.execute(
-            "SELECT * FROM open_orders WHERE (warehouse, district) = (%s, %s) ORDER BY order_id LIMIT 1", *place
+        oldest += await session.execute(
+            "SELECT district, order_id FROM open_orders WHERE (warehouse, district) = (%s, %s) "
+            "ORDER BY order_id LIMIT 1",
+            call.warehouse,
+            district,
         )
-        if not oldest:
-            continue
-        [key] = oldest
-        await session.execute(f"DELETE FROM open_orders WHERE {_BY_ORDER}", *key)
-        [(customer,)] = await session.execute(
-            f"UPDATE orders SET carrier = %s WHERE {_BY_ID} RETURNING customer", call.carrier, *key
-        )
-        lines = await session.execute(f"UPDATE lines SET is_delivered = true WHERE {_BY_ORDER} RETURNING amount", *key)
-        total = sum(amount for (amount,) in lines)
-        change = "balance = balance + %s, deliveries = deliveries + 1"
-        await session.execute(f"UPDATE customers SET {change} WHERE {_BY_ID}", total, *place, customer)
-        delivered += 1
-    return delivered
+    districts, order_ids = [district for district, _ in oldest], [order_id for _, order_id in oldest]
+    keys = (call.warehouse, districts, order_ids)
+    await session.execute(f"DELETE FROM open_orders WHERE (warehouse, district, order_id) IN {_KEYS}", *keys)
+    buyers = await session.execute(
+        f"UPDATE orders SET carrier = %s WHERE (warehouse, district, id) IN {_KEYS} RETURNING district, customer",
+        call.carrier,
+        *keys,
+    )
+    lines = await session.execute(
+        f"UPDATE lines SET is_delivered = true WHERE (warehouse, district, order_id) IN {_KEYS} "
+        "RETURNING district, amount",
+        *keys,
+    )
+
+    totals = dict.fromkeys(districts, 0)
+    for district, amount in lines:
+        totals[district] += amount
+    await session.execute(
+        "UPDATE customers SET balance = balance + b.total, deliveries = deliveries + 1 "
+        "FROM unnest(%s::int[], %s::int[], %s::bigint[]) AS b (district, id, total) "
+        "WHERE (customers.warehouse, customers.district, customers.id) = (%s, b.district, b.id)",
+        [district for district, _ in buyers],
+        [customer for _, customer in buyers],
+        [totals[district] for district, _ in buyers],
+        call.warehouse,
+    )
+    return len(buyers)
 
 
 async def stock_level(session: Session, call: StockLevel) -> int:

@@ -77,7 +77,7 @@ class Tables:
     async def new_order(self, txn: AsyncTransaction, call: NewOrder) -> int:
         """Return what the order costs. Raises UnknownItem."""
         place = (call.warehouse, call.district)
-        district = await self.districts.get_for_update(txn, place)
+        district = await self.districts.update(txn, place, next_order=self.districts.c.next_order + 1)
         warehouse = await self.warehouses.get(txn, call.warehouse, fields=["tax"])
         shown = ["discount", "last_name", "has_bad_credit"]
         customer = await self.customers.get(txn, (*place, call.customer), fields=shown)
@@ -86,9 +86,8 @@ class Tables:
             raise UnknownItem
         stocks = await self.stocks.get_many_for_update(txn, [(wish.supplier, wish.item) for wish in call.wishes])
 
-        order_id = district.next_order
+        order_id = district.next_order - 1
         lines = call.fill(order_id, [item.price for item in items], stocks)
-        await self.districts.update(txn, place, next_order=order_id + 1)
         await self.stocks.put_many(txn, stocks)
         await self.orders.insert(txn, Order(*place, order_id, call.customer, len(lines)))
         await self.open_orders.insert(txn, OpenOrder(*place, order_id))
@@ -118,22 +117,29 @@ class Tables:
 
     async def delivery(self, txn: AsyncTransaction, call: Delivery) -> int:
         """Deliver the oldest order of each district, and return how many there were."""
-        delivered, c = 0, self.customers.c
+        keys = []
         for district in DISTRICTS:
-            place = {"warehouse": call.warehouse, "district": district}
-            oldest = await self.open_orders.select(**place).order_by("order_id").first(txn)
-            if oldest is None:
-                continue
-            key = (call.warehouse, district, oldest.order_id)
-            await self.open_orders.delete(txn, key)
-            order = await self.orders.update(txn, key, carrier=call.carrier)
-            lines = self.lines.select(**place, order_id=order.id)
-            total = sum(await lines.values("amount").all(txn))
-            await lines.update(txn, is_delivered=True)
-            buyer = (call.warehouse, district, order.customer)
-            await self.customers.update(txn, buyer, balance=c.balance + total, deliveries=c.deliveries + 1)
-            delivered += 1
-        return delivered
+            waiting = self.open_orders.select(warehouse=call.warehouse, district=district)
+            oldest = await waiting.order_by("order_id").first(txn)
+            if oldest is not None:
+                keys.append((call.warehouse, district, oldest.order_id))
+        await self.open_orders.delete_many(txn, keys)
+        orders = await self.orders.get_many_for_update(txn, keys)
+        buyers = await self.customers.get_many_for_update(txn, [(o.warehouse, o.district, o.customer) for o in orders])
+
+        delivered = []
+        for order, buyer in zip(orders, buyers, strict=True):
+            own = self.lines.select(warehouse=order.warehouse, district=order.district, order_id=order.id)
+            for line in await own.all(txn):
+                line.is_delivered = True
+                buyer.balance += line.amount
+                delivered.append(line)
+            order.carrier = call.carrier
+            buyer.deliveries += 1
+        await self.orders.put_many(txn, orders)
+        await self.lines.put_many(txn, delivered)
+        await self.customers.put_many(txn, buyers)
+        return len(orders)
 
     async def stock_level(self, txn: AsyncTransaction, call: StockLevel) -> int:
         """Count the items of recent orders that run low."""

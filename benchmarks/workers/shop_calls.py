@@ -10,21 +10,36 @@ import asyncio
 import collections
 import contextlib
 import cProfile
+import itertools
 import random
 import sys
+from collections.abc import Iterable
 from pathlib import Path
 
 import loop
 
 import pytikv
 
+# A folder `shop` in PYTHONPATH takes the place of today's program.
 sys.path.append(str(Path(__file__).resolve().parent.parent))
-from shop.calls import Terminal, UnknownItem
+from shop.calls import MIX, Call, Terminal, UnknownItem
 from shop.on_pytikv import PytikvShop, Tables
 from shop.rows import Size, population
 
 _SIZE = Size(warehouses=1, items=1000)
 _WARM_UP_CALLS = 30
+_DECKS = 20
+
+
+def _deck(terminal: Terminal) -> list[Call]:
+    """Draw 100 calls in exactly the specified mix. One more Delivery would change their cost by a twentieth."""
+    left, deck = dict(MIX), []
+    while any(left.values()):
+        call = terminal.next_call()
+        if left[type(call)]:
+            left[type(call)] -= 1
+            deck.append(call)
+    return deck
 
 
 def cases(url: str, prefix: str, seed: str, profile_file: str | None = None) -> dict[str, loop.Case]:
@@ -40,15 +55,21 @@ def cases(url: str, prefix: str, seed: str, profile_file: str | None = None) -> 
     plain = PytikvShop(run(pytikv.AsyncTransactionClient.connect(url, strict=True)), tables)
     run(plain.load(population(_SIZE, random.Random(seed))))
     terminal = Terminal(_SIZE, random.Random(seed))
+    warm_up = [terminal.next_call() for _ in range(_WARM_UP_CALLS)]
+    # The calls are drawn now, because that is no work of the client.
+    drawn = itertools.cycle([call for _ in range(_DECKS) for call in _deck(terminal)])
 
-    async def work(shop: PytikvShop, n: int) -> None:
-        for _ in range(n):
+    async def work(shop: PytikvShop, calls: Iterable[Call]) -> None:
+        for call in calls:
             with contextlib.suppress(UnknownItem):
-                await shop.run(0, terminal.next_call(), lambda: None)
+                await shop.run(0, call, lambda: None)
+
+    def run_mix(n: int, shop: PytikvShop = plain) -> None:
+        run(work(shop, itertools.islice(drawn, n)))
 
     def count_calls(n: int) -> loop.More:
         with cProfile.Profile() as profile:
-            run(work(plain, n))
+            run_mix(n)
         if profile_file is not None:
             profile.dump_stats(profile_file)
         return loop.More(calls=sum(entry.callcount for entry in profile.getstats()))
@@ -56,13 +77,13 @@ def cases(url: str, prefix: str, seed: str, profile_file: str | None = None) -> 
     def count_requests(n: int) -> loop.More:
         # An interceptor costs CPU time, so the requests are counted with another client.
         counted = PytikvShop(run(pytikv.AsyncTransactionClient.connect(url, strict=True, interceptors=[count])), tables)
-        run(work(counted, _WARM_UP_CALLS))
+        run(work(counted, warm_up))
         requests.clear()
-        run(work(counted, n))
+        run_mix(n, counted)
         return loop.More(requests=requests)
 
-    run(work(plain, _WARM_UP_CALLS))
-    return {"mix": lambda n: run(work(plain, n)), "calls": count_calls, "requests": count_requests}
+    run(work(plain, warm_up))
+    return {"mix": run_mix, "calls": count_calls, "requests": count_requests}
 
 
 if __name__ == "__main__":

@@ -89,6 +89,18 @@ def test_tpcc_runs_beside_postgresql(benchmark_module, capsys, new_place, is_sim
     assert is_simulated or keys_left(store) == []
 
 
+@pytest.mark.long
+@pytest.mark.process
+def test_the_cost_of_tpcc_is_counted(benchmark_module, capsys, new_place) -> None:
+    tpcc_cpu, url = benchmark_module("tpcc_cpu"), new_place("served v1").url
+    with tpcc_cpu.start_worker("now", ROOT / "src", url, "1") as worker:
+        tpcc_cpu.compare([worker], rounds=1, counted=5)
+    rows = printed_rows(capsys)
+    assert float(rows["requests"]["now"]) > float(rows["of them `KvPrewrite`"]["now"]) > 0
+    assert int(rows["Python calls"]["now"].replace(",", "")) > 1000
+    assert keys_left(url) == []
+
+
 @pytest.mark.parametrize(
     ("kind", "at", "change", "broken"),
     [
