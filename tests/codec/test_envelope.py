@@ -109,6 +109,11 @@ def test_round_trip(items: list[tuple[int, bytes, int]]) -> None:
 
 def test_unpacked_ids_are_decoded() -> None:
     assert envelope.decode(b"\x0a\x02\x6a\x00\x10\x05") == [(13, b"", 5)]
+    # The id 16 has the same byte as the tag.
+    several = b"\x0a\x02\x6a\x00" * 3 + b"\x10\x10\x10\x90\x10\x10\x05\x18\x10"
+    assert [command.id for command in envelope.decode(several)] == [16, 2064, 5]
+    with pytest.raises(envelope.EnvelopeError):
+        envelope.decode(b"\x0a\x02\x6a\x00\x10\x80")
 
 
 @pytest.mark.parametrize("packed", [b"\x80", b"\x05\x80", b"\x80" * 10 + b"\x01"])

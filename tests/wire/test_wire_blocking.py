@@ -25,6 +25,7 @@ from pytikv.codec import envelope
 from pytikv.rt.aio import AioRuntime
 from pytikv.rt.caller import CallerRuntime
 from pytikv.rt.tls import TLS, FileTlsContext, load_client_tls, load_server_tls
+from pytikv.wire.calls import without_window_updates
 from pytikv.wire.channel import ChannelConfig, ClientChannel
 from pytikv.wire.errors import ConnectFailed, ConnectionLost, RpcError, Status
 from pytikv.wire.grpc import message_frame
@@ -553,7 +554,10 @@ def exchange(pieces: list[bytes], *, is_short: bool) -> tuple[Any, ...]:
     sent = batch.send_now(13, b"request")
     assert sent is not None
     channel.data_received(frames.settings_frame({}) + frames.headers_frames(1, HEAD, False, 16_384))
-    answer = batch.answer_in(pieces[0], *sent) if is_short else None
+    answer = None
+    if is_short:
+        pieces[0] = without_window_updates(channel.engine, batch.stream, pieces[0])
+        answer = batch.answer_in(pieces[0], *sent)
     if answer is not None:
         future.set_result(answer)
         del pieces[0]
@@ -562,13 +566,18 @@ def exchange(pieces: list[bytes], *, is_short: bool) -> tuple[Any, ...]:
     for data in pieces:
         channel.data_received(data)
     engine = channel.engine
-    streams = [(s.id, s.recv_left, s.state) for s in engine.streams.values()]
-    return future.value, len(batch.pending), engine.recv_left, streams, engine.closed
+    streams = [(s.id, s.recv_left, s.send_window, s.state) for s in engine.streams.values()]
+    return future.value, len(batch.pending), engine.recv_left, engine.send_window, streams, engine.closed
 
 
 def data_frame(message: bytes) -> bytes:
     framed = message_frame(message)
     return b"".join(frames.data_frame(1, framed[at : at + 16_384], False) for at in range(0, len(framed), 16_384))
+
+
+def like_tikv(body: bytes, ident: int) -> bytes:
+    """Return a response as TiKV encodes it: with an id that is not packed, and with the store's load."""
+    return envelope.encode_one(13, body, ident)[:-4] + b"\x10" + envelope.varint(ident) + b"\x18\x05"
 
 
 IDENT = 128
@@ -580,6 +589,7 @@ answers = st.one_of(
     st.builds(lambda body: envelope.encode_one(13, body, 300), st.binary(max_size=30)),
     st.builds(lambda body: envelope.encode_one(255, body, IDENT), st.binary(max_size=30)),
     st.just(envelope.encode([(0, b"", IDENT)])),
+    st.builds(like_tikv, st.binary(max_size=200), st.sampled_from([IDENT, 300])),
     st.builds(lambda body: envelope.encode([(13, body, 7), (13, b"mine", IDENT)]), st.binary(max_size=9)),
     st.builds(
         lambda body: envelope.encode_one(13, body, IDENT) + b"\x28" + b"\x81" * 8 + b"\x01", st.binary(max_size=9)
@@ -608,6 +618,25 @@ def test_the_short_path_returns_the_same_results(messages: list[bytes]) -> None:
     assert exchange(pieces, is_short=True) == exchange([data[:5], data[5:]], is_short=False)
 
 
+@pytest.mark.parametrize(
+    ("before", "after"),
+    [
+        ((1, 20), (0, 30)),
+        ((0, 20), (1, 30)),
+        ((1, 20), (1, 30)),
+        ((1, 0), (0, 30)),
+        ((1, frames.MAX_WINDOW), (0, 30)),
+        ((1, 20), (0, frames.MAX_WINDOW)),
+        ((3, 20), (0, 30)),
+    ],
+)
+@pytest.mark.breaks_protocol
+def test_window_updates_around_a_response_have_the_same_effect_on_both_paths(before, after) -> None:
+    response = data_frame(like_tikv(b"value", IDENT))
+    data = frames.window_update_frame(*before) + response + frames.window_update_frame(*after)
+    assert exchange([data], is_short=True) == exchange([data[:5], data[5:]], is_short=False)
+
+
 def test_the_short_path_is_taken() -> None:
     channel = ClientChannel(Now(), address="x")  # type: ignore[arg-type]
     sink = Sink()
@@ -629,6 +658,8 @@ def test_the_short_path_is_taken() -> None:
     for size in (1, 120, 130, 300, 16_000):
         body = bytes(size)
         assert batch.answer_in(data_frame(envelope.encode_one(13, body, 129)), *second) == body
+        data = frames.window_update_frame(1, 9) + data_frame(like_tikv(body, 129)) + frames.window_update_frame(0, 9)
+        assert batch.answer_in(without_window_updates(channel.engine, batch.stream, data), *second) == body
 
 
 def test_ids_are_unique_and_minimal_varints() -> None:

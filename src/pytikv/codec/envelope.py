@@ -20,12 +20,15 @@ from typing import Final, NamedTuple
 
 HEALTH_FEEDBACK_FIELD: Final = 4
 _ENTRY_TAG: Final = 0x0A
-_ID_TAGS: Final = (0x12, 0x10)  # packed, and alone
+_PACKED_IDS_TAG: Final = 0x12
+ID_TAG: Final = 0x10
+"""TiKV does not pack the ids, but writes this tag before each one."""
 _FEEDBACK_TAG: Final = HEALTH_FEEDBACK_FIELD << 3 | 2
 _SMALL: Final = 2048
 _SHORT: Final = 16_000
 _CACHED_HEADS: Final = 1024
 _find_varints: Final = re.compile(rb"[\x80-\xff]{0,9}[\x00-\x7f]").findall
+_match_ids: Final = re.compile(rb"(?:\x10[\x80-\xff]{0,9}[\x00-\x7f])+").match
 
 
 class EnvelopeError(ValueError):
@@ -238,6 +241,11 @@ def split(data: bytes, start: int = 0) -> tuple[list[int], list[bytes], list[byt
                 slots.append(inner >> 3)
                 bodies.append(data[begin:pos])
                 continue
+        if tag == ID_TAG and (run := _match_ids(data, pos)):
+            # A tag looks like a number too.
+            idents += _find_varints(run[0])[1::2]
+            pos = run.end()
+            continue
         tag, begin = (tag, pos + 1) if tag < 128 else read_varint(data, pos, end)
         if tag & 7 == 2:
             size, begin = read_varint(data, begin, end)
@@ -250,7 +258,7 @@ def split(data: bytes, start: int = 0) -> tuple[list[int], list[bytes], list[byt
             slot, body = _decode_entry(data, begin, pos)
             slots.append(slot)
             bodies.append(body)
-        elif tag in _ID_TAGS:
+        elif tag in (_PACKED_IDS_TAG, ID_TAG):
             idents += _split_ids(data[begin:pos])
         elif tag == _FEEDBACK_TAG:
             feedback = data[begin:pos]

@@ -4,7 +4,7 @@ An id ties a response to its command. Ids are unique on the stream, so a late re
 encoded form, so that a response's id is found by slicing the message.
 
 There are two paths. In general, `submit` queues commands, `flush` encodes all commands of one turn of the loop, and
-`on_data` decodes the responses. The short path serves a single command on a connection used by one caller: `send_now`
+`on_data` decodes the responses. The short path serves a command that is alone on its connection: `send_now`
 builds and writes envelope, gRPC prefix and DATA header in one step, and `answer_in` finds the response in the received
 bytes. The short path updates the engine's windows, so both paths can alternate.
 
@@ -16,6 +16,7 @@ forgotten before `flush` is never sent; everything in `queued` was not sent.
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable
 from typing import Final
 
@@ -35,8 +36,9 @@ _FRAME: Final = grpc.DATA_FRAME
 _LOW: Final = tuple(bytes((low | 128,)) for low in range(128))
 _END_OPENING: Final = tuple(b"\x12" + bytes((1 + size,)) for size in range(16))
 """The start of the list of ids, by the size of the high part of its only id."""
-_SEND_TIME_TAG: Final = 5 << 3
-_SEND_TIME_LEN: Final = 10
+_ID_ALONE: Final = bytes((envelope.ID_TAG,))
+_is_load_and_time: Final = re.compile(rb"(?:[\x18\x28][\x80-\xff]{0,9}[\x00-\x7f]){1,2}").fullmatch
+"""Matches the numbers that a store may append to a response: its load, and the time at which it sent the response."""
 
 Pending = tuple["Future[bytes] | _Posted", int, float]
 """The future, the slot that its response must have, and the deadline."""
@@ -96,6 +98,7 @@ class BatchStream(StreamSink):
         "posted",
         "queued",
         "stream",
+        "was_idle",
     )
 
     stream: Stream
@@ -118,6 +121,8 @@ class BatchStream(StreamSink):
         self.pending: dict[bytes, Pending] = {}
         self.posted = 0
         """How many of the pending commands are posted."""
+        self.was_idle = False
+        """On a shared runtime: whether no other command was awaited when the last one came."""
         self.closed = False
 
     # --- sending ----------------------------------------------------------------------------------------------------
@@ -229,17 +234,17 @@ class BatchStream(StreamSink):
 
     def answer_in(self, data: bytes, end: bytes, tag: bytes) -> bytes | None:
         """Return the response to a command of `send_now` if `data` contains nothing else, otherwise None."""
-        stop = len(data) - len(end)
-        # The store may have appended the time at which it sent the response.
-        if not data.endswith(end):
-            stop -= _SEND_TIME_LEN
-            if stop < 18 or data[stop + len(end)] != _SEND_TIME_TAG or not data.startswith(end, stop):
-                return None
-        if stop < 18 or data[14] != 10 or data[16] > 127 < data[15]:
+        size = len(data)
+        if size < 18 or data[14] != 10 or data[16] > 127 < data[15]:
             return None
         # The entry: its length, then the tag of the command, the length of the body, and the body.
         pos, length = (16, data[15]) if data[15] < 128 else (17, data[15] & 127 | data[16] << 7)
-        if pos + length != stop or not data.startswith(tag, pos):
+        stop = pos + length
+        if data[stop : stop + 1] == _ID_ALONE:
+            end = _ID_ALONE + end[2:]
+        if not data.startswith(tag, pos) or not data.startswith(end, stop):
+            return None
+        if (rest := stop + len(end)) < size and not _is_load_and_time(data, rest):
             return None
         pos += len(tag)
         length = data[pos]

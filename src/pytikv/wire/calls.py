@@ -12,6 +12,7 @@ Source: grpc, doc/PROTOCOL-HTTP2.md (Responses, Errors).
 
 from __future__ import annotations
 
+import struct
 from collections import deque
 from typing import Final, Protocol
 
@@ -20,10 +21,16 @@ from pytikv.rt.interface import Future, Runtime, Transport, wake
 from pytikv.wire import grpc
 from pytikv.wire.errors import RpcError, Status
 from pytikv.wire.http2.connection import Connection
-from pytikv.wire.http2.frames import ErrorCode, StreamError
+from pytikv.wire.http2.frames import MAX_WINDOW, ErrorCode, StreamError
 from pytikv.wire.http2.headers import Header
 from pytikv.wire.http2.streams import NO_SINK, State, Stream, StreamSink
 
+_UPDATE_HEAD: Final = b"\x00\x00\x04\x08\x00"
+"""The length, type and flags of a WINDOW_UPDATE frame."""
+_UPDATE: Final = struct.Struct(">5sII")
+_UPDATE_SIZE: Final = _UPDATE.size
+_UPDATE_AND_MORE: Final = struct.Struct(">5sIII")
+"""A WINDOW_UPDATE frame, and the length and type of the next frame."""
 _RESET_STATUS: Final = {
     ErrorCode.REFUSED_STREAM: Status.UNAVAILABLE,
     ErrorCode.CANCEL: Status.CANCELLED,
@@ -72,6 +79,28 @@ def reset_error(code: int, not_processed: bool, reason: str) -> RpcError:
         return RpcError(Status.UNAVAILABLE, reason, not_processed=True)
     status = _RESET_STATUS[ErrorCode(code)] if code in _RESET_STATUS else Status.INTERNAL
     return RpcError(status, f"the stream was reset: {reason}")
+
+
+def without_window_updates(engine: Connection, stream: Stream, data: bytes) -> bytes:
+    """If `data` is one DATA frame between window updates of `stream` and of the connection, return only that frame.
+
+    The updates are then applied here. TiKV sends them with nearly every response, which would otherwise take the long
+    way through the engine.
+    """
+    size = len(data) - 2 * _UPDATE_SIZE - 9
+    if size < 0 or engine.rest or engine.block_stream or engine.queued_bytes:
+        return data
+    first, stream_id, for_stream, middle = _UPDATE_AND_MORE.unpack_from(data)
+    last, connection_id, for_connection = _UPDATE.unpack_from(data, -_UPDATE_SIZE)
+    if (
+        (first, stream_id, middle, last, connection_id) != (_UPDATE_HEAD, stream.id, size << 8, _UPDATE_HEAD, 0)
+        or not 0 < for_stream <= MAX_WINDOW - max(0, stream.send_window)
+        or not 0 < for_connection <= MAX_WINDOW - engine.send_window
+    ):
+        return data
+    stream.send_window += for_stream
+    engine.send_window += for_connection
+    return data[_UPDATE_SIZE:-_UPDATE_SIZE]
 
 
 def is_whole_message(engine: Connection, stream: Stream, deframer: grpc.Deframer, data: bytes) -> bool:

@@ -25,7 +25,7 @@ from pytikv.rt.timers import LazyTimer
 from pytikv.rt.tls import TlsContext
 from pytikv.wire import grpc
 from pytikv.wire.batch_commands import BatchStream
-from pytikv.wire.calls import Call, UnaryCall
+from pytikv.wire.calls import Call, UnaryCall, without_window_updates
 from pytikv.wire.config import ChannelConfig
 from pytikv.wire.diagnose import explain_connect_error, may_be_http2, tls_alert, what_speaks
 from pytikv.wire.errors import ConnectFailed, ConnectionLost, RpcError, Status
@@ -299,11 +299,13 @@ class ClientConnection(ConnectionHandler):
 
     def data_received(self, data: bytes) -> None:
         """Process received bytes."""
-        if self._batch is not None and self._batch.receive_short(data):
-            if not self._exclusive or self._is_doubtful:
-                self._keepalive.heard = self.rt.now()
-                self._is_doubtful = False
-            return
+        if self._batch is not None:
+            data = without_window_updates(self.engine, self._batch.stream, data)
+            if self._batch.receive_short(data):
+                if not self._exclusive or self._is_doubtful:
+                    self._keepalive.heard = self.rt.now()
+                    self._is_doubtful = False
+                return
         self._keepalive.heard = now = self.rt.now()
         self._is_doubtful = False
         self._receiving = True

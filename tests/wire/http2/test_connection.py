@@ -134,6 +134,19 @@ def test_ping_and_pong(pair: Any) -> None:
     assert pair.client.pongs == [b"12345678"]
 
 
+def test_a_ping_that_measures_bandwidth_is_acknowledged_with_the_next_window_update(pair: Any) -> None:
+    of_go = bytes((2, 4, 16, 16, 9, 14, 7, 7))
+    pair.run()
+    pair.server.engine.ping(of_go)
+    pair.server.engine.ping(b"is alive")
+    pair.run()
+    assert pair.server.pongs == [b"is alive"]
+    for _ in range(2):
+        pair.client.feed(frames.window_update_frame(0, 1))
+        pair.run()
+        assert pair.server.pongs == [b"is alive", of_go]
+
+
 def test_goaway_marks_unprocessed_streams(pair: Any) -> None:
     one, first = pair.client.open()
     pair.run()

@@ -22,6 +22,7 @@ Source: RFC 9113 sections 3.4, 5.1, 5.2, 6; CVE-2019-9512 ... 9518, CVE-2023-444
 from __future__ import annotations
 
 from collections.abc import Callable
+from typing import Final
 
 from pytikv.wire.http2 import frames
 from pytikv.wire.http2.frames import HEADER, ErrorCode, Flag, FrameType, ProtocolError, Setting, StreamError
@@ -29,6 +30,16 @@ from pytikv.wire.http2.header_input import HeaderInput, check_dependency
 from pytikv.wire.http2.input import ConnectionHandler
 from pytikv.wire.http2.limits import Http2Config
 from pytikv.wire.http2.streams import Stream, StreamSink
+
+_BANDWIDTH_PING: Final = bytes((2, 4, 16, 16, 9, 14, 7, 7))
+"""The PING with which a server in Go, such as PD, finds out whether to enlarge its windows. It has no timeout.
+
+Once it is acknowledged, the server sends another one for the next request. A prompt acknowledgement would therefore
+cost each timestamp a further write, and wake up both sides once more. So a client acknowledges it when the server next
+updates the connection's window, which takes long only if the client sends little.
+
+Source: grpc-go, internal/transport/bdp_estimator.go.
+"""
 
 
 class Connection(HeaderInput):
@@ -41,6 +52,7 @@ class Connection(HeaderInput):
         super().__init__(handler, config or Http2Config(), client=client)
         self.max_streams = self.config.assumed_max_streams
         self.rest = b""
+        self._owes_pong = False
         self._preface_left = b"" if client else frames.PREFACE
         self._handlers: dict[int, Callable[[bytes, int, int], None]] = {
             FrameType.HEADERS: self._on_headers,
@@ -247,7 +259,12 @@ class Connection(HeaderInput):
         self._take_cheap()
         if flags & Flag.ACK:
             self.handler.on_pong(payload)
-            return
+        elif payload == _BANDWIDTH_PING and self.client and not self._owes_pong and not self._blocked:
+            self._owes_pong = True
+        else:
+            self._pong(payload)
+
+    def _pong(self, payload: bytes) -> None:
         self._count_reply()
         self.out.append(frames.ping_frame(payload, ack=True))
 
@@ -278,6 +295,9 @@ class Connection(HeaderInput):
             self.send_window += increment
             if self.send_window > frames.MAX_WINDOW:
                 raise ProtocolError(ErrorCode.FLOW_CONTROL_ERROR, "the connection's window overflows")
+            if self._owes_pong:
+                self._owes_pong = False
+                self._pong(_BANDWIDTH_PING)
             if self._blocked:
                 self._pump_all()
             return
