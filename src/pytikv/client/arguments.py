@@ -95,9 +95,13 @@ def check_range(start: object, end: object) -> tuple[bytes, bytes]:
 
 def check_keys(keys: object) -> list[bytes]:
     """Return the distinct keys of a batch, in the given order. Raises WrongType."""
-    if isinstance(keys, (bytes, bytearray, memoryview, str)) or not isinstance(keys, Iterable):
+    # The check for an abstract class is slow, and a list needs none.
+    if type(keys) is list:
+        found = keys[:]
+    elif isinstance(keys, Iterable) and not isinstance(keys, (bytes, bytearray, memoryview, str)):
+        found = take_all(keys)
+    else:
         raise WrongType(f"keys must be an iterable of bytes, not {_kind(keys)}")
-    found = take_all(keys)
     # In the usual case, all keys are bytes, and this check is a single pass in C.
     if countOf(map(type, found), bytes) != len(found):
         for key in found:

@@ -118,6 +118,7 @@ class BufferMachine(RuleBasedStateMachine):
         written = {key: None if flags & DELETED else value for key, value, flags in items if not flags & UNWRITTEN}
         assert written == self.twin
         assert {key: entry.found for key in self.buffer.sorted_keys() if (entry := self.buffer.written(key))} == written
+        assert self.buffer.found_among([b"unknown", *self.buffer.sorted_keys()]) == written
         assert not any(value for _, value, flags in self.buffer.items() if flags & (DELETED | UNWRITTEN))
         assert list(written) == sorted(self.twin)
         assert self.buffer.write_count == len(self.twin)
@@ -197,6 +198,20 @@ def test_a_buffer_is_not_filled_beyond_a_limit() -> None:
     assert own.fill({b"c": b""}, ())
 
 
+def test_locked_keys_are_filled_and_stay_locked() -> None:
+    own = buffer()
+    own.mark_new([b"deleted", b"inserted", b"put", b"unwritten"], LOCKED)
+    assert own.fill({b"put": b"1", b"deleted": None, b"inserted": b"2", b"other": b"3"}, {b"inserted"})
+    assert list(own.items()) == [
+        (b"deleted", b"", LOCKED | DELETED),
+        (b"inserted", b"2", LOCKED | MUST_NOT_EXIST),
+        (b"other", b"3", 0),
+        (b"put", b"1", LOCKED),
+        (b"unwritten", b"", LOCKED | UNWRITTEN),
+    ]
+    assert own.write_count == 4
+
+
 def test_a_fixed_series_of_operations_matches_the_dictionary():
     """The quick form of `TestBuffer`."""
     rng = random.Random(1)
@@ -259,10 +274,10 @@ def test_a_shown_value_is_read_and_gives_way_to_writes():
 
 def test_frozen_writes_ignore_later_writes_and_a_flush():
     own = buffer()
-    empty = FrozenWrites(own)
+    empty = FrozenWrites(own.freeze())
     own.fill({b"a": b"1", b"b": None}, ())
     own.mark(b"c", add=LOCKED)
-    frozen = FrozenWrites(own)
+    frozen = FrozenWrites(own.freeze())
     own.put(b"a", b"2")
     own.put(b"d", b"2")
     own.clear()

@@ -21,7 +21,7 @@ from pytikv.client.txn.reads.merged_scan import MergedScan
 from pytikv.client.txn.serializable.logged_scan import LoggedScan
 from pytikv.client.txn.serializable.parts import Part
 from pytikv.client.txn.serializable.read_log import Reads, Unused
-from pytikv.client.txn.state.buffer import FrozenWrites, WriteBuffer
+from pytikv.client.txn.state.buffer import BufferView, FrozenWrites, WriteBuffer
 from pytikv.errors import InvalidArgument
 
 
@@ -30,20 +30,18 @@ class QueryView(FrozenWrites):
 
     __slots__ = ("moment", "part", "reads")
 
-    def __init__(self, buffer: WriteBuffer, moment: int, reads: Reads | None) -> None:
-        super().__init__(buffer)
+    def __init__(self, whole: BufferView | None, moment: int, reads: Reads | None, part: Part | None = None) -> None:
+        super().__init__(whole)
         self.moment = moment
         """That beginning, for the tracker."""
         self.reads = reads
         """Where a serializable transaction notes the reads of the query."""
-        self.part: Part | None = None
+        self.part = part
         """What the query uses of each value that it reads through this view. None: all of it."""
 
     def noted_as(self, reads: Reads | None, part: Part | None) -> QueryView:
         """Return a view of the same writes, whose reads are noted in another way."""
-        other = object.__new__(QueryView)
-        other._whole, other.moment, other.reads, other.part = self._whole, self.moment, reads, part
-        return other
+        return QueryView(self._whole, self.moment, reads, part)
 
 
 class TransactionReads:
@@ -118,10 +116,9 @@ class TransactionReads:
     async def batch_get(self, keys: Sequence[bytes], part: Part | None = None) -> dict[bytes, bytes]:
         """Return the pairs that exist, in the order of `keys`, which are distinct. The caller uses `part` of each."""
         writes = self._writes
-        if self._writes.tracker is not None:
-            self._writes.tracker.read(keys)
-        written = writes.buffer.written
-        own = {key: entry.found for key in keys if (entry := written(key)) is not None}
+        if writes.tracker is not None:
+            writes.tracker.read(keys)
+        own = writes.buffer.found_among(keys)
         rest = [key for key in keys if key not in own] if own else keys
         if writes.pipeline is not None and rest:
             own |= await writes.pipeline.read(rest)
@@ -143,7 +140,7 @@ class TransactionReads:
         pages = _merged_scan(reader, buffer, spec) if len(buffer) else engine.SnapshotScan(reader, spec)
         if log is None:
             return pages
-        return LoggedScan(pages, spec, FrozenWrites(buffer), log.direct, is_iterated=True)
+        return LoggedScan(pages, spec, FrozenWrites(buffer.freeze()), log.direct, is_iterated=True)
 
     # --- the transaction as it was when a query began -----------------------------------------------------------------
 
@@ -151,7 +148,7 @@ class TransactionReads:
         """Return the view for a query that begins now."""
         log = self._writes.log
         moment = 0 if self._writes.tracker is None else self._writes.tracker.moment()
-        return QueryView(self._writes.buffer, moment, None if log is None else log.direct)
+        return QueryView(self._writes.buffer.freeze(), moment, None if log is None else log.direct)
 
     def apart(self, view: QueryView, unused: Callable[[], Unused]) -> QueryView:
         """Return a copy of a view, whose reads are noted separately."""

@@ -133,9 +133,10 @@ class SnapshotReader:
     async def batch_get(self, keys: Sequence[bytes]) -> dict[bytes, bytes]:
         """Return the pairs that exist, in the order of `keys`, which are distinct."""
         # `get` is quicker, and is the only way to read at the latest timestamp.
-        if len(keys) <= 1:
-            return {key: value for key in keys if (value := await self.get(key)) is not None}
-        if self._is_latest:
+        if len(keys) == 1:
+            value = await self.get(keys[0])
+            return {} if value is None else {keys[0]: value}
+        if self._is_latest and keys:
             raise InvalidArgument(_SINGLE_KEYS_ONLY)
         cache = self._cache
         missing = [key for key in keys if key not in cache] if cache else keys
@@ -154,8 +155,7 @@ class SnapshotReader:
                 self._keep(values, sum(map(len, missing)) + sum(map(len, found.values())))
             if len(found) == len(keys):
                 return values
-        every = ((key, values[key] if key in values else cache[key]) for key in keys)
-        return {key: value for key, value in every if value is not None}
+        return {key: value for key in keys if (value := values[key] if key in values else cache[key]) is not None}
 
     async def _read(self, wire: Sequence[bytes], call: Call, found: _Values) -> None:
         """Read keys into `found`: from all regions at once, then resolve the locks and read the locked keys again."""

@@ -168,6 +168,7 @@ class Reads:
     def __init__(self, room: _Room, unused: Callable[[], Unused] | None = None) -> None:
         self._room = room
         self._twice: set[bytes] = set()
+        """A query may have used the first read of these keys, and name only the second one as unused."""
         self.keys: dict[bytes, Seen] = {}
         self.pages: list[SeenPage] = []
         self.unused = unused
@@ -180,10 +181,6 @@ class Reads:
         known = self.keys[key]
         if type(known) is Parts:
             self.keys[key] = known.whole
-        self._note_repeat(key)
-
-    def _note_repeat(self, key: bytes) -> None:
-        # A query may have used the first read, and name only the second one as unused.
         if self.unused is not None:
             self._twice.add(key)
 
@@ -199,7 +196,8 @@ class Reads:
             known = self.keys[key]
             if value is not None and isinstance(known, Parts) and part not in known.digests:
                 self.keys[key] = both(known, _with_part(known.whole, value, lazy))
-            self._note_repeat(key)
+            if self.unused is not None:
+                self._twice.add(key)
 
     def note_keys(self, keys: Sequence[bytes], found: Mapping[bytes, bytes], part: Part | None = None) -> None:
         """Record that these keys were read, and which of them exist.
@@ -354,15 +352,19 @@ class ReadLog:
 
     def used(self) -> tuple[list[tuple[bytes, Seen]], list[Stretch]]:
         """Return all that counts. A key comes more than once only if it has `presences`."""
-        keys: dict[bytes, Seen] = {}
-        pages: list[tuple[SeenPage, list[Range]]] = []
-        for reads in (self.direct, *self._queries):
+        keys = dict(self.direct.keys)
+        pages: list[tuple[SeenPage, list[Range]]] = [(page, []) for page in self.direct.pages]
+        for reads in self._queries:
             more_keys, more_pages, unused = reads.used()
             if self._room.has_parts:
                 more_keys = {key: both(keys[key], seen) if key in keys else seen for key, seen in more_keys.items()}
             keys.update(more_keys)
             pages += [(page, unused) for page in more_pages]
-        pages.sort(key=lambda one: one[0].number)
-        covers: _Covers = collections.defaultdict(Cover)
-        stretches = [stretch for page, unused in pages for stretch in page.stretches(covers, unused)]
-        return [*keys.items(), *sorted(self.presences)], joined(stretches)
+        return [*keys.items(), *sorted(self.presences)], _stretches_of(pages) if pages else []
+
+
+def _stretches_of(pages: list[tuple[SeenPage, list[Range]]]) -> list[Stretch]:
+    """Return what some pages add to the check. Each comes with the ranges that do not count."""
+    pages.sort(key=lambda one: one[0].number)
+    covers: _Covers = collections.defaultdict(Cover)
+    return joined([stretch for page, unused in pages for stretch in page.stretches(covers, unused)])

@@ -31,7 +31,7 @@ import itertools
 import sys
 import weakref
 from bisect import bisect_left, insort
-from collections.abc import Container, Iterator, Mapping, Sequence
+from collections.abc import Container, Iterable, Iterator, Mapping, Sequence
 from typing import Any, Final
 
 from pytikv.errors import InvalidArgument, TransactionTooLarge, format_key
@@ -109,6 +109,9 @@ class WriteBuffer:
     def __len__(self) -> int:
         return len(self._values)
 
+    def __contains__(self, key: object) -> bool:
+        return key in self._values
+
     @property
     def write_count(self) -> int:
         """The number of keys that are put or deleted."""
@@ -132,6 +135,19 @@ class WriteBuffer:
         flags = self._flags.get(key, 0)
         return None if flags & UNWRITTEN else Entry(value, flags)
 
+    def found_among(self, keys: Iterable[bytes]) -> dict[bytes, bytes | None]:
+        """Return the values of those keys that the transaction wrote, and None for those that it deleted."""
+        found: dict[bytes, bytes | None] = {}
+        for key in filter(self._values.__contains__, keys):
+            flags = self._flags.get(key, 0)
+            if not flags & UNWRITTEN:
+                found[key] = None if flags & DELETED else self._values[key]
+        return found
+
+    def flagged(self) -> Iterable[tuple[bytes, int]]:
+        """Return keys with their flags, in any order. All other keys are plain puts."""
+        return self._flags.items()
+
     def flags(self, key: bytes) -> int:
         """Return the flags of `key`, or 0 if the key is unknown."""
         return self._flags.get(key, 0)
@@ -153,11 +169,11 @@ class WriteBuffer:
         self.byte_count = total
 
     def fill(self, writes: Mapping[bytes, bytes | None], new: Container[bytes]) -> bool:
-        """Put or delete (None) keys that the buffer does not know yet. Those put and in `new` must not exist.
+        """Put or delete (None) keys that were not written yet. Those put and in `new` must not exist.
 
         Do nothing and return False if that needs more than one step, or if a limit may be exceeded.
         """
-        if self._stages or self._views or not self._values.keys().isdisjoint(writes):
+        if self._stages or self._views:
             return False
         values: dict[bytes, Any] = dict(writes)
         flags = dict.fromkeys(filter(new.__contains__, values), MUST_NOT_EXIST) if new else {}
@@ -165,6 +181,16 @@ class WriteBuffer:
             for key, value in writes.items():
                 if value is None:
                     values[key], flags[key] = b"", DELETED
+        # A program often locks the keys before it writes them.
+        marked = self._values.keys() & values.keys()
+        for key in marked:
+            old_flags = self._flags.get(key, 0)
+            if not old_flags & UNWRITTEN:
+                return False
+            flags[key] = flags.get(key, 0) | old_flags & ~UNWRITTEN
+        added = values.keys() - marked if marked else values
+        marked_count = len(marked)
+
         key_bytes = sum(map(len, values))
         size = key_bytes + sum(map(len, values.values()))
         if size > self._max_entry_bytes or self.byte_count + size > self._max_bytes:
@@ -174,7 +200,8 @@ class WriteBuffer:
         # No call separates these steps, so that Ctrl-C leaves all of the keys or none.
         self._values |= values
         self._flags |= flags
-        self._unsorted += values
+        self._unsorted += added
+        self._unwritten -= marked_count
         self.byte_count += size
         return True
 
@@ -321,6 +348,10 @@ class WriteBuffer:
         self._views.add(view)
         return view
 
+    def freeze(self) -> BufferView | None:
+        """Return a view of all entries, or None if there are none."""
+        return self.view(b"", b"", reverse=False) if self._values else None
+
 
 class BufferView:
     """The written entries of a range at one moment, read in order and in chunks."""
@@ -391,8 +422,9 @@ class FrozenWrites:
 
     __slots__ = ("_whole",)
 
-    def __init__(self, buffer: WriteBuffer) -> None:
-        self._whole = buffer.view(b"", b"", reverse=False) if len(buffer) else None
+    def __init__(self, whole: BufferView | None) -> None:
+        """`whole` is from `WriteBuffer.freeze`."""
+        self._whole = whole
 
     def __bool__(self) -> bool:
         return self._whole is not None

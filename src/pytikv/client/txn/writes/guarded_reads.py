@@ -42,24 +42,27 @@ def check_of(
 ) -> ReadCheck | None:
     """Return the check that a commit needs, or None if its locks guard all its reads. Raises ReadConflict."""
     keys, stretches = log.used()
-    read_ts = log.read_ts
     if locks is None:
-        # A key that was inserted and deleted again must not exist, but gets no lock that would keep it so.
-        keys += [(key, None) for key, _, flags in buffer.items() if is_only_checked(flags)]
-        guard_of = partial(_guard_of_prewrite, buffer, log.owners)
+        keys = _left_by_prewrite(keys, buffer, log.owners)
     else:
-        guard_of = partial(_guard_of_lock, locks, read_ts)
-    held = {*buffer.sorted_keys(), *log.owners}
-    reads = waves(unguarded(keys, held, guard_of, read_ts), stretches)
-    return ReadCheck(backend, options, reads, stretches, read_ts, own_id) if reads else None
+        keys = unguarded(keys, buffer, partial(_guard_of_lock, locks, log.read_ts), log.read_ts)
+    if not keys and not stretches:
+        return None
+    return ReadCheck(backend, options, waves(keys, stretches), stretches, log.read_ts, own_id)
 
 
-def _guard_of_prewrite(buffer: WriteBuffer, owners: Mapping[bytes, bytes], key: bytes, seen: Seen) -> Guard:
-    if is_locked_by_prewrite(buffer.get(key).flags):
-        return Guard.HOLDS
-    if key in owners and is_locked_by_prewrite(buffer.get(owners[key]).flags):
-        return Guard.HOLDS
-    return Guard.NONE
+def _left_by_prewrite(
+    keys: list[tuple[bytes, Seen]], buffer: WriteBuffer, owners: Mapping[bytes, bytes]
+) -> list[tuple[bytes, Seen]]:
+    """Return the reads that no lock of an optimistic prewrite guards."""
+    unlocked = {key: flags for key, flags in buffer.flagged() if not is_locked_by_prewrite(flags)}
+    if unlocked:
+        # A key that was inserted and deleted again must not exist, but gets no lock that would keep it so.
+        keys = keys + [(key, None) for key in sorted(unlocked) if is_only_checked(unlocked[key])]
+    if not keys:
+        return keys
+    locked = set(buffer.sorted_keys()).difference(unlocked)
+    return [(key, seen) for key, seen in keys if key not in locked and owners.get(key) not in locked]
 
 
 def _guard_of_lock(locks: HeldLocks, read_ts: int, key: bytes, seen: Seen) -> Guard:

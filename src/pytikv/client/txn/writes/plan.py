@@ -138,6 +138,7 @@ def is_only_checked(flags: int) -> bool:
     return bool(flags & DELETED and flags & MUST_NOT_EXIST)
 
 
+@functools.cache
 def is_locked_by_prewrite(flags: int) -> bool:
     """Return whether an optimistic prewrite locks a key with these flags."""
     return _op(flags) is not None and not is_only_checked(flags)
