@@ -5,9 +5,11 @@ from __future__ import annotations
 import dataclasses
 import datetime
 import decimal
+import json
 import random
 from typing import Any
 
+import pyarrow as pa
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
@@ -16,6 +18,7 @@ import pytikv
 from pytikv.errors import IncompleteWrite
 from pytikv.model import Desc, Index, Table
 from pytikv.model.bulk import load
+from pytikv.model.files.arrow_input import arrow_values
 from pytikv.model.loading import loader
 from pytikv.model.loading.plain_rows import PlainRows
 from pytikv.model.storage.key_columns import key_columns, key_fields
@@ -118,6 +121,42 @@ def test_plain_rows_change_nothing_about_a_load(number, max_errors, plain, monke
     assert quick == outcome(TABLES[number], rows, max_errors=max_errors)
 
 
+@pytest.mark.parametrize("max_errors", [1, 100])
+@pytest.mark.parametrize("end", ["", "{"])
+def test_rows_of_a_file_are_checked_in_runs_as_they_are_one_by_one(tmp_path, max_errors, end, plain, monkeypatch):
+    odd = {
+        130: {"weight": "heavy"},
+        170: {"until": "2100-01-01T00:00:00+02:00"},
+        210: {"weight": "NaN"},
+        250: {"name": "x" * 70_000},
+        290: {"until": "2100-01-01T00:00:00"},
+    }
+    rows = [json.dumps({"id": number, "name": f"n{number}"} | odd.get(number, {})) for number in range(400)]
+    # A syntax error in an array ends the reading.
+    (path := tmp_path / "rows.json").write_text("[" + ",\n".join(rows) + end + "]")
+    quick = outcome(TABLES[1], path, max_errors=max_errors)
+    assert sum(plain) > 30
+    monkeypatch.setattr(loader, "PLAIN_WAVE_ROWS", 10**6)
+    assert quick == outcome(TABLES[1], path, max_errors=max_errors)
+
+
+@given(st.lists(ROWS | st.builds(Row, st.booleans() | st.integers(), weight=st.floats()), min_size=1, max_size=3))
+def test_records_are_encoded_together_only_as_they_are_alone(records) -> None:
+    codec = TABLES[0].rows.codec
+    if (values := codec.encode_all(records)) is not None:
+        assert values == [codec.encode(codec.settled(record)[0]) for record in records]
+
+
+@given(
+    st.sampled_from(["s", "ms", "us"]),
+    st.sampled_from([None, "UTC", "+00:00"]),
+    st.lists(st.none() | st.integers(-(6 * 10**10), 2 * 10**11), max_size=4),
+)
+def test_timestamps_of_arrow_are_read_as_pyarrow_reads_them(unit, zone, counts) -> None:
+    array = pa.array([0, *counts], pa.timestamp(unit, zone))[1:]
+    assert arrow_values(array) == array.to_pylist()
+
+
 def test_a_source_may_reuse_its_record(db, plain) -> None:
     def source():
         row = Row(0)
@@ -147,11 +186,13 @@ def test_an_index_that_only_the_store_knows_gets_its_entries(db) -> None:
     assert (found.is_sound, found.entries) == (True, 400)
 
 
-def test_a_strict_load_keeps_the_values_that_a_plain_row_would_reset(new_place, plain) -> None:
+@pytest.mark.parametrize("is_frame", [False, True])
+def test_a_strict_load_keeps_the_values_that_a_plain_row_would_reset(new_place, plain, is_frame) -> None:
     table = Table("plain", Row, key="id")
     with new_place().connect(strict=True) as db:
         load(db, table, [Row(300, "kept")])
+        rows = [{"id": number} for number in range(400)]
         with pytest.raises(IncompleteWrite, match="lacks 'name', so the stored row 300 would lose"):
-            load(db, table, [{"id": number} for number in range(400)], max_bytes=8000)
+            load(db, table, pa.Table.from_pylist(rows) if is_frame else rows, max_bytes=8000)
         assert plain
         assert table.get(db.snapshot(), 300).name == "kept"

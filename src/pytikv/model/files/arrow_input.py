@@ -19,6 +19,11 @@ from pytikv.model.records.scalars import DECIMAL_DIGITS
 from pytikv.transfer.cells import Unreadable
 
 _PIECE_ROWS: Final = 1024
+_EPOCH: Final = datetime.datetime(1970, 1, 1, tzinfo=datetime.UTC)
+_EPOCHS: Final = {None: _EPOCH.replace(tzinfo=None), "UTC": _EPOCH, "+00:00": _EPOCH}
+_UNITS: Final = {
+    unit: datetime.timedelta(microseconds=count) for unit, count in (("s", 10**6), ("ms", 1000), ("us", 1))
+}
 _BUFFER_BYTES: Final = 1 << 20
 _NANOSECONDS: Final = "Python's times have no nanoseconds: round the column to microseconds"
 _PERIOD: Final = "pandas.period"
@@ -213,7 +218,7 @@ def arrow_values(array: Any) -> list[Any]:
             # pyarrow would turn 24:00 into 00:00, and cut the time off a date. The copy has only the items of a slice.
             pa.concat_arrays([array]).validate(full=True)
         wanted = _in_microseconds(array.type)
-        values: list[Any] = (array if wanted == array.type else array.cast(wanted)).to_pylist()
+        values = _python_values(array if wanted == array.type else array.cast(wanted))
         if "map<" in str(wanted):
             values = [_with_dicts(value, wanted) for value in values]
         if pa.types.is_interval(array.type):
@@ -226,6 +231,17 @@ def arrow_values(array: Any) -> list[Any]:
     if array.type == pa.decimal128(*DECIMAL_DIGITS):
         return [value if value is None else _without_padding(value) for value in values]
     return values
+
+
+def _python_values(array: Any) -> list[Any]:
+    """Like `array.to_pylist()`, but much faster for timestamps. Those in UTC get `datetime.UTC` as their zone."""
+    import pyarrow as pa
+
+    if not pa.types.is_timestamp(array.type) or array.type.tz not in _EPOCHS:
+        values: list[Any] = array.to_pylist()
+        return values
+    epoch, unit = _EPOCHS[array.type.tz], _UNITS[array.type.unit]
+    return [None if count is None else epoch + unit * count for count in array.view(pa.int64()).to_pylist()]
 
 
 def _with_dicts(value: Any, kind: Any) -> Any:

@@ -70,8 +70,11 @@ class ObjectReader(Generic[R]):
         # pydantic reads the text 20260325 as seconds since 1970.
         dated = {*self._dates, *(alias for alias, name in self._aliases.items() if name in self._dates)}
         self._misread_dates = dated if is_model else set()
+        # The decoder of other classes refuses a text for an int or a float, so these are read by members anyway.
+        has_strict_decoder = records.kind in ("dataclass", "struct")
+        self._may_have_comma = not has_strict_decoder or any(map(has_decimals, records.fields.values()))
         self._given: set[str] = set()
-        is_wanted = self._release is not None and self._release.strict
+        is_wanted = self._release is not None and self._release.follows_rows
         self._follows_rows = is_wanted and records.kind != "protobuf"
         self._last_names: tuple[str, ...] | None = None
         self._last_fields: dict[str, Any] = {}
@@ -133,7 +136,9 @@ class ObjectReader(Generic[R]):
 
     def _needs_comma(self, text: str) -> bool:
         """Tell whether the decoder would take a point that separates thousands for a decimal mark."""
-        return _has_marked_number(text) and any(form.decimal == "," for form in self._forms(text).values())
+        if not self._may_have_comma or not _has_marked_number(text):
+            return False
+        return any(form.decimal == "," for form in self._forms(text).values())
 
     def _refuse_nan(self, text: str) -> None:
         """Raise RowError if an object is not JSON because of NaN or Infinity, which some programs write."""

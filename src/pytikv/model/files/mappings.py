@@ -26,7 +26,7 @@ class MappingReader(Generic[R]):
         self._seen: set[str] = set()
         self._given: set[str] = set()
         self._ignored = 0
-        self._follows_rows = release is not None and release.strict and self._records.kind != "protobuf"
+        self._follows_rows = release is not None and release.follows_rows and self._records.kind != "protobuf"
 
     def __call__(self, row: Mapping[str, Any]) -> R:
         """Return the record of a mapping. Raises RowError."""

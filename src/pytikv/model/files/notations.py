@@ -238,7 +238,8 @@ def check_iso(text: str) -> str:
 
     It reads the time `09.30` as 09:00:00.3, and the offset of `2026-03-25+01:00` as a time.
     """
-    if _FRACTION_WITHOUT_SECONDS.search(text) or _DAY_WITH_OFFSET.search(text):
+    has_fraction = "." in text or "," in text
+    if (has_fraction and _FRACTION_WITHOUT_SECONDS.search(text)) or _DAY_WITH_OFFSET.search(text):
         raise ValueError("this is not ISO 8601")
     return text
 

@@ -41,7 +41,7 @@ class Release:
     drop_columns: Allowed = False
     reset_fields: Allowed = False
     strict: bool = False
-    """Whether the client is strict. The readers then set `given` for each row."""
+    """Whether the client is strict."""
 
     def __post_init__(self) -> None:
         self.given: Mapping[str, Any] | None = None
@@ -54,6 +54,9 @@ class Release:
         """The fields that may have fields within them."""
         self._needed = {one.name for one in fields if not one.is_required and not self.may_reset(one.name)}
         self._needed.difference_update(self.key, self.own)
+        may_lose = bool(self._needed or self.nested or self.records.has_extras) and self.reset_fields is not True
+        self.follows_rows = self.strict and may_lose
+        """Whether the readers must set `given` for each row."""
         self.dropped: dict[str, None] = {}
         """The names in the source that the load has left out without being told to."""
         self.names = frozenset((VERSION, BODY, *self.renamed))

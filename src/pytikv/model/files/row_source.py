@@ -61,6 +61,8 @@ class OpenedRows(NamedTuple):
     size_bytes: int | None
     position: Callable[[], int]
     bookmark: Bookmark | None = None
+    may_reuse: bool = False
+    """Whether the source may change a record when its next row is read."""
 
 
 class RowStream(NamedTuple):
@@ -290,7 +292,9 @@ def _opened_iterable(rows: Iterable[Any], release: Release, skip: int = 0) -> It
         return reader(row)
 
     try:
-        yield OpenedRows(read_each(itertools.islice(enumerate(rows, 1), skip, None), converted), None, lambda: 0)
+        yield OpenedRows(
+            read_each(itertools.islice(enumerate(rows, 1), skip, None), converted), None, lambda: 0, may_reuse=True
+        )
     finally:
         if reader is not None:
             reader.note_missing()

@@ -196,7 +196,7 @@ class TextRows(Generic[R]):
         return RowReader(self.records, taken, self._make, self.nested, self._follower(taken))
 
     def _follower(self, columns: Sequence[Column]) -> GivenCells | None:
-        if self.release is None or not self.release.strict:
+        if self.release is None or not self.release.follows_rows:
             return None
         return GivenCells(self.release, columns, self.nulls)
 

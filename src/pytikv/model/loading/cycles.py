@@ -15,7 +15,8 @@ from pytikv.client.txn.batches import step_size
 from pytikv.client.txn.batches.record_batches import Operation
 from pytikv.errors import InvalidArgument
 from pytikv.model.errors import RowError, shown
-from pytikv.model.loading.waiting_rows import Taken, WaitingRows
+from pytikv.model.loading.waiting_rows import WaitingRows
+from pytikv.model.loading.wave_rows import Taken
 from pytikv.model.references.declaration import nullable_fields
 from pytikv.model.rows.by_key import Rows
 from pytikv.model.rows.new_rows import NewRow

@@ -8,7 +8,7 @@ decide.
 from __future__ import annotations
 
 import itertools
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import Any, Final, Generic, TypeVar
 
 from pytikv.client.txn.backend.interface import TxnBackend
@@ -119,6 +119,12 @@ class LoadKeys(Generic[R]):
         elif not self._is_like_others(self._ids, record):
             text = "is None in only some rows, or has its default: load the rows with ids first, and then the others"
             raise self._records.error(text, self._ids.field)
+
+    def are_all_set(self, records: Sequence[R]) -> bool:
+        """Tell whether all records have their keys, so that `check` has nothing to do."""
+        if self._ids is not None:
+            return not self.fills and not any(map(self._ids.is_missing, records))
+        return not any(self._records.get(record, name) is None for name in self._numbering for record in records)
 
     def _check_unset_key(self, record: R) -> None:
         unset = [name for name in self._numbering if self._records.get(record, name) is None]

@@ -10,7 +10,7 @@ from __future__ import annotations
 import contextlib
 import dataclasses
 import itertools
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator
 from typing import Any, Final, NamedTuple
 
 from pytikv.client.txn.for_tables.access import backend_of, run_own
@@ -27,7 +27,7 @@ from pytikv.model.loading.load_options import Load, LoadOptions
 from pytikv.model.loading.load_report import LoadReport
 from pytikv.model.loading.loader import Loader
 from pytikv.model.loading.shared_keys import SharedKeys, pack_keys
-from pytikv.model.loading.waiting_rows import Taken
+from pytikv.model.loading.wave_rows import WaveRows
 from pytikv.model.table import Table
 from pytikv.transfer.csv_rows import BadRow
 
@@ -60,8 +60,8 @@ class _StepProgress:
         self._written: list[bytes] = []
         self._wave: list[bytes] = []
 
-    def begin_wave(self, passed: int, wave: Sequence[Taken]) -> None:
-        self._wave = [row.operation.place for row in wave]
+    def begin_wave(self, passed: int, wave: WaveRows) -> None:
+        self._wave = wave.keys()
         self.key_bytes += sum(map(len, self._wave))
 
     def save(self, acknowledged: int) -> None:

@@ -21,10 +21,11 @@ from pytikv.model.loading.load_options import Load
 from pytikv.model.loading.load_report import LoadReport, OnLoad, Refused
 from pytikv.model.loading.losses import Reset
 from pytikv.model.loading.pace import Pace
-from pytikv.model.loading.plain_rows import Collected, Given, PlainRows, value_of
+from pytikv.model.loading.plain_rows import Collected, PlainRows, value_of
 from pytikv.model.loading.presplit import borders_of, sample_of
 from pytikv.model.loading.shared_keys import SharedKeys, pack_keys
-from pytikv.model.loading.waiting_rows import Taken, WaitingRows
+from pytikv.model.loading.waiting_rows import WaitingRows
+from pytikv.model.loading.wave_rows import Given, Taken, WaveRows
 from pytikv.model.storage.dispatch import recorded_in_client
 from pytikv.transfer.duplicates import duplicates_note
 from pytikv.transfer.readers import BadRow
@@ -34,6 +35,7 @@ _MORE, _ALL, _STOP = object(), object(), object()
 PLAIN_WAVE_ROWS = 32
 """The smallest wave for which encoding column by column pays off; see `plain_rows`."""
 
+_RUN_ROWS: Final = 64
 _REFUSALS: Final = (InvalidArgument, KeyExists, TransactionTooLarge)
 _DRAFTS_STAY: Final = (
     "the load has stopped within a large cycle of references, so some rows of that cycle are stored without their "
@@ -66,7 +68,7 @@ class Progress(Protocol):
     keys: SharedKeys
     """Has the keys that later rows must not repeat, once the source is open."""
 
-    def begin_wave(self, passed: int, wave: Sequence[Taken]) -> None:
+    def begin_wave(self, passed: int, wave: WaveRows) -> None:
         """Note the rows that are about to be written. They end after `passed` rows of the source."""
 
     def save(self, acknowledged: int) -> None:
@@ -115,7 +117,7 @@ class Loader:
         self._plain = PlainRows(self._table.rows, self._prepare)
         self._began_s = backend_of(self._db).rt.now()
 
-        self._added: list[Taken] = []
+        self._added = WaveRows()
         """The rows of the wave with their lines, also those that a later row with the same key has displaced."""
         self._latest: dict[Any, int] = {}
         """For each item of the wave, the position in `_added` of the row that the writer has."""
@@ -125,6 +127,10 @@ class Loader:
         """The latest rows of the wave, which become plain rows together."""
         self._key_bytes = 0
         """The average size of a row's keys and index entries in the last wave, or 0 if that wave had few rows."""
+        self._row_bytes = 0
+        """The same with the row's value."""
+        self._room_bytes = 0
+        """What the wave may still take."""
         self._has_failed = False
         self._sampled = False
         """Whether the source had rows when it was read for the split."""
@@ -166,7 +172,7 @@ class Loader:
             while more is _MORE and not self._has_failed:
                 if self._pace.is_limited:
                     yield self._pace.wait()
-                more = self._fill(rows)
+                more = self._fill(rows, may_reuse=opened.may_reuse)
                 yield self._recorded(self._write_read(opened))
             if more is _ALL and self._waiting.count and not self._has_failed:
                 yield from self._calls_for_waiting()
@@ -228,15 +234,17 @@ class Loader:
         self._ending.conclude()
         return report
 
-    def _fill(self, rows: Iterator[Numbered | BadRow]) -> object:
+    def _fill(self, rows: Iterator[Numbered | BadRow], *, may_reuse: bool) -> object:
         """Add rows until the wave is full.
 
         Return _MORE if rows may be left, _ALL at the end of the source, and _STOP if the load must end.
         """
         held, self._held = self._held, []
         before, allowance = self._passed, self._pace.allowance
+        self._room_bytes = self._wave_bytes
+        take = self._take_runs if self._may_be_plain() and not may_reuse else self._take_rows
         try:
-            more = self._take_rows(itertools.islice(itertools.chain(held, rows), allowance))
+            more = take(itertools.islice(itertools.chain(held, rows), allowance))
         except InvalidArgument as error:
             if not self._passed:
                 raise  # the source cannot be read at all
@@ -251,9 +259,41 @@ class Loader:
             raise InvalidArgument("split reads the rows twice, but this source can be read only once")
         return more
 
-    def _take_rows(self, rows: Iterator[Numbered | BadRow]) -> object:
-        keys, cls, room_bytes = self._keys, self._table.cls, self._wave_bytes
-        take = self._collect if self._may_be_plain() else self._encode
+    def _take_runs(self, rows: Iterator[Numbered | BadRow]) -> object:
+        """Like `_take_rows`, but check and encode the plain rows by the dozens."""
+        losses = self._losses
+        while self._room_bytes > 0:
+            count = min(self._room_bytes // self._row_bytes + 1, _RUN_ROWS)
+            run: list[Numbered | BadRow] = []
+            given: list[Given] = []
+            try:
+                for row in itertools.islice(rows, count):
+                    run.append(row)
+                    given.append(losses.given)
+            except InvalidArgument:
+                # The rows before the one that cannot be read are still written.
+                if not self._take_run(run, given):
+                    return _STOP
+                raise
+            if not self._take_run(run, given):
+                return _STOP
+            if len(run) < count:
+                return _ALL
+        return _MORE
+
+    def _take_run(self, run: Sequence[Numbered | BadRow], given: Sequence[Given]) -> bool:
+        """Add all rows of a run to the wave. Return False if the load stops at one of them."""
+        collected = self._plain.collect_all(run, given)
+        if not collected or not self._keys.are_all_set([row[1] for row in run]):
+            return self._take_rows(self._losses.replayed(run, given), takes_all=True) is not _STOP
+        self._collected += collected
+        self._passed += len(collected)
+        self._room_bytes -= sum([len(row[1]) for row in collected]) + len(collected) * self._key_bytes
+        return True
+
+    def _take_rows(self, rows: Iterator[Numbered | BadRow], *, takes_all: bool = False) -> object:
+        keys, cls = self._keys, self._table.cls
+        take = self._collect if takes_all or self._may_be_plain() else self._encode
         for row in rows:
             if not isinstance(row, BadRow):
                 try:
@@ -264,13 +304,13 @@ class Loader:
                         if keys.must_reserve:
                             self._held.append(row)
                             return _MORE
-                    room_bytes -= take(row[0], row[1])
+                    self._room_bytes -= take(row[0], row[1])
                 except InvalidArgument as error:
                     row = BadRow(row[0], str(error))
             if isinstance(row, BadRow) and not (self._add_collected() and self._may_skip(row)):
                 return _STOP
             self._passed += 1
-            if room_bytes <= 0:
+            if self._room_bytes <= 0 and not takes_all:
                 return _MORE
         return _ALL
 
@@ -318,11 +358,10 @@ class Loader:
         return True
 
     def _add_plain(self, collected: Sequence[Collected]) -> None:
-        rows = self._plain.with_keys(collected) if collected else []
-        operations = [row.operation for row in rows]
+        operations = self._plain.with_keys(collected) if collected else []
         self._writer.add_all_encoded(operations)
         self._latest.update({one.item: at for at, one in enumerate(operations, len(self._added))})
-        self._added += rows
+        self._added.extend([row[0] for row in collected], operations, [row[3] for row in collected])
 
     def _add(self, row: Taken) -> None:
         """Make a row a part of the wave."""
@@ -337,7 +376,7 @@ class Loader:
     async def _write_read(self, opened: OpenedRows) -> None:
         """Write the wave that was read from the source, and set `_has_failed` if the load must stop."""
         report = self.report
-        self._key_bytes = _key_bytes(self._added)
+        self._key_bytes, self._row_bytes = _average_sizes(self._added.operations)
         try:
             self._count_duplicates()
             self._losses.check_wave(self._duplicates)
@@ -361,14 +400,14 @@ class Loader:
             self._tell_progress()
 
     def _count_duplicates(self) -> None:
-        keys = pack_keys([row.operation.place for row in self._added])
+        keys = pack_keys(self._added.keys())
         shared = self._seen.add(0, keys)
         self._duplicates += len(self._added) - keys.number + (0 if shared is None else shared.keys)
 
     def _let_wait(self, errors: dict[int, TikvError]) -> dict[int, TikvError]:
         """Keep the refused rows that later rows may help, and return the errors of the others."""
         waiting = self._waiting
-        waiting.forget(self._added[at].operation.row_key for at in self._latest.values() if at not in errors)
+        waiting.forget(self._added.operations[at].row_key for at in self._latest.values() if at not in errors)
         later = {at for at, error in errors.items() if waiting.lacks_parent(error)}
         if later or waiting.count:
             # A waiting row may give up the unique value that another row needs.
@@ -394,7 +433,7 @@ class Loader:
             self._tell_progress()
 
     def _refusals(self, errors: dict[int, TikvError]) -> list[Refused]:
-        return [Refused(self._added[at].line, str(error)) for at, error in errors.items() if _is_refusal(error)]
+        return [Refused(self._added.lines[at], str(error)) for at, error in errors.items() if _is_refusal(error)]
 
     def _refusals_of_waiting(self, errors: dict[int, TikvError]) -> list[Refused]:
         """Like `_refusals`. The descendants of a refused row are only listed if that row does not stop the load."""
@@ -404,7 +443,9 @@ class Loader:
             if (line := self._waiting.line_of_parent(error)) is None:
                 causes[at] = error
             else:
-                descendants.append(Refused(self._added[at].line, f"its parent in line {line} was not written: {error}"))
+                descendants.append(
+                    Refused(self._added.lines[at], f"its parent in line {line} was not written: {error}")
+                )
         refused = self._refusals(causes)
         # After an error of the store, nothing is known against the parent.
         if len(refused) < len(causes) or len(self.report.errors) + len(refused) > self._max_errors:
@@ -419,12 +460,12 @@ class Loader:
         # Line numbers from several files do not give the order of the rows, so sort only those of a single source.
         if self._source.locate is None:
             report.errors.sort()
-        self._losses.count_kept_times(self._added[at].operation for at in self._latest.values() if at not in errors)
+        self._losses.count_kept_times(self._added.operations[at] for at in self._latest.values() if at not in errors)
         for at, error in errors.items():
             if advice := advice_on_parent(self._table.rows, error):
-                line = self._located(BadRow(self._added[at].line, "")).line
+                line = self._located(BadRow(self._added.lines[at], "")).line
                 self._ending.advice = max(self._ending.advice or (0, ""), (line, advice))
-        self._added = []
+        self._added = WaveRows()
         self._latest.clear()
         for _, error in sorted(errors.items()):
             if not _is_refusal(error) and report.error is None:
@@ -456,17 +497,18 @@ class Loader:
             errors |= {self._latest[item]: error for item, error in failed.items()}
             if not failed or not all(map(_is_refusal, failed.values())):
                 return errors
-            for at, row in enumerate(self._added):
-                if row.operation.item in failed and at not in errors:
-                    self._latest[self._writer.add_encoded(row.operation)] = at
+            for at, operation in enumerate(self._added.operations):
+                if operation.item in failed and at not in errors:
+                    self._latest[self._writer.add_encoded(operation)] = at
 
 
-def _key_bytes(wave: Sequence[Taken]) -> int:
-    """Estimate the size of a row without its value from the last rows of a wave. Return 0 if the wave is small."""
+def _average_sizes(wave: Sequence[Operation]) -> tuple[int, int]:
+    """Estimate the size of a row without and with its value from the end of a wave. Return 0 if the wave is small."""
     if len(wave) < PLAIN_WAVE_ROWS:
-        return 0
-    last = [row.operation for row in wave[-PLAIN_WAVE_ROWS:]]
-    return sum(one.size - len(value_of(one)) for one in last) // len(last)
+        return 0, 0
+    last = wave[-PLAIN_WAVE_ROWS:]
+    size_bytes = sum(one.size for one in last)
+    return (size_bytes - sum(map(len, map(value_of, last)))) // len(last), size_bytes // len(last)
 
 
 def _is_refusal(error: TikvError) -> bool:

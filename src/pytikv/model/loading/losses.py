@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import collections
 import functools
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from typing import Any
 
 from pytikv.client.txn.batches.record_batches import Operation
@@ -50,7 +50,7 @@ class Losses:
 
     def followed(self, source: SourceRows, look_ahead: Callable[[SourceRows], SourceRows]) -> SourceRows:
         """Return the rows of `look_ahead(source)`, and keep track of what the source gives for the latest of them."""
-        if not self._strict:
+        if not self._release.follows_rows:
             return look_ahead(source)
         waiting: collections.deque[Mapping[str, Any] | None] = collections.deque()
 
@@ -65,6 +65,12 @@ class Losses:
                 yield row
 
         return taken()
+
+    def replayed(self, rows: Sequence[Numbered | BadRow], given: Sequence[Mapping[str, Any] | None]) -> SourceRows:
+        """Yield some rows of `followed` again, each with what the source has given for it."""
+        for row, members in zip(rows, given, strict=True):
+            self.given = members
+            yield row
 
     def check_record(self, record: object) -> None:
         """Report a record of a subclass."""

@@ -6,8 +6,7 @@ import bisect
 import contextlib
 import dataclasses
 import itertools
-import operator
-from collections.abc import Callable, Generator, Iterator, Sequence
+from collections.abc import Callable, Generator, Iterator
 from contextlib import AbstractContextManager
 from typing import Any, Final, NamedTuple, cast
 
@@ -18,12 +17,11 @@ from pytikv.model.files.row_source import Numbered, OpenedRows, RowStream
 from pytikv.model.loading.kept_keys import Coverage, StepKeys, keys_of
 from pytikv.model.loading.load_ledger import LoadLedger
 from pytikv.model.loading.shared_keys import SharedKeys, pack_keys
-from pytikv.model.loading.waiting_rows import Taken
+from pytikv.model.loading.wave_rows import WaveRows
 from pytikv.model.rows.by_key import Rows
 from pytikv.transfer.csv_rows import BadRow
 
 _RECALLED_ROWS: Final = 1024
-_LINE: Final = operator.attrgetter("line")
 
 
 class PartSource(NamedTuple):
@@ -90,7 +88,9 @@ class PartStream:
         with contextlib.closing(self._rows()) as rows:
             # Open the first part now, so that a source that cannot be read at all raises its error.
             next(rows, None)
-            yield OpenedRows(cast("Iterator[Numbered | BadRow]", rows), self._size_bytes, self._position)
+            found = cast("Iterator[Numbered | BadRow]", rows)
+            may_reuse = self._opened is not None and self._opened.may_reuse
+            yield OpenedRows(found, self._size_bytes, self._position, may_reuse=may_reuse)
 
     def _position(self) -> int:
         return self._done_bytes + (0 if self._opened is None else self._opened.position())
@@ -161,16 +161,16 @@ class KeptStream(PartStream):
             self.keys.add(part.number, step.keys)
             self._ledger.keys.add(step)
 
-    def begin_wave(self, passed: int, wave: Sequence[Taken]) -> None:
+    def begin_wave(self, passed: int, wave: WaveRows) -> None:
         """See `Progress.begin_wave`."""
         # The file tells the next run that this one may have written rows.
         self._write_once()
-        at = 0
+        at, all_keys = 0, wave.keys()
         for one in self._stretches:
             first, end = one.within(self._noted), one.within(passed)
             if first < end:
-                stop = bisect.bisect_right(wave, one.last_line, key=_LINE) if one.is_within(passed) else len(wave)
-                keys, done = pack_keys([row.operation.place for row in wave[at:stop]]), rows_of(one.part)
+                stop = bisect.bisect_right(wave.lines, one.last_line) if one.is_within(passed) else len(wave)
+                keys, done = pack_keys(all_keys[at:stop]), rows_of(one.part)
                 self._ledger.keys.add(StepKeys(one.part.number, done + first, done + end, keys))
                 at = stop
         self._noted = passed

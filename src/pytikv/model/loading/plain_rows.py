@@ -15,14 +15,15 @@ from pytikv.client.txn.batches.record_batches import Operation, RowWriter
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import InvalidArgument
 from pytikv.model.catalog.duties import Duty
-from pytikv.model.loading.waiting_rows import Taken
+from pytikv.model.files.columns import Numbered
+from pytikv.model.loading.wave_rows import Given
 from pytikv.model.rows.by_key import Rows
 from pytikv.model.rows.expiry import has_late
 from pytikv.model.rows.new_rows import MAX_KEY, NewRow
 from pytikv.model.storage.key_columns import is_regular, key_columns, key_fields
 from pytikv.model.storage.layout import BARE_ENTRY
+from pytikv.transfer.csv_rows import BadRow
 
-Given = Mapping[str, Any] | None
 Collected = tuple[int, bytes, tuple[Any, ...], Given]
 """A row that has no keys yet: its line, its stored value, the values of `key_fields`, and what the source gives."""
 PlainRow = tuple[Any, ...]
@@ -68,10 +69,24 @@ class PlainRows:
         record, value = codec.settled(record)
         return line, value or codec.encode(record), self._pick(record), given
 
-    def with_keys(self, collected: Sequence[Collected]) -> list[Taken]:
+    def collect_all(self, run: Sequence[Numbered | BadRow], given: Sequence[Given]) -> list[Collected]:
+        """Like `collect`, for many rows. Return none if any of them is bad, or must be collected by itself."""
+        if not run or BadRow in map(type, run):
+            return []
+        lines, records = zip(*run, strict=True)
+        values = self._rows.codec.encode_all(records)
+        if values is None:
+            return []
+        try:
+            return list(zip(lines, values, map(self._pick, records), given, strict=True))
+        except InvalidArgument:
+            return []
+
+    def with_keys(self, collected: Sequence[Collected]) -> list[Operation]:
         """Return the plain rows of collected records. Raises RowError for the first one that cannot be stored."""
         try:
-            return self._with_keys(*zip(*collected, strict=True))
+            _, values, picked, given = zip(*collected, strict=True)
+            return self._with_keys(values, picked, given)
         except InvalidArgument:
             # Encode the rows one by one, because that raises an error which names the bad value.
             for _, value, _, _ in collected:
@@ -79,8 +94,8 @@ class PlainRows:
             raise
 
     def _with_keys(
-        self, lines: Sequence[int], values: Sequence[bytes], picked: Sequence[tuple[Any, ...]], given: Sequence[Given]
-    ) -> list[Taken]:
+        self, values: Sequence[bytes], picked: Sequence[tuple[Any, ...]], given: Sequence[Given]
+    ) -> list[Operation]:
         schema = self._rows.schema
         columns = dict(zip(self._fields, zip(*picked, strict=True), strict=True))
         keys = key_columns(self._rows.layout, columns)
@@ -95,8 +110,7 @@ class PlainRows:
         items = zip(itertools.repeat(schema.name), given_keys)
         rows = zip(picked, given, *stored, strict=True)
         writers = itertools.repeat(cast("RowWriter", self))
-        operations = map(Operation, writers, keys.unsharded_keys, items, sizes, rows, keys.row_keys)
-        return list(map(Taken, lines, operations, given))
+        return list(map(Operation, writers, keys.unsharded_keys, items, sizes, rows, keys.row_keys))
 
     def _operation_of(self, value: bytes) -> Operation:
         return self._rows.writer.stamped_operation(self._rows.codec.decode([value]))

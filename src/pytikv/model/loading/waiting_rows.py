@@ -2,29 +2,19 @@
 
 from __future__ import annotations
 
-import dataclasses
 from collections.abc import Container, Generator, Iterable, Iterator, Mapping
 from typing import Any, Final, NamedTuple
 
-from pytikv.client.txn.batches.record_batches import Operation
 from pytikv.errors import TikvError
 from pytikv.model.errors import ReferenceViolation
 from pytikv.model.loading.resets import plain_outline
+from pytikv.model.loading.wave_rows import Taken
 from pytikv.model.rows.by_key import Rows
 from pytikv.model.rows.parents_first import Group, parents_first
 from pytikv.transfer.large import LargeList, LargeMap
 
 _NONE: Final = -1
 _REFUSED: Final = b"!"
-
-
-@dataclasses.dataclass(slots=True)
-class Taken:
-    """An encoded row of the source. `given`: the members that the source has for it, if `Losses` needs them."""
-
-    line: int
-    operation: Operation
-    given: Mapping[str, Any] | None
 
 
 class _Kept(NamedTuple):

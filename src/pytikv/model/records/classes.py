@@ -144,6 +144,22 @@ class Records(ABC, Generic[R]):
                 is_ordinary = False
         return is_ordinary
 
+    def are_ordinary(self, records: Sequence[R]) -> bool:
+        """Tell whether `check` would return True for all records. This looks at them field by field."""
+        if set(map(type, records)) != {self.cls}:
+            return False
+        try:
+            for name, exact in self._exact:
+                if not set(map(type, map(operator.attrgetter(name), records))).issubset(exact):
+                    return False
+        except AttributeError:
+            return False
+        for name in self._moments:
+            zones = [getattr(value, "tzinfo", None) for value in map(operator.attrgetter(name), records)]
+            if zones.count(None) + zones.count(datetime.UTC) < len(zones):
+                return False
+        return True
+
     def _check_class(self, record: R) -> bool:
         if not isinstance(record, self.cls):
             raise self.error(f"stores records of class {self.cls.__name__}, not {type(record).__name__}")

@@ -19,6 +19,7 @@ from __future__ import annotations
 
 import datetime
 import itertools
+import operator
 import warnings
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from typing import Any, TypeVar
@@ -126,6 +127,23 @@ class RowCodec(Framing[R]):
             )
             raise self._records.error(text, change.name)
         raise self._changed(change)
+
+    def encode_all(self, records: Sequence[R]) -> list[bytes] | None:
+        """Check and encode many records at once. Return None if any of them needs `settled` and `encode`."""
+        if self._encode_whole is None or self.is_deep or self._records.class_defaults:
+            return None
+        if not self._records.are_ordinary(records):
+            return None
+        for name in self._json_floats:
+            values = map(operator.attrgetter(name), records)
+            if any(value - value for value in values if type(value) is float):
+                return None
+        head = self.frame_head
+        try:
+            return [head + body for body in map(self._encode_whole, records)]
+        except Exception:  # as in `encode`
+            pass_interrupt()
+            return None
 
     def _changes_again(self, back: R, name: str) -> bool:
         """Tell whether a field that changed when it was read would change with the next read too."""

@@ -1,0 +1,52 @@
+"""The encoded rows of one wave of a load. No I/O."""
+
+from __future__ import annotations
+
+import dataclasses
+from collections.abc import Iterable, Mapping
+from typing import Any
+
+from pytikv.client.txn.batches.record_batches import Operation
+
+Given = Mapping[str, Any] | None
+"""The members that the source has for a row, if `Losses` needs them."""
+
+
+@dataclasses.dataclass(slots=True)
+class Taken:
+    """An encoded row of the source."""
+
+    line: int
+    operation: Operation
+    given: Given
+
+
+class WaveRows:
+    """A list of `Taken`, in the order of the source. It keeps columns, so most rows need no object of their own."""
+
+    def __init__(self) -> None:
+        self.lines: list[int] = []
+        self.operations: list[Operation] = []
+        self._given: list[Given] = []
+
+    def __len__(self) -> int:
+        return len(self.lines)
+
+    def __getitem__(self, at: int) -> Taken:
+        return Taken(self.lines[at], self.operations[at], self._given[at])
+
+    def append(self, row: Taken) -> None:
+        """Add a row."""
+        self.lines.append(row.line)
+        self.operations.append(row.operation)
+        self._given.append(row.given)
+
+    def extend(self, lines: Iterable[int], operations: Iterable[Operation], given: Iterable[Given]) -> None:
+        """Add some rows."""
+        self.lines += lines
+        self.operations += operations
+        self._given += given
+
+    def keys(self) -> list[bytes]:
+        """Return the key of each row, without its shard."""
+        return [operation.place for operation in self.operations]
