@@ -8,8 +8,8 @@ import pytest
 
 import pytikv
 from pytikv.client.txn.for_tables.access import core_of, runtime_of
-from pytikv.errors import InvalidArgument, WrongType
-from pytikv.jobs import crews
+from pytikv.errors import ClientClosed, InvalidArgument, WrongType
+from pytikv.jobs import crews, worker
 from pytikv.jobs.cutting import cut
 from pytikv.jobs.engine import Job
 from pytikv.jobs.errors import JobCancelled, WorkerFailed
@@ -18,6 +18,7 @@ from pytikv.jobs.parts import Part, totals
 from pytikv.jobs.stored import cancel_job, limit_job
 from tests.jobs.counting import LABEL, SPANS, Increment, call, counters, fill, job_of, process_pool, run, stored_jobs
 from tests.support.places import place
+from tests.support.waiting import until
 
 __all__ = ["place"]
 
@@ -245,6 +246,20 @@ def test_all_parts_of_a_reading_job_see_one_timestamp_that_a_collection_spares(n
         run(db)
         assert db.gc(0.001).blocker
         assert totals(call(db, read))["rows"] == 3
+
+
+def test_a_worker_shares_its_clients_among_jobs_and_closes_them_when_it_is_idle(served, monkeypatch):
+    shelf, parcels = worker._Shelf(), [worker.pack(Inline(), [served], Increment().work) for _ in range(2)]
+    monkeypatch.setattr(worker, "IDLE_S", 0.01)
+    with shelf.use(parcels[0]) as first:
+        with shelf.use(parcels[1]) as second:
+            assert first.clients is second.clients
+        until(lambda: len(shelf._unpacked) == 1)
+        assert first.clients[0].current_timestamp()
+    until(lambda: not shelf._unpacked)
+    first.timer.join()
+    with pytest.raises(ClientClosed):
+        first.clients[0].current_timestamp()
 
 
 def test_a_job_without_parts_is_finished_at_once(db):

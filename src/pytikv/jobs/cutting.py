@@ -12,8 +12,10 @@ import operator
 from collections.abc import Iterator, Sequence
 from typing import Final
 
+from pytikv.client.pages import Paging
 from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.client.txn.for_tables.access import backend_of
+from pytikv.client.txn.for_tables.parallel_reads import ParallelReads
 from pytikv.client.txn.snapshot import AsyncSnapshot
 from pytikv.jobs.parts import Part
 
@@ -25,7 +27,7 @@ MAX_PARTS: Final = 4096
 ENOUGH_PARTS: Final = 32
 _FINE_PARTS: Final = 256
 """The most parts that a scan of the keys gives."""
-_KEYS_IN_PAGE: Final = 4096
+_PAGING: Final = Paging(4096, long_after=None)
 
 
 class Within:
@@ -110,12 +112,13 @@ async def _sample(
     count = 0
     last = b""
     for low, high in Within(spans, *part.rest):
-        async for key, _ in snapshot.scan(low, high, keys_only=True, batch_size=_KEYS_IN_PAGE):
-            if count == stride * (len(borders) + 1):
+        pages = ParallelReads(snapshot).scan(low, high, reverse=False, keys_only=True, paging=_PAGING)
+        while page := await pages.next_page():
+            while (at := stride * (len(borders) + 1) - count) < len(page):
                 # With the border directly after a key, the step that handles this key can tell that its part is done.
-                borders.append(last + b"\0")
+                borders.append((page[at - 1][0] if at else last) + b"\0")
                 if len(borders) >= most:
                     borders, stride = borders[1::2], 2 * stride
-            count += 1
-            last = key
+            count += len(page)
+            last = page[-1][0]
     return borders, stride, count

@@ -4,7 +4,8 @@ Executors log the arguments of tasks, so the arguments are wrapped in `Sealed`, 
 is sent as pickled bytes. A worker thus unpickles it only once, and a failure to unpickle it is an error of the job
 instead of a crash of the worker.
 
-A worker keeps the work function and its clients between turns, and closes them when no turn has come for a while.
+A worker keeps the work function and its clients between turns, and closes them when no turn has come for a while. Jobs
+with equal clients share them, so the passes of one call connect only once.
 """
 
 from __future__ import annotations
@@ -18,6 +19,7 @@ import pickle
 import threading
 import traceback
 import uuid
+from collections import Counter
 from collections.abc import Iterator, Sequence
 from concurrent.futures import Executor, ProcessPoolExecutor
 from typing import Any, Final, Generic, TypeVar
@@ -48,8 +50,8 @@ class Sealed(Generic[T]):
         return "<pytikv job>"
 
 
-Parcel = Sealed[tuple[str, bytes]]
-"""A unique name for one call of a job, and a pickle of its clients' addresses, its work function and its tables."""
+Parcel = Sealed[tuple[str, bytes, bytes]]
+"""A unique name for one call of a job, a pickle of its clients' addresses, and one of its work function and tables."""
 
 
 def pack(executor: Executor, clients: Sequence[Any], work: object) -> Parcel:
@@ -57,14 +59,14 @@ def pack(executor: Executor, clients: Sequence[Any], work: object) -> Parcel:
     addresses = [address_of(client) for client in clients]
     dumps = functools.partial(_dumps, _pickler(executor))
     try:
-        dumps(addresses)
+        pickled_addresses = dumps(addresses)
     except Exception as error:
         raise InvalidArgument(
             f"the options of the client cannot be sent to the workers ({error}): define token_provider and "
             "interceptors at the top level of a module"
         ) from error
     try:
-        return Sealed((uuid.uuid4().hex, dumps((addresses, work, _declarations_in(executor, work)))))
+        return Sealed((uuid.uuid4().hex, pickled_addresses, dumps((work, _declarations_in(executor, work)))))
     except Exception as error:
         raise InvalidArgument(
             f"the job cannot be sent to the workers ({error}): define its functions and classes at the top level of a "
@@ -115,27 +117,56 @@ def _require_same(declarations: Sequence[tuple[Any, tuple[str, str]]]) -> None:
             )
 
 
+def _loads(pickled: bytes) -> Any:
+    try:
+        return pickle.loads(pickled)
+    except TikvError as error:
+        error.add_note("This error is from a worker of the executor, which must reach the files of the job.")
+        raise
+    except Exception as error:
+        raise InvalidArgument(
+            f"a worker cannot load the job ({type(error).__name__}: {error}): it needs the same modules as the "
+            "caller, and the same version of pytikv"
+        ) from error
+
+
+class _Connections:
+    """The clients of this process, by the pickle of their addresses. The shelf's lock guards them."""
+
+    def __init__(self) -> None:
+        self._opened: dict[bytes, tuple[list[Any], contextlib.ExitStack]] = {}
+        self._users = Counter[bytes]()
+
+    @contextlib.contextmanager
+    def use(self, addresses: bytes) -> Iterator[list[Any]]:
+        if addresses not in self._opened:
+            with contextlib.ExitStack() as stack:
+                clients = [stack.enter_context(_connect(address)) for address in _loads(addresses)]
+                self._opened[addresses] = clients, stack.pop_all()
+        self._users[addresses] += 1
+        try:
+            yield self._opened[addresses][0]
+        finally:
+            self._users[addresses] -= 1
+            if not self._users[addresses]:
+                del self._users[addresses]
+                self._opened.pop(addresses)[1].close()
+
+
 class _Unpacked:
     """The work function of a parcel and its clients, for the threads of this process."""
 
-    def __init__(self, pickled: bytes) -> None:
-        try:
-            addresses, self.work, declarations = pickle.loads(pickled)
-        except TikvError as error:
-            error.add_note("This error is from a worker of the executor, which must reach the files of the job.")
-            raise
-        except Exception as error:
-            raise InvalidArgument(
-                f"a worker cannot load the job ({type(error).__name__}: {error}): it needs the same modules as the "
-                "caller, and the same version of pytikv"
-            ) from error
+    def __init__(self, parcel: Parcel, connections: _Connections) -> None:
+        _, addresses, pickled = parcel.content
+        self.work, declarations = _loads(pickled)
         _require_same(declarations)
         with contextlib.ExitStack() as stack:
-            self.clients = [stack.enter_context(_connect(address)) for address in addresses]
+            self.clients = stack.enter_context(connections.use(addresses))
             if isinstance(self.work, contextlib.AbstractContextManager):
                 stack.enter_context(self.work)
             self._stack = stack.pop_all()
         self.turns = 0
+        self.used_at = monotonic()
         self.timer: threading.Timer | None = None
 
     def close(self) -> None:
@@ -158,34 +189,44 @@ class _Shelf:
     def __init__(self) -> None:
         self._lock = threading.Lock()
         self._unpacked: dict[str, _Unpacked] = {}
+        self._connections = _Connections()
 
     @contextlib.contextmanager
     def use(self, parcel: Parcel) -> Iterator[_Unpacked]:
-        name, pickled = parcel.content
+        name = parcel.content[0]
         with self._lock:
             if name not in self._unpacked:
-                self._unpacked[name] = _Unpacked(pickled)
+                self._unpacked[name] = _Unpacked(parcel, self._connections)
+                self._watch(name, IDLE_S)
             one = self._unpacked[name]
             one.turns += 1
-            if one.timer is not None:
-                one.timer.cancel()
         try:
             yield one
         finally:
             with self._lock:
                 one.turns -= 1
-                if not one.turns:
-                    one.timer = threading.Timer(IDLE_S, self.release, [name])
-                    one.timer.daemon = True
-                    one.timer.start()
+                one.used_at = monotonic()
+
+    def _watch(self, name: str, seconds: float) -> None:
+        # A timer is a thread, so one for each turn would cost more than sending the turn.
+        timer = self._unpacked[name].timer = threading.Timer(seconds, self._release_if_idle, [name])
+        timer.daemon = True
+        timer.start()
+
+    def _release_if_idle(self, name: str) -> None:
+        with self._lock:
+            if (one := self._unpacked.get(name)) is None:
+                return
+            left_s = IDLE_S if one.turns else one.used_at + IDLE_S - monotonic()
+            if left_s > 0:
+                self._watch(name, left_s)
+            else:
+                self._unpacked.pop(name).close()
 
     def release(self, name: str) -> None:
         with self._lock:
-            one = self._unpacked.get(name)
-            if one is None or one.turns:
-                return
-            del self._unpacked[name]
-        one.close()
+            if name in self._unpacked and not self._unpacked[name].turns:
+                self._unpacked.pop(name).close()
 
 
 _shelves: Final[dict[int, _Shelf]] = {}
