@@ -16,7 +16,8 @@ import psutil
 import pytest
 
 import pytikv
-from pytikv.errors import InvalidArgument, WrongType
+from pytikv.errors import CommitUndetermined, DeadlineExceeded, InvalidArgument, WrongType
+from pytikv.jobs import stored
 from pytikv.jobs.errors import JobCancelled, WorkerFailed
 from pytikv.jobs.stored import cancel_job
 from pytikv.model import Index, Progress, UniqueViolation, apply
@@ -239,6 +240,32 @@ def test_an_error_in_the_last_report_does_not_let_a_named_job_start_again(filled
         query.backfill(filled, raise_by_one, name="raise", on_progress=fail_at_the_end)
     assert query.backfill(filled, raise_by_one, name="raise").changed == 0
     assert stored_jobs(filled) == []
+
+
+@pytest.mark.parametrize(("is_lost", "is_applied"), [(True, True), (True, False), (False, False)])
+def test_an_error_in_freeing_a_name_leads_to_no_second_change(filled, monkeypatch, caplog, is_lost, is_applied):
+    errors = [CommitUndetermined("lost")] * is_lost + [DeadlineExceeded("the store is gone")]
+    run_own, returned = stored.run_own, []
+
+    async def failing(db, work, **options):
+        if is_applied:
+            await run_own(db, work, **options)
+        raise errors.pop(0)
+
+    def break_at_the_end(progress):
+        if progress.position is None:
+            patch.setattr(stored, "run_own", failing)
+
+    backfill = functools.partial(orders().select().allow_scan().backfill, filled, raise_by_one, name="raise")
+    with monkeypatch.context() as patch, contextlib.suppress(DeadlineExceeded):
+        assert backfill(on_progress=break_at_the_end).changed == ROWS
+        returned.append(True)
+    assert bool(returned) == is_lost
+    assert ("job 'raise' has finished, but may still be stored" in caplog.text) == is_lost
+    assert len(stored_jobs(filled)) == (not is_applied)
+    if not is_applied:
+        assert backfill().changed == 0
+    assert (raised(filled), stored_jobs(filled)) == ([1] * ROWS, [])
 
 
 def test_a_worker_with_another_release_of_the_class_is_refused(served, monkeypatch):

@@ -7,13 +7,15 @@ job that another caller has finished.
 from __future__ import annotations
 
 import contextlib
+import functools
+import logging
 from collections.abc import Awaitable, Callable
 from typing import Final, NamedTuple, TypeVar
 
 from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.client.txn.for_tables.access import Reader, backend_of, run_own, snapshot_at, write_all
 from pytikv.client.txn.transaction import AsyncTransaction
-from pytikv.errors import CommitUndetermined, InvalidArgument
+from pytikv.errors import CommitUndetermined, InvalidArgument, TikvError
 from pytikv.jobs.arguments import check_rate
 from pytikv.jobs.ledgers import State
 from pytikv.jobs.parts import Label, Part, Record, totals, units_left
@@ -34,6 +36,8 @@ from pytikv.types import Timestamp
 T = TypeVar("T")
 
 _LOST_COMMITS: Final = 20
+
+logger: Final = logging.getLogger("pytikv")
 
 
 async def _delete_parts(txn: AsyncTransaction, run: int) -> None:
@@ -145,21 +149,35 @@ class StoreLedger:
         return await read_parts(snapshot, self._run)
 
     async def close(self) -> None:
-        """See `Ledger.close`."""
-        await forget_job(self._db, self.label.name, self._run)
+        """See `Ledger.close`. After an error the job is still stored, so a repeated call does no work twice."""
+        name = self.label.name
+        forget = functools.partial(_forget, name, self._run)
+        with contextlib.suppress(CommitUndetermined):
+            await run_own(self._db, forget, isolation="SI", pessimistic=True)
+            return
+        try:
+            await _change(self._db, forget)
+        except TikvError as error:
+            # The job may be gone. An error would make the program call again, which would then repeat all the work.
+            logger.warning(
+                "job %r has finished, but may still be stored (%s). If `pytikv jobs ls` lists it, cancel it, or the "
+                "next call with its name will do nothing",
+                name,
+                error,
+            )
+
+
+async def _forget(name: str, run: int | None, txn: AsyncTransaction) -> None:
+    record = await _lock_record(txn, name)
+    if record is not None and run in (None, record.run):
+        await _delete_parts(txn, record.run)
+        await txn.delete(record_key(name))
 
 
 async def forget_job(db: AsyncTransactionClient, name: str, run: int | None = None) -> None:
     """Delete a job that is finished or obsolete, if it is stored. With `run`, a later job with that name stays."""
-
-    async def forget(txn: AsyncTransaction) -> None:
-        record = await _lock_record(txn, name)
-        if record is not None and run in (None, record.run):
-            await _delete_parts(txn, record.run)
-            await txn.delete(record_key(name))
-
     if run is not None or await read_record(snapshot_at(backend_of(db), None), name) is not None:
-        await _change(db, forget)
+        await _change(db, functools.partial(_forget, name, run))
 
 
 async def forget_jobs(db: AsyncTransactionClient, is_void: Callable[[Label], bool]) -> None:
