@@ -3,12 +3,23 @@
 from __future__ import annotations
 
 import math
+import re
 from concurrent.futures import Executor
 from typing import Final
 
 from pytikv.errors import InvalidArgument, WrongType
 
 MAX_JOBS: Final = 64
+_NAME: Final = re.compile(r"[\w.-]{1,100}")
+"""A valid name for a user's job. It has no colon, so it cannot clash with the names that pytikv gives to jobs."""
+
+
+def check_name(name: object) -> None:
+    """Raise WrongType or InvalidArgument unless this is None, or can be the name of a job."""
+    if name is not None and not isinstance(name, str):
+        raise WrongType(f"name must be a text, not {type(name).__name__}")
+    if name is not None and not _NAME.fullmatch(name):
+        raise InvalidArgument(f"{name!r} is not a valid name for a job: use 1 to 100 letters, digits, _, - or .")
 
 
 def check_executor(executor: object) -> Executor | None:

@@ -118,12 +118,12 @@ class Job:
             try:
                 async with crew as hands:
                     parts = await self._do_parts(rt, hands, await self._begin(found))
+                if barrier is not None:
+                    await barrier.check()
+                if self.finish is not None:
+                    await self.finish(parts)
             except JobFinished:
                 return None
-            if barrier is not None:
-                await barrier.check()
-            if self.finish is not None:
-                await self.finish(parts)
             await self.ledger.close()
         return parts
 

@@ -122,3 +122,12 @@ class Slot(NamedTuple):
         """Store up to a megabyte that only a continued job reads. Call `write` in the same transaction."""
         key = attachments_head(self.run) + b"%08x/" % self.number + name
         await write_all(txn, {key: _value_of({"data": base64.b64encode(data).decode()})})
+
+    async def read_notes(self, txn: Reader) -> Mapping[str, Any]:
+        """Return the notes of the whole job. Raises JobCancelled, JobFinished."""
+        return still_running(await read_record(txn, self.name), self.name, self.run).notes
+
+    async def write_notes(self, txn: AsyncTransaction, notes: Mapping[str, Any]) -> None:
+        """Replace the notes of the whole job. The steps of different parts then conflict, so do this rarely."""
+        record = still_running(await read_record(txn, self.name), self.name, self.run)
+        await write_all(txn, {record_key(self.name): encode(record._replace(notes=notes))})

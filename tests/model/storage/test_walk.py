@@ -12,7 +12,8 @@ from pytikv.errors import CommitUndetermined, InvalidArgument, TransactionTooLar
 from pytikv.jobs.parts import Label
 from pytikv.jobs.stored import StoreLedger
 from pytikv.model.storage.dispatch import in_client
-from pytikv.model.storage.jobs import Pass, Walk
+from pytikv.model.storage.jobs import Walk
+from pytikv.model.storage.passes import Pass
 from pytikv.model.storage.walk import Pace, Progress, Steps, batches, behind, until_determined
 
 SPANS = [(b"a", b"d"), (b"e", b"h")]

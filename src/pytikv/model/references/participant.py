@@ -53,6 +53,7 @@ class References(Participant):
 
     sees_records = False
     allows_plain_rows = True
+    allows_plain_updates = True
 
     def __init__(self, relations: Relations) -> None:
         # The rows hold this object, so it must not hold them.

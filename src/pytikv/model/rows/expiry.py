@@ -102,6 +102,7 @@ class Expiry(Participant):
 
     sees_unread_records = False
     allows_plain_rows = True
+    allows_plain_updates = True
 
     def __init__(
         self, field: str, stored: StoredRows[Any], delete_expired: Callable[..., Awaitable[set[bytes]]]

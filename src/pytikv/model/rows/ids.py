@@ -31,6 +31,8 @@ class Ids(Participant, Generic[R]):
     sees_records = False
     allows_plain_rows = True
 
+    allows_plain_updates = True
+
     def __init__(self, sequence: object, schema: TableSchema, records: Records[R], revision: str | None) -> None:
         blocks = getattr(sequence, "blocks", None)
         if not isinstance(blocks, IdBlocks):

@@ -52,6 +52,7 @@ class Indexes(Participant):
 
     sees_records = False
     allows_plain_rows = True
+    allows_plain_updates = True
 
     def takes_part(self, duty: Duty) -> bool:
         return bool(duty.indexes)
@@ -143,6 +144,7 @@ class UniqueValues(Participant):
 
     sees_records = False
     allows_plain_rows = True
+    allows_plain_updates = True
 
     def takes_part(self, duty: Duty) -> bool:
         return any(index.is_unique for index in duty.indexes.values())

@@ -32,6 +32,7 @@ class KeptFields(Participant):
 
     sees_records = False
     allows_plain_rows = True
+    allows_plain_updates = True
 
     def __init__(self, catalog: Catalog) -> None:
         self._catalog = catalog

@@ -31,6 +31,7 @@ class OtherVersions(Participant):
 
     sees_records = False
     allows_plain_rows = True
+    allows_plain_updates = True
 
     def __init__(self, table: str, codec: RowCodec[Any], upgrades_to: int, *, has_revisions: bool) -> None:
         self._has_revisions = has_revisions

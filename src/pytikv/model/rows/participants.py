@@ -26,6 +26,8 @@ class Participant:
     """Whether the rule also looks at new records in a put that skips the read of the old rows."""
     allows_plain_rows = False
     """Whether a load may insert new rows without this rule's hooks. `loading.plain_rows` checks what remains."""
+    allows_plain_updates = False
+    """Whether an update that changes no key, entry or reference needs no hook but `stamp`; see `plain_updates`."""
 
     def takes_part(self, duty: Duty) -> bool:
         """Tell whether the writes for a state of the catalog need this rule."""

@@ -29,6 +29,7 @@ class Revisions(Participant, Generic[R]):
     """Reads and raises the revisions of records."""
 
     judges_puts = True
+    allows_plain_updates = True
 
     def __init__(self, field: str, records: Records[R]) -> None:
         self.field = self.old_field = field

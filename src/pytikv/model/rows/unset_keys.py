@@ -26,6 +26,7 @@ class UnsetKeys(Participant):
     """Keeps records from replacing each other through `numbering` fields that still have their default None."""
 
     sees_records = False
+    allows_plain_updates = True
 
     def __init__(self, numbering: list[str], schema: TableSchema, records: Records[Any], has_revisions: bool) -> None:
         self._records = records

@@ -30,6 +30,8 @@ from pytikv.model.storage.table_schema import TableSchema
 class Updated(Participant):
     """Sets the field. Raises SchemaError if it cannot hold the time."""
 
+    allows_plain_updates = True
+
     def __init__(self, field: str, schema: TableSchema, records: Records[Any], revision: str | None) -> None:
         if fault := _fault(field, schema, records):
             raise SchemaError(f"table {schema.name!r}: updated={shown(field)} {fault}")

@@ -1,74 +1,38 @@
-"""Walks over the key-value pairs of a table, run as jobs of `pytikv.jobs`. The module `walk` has their steps.
+"""Walks over the key-value pairs of a table, run as jobs of `pytikv.jobs`. The module `passes` has the steps.
 
 A walk makes one or more *passes*, one after the other. A stored walk keeps its parts in the store: each step reads its
 part, processes the next pairs, and writes the part, all in one transaction. Other walks start again after an error.
-
-If the executor uses other processes, the steps are pickled. So they must be methods of objects that hold no client.
 """
 
 from __future__ import annotations
 
-import dataclasses
 import functools
-from collections.abc import Awaitable, Callable, Sequence
-from typing import Any, Final, NamedTuple
+from collections.abc import Awaitable, Callable, Mapping, Sequence
+from typing import Any, Final
 
 from pytikv.client.txn.client import AsyncTransactionClient
-from pytikv.client.txn.for_tables.access import backend_of
 from pytikv.client.txn.reads.restores import last_restore
-from pytikv.client.txn.snapshot import AsyncSnapshot
-from pytikv.client.txn.transaction import AsyncTransaction
-from pytikv.jobs.cutting import Within, cut, refine
+from pytikv.jobs.cutting import cut, refine
 from pytikv.jobs.dispatch import Tally
 from pytikv.jobs.engine import Job
 from pytikv.jobs.ledgers import Ledger, MemoryLedger
 from pytikv.jobs.parts import Label, Part
 from pytikv.jobs.stored import StoreLedger, forget_jobs
-from pytikv.jobs.turns import Turn, Work
+from pytikv.jobs.turns import Work
+from pytikv.model.storage.passes import Inspection, Keep, Look, Looking, Pass, Stepping
 from pytikv.model.storage.place import Place
 from pytikv.model.storage.tuples import prefix_range
 from pytikv.model.storage.walk import (
-    Found,
     OnProgress,
     Pace,
     Progress,
     ReadStep,
     Spans,
     Step,
-    Steps,
-    read_batch,
     rows_of_step,
 )
-from pytikv.rt.interface import Runtime
-from pytikv.rt.shared import SharedFuture
 
-_LOOP_TURNS: Final = 4
-"""Enough turns of the event loop for a request to reach its socket."""
 _UNSTORED: Final = Label("", "walk")
-
-Look = Callable[[AsyncTransactionClient, AsyncSnapshot, list[Found]], Awaitable[Any]]
-"""Gets some pairs with the snapshot that they were read from, and returns a result for the caller."""
-
-
-class Pass(NamedTuple):
-    """A pass over some spans.
-
-    Attributes:
-        spans: The key ranges.
-        step: Processes the pairs in these ranges.
-        is_counted: Whether the pairs count as `Progress.rows`.
-        is_reported: Whether the steps are reported, and their changes count.
-        repeats: The number of an earlier pass. This pass then exists only in a continued walk, and covers the keys
-            that the earlier pass had done before the interruption. With None, it covers all its spans.
-        is_for_continued: Whether the pass exists only in a continued walk.
-    """
-
-    spans: Spans
-    step: Step
-    is_counted: bool = True
-    is_reported: bool = True
-    repeats: int | None = None
-    is_for_continued: bool = False
 
 
 def label_of(place: Place, kind: str, detail: str, subject: str) -> Label:
@@ -82,8 +46,8 @@ def table_label(place: Place) -> str:
 
 
 async def forget_changes(db: AsyncTransactionClient, place: Place) -> None:
-    """Forget a table's unfinished loads, backfills and deletions, because its rows are about to be deleted."""
-    kinds = ("load", "backfill", "delete")
+    """Forget a table's unfinished loads, backfills, deletions and checks, because its rows are about to be deleted."""
+    kinds = ("load", "backfill", "delete", "check")
     await forget_jobs(db, lambda label: label.kind in kinds and label.table == table_label(place))
 
 
@@ -96,105 +60,6 @@ async def stored_ledger(
     """
     restored = await last_restore(await db.snapshot(), [prefix_range(place.head)])
     return StoreLedger(db, label, repr((place.is_text, restored, identity)), replaces=replaces)
-
-
-class _Stagger:
-    """Lets each job send its request before the next one processes its rows.
-
-    Jobs get their responses at about the same time. Without this, all would compute first, and then all would wait.
-    """
-
-    def __init__(self, rt: Runtime) -> None:
-        self._rt = rt
-        self._last: SharedFuture[None] | None = None
-
-    async def take(self) -> None:
-        """Wait for the jobs that came earlier. They wait for no response meanwhile."""
-        ahead = self._last
-        self._last = own = SharedFuture[None]()
-        try:
-            if ahead is not None:
-                await self._rt.wait(ahead, None)
-            for _ in range(_LOOP_TURNS):
-                await self._rt.sleep(0)
-        finally:
-            own.set_result(None)
-
-
-class _Work:
-    """Base of the two work functions of walks: `_Stepping`, which writes, and `_Looking`, which reads."""
-
-    def __init__(self, db: AsyncTransactionClient, pace: Pace) -> None:
-        self._pace = dataclasses.replace(pace, executor=None)
-        takes_turns = pace.jobs > 1 and pace.executor is None
-        self._stagger = _Stagger(backend_of(db).rt) if takes_turns else None
-
-    def _size(self, turn: Turn) -> int:
-        """Return the number of rows for a step, at the turn's rate, which another program may have changed."""
-        return dataclasses.replace(self._pace, rate=turn.rate).step_rows
-
-    async def _wait_for_others(self) -> None:
-        if self._stagger is not None:
-            await self._stagger.take()
-
-
-def _advanced(part: Part, found: Sequence[Found], position: bytes | None, **counts: int) -> Part:
-    """Return a part after a step. `position` is None if the step has found no further pairs."""
-    is_done = position is None or position + b"\0" >= part.end
-    return part.moved(found[-1][0] if found else part.position, is_done=is_done, rows=len(found), **counts)
-
-
-class _Stepping(_Work):
-    """Commits the steps of some passes."""
-
-    def __init__(
-        self, db: AsyncTransactionClient, pace: Pace, passes: Sequence[Pass], read: ReadStep, small: bytes | None
-    ) -> None:
-        super().__init__(db, pace)
-        self._passes = passes
-        self._read = read
-        self._small = small
-        self._steps: Steps | None = None
-
-    async def work(self, turn: Turn) -> None:
-        # The steps remember how many rows fit into a transaction.
-        steps = self._steps = self._steps or Steps(turn.db, self._pace.batch, small=self._small)
-        size = self._size(turn)
-        while not turn.is_over:
-            turn.advance(*await steps.run(functools.partial(self._attempt, turn), size))
-
-    async def _attempt(self, turn: Turn, txn: AsyncTransaction, size: int) -> tuple[Part, int]:
-        part = turn.part if turn.slot is None else await turn.slot.read(txn)
-        if part.is_done:
-            return part, 0
-        own = self._passes[part.stage]
-        found, position = await self._read(txn, Within(own.spans, *part.rest), size)
-        await self._wait_for_others()
-        changed = await own.step(txn, found, position)
-        counted = len(found) if own.is_counted else 0
-        part = _advanced(part, found, position, counted=counted, changed=changed if own.is_reported else 0)
-        if turn.slot is not None:
-            await turn.slot.write(txn, part)
-        return part, len(found)
-
-
-class _Looking(_Work):
-    """Reads each batch from a new snapshot."""
-
-    def __init__(self, db: AsyncTransactionClient, pace: Pace, spans: Spans, look: Look) -> None:
-        super().__init__(db, pace)
-        self._spans = spans
-        self._look = look
-
-    async def work(self, turn: Turn) -> None:
-        size = self._size(turn)
-        while not turn.is_over:
-            snapshot = await turn.db.snapshot()
-            found = await read_batch(snapshot, Within(self._spans, *turn.part.rest), None, size)
-            await self._wait_for_others()
-            result = await self._look(turn.db, snapshot, found)
-            position = found[-1][0] if len(found) == size else None
-            turn.advance(_advanced(turn.part, found, position), len(found), result)
 
 
 def _begun_at(part: Part, after: bytes) -> Part:
@@ -292,7 +157,7 @@ class Walk:
             # After an error here, the next call must still find that all rows are done.
             self._report(job.tally, None)
 
-        work = _Stepping(self._db, self._pace, passes, self._read, self._small).work
+        work = Stepping(self._db, self._pace, passes, self._read, self._small).work
         job = self._job(ledger, work, functools.partial(self._plan, passes, after), [one.spans for one in passes])
         job.extend, job.finish, job.on_progress = functools.partial(_with_later_passes, passes), end, report
         try:
@@ -310,12 +175,36 @@ class Walk:
         on_position: Callable[[bytes | None], None] | None = None,
     ) -> None:
         """Pass all pairs to `look` in batches, and its results to `on_result`. `on_position` gets `Tally.position`."""
-        work = _Looking(self._db, self._pace, spans, look).work
+        work = Looking(self._db, self._pace, [Inspection(spans, look)]).work
         job = self._job(MemoryLedger(_UNSTORED), work, functools.partial(cut, self._db, spans), [spans])
         job.writes, job.on_result = False, on_result
         if on_position is not None:
             job.on_progress = lambda tally: on_position(tally.position)
         await job.run()
+
+    async def inspect(
+        self,
+        ledger: Ledger,
+        passes: Sequence[Inspection],
+        keep: Keep,
+        on_tally: Callable[[Tally], None],
+        finish: Callable[[Job, list[Part]], Awaitable[object]],
+    ) -> None:
+        """Like `look`, for several passes that continue after an interruption. `keep` stores the results.
+
+        Then await `finish`, unless another caller has finished the job.
+        """
+
+        async def plan() -> list[Part]:
+            return await self._cut({stage: one.spans for stage, one in enumerate(passes)})
+
+        job = self._job(ledger, Looking(self._db, self._pace, passes, keep).work, plan, [one.spans for one in passes])
+        job.finish, job.on_progress = functools.partial(finish, job), on_tally
+        try:
+            await job.run()
+        finally:
+            # The job and this function would form a reference cycle.
+            job.finish = None
 
     def _job(
         self, ledger: Ledger, work: Work, plan: Callable[[], Awaitable[list[Part]]], stages: Sequence[Spans]
@@ -330,14 +219,19 @@ class Walk:
         return Job([db], ledger, work, plan, refine=finer, executor=pace.executor, jobs=pace.jobs, rate=pace.rate)
 
     async def _plan(self, passes: Sequence[Pass], after: bytes | None) -> list[Part]:
+        first = {at: one.spans for at, one in enumerate(passes) if one.repeats is None and not one.is_for_continued}
+        parts = await self._cut(first)
+        if after is None:
+            return parts
+        begun = [_begun_at(part, after) if passes[part.stage].is_counted else part for part in parts]
+        return _with_later_passes(passes, begun)
+
+    async def _cut(self, stages: Mapping[int, Spans]) -> list[Part]:
         parts: list[Part] = []
-        for stage, one in enumerate(passes):
-            if one.repeats is not None or one.is_for_continued:
-                continue
-            for part in await cut(self._db, one.spans):
-                own = part._replace(number=len(parts), stage=stage)
-                parts.append(_begun_at(own, after) if one.is_counted and after is not None else own)
-        return parts if after is None else _with_later_passes(passes, parts)
+        for stage, spans in stages.items():
+            for part in await cut(self._db, spans):
+                parts.append(part._replace(number=len(parts), stage=stage))
+        return parts
 
     def _report(self, tally: Tally, position: bytes | None) -> Progress:
         progress = _progress(tally, position)

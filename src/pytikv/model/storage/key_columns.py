@@ -10,6 +10,7 @@ from collections.abc import Mapping, Sequence
 from typing import Any, NamedTuple
 
 from pytikv.model.storage.layout import BARE_ENTRY, ENTRY_HEAD, Layout, shard_parts
+from pytikv.model.storage.stored_rows import StoredRow
 from pytikv.model.storage.table_schema import IndexSchema, Part
 from pytikv.model.storage.tuples import Desc, encode, encode_each
 
@@ -49,8 +50,20 @@ def key_columns(layout: Layout, columns: Columns) -> KeyColumns:
         row_keys = _sharded(head, schema.shards, encoded, encoded)
     entries: list[Sequence[bytes]] = []
     for index in schema.indexes.values():
-        entries += _entries(layout, index, columns, encoded)
+        entries += _entries(layout, index, columns, columns, encoded)
     return KeyColumns(row_keys, unsharded, entries)
+
+
+def entry_pairs(
+    layout: Layout, index: IndexSchema, values: Sequence[tuple[Any, ...]], rows: Sequence[StoredRow]
+) -> dict[bytes, bytes]:
+    """Return the entries of stored rows in one index, whose picker has returned `values`. Raises InvalidArgument.
+
+    The table need not be regular, but the index must have one entry without covered fields for each row.
+    """
+    keys = dict(zip(layout.schema.key_fields, zip(*[row.key for row in rows], strict=True), strict=True))
+    columns = dict(zip(index.fields, zip(*values, strict=True), strict=True))
+    return dict(zip(*_entries(layout, index, columns, keys, [row.encoded_key for row in rows]), strict=True))
 
 
 def _encoded(parts: Sequence[Part], columns: Columns) -> list[bytes]:
@@ -69,12 +82,12 @@ def _sharded(head: bytes, shards: int, hashed: Sequence[bytes], tails: Sequence[
 
 
 def _entries(
-    layout: Layout, index: IndexSchema, columns: Columns, encoded_keys: Sequence[bytes]
+    layout: Layout, index: IndexSchema, columns: Columns, keys: Columns, encoded_keys: Sequence[bytes]
 ) -> tuple[list[bytes], list[bytes]]:
-    """Return the keys and the values of an index."""
+    """Return the keys and the values of an index. `keys` has the fields of the rows' keys."""
     encoded = _encoded(index.parts, columns)
     if index.is_unique:
-        tails, hashed, values = encoded, list(encoded), _owners(layout, columns, encoded_keys)
+        tails, hashed, values = encoded, list(encoded), _owners(layout, keys, encoded_keys)
         # Any number of rows may have None, so such an entry has the form of a non-unique entry.
         for at in _rows_with_none(index.fields, columns):
             tails[at], hashed[at], values[at] = tails[at] + encoded_keys[at], encoded_keys[at], BARE_ENTRY

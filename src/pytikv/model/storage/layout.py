@@ -325,18 +325,6 @@ class Layout:
                 found += [self._entry(index, record, one, encoded_key, key) for one in self._values(index, record)]
         return found
 
-    def single_entries(
-        self, index: IndexSchema, rows: Iterable[tuple[Any, bytes, tuple[Any, ...]]]
-    ) -> list[Entry] | None:
-        """Return the entry of each of many rows, given as the arguments of `entries`. Raises RowError.
-
-        Return None for an index in which a row can have more or fewer entries than one.
-        """
-        if index.where is not None or index.each is not None or self.schema.is_text:
-            return None
-        entry, pick = self._entry, self.pickers[index.name]
-        return [entry(index, record, pick(record), encoded_key, key) for record, encoded_key, key in rows]
-
     def entry_keys(self, name: str, record: Any, encoded_key: bytes, key: tuple[Any, ...]) -> list[bytes]:
         """Return the keys that a record's values have in an index. `record` needs only the fields of the index."""
         index = self._bare[name]

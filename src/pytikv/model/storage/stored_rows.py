@@ -161,16 +161,17 @@ class StoredRows(Generic[R]):
         """Return an error about a stored row, with the row's key."""
         if error.key is not None:
             return error
-        key = self._key_to_show(row_key)
+        key = self.key_to_show(row_key)
         return RowError(f"{error} (the row with the key {shown(key)})", table=error.table, field=error.field, key=key)
 
     def note_row(self, error: Exception, row_key: bytes) -> None:
         """Add the key of a row to the error that the program's own function has raised for it."""
         error.add_note(
-            f"Raised for the row with the key {shown(self._key_to_show(row_key))} of table {self._schema.name!r}."
+            f"Raised for the row with the key {shown(self.key_to_show(row_key))} of table {self._schema.name!r}."
         )
 
-    def _key_to_show(self, row_key: bytes) -> Any:
+    def key_to_show(self, row_key: bytes) -> Any:
+        """Return the key of a row as `get` takes it, or the stored key if it cannot be decoded."""
         try:
             return given_key(self._layout.key_of_row(row_key))
         except ValueError:

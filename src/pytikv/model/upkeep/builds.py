@@ -38,8 +38,10 @@ from pytikv.model.rows.expiry import time_of
 from pytikv.model.rows.indexes import violation
 from pytikv.model.rows.new_rows import MAX_KEY
 from pytikv.model.rows.pending import read_to_write
-from pytikv.model.storage.jobs import Pass, Walk, label_of, stored_ledger
+from pytikv.model.storage.jobs import Walk, label_of, stored_ledger
+from pytikv.model.storage.key_columns import entry_pairs
 from pytikv.model.storage.layout import Entry
+from pytikv.model.storage.passes import Pass
 from pytikv.model.storage.place import Place
 from pytikv.model.storage.stored_rows import Read, StoredRow
 from pytikv.model.storage.walk import Found, OnProgress, Pace, Progress
@@ -199,13 +201,13 @@ class Build(TableJob):
     async def _end_step(self, txn: AsyncTransaction, *, has_upgraded: bool) -> None:
         """Store what a step has found, and let it commit only while the index is wanted. Raises SchemaError."""
 
-        def edit(row: CatalogRow) -> None:
-            if not self._is_wanted(row):
-                raise self._interrupted(row)
-            if has_upgraded:
-                row.upgraded[self._name] = self._declaration.upgrades_to
+        def note_upgrade(row: CatalogRow) -> None:
+            row.upgraded[self._name] = self._declaration.upgrades_to
 
-        if not await revise(self._catalog, txn, edit):
+        row = await self._catalog.read(txn)
+        if not self._is_wanted(row):
+            raise self._interrupted(row)
+        if not has_upgraded or not await revise(self._catalog, txn, note_upgrade):
             await require(self._catalog, txn, self._is_wanted)
 
     async def _stable(self, txn: AsyncTransaction, found: Sequence[Found]) -> tuple[Sequence[StoredRow], bool]:
@@ -258,10 +260,9 @@ class Build(TableJob):
         if self._has_leftovers or any(row.record is None for row in rows):
             return None
         try:
-            entries = self._layout.single_entries(index, [(row.record, row.encoded_key, row.key) for row in rows])
-        except (RowError, AttributeError):
+            pairs = self._single_entries(rows)
+        except (InvalidArgument, AttributeError):
             return None
-        pairs = {entry.key: entry.value for entry in entries or ()}
         if not pairs or len(pairs) < len(rows) or max(map(len, pairs)) > MAX_KEY:
             return None
         await txn.lock_keys([row.row_key for row in rows])
@@ -270,6 +271,17 @@ class Build(TableJob):
             return None
         await write_all(txn, pairs)
         return len(pairs)
+
+    def _single_entries(self, rows: Sequence[StoredRow]) -> dict[bytes, bytes]:
+        """Return the entries of rows that have their records, or none if the index may not have one for each row."""
+        layout, index = self._layout, self._schema.indexes[self._name]
+        if not rows or index.where is not None or index.each is not None or self._schema.is_text:
+            return {}
+        if index.covering:
+            entries = [layout.entries(row.record, row.encoded_key, row.key, [self._name])[0] for row in rows]
+            return {entry.key: entry.value for entry in entries}
+        pick = layout.pickers[self._name]
+        return entry_pairs(layout, index, [pick(row.record) for row in rows], rows)
 
     async def _put_entries(self, txn: AsyncTransaction, rows: Sequence[StoredRow]) -> int:
         """Write the index entries of some rows, and lock the rows."""

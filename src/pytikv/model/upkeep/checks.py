@@ -10,9 +10,9 @@ The pass over the rows finds the entries that are missing or wrong, and sums up 
 an index subtracts all its entries. An entry can be dangling only where a difference remains, so only the rows of such
 entries are read again.
 
-A check writes no position into the store: the next check, say of a restored backup, would skip rows in silence. Its
-caller can pass on the reported position, which never moves past a problem that is left. A continued check lacks the
-sums, so it reads the row of each entry.
+Only a check with a name stores positions (`named_checks`). Otherwise the next check would skip rows in silence,
+although its caller expects a whole check. That caller can pass on the reported position instead, which never moves past
+a problem that is left. A continued check lacks the sums, so it reads the row of each entry.
 """
 
 from __future__ import annotations
@@ -47,7 +47,8 @@ from pytikv.model.upkeep.orphans import orphans_among
 from pytikv.model.upkeep.table_job import TableJob
 from pytikv.settings import strictness
 
-_KEPT_PROBLEMS: Final = 100
+KEPT_PROBLEMS: Final = 100
+_KNOWN_ENTRIES: Final = 10_000
 _ATTEMPTS: Final = 20
 _BUCKETS: Final = 1 << 14
 
@@ -124,7 +125,7 @@ class _Balance:
 
 
 @dataclasses.dataclass(slots=True)
-class _Findings:
+class Findings:
     """What a step tells the caller."""
 
     rows: int = 0
@@ -147,7 +148,7 @@ class Check(TableJob):
         super().__init__(db, rows, pace, on_progress)
         self._repairs = repair
         self._report = CheckReport()
-        self._known: set[bytes] = set()  # the keys of the problems so far, so that none is counted twice
+        self._known: set[bytes] = set()  # the first wrong entries, so that they do not count as dangling too
         self._balances: defaultdict[str, _Balance] = defaultdict(_Balance)  # by index
         self._may_misplace = not rows.schema.is_text and any(map(rows.records.may_misfit, rows.schema.key_fields))
         self._doubts_all = False
@@ -157,6 +158,17 @@ class Check(TableJob):
 
     async def run(self, after: bytes | None, *, finds_orphans: bool = True) -> CheckReport:
         """Check all rows, then all entries, or only what follows the position `after`."""
+        names = list(await self._prepare(finds_orphans))
+        self._position, self._doubts_all = after or b"", bool(after)
+        for name, spans in self._passes(after).items():
+            if name is None:
+                await self._check_rows(names, spans)
+            elif name in names:
+                await self._check_entries(name, spans)
+        return self._report
+
+    async def _prepare(self, finds_orphans: bool) -> dict[str, int]:
+        """Return the indexes to check, each with the timestamp from which on it is complete."""
         report, indexes = self._report, self._schema.indexes
         if indexes:
             catalog = (await self._catalog.load(self._backend)).row
@@ -168,13 +180,7 @@ class Check(TableJob):
         names = [name for name in indexes if self._declaration.state(catalog, name) == READY]
         report.skipped = [name for name in indexes if name not in names]
         await self._find_shared(names)
-        self._position, self._doubts_all = after or b"", bool(after)
-        for name, spans in self._passes(after).items():
-            if name is None:
-                await self._check_rows(names, spans)
-            elif name in names:
-                await self._check_entries(name, spans)
-        return report
+        return {name: catalog.since.get(name, 0) for name in names}
 
     async def _find_shared(self, names: Sequence[str]) -> None:
         if self._schema.is_text:
@@ -219,14 +225,15 @@ class Check(TableJob):
         if doubted is None or doubted:
             await walk.look(spans, functools.partial(self._look_at_entries, name, doubted), self._add, self._tell)
 
-    def _add(self, findings: _Findings) -> None:
+    def _add(self, findings: Findings) -> None:
         report, problems = self._report, findings.problems
         report.rows += findings.rows
         report.entries += findings.entries
         report.found += len(problems)
         report.repaired += findings.repaired
-        report.problems += problems[: _KEPT_PROBLEMS - len(report.problems)]
-        self._known.update(problem.key for problem in problems)
+        report.problems += problems[: KEPT_PROBLEMS - len(report.problems)]
+        if len(self._known) < _KNOWN_ENTRIES:
+            self._known.update(problem.key for problem in problems if problem.kind in ("wrong", "duplicate"))
         self._doubts_all |= findings.doubts_all
         for name, digests in findings.digests.items():
             self._balances[name].add(digests, 1)
@@ -243,8 +250,8 @@ class Check(TableJob):
 
     async def _look_at_rows(
         self, names: Sequence[str], db: AsyncTransactionClient, snapshot: AsyncSnapshot, found: list[Found]
-    ) -> _Findings:
-        findings = _Findings(rows=len(found))
+    ) -> Findings:
+        findings = Findings(rows=len(found))
         whole = await self._stored.whole(snapshot.batch_get, self._stored.all_at(dict(found)))
         await self._find_wrong_rows(snapshot, names, whole, findings)
         return await self._repaired(db, findings)
@@ -256,15 +263,15 @@ class Check(TableJob):
         db: AsyncTransactionClient,
         snapshot: AsyncSnapshot,
         found: list[Found],
-    ) -> _Findings:
+    ) -> Findings:
         """Find the dangling entries among those in some buckets. If `buckets` is None, check and count all entries."""
         doubted = found if buckets is None else [entry for entry in found if _digest(entry) % _BUCKETS in buckets]
         keys = await Claims(self._rows, snapshot, name).dangling(doubted, trusts_unknown=True)
         problems = [Problem("dangling", name, key, None) for key in keys if key not in self._known]
-        return await self._repaired(db, _Findings(entries=len(found) if buckets is None else 0, problems=problems))
+        return await self._repaired(db, Findings(entries=len(found) if buckets is None else 0, problems=problems))
 
     async def _find_wrong_rows(
-        self, txn: AsyncSnapshot, names: Sequence[str], rows: Sequence[StoredRow], findings: _Findings
+        self, txn: AsyncSnapshot, names: Sequence[str], rows: Sequence[StoredRow], findings: Findings
     ) -> None:
         """Find the rows that cannot be read or have no parent, and the entries that rows should have but do not."""
         stored, layout, problems = self._stored, self._layout, findings.problems
@@ -292,7 +299,7 @@ class Check(TableJob):
         problems += [Problem("orphan", "", one.row.row_key, None, given_key(one.row.key), str(one)) for one in orphans]
         await self._find_wrong_entries(txn, wanted, findings)
 
-    async def _find_wrong_entries(self, txn: Reader, wanted: Sequence[Entry], findings: _Findings) -> None:
+    async def _find_wrong_entries(self, txn: Reader, wanted: Sequence[Entry], findings: Findings) -> None:
         """Add a problem for each missing or wrong entry, and a digest for each correct one."""
         held = await txn.batch_get([entry.key for entry in wanted]) if wanted else {}
         for entry in wanted:
@@ -301,7 +308,7 @@ class Check(TableJob):
                 findings.problems.append(Problem("missing", entry.index_name, entry.key, entry.value))
             elif there != entry.value and (kind := await self._fault(txn, entry, there)):
                 findings.problems.append(Problem(kind, entry.index_name, entry.key, entry.value))
-            else:
+            elif not self._doubts_all:
                 findings.digests.setdefault(entry.index_name, []).append(_digest((entry.key, there)))
 
     async def _fault(self, txn: Reader, entry: Entry, there: bytes) -> str:
@@ -313,7 +320,7 @@ class Check(TableJob):
             return "duplicate"
         return "wrong"
 
-    async def _repaired(self, db: AsyncTransactionClient, findings: _Findings) -> _Findings:
+    async def _repaired(self, db: AsyncTransactionClient, findings: Findings) -> Findings:
         """Return the findings after the repair of their problems, if that is wanted."""
         for problem in findings.problems:
             if self._repairs and problem.kind not in ("unreadable", "orphan"):

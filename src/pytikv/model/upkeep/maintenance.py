@@ -17,11 +17,11 @@ from __future__ import annotations
 import contextlib
 import dataclasses
 import functools
-from collections.abc import Callable, Collection, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from typing import Any, Final, NamedTuple
 
 from pytikv.client.txn.client import AsyncTransactionClient
-from pytikv.client.txn.for_tables.access import backend_of, write_all
+from pytikv.client.txn.for_tables.access import backend_of, note_scanned, write_all
 from pytikv.client.txn.snapshot import AsyncSnapshot
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import InvalidArgument
@@ -36,7 +36,9 @@ from pytikv.model.description.memory import Names
 from pytikv.model.errors import RowError, SchemaError, shown
 from pytikv.model.records.renames import resolved
 from pytikv.model.rows.pending import read_to_write
-from pytikv.model.storage.jobs import Pass, Walk, label_of, stored_ledger
+from pytikv.model.rows.plain_updates import PlainUpdates
+from pytikv.model.storage.jobs import Walk, label_of, stored_ledger
+from pytikv.model.storage.passes import Pass
 from pytikv.model.storage.stored_rows import StoredRow
 from pytikv.model.storage.upgrades import plain_fields
 from pytikv.model.storage.walk import Found, Pace, Progress, repeatable
@@ -185,15 +187,19 @@ class Maintenance(TableJob):
 
     async def _step(self, txn: AsyncTransaction, found: Sequence[Found], position: bytes | None) -> int:
         convert, keeps_unknown, removed_names, removed_groups, fields = self._migration
-        old = self._stored.all_at({key: value for key, value in found if self._is_older(key, value)})
-        changed = await self._rewrite(txn, old, convert, keeps_unknown)
+        values = dict(found)
+        await note_scanned(txn, values)
+        older = self._older(values)
+        plain = await self._rewrite_plainly(txn, older, keeps_unknown) if convert is None else {}
+        others = self._stored.all_at({key: value for key, value in older.items() if key not in plain})
+        changed = await self._rewrite(txn, others, convert, keeps_unknown)
         tidied = await self._tidy(txn, found, removed_names, removed_groups)
         if fields is not None:
-            tidied |= await fields.step(txn, found)
+            tidied |= await fields.step(txn, values | plain)
         if changed:
             upgraded = dict.fromkeys(sorted(changed), self._declaration.upgrades_to)
             await revise(self._catalog, txn, lambda row: row.upgraded.update(upgraded))
-        return len(tidied.union(row.row_key for row in old))
+        return len(tidied.union(older))
 
     async def _converting_step(
         self, work: str, txn: AsyncTransaction, found: Sequence[Found], position: bytes | None
@@ -222,6 +228,15 @@ class Maintenance(TableJob):
 
         await Walk(self._db, Pace(self._pace.batch)).run([self._layout.note_range()], step)
 
+    def _older(self, values: dict[bytes, bytes]) -> dict[bytes, bytes]:
+        """Return the rows that `migrate` rewrites."""
+        first = next(iter(values.items()), None)
+        head = first and self._rows.codec.head_like(first[1])
+        # Usually all rows of a step have one version.
+        if first and head and all(value.startswith(head) for value in values.values()):
+            return values if self._is_older(*first) else {}
+        return {key: value for key, value in values.items() if self._is_older(key, value)}
+
     def _is_older(self, row_key: bytes, value: bytes) -> bool:
         """Tell whether `migrate` rewrites a row. Rows of a newer release stay, or it would convert them again."""
         if self._schema.is_text:
@@ -230,6 +245,15 @@ class Maintenance(TableJob):
             return self._rows.codec.version_of(value) < self._declaration.version
         except RowError as error:
             raise self._stored.named(error, row_key) from None
+
+    async def _rewrite_plainly(
+        self, txn: AsyncTransaction, older: Mapping[bytes, bytes], keeps_unknown: bool
+    ) -> dict[bytes, bytes]:
+        """Like `_rewrite`, for those rows whose entries stay. Return their new values."""
+        updates = PlainUpdates(self._rows, txn)
+        if not older or not updates.are_possible(await self._catalog.duty(txn, is_upkeep=True)):
+            return {}
+        return await updates.migrate(older, keeps_unknown=keeps_unknown)
 
     async def _rewrite(
         self, txn: AsyncTransaction, old: Sequence[StoredRow], convert: _Convert | None, keeps_unknown: bool

@@ -18,8 +18,9 @@ from pytikv.model.catalog.links import Link
 from pytikv.model.errors import SchemaError, shown
 from pytikv.model.rows.by_key import Rows
 from pytikv.model.rows.expiry import is_expired, time_of
-from pytikv.model.storage.jobs import Pass, Walk, label_of, stored_ledger
+from pytikv.model.storage.jobs import Walk, label_of, stored_ledger
 from pytikv.model.storage.layout import given_key
+from pytikv.model.storage.passes import Pass
 from pytikv.model.storage.stored_rows import StoredRow
 from pytikv.model.storage.walk import Found, Progress
 from pytikv.model.upkeep.table_job import TableJob

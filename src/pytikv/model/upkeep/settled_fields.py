@@ -11,7 +11,7 @@ from __future__ import annotations
 import contextlib
 import functools
 import logging
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from typing import Any, Final
 
 from pytikv.client.txn.backend.interface import TxnBackend
@@ -30,7 +30,6 @@ from pytikv.model.errors import RowError
 from pytikv.model.rows.pending import read_to_write
 from pytikv.model.storage.stored_rows import StoredRow
 from pytikv.model.storage.upgrades import library_of, plain_fields
-from pytikv.model.storage.walk import Found
 from pytikv.model.upkeep.table_job import TableJob
 
 logger: Final = logging.getLogger("pytikv")
@@ -45,6 +44,7 @@ class SettledFields(TableJob):
     _filling: frozenset[str] = frozenset()
     _storing: frozenset[str] = frozenset()
     _has_logged = False
+    _last_retired: tuple[bytes | None, tuple[Names, list[str]]] | None = None
     _deleted: frozenset[str] = frozenset()
 
     async def begin(self, *, is_continued: bool) -> None:
@@ -79,15 +79,18 @@ class SettledFields(TableJob):
             return frozenset()
         return frozenset(coded_fields(admission.code, comparisons.declared))
 
-    async def step(self, txn: AsyncTransaction, found: Sequence[Found]) -> set[bytes]:
-        """Settle the fields of some rows, and return the stored keys of those that have changed."""
+    async def step(self, txn: AsyncTransaction, found: Mapping[bytes, bytes]) -> set[bytes]:
+        """Settle the fields of some rows, given as main values. Return the stored keys of those that have changed."""
         if not found:
             return set()
         # A program records its fields in the catalog before it writes them, so a new read of the catalog shows every
         # field that these rows can have.
         backend = backend_of(txn)
         names, groups = await self._retired(backend)
-        rows = self._stored.all_at(dict(found))
+        if not self._schema.groups and not groups and not self._storing:
+            # Most rows need nothing, and then their keys and records need not be decoded.
+            found = {key: value for key, value in found.items() if self._is_due((value,), names)}
+        rows = self._stored.all_at(found)
         own = [row for row in rows if not self._is_newer(row)]
         changed = await self._delete_groups(txn, own, groups)
         if self._storing:
@@ -98,9 +101,9 @@ class SettledFields(TableJob):
         due: list[StoredRow] = []
         left = [row for row in rows if self._is_newer(row)]
         for row in await self._stored.whole(txn.batch_get, own):
-            if self._is_due(row, names):
+            if self._is_due(row.values, names):
                 (due if self._fits(row) else left).append(row)
-        if any(self._is_due(row, {}) for row in await self._stored.whole(txn.batch_get, left)):
+        if any(self._is_due(row.values, {}) for row in await self._stored.whole(txn.batch_get, left)):
             await self._catalog.sharing.note_gaps(backend, self._filling)
         if due:
             await self._catalog.duty(txn, is_upkeep=True)
@@ -169,7 +172,13 @@ class SettledFields(TableJob):
 
     async def _retired(self, backend: TxnBackend) -> tuple[Names, list[str]]:
         """Return the fields and groups that this program has removed, and that no program has used since `apply`."""
-        catalog = (await Leases.of(backend, self._catalog.key).read(backend)).row
+        view = await Leases.of(backend, self._catalog.key).read(backend)
+        # Comparing the descriptions takes as long as a step, and the catalog row rarely changes.
+        if self._last_retired is None or self._last_retired[0] != view.value:
+            self._last_retired = view.value, await self._retired_in(backend, view.row)
+        return self._last_retired[1]
+
+    async def _retired_in(self, backend: TxnBackend, catalog: CatalogRow) -> tuple[Names, list[str]]:
         declared = self._catalog.comparisons.declared
         stored = await self._catalog.comparisons.stored(backend, catalog)
         if stored is None:
@@ -208,10 +217,12 @@ class SettledFields(TableJob):
         await write_all(txn, dict.fromkeys(stored))
         return {owners[key] for key in stored}
 
-    def _is_due(self, row: StoredRow, names: Names) -> bool:
+    def _is_due(self, values: Sequence[bytes], names: Names) -> bool:
         """Tell whether a row has one of some retired fields, or lacks one that is being filled."""
+        if not names and not self._filling:
+            return False
         try:
-            fields = plain_fields(self._rows.codec, self._rows.records, row.values)
+            fields = plain_fields(self._rows.codec, self._rows.records, values)
         except RowError:
             return False  # no class reads a default from a damaged row
         declared = self._catalog.comparisons.declared
@@ -244,7 +255,9 @@ def _records(declared: Description, fields: dict[str, Any]) -> Iterator[tuple[st
     """Yield a row and its nested records, each as: its prefix in `Facts.lacking`, its record name, its members."""
     yield "", TOP, fields
     for field in declared.fields.values():
-        for record, members in records_within(declared, field.schema, fields.get(field.stored_name)):
+        if not isinstance(value := fields.get(field.stored_name), (dict, list)):
+            continue
+        for record, members in records_within(declared, field.schema, value):
             yield f"{field.stored_name}/{record}/", record, members
 
 

@@ -14,6 +14,8 @@ from typing import TYPE_CHECKING, Any, Generic, TypeVar, Unpack, overload
 from pytikv.client.txn.blocking.client import TransactionClient
 from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.client.txn.for_tables.access import backend_of
+from pytikv.errors import InvalidArgument
+from pytikv.jobs.arguments import check_name
 from pytikv.model.catalog.duties import IndexStatus
 from pytikv.model.rows.by_key import Rows
 from pytikv.model.storage.dispatch import Work, on_whole_table
@@ -118,6 +120,7 @@ class TableUpkeep(Generic[R]):
         rate: float | None = None,
         after: bytes | None = None,
         executor: Executor | None = None,
+        name: str | None = None,
     ) -> CheckReport: ...
     @overload
     def check(
@@ -131,6 +134,7 @@ class TableUpkeep(Generic[R]):
         rate: float | None = None,
         after: bytes | None = None,
         executor: Executor | None = None,
+        name: str | None = None,
     ) -> Coroutine[Any, Any, CheckReport]: ...
     def check(
         self,
@@ -143,6 +147,7 @@ class TableUpkeep(Generic[R]):
         rate: float | None = None,
         after: bytes | None = None,
         executor: Executor | None = None,
+        name: str | None = None,
     ) -> Any:
         """Compare the rows with the entries of all indexes. `repair` corrects the entries.
 
@@ -152,12 +157,22 @@ class TableUpkeep(Generic[R]):
         value. It also moves a row whose stored key has a number of another class than the field declares. `jobs`,
         `rate` and `executor` are those of `build_index`.
 
-        To continue an interrupted check, pass the last `position` that `on_progress` got as `after`. That position
-        stays before the first problem that was not repaired. The report then counts from there.
+        A check with a `name` stores its positions and findings. After an interruption, the same call continues, and
+        its report covers all calls. Without a name, a check writes nothing but its repairs. To continue it, pass the
+        last `position` that `on_progress` got as `after`. That position stays before the first problem that was not
+        repaired. The report then counts from there.
         """
         from pytikv.model.upkeep.checks import Check
+        from pytikv.model.upkeep.named_checks import NamedCheck
 
         pace = Pace(batch, jobs, rate, executor)
+        check_name(name)
+        if name is not None and after:
+            raise InvalidArgument("a check with a name stores its own positions: leave out after")
+        if name is not None:
+            return self._run_job(
+                "check", db, lambda core: NamedCheck(core, self.rows, pace, on_progress, repair).run_named(name)
+            )
         return self._run_job(
             "check", db, lambda core: Check(core, self.rows, pace, on_progress, repair).run(after), writes=repair
         )

@@ -323,6 +323,13 @@ def write_all(txn: AsyncTransaction, writes: Mapping[bytes, bytes | None]) -> Co
     return txn._write_all(writes)
 
 
+async def note_scanned(txn: AsyncTransaction, values: Mapping[bytes, bytes]) -> None:
+    """Save the request for pairs that a transaction has scanned before its first write, and will read by their keys."""
+    # A pessimistic transaction reads the newest values, with locks.
+    if not txn.is_pessimistic:
+        (await txn._reads().reader()).note_scanned(values)
+
+
 def show_unchanged(txn: AsyncTransaction, key: bytes, value: bytes) -> None:
     """Let a transaction read a pair that the store got after its start. A lock must keep others from changing it."""
     txn._buffer.show(key, value)

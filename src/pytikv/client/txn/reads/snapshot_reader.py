@@ -254,6 +254,11 @@ class SnapshotReader:
     def _deadline(self, began: float) -> float:
         return end_of_call(began, self.backend.config)
 
+    def note_scanned(self, values: Mapping[bytes, bytes]) -> None:
+        """Cache pairs that a scan at this reader's timestamp has returned."""
+        if self._keeps:
+            self._keep(values, sum(map(len, values)) + sum(map(len, values.values())))
+
     def _keep(self, values: Mapping[bytes, bytes | None], size: int) -> None:
         """Cache values whose keys and values have `size` bytes, if there is room."""
         size += len(values) * _ENTRY_BYTES

@@ -8,6 +8,7 @@ from typing import Any
 from pytikv.client.txn.blocking.client import Transaction
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import InvalidArgument, WrongType
+from pytikv.jobs.arguments import check_name
 from pytikv.model.errors import RowError, read_only, shown
 from pytikv.model.queries.language.formulas import Assignments
 from pytikv.model.queries.language.query import Query
@@ -120,7 +121,7 @@ class Writes:
         if report is not None and not callable(report):
             raise WrongType(f"on_progress must be a function, not {type(report).__name__}")
         # The import is here because it loads the engine of jobs.
-        from pytikv.model.queries.writing.stepwise import StepwiseChange, check_name
+        from pytikv.model.queries.writing.stepwise import StepwiseChange
 
         check_name(job)
         if self._chooser.plan(self._query).is_stand_in:

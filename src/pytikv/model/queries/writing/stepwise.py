@@ -15,16 +15,15 @@ import functools
 import hashlib
 import inspect
 import itertools
-import re
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import Any, Final, Generic, TypeVar, cast
 
 from pytikv.client.pages import Paging
 from pytikv.client.txn.client import AsyncTransactionClient
-from pytikv.client.txn.for_tables.access import Reader, backend_of, is_strict, snapshot_at
+from pytikv.client.txn.for_tables.access import Reader, backend_of, is_strict, note_scanned, snapshot_at
 from pytikv.client.txn.for_tables.barrier import AsyncHeldBarrier
 from pytikv.client.txn.transaction import AsyncTransaction
-from pytikv.errors import InvalidArgument, WrongType
+from pytikv.errors import WrongType
 from pytikv.jobs.parts import Label
 from pytikv.model.description.fingerprints import fingerprint
 from pytikv.model.errors import shown
@@ -42,24 +41,16 @@ from pytikv.model.queries.writing.judging import Judge
 from pytikv.model.records.column_marks import has_mark
 from pytikv.model.records.contents import Contents
 from pytikv.model.rows.by_key import Rows
-from pytikv.model.storage.jobs import Pass, Walk, stored_ledger, table_label
-from pytikv.model.storage.layout import Span
+from pytikv.model.rows.plain_updates import PlainUpdates
+from pytikv.model.storage.jobs import Walk, stored_ledger, table_label
+from pytikv.model.storage.layout import EncodedKey, Span
+from pytikv.model.storage.passes import Pass
 from pytikv.model.storage.walk import Found, OnProgress, Pace, Progress, Spans, StepSpans
 from pytikv.settings.strictness import Hazard, report
 
 R = TypeVar("R")
 
 _CONSTANTS: Final = frozenset({type(None), bool, int, float, bytes, datetime.datetime, datetime.date})
-_NAME: Final = re.compile(r"[\w.-]{1,100}")
-"""A valid name for a user's job. It has no colon, so it cannot clash with the names that pytikv gives to jobs."""
-
-
-def check_name(name: object) -> None:
-    """Raise WrongType or InvalidArgument unless this is None, or can be the name of a job."""
-    if name is not None and not isinstance(name, str):
-        raise WrongType(f"name must be a text, not {type(name).__name__}")
-    if name is not None and not _NAME.fullmatch(name):
-        raise InvalidArgument(f"{name!r} is not a valid name for a job: use 1 to 100 letters, digits, _, - or .")
 
 
 def _choices(plan: Plan | None) -> Iterator[Plan]:
@@ -81,6 +72,7 @@ class StepwiseChange(Generic[R]):
         self._query = query
         self._function = function
         self._listed_at: int | None = None
+        self._has_changed = False
 
     def __getstate__(self) -> dict[str, Any]:
         # A plan holds functions of its planner, so a worker plans again.
@@ -149,14 +141,14 @@ class StepwiseChange(Generic[R]):
         cut = self._walked.head_size
         groups = [[Span(low[:cut], low[cut:], high[cut:])] for low, high in spans if low < high]
         part = dataclasses.replace(self._walked, spans=groups)
-        # The step reads the rows by their keys, so it needs no values but those of entries.
-        paging, keys_only = Paging(wanted, wanted=wanted), part.index is None
-        return StoredPages(Reads(txn), part, None, paging, keys_only=keys_only, along=None)
+        return StoredPages(Reads(txn), part, None, Paging(wanted, wanted=wanted), keys_only=False, along=None)
 
     async def _step(self, txn: AsyncTransaction, pairs: Sequence[Found], _: bytes | None) -> int:
         rows = self._rows
         # The index may have been dropped since the last step.
         await settled(txn, rows, self._walked, is_resumed=True)
+        if self._walked.index is None:
+            await note_scanned(txn, dict(pairs))
         judge = Judge(rows, self._plan, self._query, txn)
         keys = await self._due(self._lister(txn), pairs)
         if not keys:
@@ -165,7 +157,29 @@ class StepwiseChange(Generic[R]):
             return await rows.writer.delete_at(txn, rows.layout.row_keys(await judge.accepted(txn, keys)))
 
         compute = functools.partial(self._changes, judge, self._function, is_strict(txn))
-        return len(await rows.writer.update_rows(txn, keys, {}, compute=compute, skips_expired=True))
+        # Taking a duty may change the catalog, so a job does that only after the writer has found a row to change.
+        count = await self._change_plainly(txn, keys, compute) if self._has_changed else None
+        if count is None:
+            count = len(await rows.writer.update_rows(txn, keys, {}, compute=compute, skips_expired=True))
+        self._has_changed |= count > 0
+        return count
+
+    async def _change_plainly(
+        self, txn: AsyncTransaction, keys: Sequence[bytes], compute: Callable[[R], Mapping[str, object]]
+    ) -> int | None:
+        """Change some rows and return their number, or return None if the table or its rows allow no plain updates."""
+        rows, updates = self._rows, PlainUpdates(self._rows, txn)
+        await rows.catalog.require_table(txn)
+        if not updates.are_possible(await rows.catalog.duty(txn)):
+            return None
+        done = await updates.change(await txn.batch_get(rows.layout.row_keys(keys)), compute)
+        if done is None:
+            return None
+        count, left = done
+        if left:
+            others = [(EncodedKey(rows.layout.encoded_of_row(key)), changes, None) for key, changes in left.items()]
+            count += sum(record is not None for record in await rows.writer.update_each(txn, others))
+        return count
 
     async def _due(self, reader: Reader, pairs: Sequence[Found]) -> list[bytes]:
         """Return the encoded keys of the rows to change when the walk reaches these pairs."""

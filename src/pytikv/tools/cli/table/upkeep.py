@@ -54,6 +54,10 @@ def check(
     after: Annotated[
         str, typer.Option(metavar="POSITION", help="Continue an interrupted check at the position that it printed.")
     ] = "",
+    job: Annotated[
+        str | None,
+        typer.Option("--name", metavar="NAME", help="Store the progress, so that the same command continues."),
+    ] = None,
     flags: TableFlags = TableFlags(),
 ) -> None:
     """Compare the rows with the entries of all indexes, and list rows whose parent is missing.
@@ -65,9 +69,10 @@ def check(
     chosen = find_tables(flags.tables) if name is None else {name: find_table(flags.tables, name)}
     reports: dict[str, CheckReport] = {}
     with flags.connect() as db, job_options(pace, workers, flags) as options:
+        options |= {"repair": repair, "after": _position(after), "name": job}
         for label, table in chosen.items():
             with _check_progress(table.name, after) as tell:
-                reports[label] = table.check(db, repair=repair, after=_position(after), on_progress=tell, **options)
+                reports[label] = table.check(db, on_progress=tell, **options)
             _show_report(label, reports[label], is_named=name is None, as_json=flags.as_json)
     if unfit := [table for table, report in reports.items() if _has(report, "unreadable")]:
         advice = "replace them with `pytikv table put`, or remove them with `pytikv table delete`"

@@ -1,0 +1,126 @@
+"""The plain updates of a job store the same fields as the table's writer."""
+
+import dataclasses
+from datetime import UTC, datetime
+
+import pydantic
+import pytest
+
+from pytikv.errors import TikvError
+from pytikv.model import Index, Ref, Table
+from pytikv.model.rows.plain_updates import PlainUpdates
+from tests.support.stored_data import stored_data
+
+PAST, FUTURE = datetime(2001, 1, 1, tzinfo=UTC), datetime(2101, 1, 1, tzinfo=UTC)
+
+
+@dataclasses.dataclass
+class Item:
+    id: int
+    shelf: int
+    label: str = ""
+    ends: datetime | None = None
+    revision: int = 0
+    size: int = 5
+
+
+class ItemModel(pydantic.BaseModel):
+    id: int
+    shelf: int
+    label: str = ""
+    size: int = 5
+
+
+@dataclasses.dataclass
+class OtherItem:
+    """The class of another release, which lacks `size` and has a further field."""
+
+    id: int
+    shelf: int
+    label: str = ""
+    ends: datetime | None = None
+    colour: str = "red"
+
+
+@dataclasses.dataclass
+class Shelf:
+    id: int
+
+
+DECLARATIONS = {
+    "bare": {},
+    "compressed": {"compress": True, "index": ["shelf"]},
+    "indexes": {"index": ["shelf", Index("label", covering=["shelf"])], "unique": [("shelf", "id")]},
+    "expiry": {"expires": "ends", "shards": 2},
+    "revision": {"revision": "revision", "codec": "msgpack"},
+    "reference": {"index": ["shelf"]},
+    "pydantic": {"index": ["shelf"]},
+}
+
+
+def relabel(item):
+    changes = [{}, {"label": "new"}, {"size": item.size + 1}, {"shelf": (item.shelf + 1) % 3}, {"size": 5}]
+    return changes[item.id % 5]
+
+
+def upgrade(row):
+    return row | [{}, {"label": "upgraded"}, {"shelf": 2}, {"size": 9}, {"colour": "blue"}][row["id"] % 5]
+
+
+JOBS = {
+    "backfill": lambda db, declare: declare().select().allow_scan().backfill(db, relabel, batch=4),
+    "misfit": lambda db, declare: declare().select().allow_scan().backfill(db, misfit_at_12, batch=4),
+    "migrate": lambda db, declare: declare(version=1).migrate(db, batch=4),
+    "upgrade": lambda db, declare: declare(version=1, upgrade={0: upgrade}).migrate(db, batch=4),
+}
+
+
+def misfit_at_12(item):
+    return {"size": "large" if item.id == 12 else 6}
+
+
+def outcome(place, name, job, strict):
+    """Run a job on rows of two releases, and return its result with the stored rows and entries."""
+    options, cls = DECLARATIONS[name], ItemModel if name == "pydantic" else Item
+    shelves = Table("shelf", Shelf, key="id")
+    if name == "reference":
+        options = options | {"refs": {"shelf": Ref(shelves)}}
+
+    def declare(**more):
+        return Table("item", cls, key="id", **options | more)
+
+    with place.connect() as db:
+        shelves.put_many(db, map(Shelf, range(3)))
+        table = declare()
+        table.put_many(
+            db,
+            [cls(id=at, shelf=at % 3, label="x" * 9 * at, ends=[FUTURE, PAST, None][at % 7 % 3]) for at in range(20)],
+        )
+        layout, codec = table.rows.layout, Table("other", OtherItem, key="id", codec=table.rows.codec.name).rows.codec
+        with db.begin() as txn:
+            for row in table.select().allow_scan().all(db)[7::2]:
+                other = OtherItem(row.id, row.shelf, row.label, getattr(row, "ends", None))
+                txn.put(layout.row_key(layout.encoded(row.id)), codec.encode(other))
+        try:
+            result = JOBS[job](db.with_options(strict=strict), declare)
+        except TikvError as error:
+            result = str(error)
+        return result, stored_data(db, table)
+
+
+@pytest.mark.own_server("it compares two ways of the client")
+@pytest.mark.long(after=7)
+@pytest.mark.parametrize("name", DECLARATIONS)
+@pytest.mark.parametrize(("job", "strict"), [*((job, False) for job in JOBS), ("migrate", True)])
+def test_a_job_ends_alike_with_and_without_plain_updates(new_place, monkeypatch, name, job, strict):
+    verdicts, are_possible = [], PlainUpdates.are_possible
+
+    def noting(self, duty):
+        verdicts.append(are_possible(self, duty))
+        return verdicts[-1]
+
+    monkeypatch.setattr(PlainUpdates, "are_possible", noting)
+    quick = outcome(new_place(), name, job, strict)
+    assert any(verdicts)
+    monkeypatch.setattr(PlainUpdates, "are_possible", lambda self, duty: False)
+    assert quick == outcome(new_place(), name, job, strict)
