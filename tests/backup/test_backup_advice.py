@@ -81,6 +81,7 @@ def test_use_a_new_folder(shop, tmp_path, obstacle):
         shop.check(tmp_path / name)
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize(
     ("shop", "obstacle"),
     [("v1", "other store"), ("v2", "other range"), ("v1", "encrypted"), ("v2", "damaged plan"), ("v2", "collected")],

@@ -77,6 +77,7 @@ def interrupt(function, *args, **options):
         function(*args, **options)
 
 
+@pytest.mark.long(on_tikv=True)
 @pytest.mark.usefixtures("short_turns")
 def test_turns_that_run_twice_amid_splits_and_writes(data, keyspaces, source, folder):
     def disturb(number):
@@ -93,6 +94,7 @@ def test_turns_that_run_twice_amid_splits_and_writes(data, keyspaces, source, fo
     assert data.both(restored) == data.both(copied) == before
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.usefixtures("short_turns")
 @pytest.mark.parametrize("first", ["threads", "workers"])
 def test_a_run_continues_with_another_executor(data, keyspaces, source, folder, first):
@@ -120,6 +122,7 @@ def test_a_process_pool_and_the_option_of_the_commands(data, keyspaces, source, 
     assert data.both(copied) == data.both(source)
 
 
+@pytest.mark.long(on_tikv=True)
 def test_workers_encrypt_decrypt_and_read_the_log_and_tasks_show_no_secret(data, keyspaces, source, folder):
     identity = pytest.importorskip("pyrage").x25519.Identity.generate()
     workers, target = Elsewhere(), keyspaces()
@@ -132,6 +135,7 @@ def test_workers_encrypt_decrypt_and_read_the_log_and_tasks_show_no_secret(data,
     assert not any("AGE" in task or "key_" in task or str(folder) in task for task in workers.shown)
 
 
+@pytest.mark.long(on_tikv=True)
 @pytest.mark.usefixtures("short_turns")
 def test_the_caller_learns_which_parts_the_workers_have_skipped(data, keyspaces, source, folder):
     backup(source, folder)
@@ -145,6 +149,7 @@ def test_the_caller_learns_which_parts_the_workers_have_skipped(data, keyspaces,
     assert losses[0] == losses[1]
 
 
+@pytest.mark.long(on_tikv=True)
 def test_a_worker_overwrites_nothing_and_stops_when_another_run_has_taken_over(data, keyspaces, source, folder):
     backup(source, folder)
     changed, taken = keyspaces(), keyspaces()

@@ -212,6 +212,7 @@ def test_a_range_delete_during_the_snapshot_is_noticed(data, either):
         either.catch_up(source, jobs=1, on_progress=lambda _: deletes and db.delete_range(*deletes.pop()))
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 def test_garbage_collection_waits_for_a_dead_follower_until_the_barrier_is_gone(data, either):
     source = data.filled(txn=5, raw=0)
     with pytikv.TransactionClient.connect(source) as db:

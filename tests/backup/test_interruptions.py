@@ -36,6 +36,7 @@ def collect(url, *, ignoring=None):
         return report
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("pairs", [1, 100, 262])
 def test_a_backup_continues_at_its_timestamp(data, folder, pairs):
     source, target = data.filled(), data.new()
@@ -83,6 +84,7 @@ def test_a_full_disk_stops_a_backup_until_there_is_room(data, folder, monkeypatc
     verify(folder, source)
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("pairs", [50, 202], ids=["half-way", "after the last read"])
 @pytest.mark.parametrize("operation", [backup, copy])
 def test_a_run_that_was_overtaken_fails_and_must_start_over(data, folder, operation, pairs):
@@ -135,6 +137,7 @@ def test_the_barrier_of_a_dead_backup_expires(data, folder, monkeypatch):
     assert not collect(source).blocker
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize(("operation", "pairs"), [(restore, 1), (restore, 262), (copy, 100), (copy, 262)])
 def test_a_half_done_target_is_recognized_and_continued(data, tmp_path, operation, pairs):
     store, target, folder = data.filled(), data.new(), tmp_path / "backup"

@@ -201,6 +201,7 @@ def test_an_interrupted_deletion_is_finished_by_the_next_run(source, monkeypatch
     assert list(Folder(root).files()) == ["new"]
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize(("answer", "left"), [("y", ["new"]), ("n", ["old", "new"]), (None, ["old", "new"])])
 def test_pruning_asks_first(save, tmp_path, monkeypatch, answer, left):
     save("old", "new")

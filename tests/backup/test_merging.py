@@ -183,6 +183,7 @@ def test_a_reader_succeeds_whenever_the_files_are_merged_under_it():
     assert at > 7
 
 
+@pytest.mark.long(after=1)
 @pytest.mark.parametrize("steps", [1, 9])
 def test_a_follower_that_wakes_up_in_the_middle_of_its_successor_destroys_nothing(steps):
     for at in itertools.count():
@@ -222,6 +223,7 @@ def test_segments_stay_if_their_bundle_does_not_read_back(caplog):
     assert "SHA-256 is wrong" in caplog.text
 
 
+@pytest.mark.long
 def test_a_wrong_byte_in_a_bundle_is_reported_and_mostly_costs_one_segment():
     folder = Files()
     follow(start(folder), 16)

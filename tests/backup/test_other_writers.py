@@ -54,6 +54,7 @@ each_change = pytest.mark.parametrize(
 )
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @each_change
 def test_a_change_between_two_runs_is_refused_before_any_write(data, run, kind, change):
     target = data.new("?api_version=1")
@@ -83,6 +84,7 @@ def test_a_change_during_a_run_stays_and_fails_the_run(data, run, kind):
         assert unfinished(target)
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize(
     ("run", "query", "flag"),
     [

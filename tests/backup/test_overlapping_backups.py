@@ -75,7 +75,7 @@ class Turns:
 
 @pytest.mark.parametrize("other", ["continues", "starts over", "starts over and is killed"])
 @pytest.mark.parametrize("start_over", [False, True])
-@pytest.mark.long(after=3, on_tikv=True)
+@pytest.mark.long(after=1, on_tikv=True)
 def test_a_run_is_overtaken_at_each_of_its_steps(data, tmp_path, monkeypatch, start_over, other):
     source, steps_left, succeeded = data.filled(txn=3, raw=2), [0], []
 
@@ -141,6 +141,7 @@ def test_a_run_that_has_lost_its_folder_takes_its_parts_away(data, folder):
     assert verify(folder, second).parts == len(list(folder.glob("*.zst")))
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("accident", ["delete", "cut"])
 @pytest.mark.parametrize("moment", ["before the manifest", "after the manifest"])
 def test_a_part_that_is_lost_during_the_run_fails_it(data, folder, monkeypatch, accident, moment):

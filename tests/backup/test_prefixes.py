@@ -46,6 +46,7 @@ def test_a_second_identity_is_refused(folder):
     assert "only once" in command("verify", folder, "--identity", "a", "--identity", "b", code=2).stderr
 
 
+@pytest.mark.long(after=2, on_tikv=True)
 @pytest.mark.parametrize(
     ("how", "saved", "of_sequence", "keys"),
     [
@@ -90,6 +91,7 @@ def test_the_store_that_was_saved_still_has_the_sequence(data, folder, caplog):
     assert "sequence" not in caplog.text
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.usefixtures("small_parts", "no_waits")
 @pytest.mark.parametrize("tables", [None, ["invoice"]])
 def test_an_unfinished_restore_of_one_firm_is_not_in_the_way_of_another(data, folder, tables):

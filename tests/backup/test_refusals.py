@@ -84,6 +84,7 @@ def test_missing_parts_are_all_named_and_nothing_is_written(data, saved):
     assert sorted(caught.value.problems) == [f"{part} is missing" for part in gone]
 
 
+@pytest.mark.long
 def test_a_manifest_with_a_flipped_bit_or_cut_anywhere(saved):
     manifest = saved / "manifest.json"
     good = manifest.read_bytes().rstrip()

@@ -56,7 +56,7 @@ def test_a_backup_holds_both_kinds(data, folder):
 @pytest.mark.parametrize(
     "way", ["to the server", "from the server", pytest.param("between keyspaces", marks=pytest.mark.needs(OWN_REGIONS))]
 )
-@pytest.mark.long(after=3, on_tikv=True)
+@pytest.mark.long(after=1, on_tikv=True)
 def test_between_embedded_stores_and_keyspaces(data, keyspaces, move, way):
     source = data.filled(data.new() if way == "to the server" else keyspaces(), txn=20, raw=6)
     target = data.new() if way == "from the server" else keyspaces()
@@ -105,6 +105,7 @@ def test_tables_indexes_and_sequences_move_together(data, move):
         assert list(users.query(txn, email=f"{taken[3]}@example.org")) == [User(taken[3], f"{taken[3]}@example.org")]
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize(
     ("options", "first", "count"),
     [({"prefix": b"key_001"}, 10, 10), ({"start": b"key_0007", "end": b"key_0051"}, 7, 44)],
@@ -313,6 +314,7 @@ def test_the_program_in_the_reference_reads_a_backup():
     assert dict(program["pairs"](SAMPLE))[b"key_3"] == b"3"
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("kind", ["txn", "raw"])
 def test_large_values_after_many_small_values_do_not_fill_the_memory(data, folder, monkeypatch, kind):
     monkeypatch.setattr("pytikv.embedded.store.MAX_SCAN_BYTES", 200_000)

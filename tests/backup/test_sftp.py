@@ -32,6 +32,7 @@ def remote(server, folder):
         yield made
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("identity", [None, str(KEY)], ids=["plain", "encrypted"])
 def test_each_command_uses_one_connection_from_one_thread(server, data, small_parts, monkeypatch, identity):
     users, open_file = {}, SFTPFileSystem._open
@@ -90,6 +91,7 @@ def cut_off(server, numbers):
     server.before = before
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize(
     ("can_rename", "cuts"), [(True, [0]), (True, [1]), (False, [0]), (False, [1]), (False, [2]), (False, [2, 3])]
 )

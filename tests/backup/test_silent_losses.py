@@ -14,6 +14,7 @@ from tests.support.older_tikv import KEYSPACES
 V1 = "?api_version=1"
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize(
     ("operation", "change"),
     [
@@ -146,6 +147,7 @@ def test_the_default_keyspace_is_the_same_with_and_without_its_name(keyspaces, f
     verify(folder, f"{url}/DEFAULT", same_ts=True)
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("raw_key", [b"a", b"m", b"z" * 17])
 @pytest.mark.parametrize("value", [None, b"short", b"long" * 100], ids=["deleted", "short", "long"])
 def test_the_kind_auto_leaves_out_no_raw_data(data, tmp_path, raw_key, value):

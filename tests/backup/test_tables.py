@@ -82,6 +82,7 @@ def assert_whole(db, table):
         db.run(table.insert, Member(99, "7@example.org"))
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("shape", SHAPES)
 def test_a_table_takes_all_its_keys_and_no_others(data, db, folder, shape):
     source = data.new()
@@ -98,6 +99,7 @@ def test_a_table_takes_all_its_keys_and_no_others(data, db, folder, shape):
     assert_whole(db, table)
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("shape", ["everything", "text with prefix and expiry"])
 def test_the_description_comes_with_a_table(db, folder, shape):
     table, prefix = fill(db, declare(shape=shape)), SHAPES[shape].get("prefix", b"")
@@ -113,6 +115,7 @@ def test_the_description_comes_with_a_table(db, folder, shape):
         assert reflected.get(db, 7) == dataclasses.asdict(ROWS[6])
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize(
     ("target", "shape", "accident"),
     [("v1", "plain", "truncate"), ("v2", "text", "truncate"), ("v2", "plain", "delete"), ("v1", "text", "delete")],
@@ -138,6 +141,7 @@ def test_a_table_comes_back_into_a_store_in_use(data, db, target, folder, shape,
     assert_whole(db, table)
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("shape", ["plain", "prefix", "everything"])
 def test_a_table_comes_back_beside_the_live_one(data, db, target, folder, shape):
     table = fill(db, declare(shape=shape))
@@ -226,6 +230,7 @@ def test_a_sequence_moves_forward_and_never_back(data, db, folder):
         assert Sequence("ids").next(new) > max(saved)
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize(
     ("shape", "part"),
     [
@@ -277,6 +282,7 @@ def test_a_backup_with_a_part_of_the_table_is_refused(data, db, folder):
         restore(folder, data.new(), tables=["member"])
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize(("shape", "tables"), [("plain", None), ("text", ["member"])])
 def test_the_table_that_a_damaged_part_belongs_to_is_named_and_can_be_repaired(data, folder, shape, tables):
     with pytikv.TransactionClient.connect(data.new()) as db:
@@ -369,6 +375,7 @@ def test_a_backup_of_rows_without_their_indexes_warns(data, db, folder, caplog):
         assert_whole(new, table)
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize(
     ("options", "message"),
     [
@@ -390,6 +397,7 @@ def test_bad_arguments(data, folder, options, message):
             restore(folder, db, **options)
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.usefixtures("no_waits")
 @pytest.mark.parametrize("how", ["full list", "full list of a lost part", "no lists", "no lists, and a log"])
 def test_a_name_is_ambiguous_although_the_manifest_does_not_list_all_tables(data, folder, monkeypatch, how):

@@ -132,6 +132,7 @@ def test_a_new_trace_replaces_the_outer_trace() -> None:
             assert now().tracestate == ""
 
 
+@pytest.mark.long
 @given(st.lists(said, max_size=5))
 def test_inner_contexts_inherit_and_override(blocks: list[dict[str, Any]]) -> None:
     expected: dict[str, Any] = {}

@@ -181,6 +181,7 @@ nearly = st.one_of(
 pairs = st.lists(st.one_of(st.tuples(wanted, nearly), st.tuples(anything, anything), anything), max_size=12)
 
 
+@pytest.mark.long
 @given(pairs)
 @example([("baggage", "a=\ud800")])
 @example([("tracestate", "\ud800=1"), ("traceparent", PARENT)])
@@ -193,6 +194,7 @@ def test_nothing_in_headers_raises(headers: list[Any]) -> None:
             assert value.isprintable()
 
 
+@pytest.mark.long
 @given(
     st.text(hexes, min_size=32, max_size=32).filter(lambda text: text.strip("0")),
     st.text(hexes, min_size=16, max_size=16).filter(lambda text: text.strip("0")),

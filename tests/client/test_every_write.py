@@ -672,6 +672,7 @@ def test_blocking_clients_count_the_writes_of_their_tasks() -> None:
         assert caught.value.outcome is Outcome.NOT_APPLIED, "each call has its own count"
 
 
+@pytest.mark.long
 def test_an_embedded_collection_counts_its_new_safe_point() -> None:
     def fail(progress: object) -> None:
         raise pytikv.DeadlineExceeded("after the safe point has moved")

@@ -141,6 +141,7 @@ def test_looking_at_a_client_and_closing_it_do_not_connect(db):
     assert db.current_timestamp()
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize(
     ("either_fork", "used"),
     [("told", "none"), ("untold", "none"), ("told", "owner"), ("untold", "view")],
@@ -181,6 +182,7 @@ def test_closed_views_and_clients_stay_closed(served, kv):
     forked(child)
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize(
     ("either_fork", "is_used"), [("told", False), ("untold", False), ("untold", True)], indirect=["either_fork"]
 )
@@ -412,6 +414,7 @@ ASYNC_USES = {
 IDS = Sequence("async forks")
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @untold
 @pytest.mark.parametrize("where", ["embedded", "served v2"])
 def test_any_first_call_of_an_asyncio_client_is_refused_even_on_the_loop_of_the_parent(new_place, where):

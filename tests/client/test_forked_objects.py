@@ -59,6 +59,7 @@ def reads_of(reader):
     ]
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @after_a_plain_call
 @pytest.mark.parametrize(
     "options",
@@ -218,6 +219,7 @@ def test_a_lease(db):
     assert not free.acquire(db)
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 def test_reserved_ids(db):
     ids = Sequence("forks")
     first = ids.next(db)
@@ -226,6 +228,7 @@ def test_reserved_ids(db):
     assert ids.next(db) == first + 1
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 def test_a_table_reads_its_catalog_again(db):
     @dataclasses.dataclass
     class Note:
@@ -261,6 +264,7 @@ class Login:
     until: datetime.datetime
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 def test_a_sweeper(db):
     logins, unswept = (Table(name, Login, key="id", expires="until") for name in ("login", "unswept"))
     swept = []

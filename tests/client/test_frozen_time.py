@@ -91,6 +91,7 @@ async def work_async(db):
             await waiter.lock_keys([b"lock"], wait=0.01)
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("kind", KINDS)
 def test_blocking_clients_work_across_the_start_and_the_end_of_a_freeze(new_place, kind, freeze):
     place = new_place(kind)
@@ -183,6 +184,7 @@ assert 0 <= time.monotonic() - during < 120
 """
 
 
+@pytest.mark.long
 def test_the_first_import_may_come_during_a_freeze():
     subprocess.run([sys.executable, "-c", FIRST_IMPORT], timeout=120, check=True)
 

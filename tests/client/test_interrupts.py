@@ -120,6 +120,7 @@ def check(clients, names, kinds, step, monkeypatch, *, is_sent=False, reconnects
         pytest.fail("\n".join(sorted(problems)), pytrace=False)
 
 
+@pytest.mark.long
 @interrupts_calls
 @pytest.mark.parametrize("clients", ["served v2"], indirect=True)
 @pytest.mark.own_server("repeats each call hundreds of times, and the store plays no part")
@@ -200,6 +201,7 @@ def test_a_refused_command_of_the_embedded_store_keeps_no_latch(new_place, monke
                 break
 
 
+@pytest.mark.long(after=1)
 @interrupts_calls
 @pytest.mark.own_server("it is about the embedded store")
 @pytest.mark.parametrize(
@@ -397,6 +399,7 @@ def test_a_timeout_error_while_a_call_waits_for_its_response(handler, new_place)
         assert kv.get(b"k") is None
 
 
+@pytest.mark.long(after=1)
 @interrupts_calls
 @pytest.mark.parametrize("exits", [True, False])
 @pytest.mark.parametrize("where", ["embedded", "served v2"])

@@ -44,6 +44,7 @@ def reader(client):
     return client.snapshot() if hasattr(client, "snapshot") else client
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize(
     ("kind", "place"),
     [("raw", "1"), ("raw", "2"), ("txn", "2"), ("raw", "embedded"), ("txn", "embedded")],

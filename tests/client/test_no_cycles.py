@@ -114,6 +114,7 @@ def test_embedded(twin):
     check(twin, f"embedded://:memory:cycles-{twin}")
 
 
+@pytest.mark.long(after=1)
 @pytest.mark.parametrize("twin", TWINS)
 def test_served(twin, server_url):
     check(twin, server_url)
@@ -177,6 +178,7 @@ def test_calls_that_fail(twin, fault, server_url, caplog):
     check(twin, server_url, interceptors=fail, retry=pytikv.RetryPolicy(max_attempts=1), failing=is_failing)
 
 
+@pytest.mark.long
 def test_a_request_that_is_cancelled_behind_an_interceptor(server_url):
     """Resource control is an interceptor too, and each hedged read cancels a request."""
 

@@ -95,6 +95,7 @@ def test_from_asyncio(async_tikv_cluster):
     asyncio.run(body())
 
 
+@pytest.mark.long(on_tikv=True)
 def test_seats_are_sold_through_an_outage(tikv_cluster, monkeypatch):
     for name, seconds in (("_KILL_S", 0.5), ("_RESTART_S", 2.5), ("_END_S", 4.0)):
         monkeypatch.setattr(outage, name, seconds)

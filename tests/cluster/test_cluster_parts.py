@@ -371,7 +371,7 @@ time.sleep(1000)
 """
 
 
-@pytest.mark.long(after=1)
+@pytest.mark.long
 @pytest.mark.parametrize("end", ["close", "forget", "kill"])
 def test_nothing_outlives_a_launcher_but_its_forked_child(tmp_path, end):
     command = [sys.executable, "-c", LAUNCHER, str(tmp_path / "log"), end]

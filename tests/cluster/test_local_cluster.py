@@ -195,6 +195,7 @@ def test_a_cancelled_start_leaves_nothing_behind(home_of_clusters):
     asyncio.run(body())
 
 
+@pytest.mark.long
 def test_the_asyncio_cluster_has_the_members_of_the_blocking_cluster():
     assert {name for name in dir(LocalCluster()) if not name.startswith("_")} <= set(dir(AsyncLocalCluster()))
 

@@ -47,7 +47,7 @@ def look_and_write(db: pytikv.TransactionClient) -> list[object]:
     return seen
 
 
-@pytest.mark.long(after=1)
+@pytest.mark.long
 @pytest.mark.usefixtures("leftovers_of_interrupts")
 @pytest.mark.filterwarnings("ignore::ResourceWarning")
 @pytest.mark.parametrize(

@@ -259,6 +259,7 @@ def test_close(tmp_path) -> None:
             call()
 
 
+@pytest.mark.long
 def test_forgotten_clients_warn_and_release_the_store(tmp_path) -> None:
     target = f"embedded://{tmp_path}/db"
     kv = pytikv.RawClient.connect(target)
@@ -273,6 +274,7 @@ def test_forgotten_clients_warn_and_release_the_store(tmp_path) -> None:
     assert done.stdout == "b'v'\n", done.stderr
 
 
+@pytest.mark.long
 def test_a_forked_child_gets_an_error_and_no_hang(tmp_path) -> None:
     code = f"""
 import os, pytikv

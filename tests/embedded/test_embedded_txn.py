@@ -598,6 +598,7 @@ def test_options_of_views(db: pytikv.TransactionClient, option: dict[str, Any]) 
     assert db.with_options(timeout=3.0).config.timeout == 3.0
 
 
+@pytest.mark.long
 def test_a_forked_child_gets_an_error_and_no_hang(tmp_path: Path) -> None:
     code = f"""
 import os, pytikv
@@ -643,6 +644,7 @@ def test_put_refuses_wrong_types_and_ended_transactions(options: dict[str, Any])
         open_txn.put(b"k", b"w")
 
 
+@pytest.mark.long(after=1)
 def test_busy_tasks_leave_turns_to_others(target: str) -> None:
     """Calls of an embedded store rarely wait, but other tasks of the loop must run regularly."""
 

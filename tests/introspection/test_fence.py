@@ -32,6 +32,7 @@ ALLOWED = {
 }
 
 
+@pytest.mark.long
 def test_the_library_keeps_out_of_the_fenced_parts():
     found = {}
     for path in SOURCE.rglob("*.py"):

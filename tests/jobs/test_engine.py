@@ -57,6 +57,7 @@ class Inline(Executor):
         return future
 
 
+@pytest.mark.long(after=2, on_tikv=True)
 @pytest.mark.parametrize("how", ["alone", "jobs", "threads"])
 def test_an_interrupted_job_continues_with_other_workers_and_leaves_no_keys(place, how):
     with place.connect() as db, ThreadPoolExecutor(3) as pool:

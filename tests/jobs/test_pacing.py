@@ -54,6 +54,7 @@ def test_refined_parts_cover_the_rest_and_know_their_sizes(db, monkeypatch, leas
     assert units_left(parts, "rows") == 50
 
 
+@pytest.mark.long
 def test_a_running_job_follows_a_new_rate_and_tells_its_speed():
     async def test(rt, db, other):
         async with db.begin() as txn:

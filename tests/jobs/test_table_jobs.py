@@ -176,6 +176,7 @@ def test_the_check_of_a_new_reference_continues_and_counts_only_the_orphans_that
 # --- backfills --------------------------------------------------------------------------------------------------------
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("how", ["jobs", "threads", "repeated turns"])
 def test_a_named_backfill_changes_each_row_once_despite_splits_and_writers(place, served, how):
     table = orders(index=["customer"])
@@ -279,6 +280,7 @@ def test_a_worker_with_another_release_of_the_class_is_refused(served, monkeypat
         orders().check(served, executor=WithOlderClass())
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("name", [None, "raise"])
 @pytest.mark.parametrize("executor", [None, Inline()], ids=["caller", "pickled"])
 def test_a_row_with_several_entries_is_changed_once_and_one_without_any_is_not(served, name, executor):
@@ -288,6 +290,7 @@ def test_a_row_with_several_entries_is_changed_once_and_one_without_any_is_not(s
     assert raised(served) == [int(bool(row.tags)) for row in some_orders()]
 
 
+@pytest.mark.long(on_tikv=True)
 def test_a_backfill_by_an_index_remembers_no_rows(db):
     table, held = orders(index=[("customer", "raised")]), []
     table.put_many(db, [Order(at, 0, []) for at in range(1024)])
@@ -316,6 +319,7 @@ def test_a_backfill_by_an_index_outlasts_a_collection(new_place):
         assert not db.gc(0.001).blocker
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("executor", [None, Inline()], ids=["caller", "pickled"])
 def test_the_error_of_a_function_names_its_row_and_keeps_the_finished_steps(served, executor):
     query = orders().select().allow_scan()

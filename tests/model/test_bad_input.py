@@ -90,6 +90,7 @@ def things() -> dict[str, Table[Any]]:
     return {codec: everything(codec=codec, prefix=b"shared") for codec in ("json", "msgpack")}
 
 
+@pytest.mark.long(after=15, on_tikv=True)
 @pytest.mark.parametrize("codec", ["json", "msgpack"])
 @pytest.mark.parametrize(
     ("field", "value"),
@@ -539,6 +540,7 @@ SAMPLES = {
 }
 
 
+@pytest.mark.long
 @settings(max_examples=150)
 @given(data=st.data(), table=st.sampled_from(TABLES))
 def test_damaged_bytes_are_a_record_or_an_error(data: Any, table: Table[Any]) -> None:

@@ -177,6 +177,7 @@ def test_by_for_update_makes_an_optimistic_transaction_conflict(db):
         txn.commit()
 
 
+@pytest.mark.long(after=2, on_tikv=True)
 @pytest.mark.parametrize("find", [users.by, users.by_for_update], ids=["by", "by_for_update"])
 def test_racing_requests_end_with_one_row(place, find):
     async def request(txn, id):
@@ -300,6 +301,7 @@ class Colour(enum.Enum):
     RED = "red"
 
 
+@pytest.mark.long(after=3, on_tikv=True)
 @pytest.mark.parametrize("hint", [typing.Any, str | list[str]], ids=["Any", "union"])
 @pytest.mark.parametrize(
     "given", ["a", "z", ["a", "z"], ["a", None], None, Not("a"), Prefix("a"), ("a", None)], ids=repr
@@ -336,6 +338,7 @@ def test_contains_finds_an_enum_in_an_untyped_property(db, index, wanted):
     assert table.count(db, table.c.colours.contains(wanted), scan=True) == 1
 
 
+@pytest.mark.long(after=2, on_tikv=True)
 @each_pair(
     pytest.mark.parametrize("fields", [None, ["id", "deleted"]]),
     pytest.mark.parametrize("is_pessimistic", [False, True]),
@@ -473,6 +476,7 @@ TERMS = {
 }
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("name", TERMS)
 def test_ten_times_the_terms_take_about_ten_times_the_work(db, name):
     join, term = TERMS[name]

@@ -50,6 +50,7 @@ def loose(codec: str) -> Table[Loose]:
     )  # fmt: skip
 
 
+@pytest.mark.long(after=2, on_tikv=True)
 @pytest.mark.parametrize("codec", ["json", "msgpack"])
 @each_value(
     pytest.mark.parametrize(

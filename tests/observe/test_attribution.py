@@ -132,6 +132,7 @@ def some_calls(draw: st.DrawFn) -> list[Call]:
     return found
 
 
+@pytest.mark.long
 @given(some_calls(), spans)
 def test_the_parts_add_up(calls: list[Call], span: tuple[float, float]) -> None:
     shares = attribute(calls, *span)

@@ -166,6 +166,7 @@ def test_a_dead_store_causes_retries_and_opens_the_breaker(registry: CollectorRe
     )
 
 
+@pytest.mark.long
 def test_a_region_lookup_is_a_reload(registry: CollectorRegistry) -> None:
     async def script(run: LoadRun) -> None:
         await run.until(1)

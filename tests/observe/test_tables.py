@@ -150,6 +150,7 @@ def test_asyncio_operations_and_their_rows(registry):
     }
 
 
+@pytest.mark.long
 def test_operations_of_other_modules(db, registry, tmp_path):
     export(db, sales, tmp_path / "sales.jsonl")
     load(db, sales, tmp_path / "sales.jsonl")
@@ -244,6 +245,7 @@ def test_nothing_is_recorded_while_nothing_observes(db, monkeypatch):
         assert len(list(sales.query(txn, **OPEN))) == 5
 
 
+@pytest.mark.long(after=2)
 @pytest.mark.parametrize("query", [{}, {"shop": 1}, {"shop": [0, 1], "order_by": "id"}, {"limit": 3}, {"id": 1}])
 @pytest.mark.parametrize("reader", ["snapshot", "transaction", "transaction with writes"])
 def test_a_query_has_no_span_without_work(db, query, reader):

@@ -149,6 +149,7 @@ def test_a_lock_wait_is_a_child_span(exporter: InMemorySpanExporter) -> None:
     assert sum((wait.end_time or 0) - (wait.start_time or 0) for wait in waits) > 0.03e9
 
 
+@pytest.mark.long
 def test_the_error_without_the_package_says_what_to_install() -> None:
     program = """
 import io, sys

@@ -71,6 +71,7 @@ def test_an_option_is_declared_once(package):
     assert " pace," not in (package / "client/txn/blocking/client.py").read_text()
 
 
+@pytest.mark.long
 def test_a_method_by_hand_needs_the_parameters_of_its_original(package):
     replace(
         package / "client/txn/client.py", "def begin(self, pessimistic: bool = False", "def begin(self, eager=False"

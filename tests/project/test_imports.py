@@ -52,6 +52,7 @@ assert "pytikv.embedded.raw" in sys.modules
 }
 
 
+@pytest.mark.long(after=1)
 @pytest.mark.parametrize(
     ("code", "unused"),
     UNUSED.items(),
@@ -102,6 +103,7 @@ def test_late_names_are_those_that_type_checkers_see(name):
     assert not hasattr(module, "nonsense")
 
 
+@pytest.mark.long
 def test_names_that_are_imported_late_can_be_reached():
     program = """
 import pytikv.model

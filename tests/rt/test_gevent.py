@@ -80,6 +80,7 @@ if "close" in sys.argv:
 """
 
 
+@pytest.mark.long(after=1)
 @pytest.mark.parametrize(("first", "second", "end"), [(PATCH, IMPORT, "exit"), (IMPORT, PATCH, "close")])
 def test_clients_work_in_greenlets(first: str, second: str, end: str) -> None:
     with Serving() as server:

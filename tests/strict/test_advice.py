@@ -31,6 +31,7 @@ def searched(way, state):
     return Table("t", cls, **{"key": "id"} | way)
 
 
+@pytest.mark.long(after=2)
 @pytest.mark.parametrize(
     "way", [{"index": ["state"]}, {"unique": ["state"]}, {"index": ["code"]}, {"key": ("state", "id")}], ids=str
 )

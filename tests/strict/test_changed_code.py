@@ -93,6 +93,7 @@ CALLS = {
 OPTIONS = ["", "groups={'more': ['age']}", "codec='msgpack', index=['age']"]
 
 
+@pytest.mark.long(after=2)
 @pytest.mark.parametrize(("call", "options"), [*((call, "") for call in CALLS), *(("get", one) for one in OPTIONS[1:])])
 def test_each_call_refuses_just_the_rows_that_come_back_changed_until_the_review(db, release, call, options):
     old, new = filled(db, release(STRIP, options=options)), release(LOWER, options=options)
@@ -210,6 +211,7 @@ HELPERS = {
 }
 
 
+@pytest.mark.long(after=1)
 @pytest.mark.parametrize("way", HELPERS)
 def test_a_changed_helper_is_noticed_however_it_is_reached(db, release, compared, way):
     body, helpers, base = HELPERS[way]
@@ -259,6 +261,7 @@ def test_code_may_fill_a_new_field_but_not_change_the_default_of_an_old_one(db, 
         release("self.tier = 'trial'", field="tier: str = 'free'").get(db, 1)
 
 
+@pytest.mark.long(after=1)
 @pytest.mark.parametrize(
     "value", ["uuid.uuid4().hex", "str(next(numbers))", "datetime.date.today().isoformat()", "str(int(time.time()))"]
 )
@@ -278,6 +281,7 @@ def test_code_must_not_fill_a_new_field_with_a_value_that_differs_between_reads(
     assert new.get(db, 1).token == release("pass", field="token: str = ''").get(db, 1).token != ""
 
 
+@pytest.mark.long(after=1)
 @pytest.mark.parametrize("options", [*OPTIONS, "updated='at'"])
 def test_accepted_code_may_go_when_a_migration_has_stored_its_values(db, release, options):
     def with_hook(body, more=""):
@@ -442,12 +446,14 @@ def read_with(db, hint, stored, change):
     return table(New).get(db, 1).value, old.get(db, 1).value
 
 
+@pytest.mark.long(after=2)
 @pytest.mark.parametrize(("hint", "stored"), SAME)
 def test_another_form_of_the_same_value_is_no_change(db, hint, stored):
     read, before = read_with(db, hint, stored, lambda value: value)
     assert read == before
 
 
+@pytest.mark.long(after=2)
 @pytest.mark.parametrize(("hint", "stored", "change"), OTHER)
 def test_a_change_is_found_at_any_depth(db, hint, stored, change):
     with pytest.raises(RowError, match="in value, which is read as"):

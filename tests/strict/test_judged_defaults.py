@@ -71,6 +71,7 @@ FITTING = [
 ]
 
 
+@pytest.mark.long(after=2)
 @each_kind
 @pytest.mark.parametrize(("hint", "default", "line"), UNFIT)
 def test_a_new_default_that_does_not_fit_is_refused_with_the_line_to_write(db, make, hint, default, line):
@@ -80,6 +81,7 @@ def test_a_new_default_that_does_not_fit_is_refused_with_the_line_to_write(db, m
     assert to_decide(db.with_options(strict=False), new) == [("unsafe", "x")]
 
 
+@pytest.mark.long(after=1)
 @each_kind
 @pytest.mark.parametrize(("hint", "default"), FITTING)
 def test_a_new_default_that_is_stored_as_an_equal_value_is_welcome(db, make, hint, default):

@@ -34,6 +34,7 @@ OPTIONS = {
 FIELDS = {"name": (str, ""), "city": (str, "")}
 
 
+@pytest.mark.long(after=2)
 @pytest.mark.parametrize("options", OPTIONS)
 @pytest.mark.parametrize("put", PUTS)
 def test_each_put_keeps_the_fields_of_another_release(db, put, options):
@@ -143,6 +144,7 @@ class Service:
             self.table.put(db, self.table.cls(id=key, **values))
 
 
+@pytest.mark.long(after=1)
 @pytest.mark.parametrize("applies", [True, False])
 @pytest.mark.parametrize("rolls_back", [None, 1, 2, 3])
 def test_a_conversion_survives_rolling_deployments_and_a_rollback(db, applies, rolls_back):

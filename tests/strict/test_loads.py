@@ -70,6 +70,7 @@ def source(request, tmp_path):
     return make
 
 
+@pytest.mark.long(after=2, on_tikv=True)
 @pytest.mark.parametrize("table", [items, models], ids=["dataclass", "pydantic"])
 def test_only_named_columns_are_dropped(db, source, table):
     rows = source({"id": 1, "name": "a", "stok": 3, "note": "x"})
@@ -81,6 +82,7 @@ def test_only_named_columns_are_dropped(db, source, table):
     assert load(db, table, rows, drop_columns=True, reset_fields=True).notes == []
 
 
+@pytest.mark.long(after=2, on_tikv=True)
 @pytest.mark.parametrize("table", [items, models], ids=["dataclass", "pydantic"])
 def test_only_a_stored_value_that_would_be_lost_stops_a_load(db, source, table):
     rows = source({"id": 1, "name": "a"}, {"id": 2, "name": "b"})

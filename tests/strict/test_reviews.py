@@ -79,6 +79,7 @@ CALLS = {
 }
 
 
+@pytest.mark.long(after=1)
 @pytest.mark.parametrize("call", CALLS)
 def test_every_call_is_refused_until_the_change_is_accepted(db, call):
     options = {"index": ["age"]}
@@ -166,6 +167,7 @@ def test_a_field_that_was_only_read_keeps_its_default(db):
     assert again(db, first()).get(db, 1).plan == "free"
 
 
+@pytest.mark.long(after=1)
 @pytest.mark.parametrize("applies", ["never", "strictly", "plainly"])
 def test_the_running_release_and_a_rollback_need_no_review(db, applies):
     old, new = aged(db, first()), second()
@@ -204,6 +206,7 @@ def test_a_team_that_never_applies_is_compared_with_its_last_release(db):
     assert_refused(db, table(age=(int, 0), plan=(str, "")), "t.plan", "its default was 'trial'")
 
 
+@pytest.mark.long(after=1)
 @pytest.mark.parametrize("is_described", [True, False])
 @pytest.mark.parametrize(
     "fields",
@@ -378,6 +381,7 @@ users = Table("user", User, key="id")
 """
 
 
+@pytest.mark.long
 def test_the_commands_fail_for_a_refusal_once_strict_clients_use_the_table(run, tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     monkeypatch.setattr(sys, "path", list(sys.path))

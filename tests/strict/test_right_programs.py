@@ -25,6 +25,7 @@ def db(new_place):
         yield client
 
 
+@pytest.mark.long(after=1)
 @pytest.mark.parametrize("program", DOUBTFUL)
 def test_only_a_strict_client_raises(program):
     with pytest.warns((UserWarning, RuntimeWarning), match=PROGRAMS[program]):
@@ -143,6 +144,7 @@ def shapes(tmp_path, monkeypatch):
     del sys.modules["shapes"]
 
 
+@pytest.mark.long(after=1)
 @pytest.mark.parametrize("field", ["data", "union", "checked"])
 def test_commands_refuse_a_surplus_member_only_if_they_are_strict(run, shapes, field):  # noqa: F811 (a fixture)
     value = '{"city": "Rome", "latitude": 41.9}'

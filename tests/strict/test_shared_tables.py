@@ -170,6 +170,7 @@ def test_a_script_of_a_service_is_let_in_after_the_apply_of_another_one(db):
     assert refused(db, table(name=(str, ""), credit=(int, 0), age=(int, 0))) == ["credit"]
 
 
+@pytest.mark.long
 def test_a_migration_keeps_the_fields_of_another_service_even_if_that_is_idle(db, caplog):
     profile, billing = services(db)
     table(**billing).update(db, 1, credit=500)
@@ -180,6 +181,7 @@ def test_a_migration_keeps_the_fields_of_another_service_even_if_that_is_idle(db
     assert "migrate keeps the fields 'credit'" in caplog.text
 
 
+@pytest.mark.long(after=1)
 @pytest.mark.parametrize("applies", [True, False])
 @pytest.mark.parametrize("added", [{}, {"lang": (str, "en")}], ids=["same class", "next release"])
 @pytest.mark.parametrize("options", [{}, {"groups": {"extra": ["points"]}}], ids=["field", "group"])
@@ -216,6 +218,7 @@ def test_plan_lists_the_fields_that_a_migration_deletes_and_the_migration_logs_t
         assert caplog.text.count(f"migrate deletes the {what} of table 't'") == 1
 
 
+@pytest.mark.long
 def test_a_release_that_has_only_read_so_far_outlasts_the_apply_of_another_service(db):
     profile, billing = services(db)
     assert table(**profile, city=(str, "Oslo")).get(db, 1).city == "Oslo"
@@ -225,6 +228,7 @@ def test_a_release_that_has_only_read_so_far_outlasts_the_apply_of_another_servi
     assert refused(db, table(city=(str, "Oslo"))) == []
 
 
+@pytest.mark.long
 def test_apply_gives_no_right_to_stop_another_service(db):
     profile, billing = services(db)
     partial = {"index": [Index("credit", name="owing", where=lambda row: row.credit < 0)]}
@@ -247,6 +251,7 @@ def test_programs_whose_default_differs_at_each_start_leave_the_catalog_alone_af
     assert len(set(seen[15:])) == 1
 
 
+@pytest.mark.long(after=1)
 @pytest.mark.parametrize("options", [{}, {"codec": "msgpack", "compress": True}, {"keys": "text"}], ids=str)
 @pytest.mark.parametrize("version", [0, 1])
 def test_a_migration_deletes_a_field_only_if_nobody_has_written_it_since_apply(db, options, version):
@@ -308,6 +313,7 @@ VALUES = [
 OPTIONS = [{}, {"codec": "msgpack", "compress": True}, {"shards": 4}, {"renamed": {"former": "value"}}]
 
 
+@pytest.mark.long(after=1)
 @each_value(
     pytest.mark.parametrize("values", VALUES),
     pytest.mark.parametrize("options", OPTIONS),
@@ -379,6 +385,7 @@ def only_id():
     return message_class("Peer", descriptor_pb2.FileDescriptorSet(file=[file]).SerializeToString())
 
 
+@pytest.mark.long(after=1)
 @pytest.mark.parametrize(
     ("field", "options", "subject"),
     [
@@ -456,6 +463,7 @@ def test_an_earlier_release_adds_no_row_without_a_field_that_has_become_required
     first.put(db, first.cls(2))
 
 
+@pytest.mark.long(after=1)
 @pytest.mark.parametrize(
     "options", [{}, {"codec": "msgpack", "compress": True, "version": 2}, {"keys": "text"}], ids=str
 )
@@ -517,6 +525,7 @@ def test_a_reference_holds_although_a_class_lacks_its_field(db):
 # --- restores ---------------------------------------------------------------------------------------------------------
 
 
+@pytest.mark.long(after=1)
 @pytest.mark.parametrize(("tables", "is_interrupted"), [(["t"], False), (["t"], True), (None, False)])
 def test_a_restore_keeps_the_reviews_of_the_running_release_and_of_those_before_it(
     db, tmp_path, monkeypatch, tables, is_interrupted

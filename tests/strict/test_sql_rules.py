@@ -119,6 +119,7 @@ def db(new_place):
         yield client
 
 
+@pytest.mark.long(after=2, on_tikv=True)
 @pytest.mark.parametrize(("cls", "line", "matching"), CASES.values(), ids=CASES)
 def test_a_rule_is_refused_until_the_table_matches_it(db, cls, line, matching):
     with pytest.raises(SchemaError, match=re.escape(line)):
@@ -260,6 +261,7 @@ WELCOME = {
 }
 
 
+@pytest.mark.long(after=1)
 @pytest.mark.parametrize("is_table", [True, False])
 def test_what_a_column_declares_is_checked_by_the_class_or_refused(is_table):
     for name, (hint, field, line) in IGNORED.items():

@@ -327,6 +327,7 @@ def test_agrees_with_brute_force(operations: list[Operation], seed: int) -> None
     assert check_key(operations).verdict is expected
 
 
+@pytest.mark.long
 def test_long_history_is_checked_quickly() -> None:
     operations = real_run(seed=7, length=4000, processes=8, small_values=False)
     report = check_key(operations)

@@ -126,6 +126,7 @@ def test_rows_of_separators_and_missing_ends() -> None:
     ]
 
 
+@pytest.mark.long
 @given(ROWS, st.booleans())
 @example([(["key", "x\ny", "a"], "short")], False)
 def test_every_record_has_a_cell_for_each_column(rows, is_pipe):

@@ -127,6 +127,7 @@ def test_early_resets_are_limited(attack: Callable[[int], bytes], make_endpoint:
     assert len(endpoint.requests) <= 3100
 
 
+@pytest.mark.long
 def test_allowed_rates_are_accepted(make_endpoint: Any) -> None:
     endpoint = make_endpoint(client=False)
     endpoint.feed(HELLO)
@@ -261,6 +262,7 @@ good_frames = st.sampled_from(
 )  # fmt: skip
 
 
+@pytest.mark.long
 @settings(max_examples=100, suppress_health_check=[HealthCheck.function_scoped_fixture], deadline=None)
 @given(st.lists(random_frames | good_frames | st.binary(max_size=30), max_size=25), st.booleans(), st.integers(1, 50))
 @pytest.mark.breaks_protocol

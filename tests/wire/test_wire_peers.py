@@ -91,6 +91,7 @@ def test_our_client_and_the_h2_server(make_endpoint: Any, recorder: Any, table_s
     assert not endpoint.engine.streams
 
 
+@pytest.mark.long
 def test_our_server_and_the_h2_client(make_endpoint: Any) -> None:
     endpoint, peer = (
         make_endpoint(client=False, config=Http2Config(stream_window=70_000, connection_window=80_000)),

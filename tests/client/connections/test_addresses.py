@@ -122,6 +122,7 @@ def test_the_error_names_a_mapping_that_leads_nowhere():
         assert "addresses" not in str(caught.value)
 
 
+@pytest.mark.long
 def test_a_port_forward_takes_no_other_mapping():
     with pytest.raises(pytikv.ConfigError, match="remove one of them"):
         pytikv.RawClient.connect("k8s://shop/orders?port_forward=1&addresses=*=127.0.0.1")

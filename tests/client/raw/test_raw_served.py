@@ -372,6 +372,7 @@ def test_a_forgotten_client_warns_and_does_not_hang(serving) -> None:
         assert any("not closed" in str(warning.message) for warning in caught)
 
 
+@pytest.mark.long
 def test_a_forked_child_connects_again_and_the_parent_continues(serving) -> None:
     code = """
 import os, sys, pytikv

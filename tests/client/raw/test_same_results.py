@@ -47,7 +47,7 @@ def test_single_keys(kv) -> None:
     assert kv.get(b"k") is None
 
 
-@pytest.mark.long(after=2, on_tikv=True)
+@pytest.mark.long(after=1, on_tikv=True)
 def test_batches_and_scans(kv) -> None:
     keys = [b"%04d" % n for n in range(1500)]
     kv.batch_put((key, b"v" + key) for key in keys)

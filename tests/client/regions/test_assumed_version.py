@@ -71,6 +71,7 @@ async def watch(clients):
         await done(changes.poll(30))
 
 
+@pytest.mark.long(after=1)
 @pytest.mark.parametrize("is_async", [False, True], ids=["blocking", "asyncio"])
 @pytest.mark.parametrize(("mode", "options"), [("2", {}), ("1", {"api_version": 2})])
 def test_no_call_sends_a_request_with_the_wrong_version(serving, mode, options, is_async):

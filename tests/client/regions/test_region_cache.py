@@ -107,6 +107,7 @@ def check_shape(cache: RegionCache, reference: Reference) -> None:
         assert all(e.valid for e in entries)
 
 
+@pytest.mark.long
 def test_many_regions_in_any_order() -> None:
     cache = make()
     order = list(range(3000))

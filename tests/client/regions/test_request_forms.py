@@ -70,6 +70,7 @@ def warnings_in(caplog, text):
 # --- requests ---------------------------------------------------------------------------------------------------------
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.tikv(None, "8.5", "7.5", "5.4")
 @pytest.mark.parametrize("pessimistic", [False, True])
 def test_the_store_survives_a_write_over_the_locks_of_a_dead_client(db, pessimistic):
@@ -80,6 +81,7 @@ def test_the_store_survives_a_write_over_the_locks_of_a_dead_client(db, pessimis
     assert list(db.snapshot().scan()) == [(b"meal", b"1"), (b"seat", b"1")]
 
 
+@pytest.mark.long(after=1)
 @pytest.mark.tikv("5.4", "6.5", "7.5")
 def test_every_call_sends_only_what_the_release_has(place, db, tikv_profile):
     with place.connect_raw() as kv:

@@ -93,7 +93,7 @@ async def scan(kv):
 READS = {"get": lambda kv: kv.get(b"a"), "batch": lambda kv: kv.batch_get([b"a", b"b", b"k"]), "scan": scan}
 
 
-@pytest.mark.long(after=2)
+@pytest.mark.long(after=1)
 @pytest.mark.parametrize(
     ("read", "options", "is_slow_at_first"),
     [

@@ -136,6 +136,7 @@ def test_every_fault(play, monkeypatch):
     compare(play, monkeypatch, [("plain", fault) for fault in FAULTS])
 
 
+@pytest.mark.long
 def test_every_setting(play, monkeypatch):
     compare(play, monkeypatch, list(itertools.product(SETTINGS, COMMON)))
 

@@ -39,6 +39,7 @@ def test_only_reads_and_writes_with_a_version_are_always_repeated(rpc):
     assert rpc.may_repeat(retry_lost_writes=True, is_forwarded=True) is not can_harm(rpc)
 
 
+@pytest.mark.long(after=4)
 @pytest.mark.parametrize(
     ("rpc", "is_reset"), [*in_turn(TO_A_REGION.values(), [False]), *in_turn(ONE_OF_EACH_KIND, [True])], ids=name_of
 )
@@ -128,6 +129,7 @@ def test_a_copy_that_waits_in_a_cut_link_is_discarded_when_another_store_has_app
     play(script)
 
 
+@pytest.mark.long(after=2, on_tikv=True)
 @pytest.mark.parametrize("repeats", [False, True])
 @pytest.mark.parametrize("name", ["delete_range", "unsafe_destroy_range"])
 def test_the_range_deletes_of_transactional_data_follow_retry_lost_writes(new_place, name, repeats):

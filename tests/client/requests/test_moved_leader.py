@@ -66,6 +66,7 @@ async def sender_of(scene, rpc, **options):
     return stores, call
 
 
+@pytest.mark.long(after=4)
 @pytest.mark.parametrize(
     ("rpc", "repeats"), [*in_turn(TO_A_REGION.values(), [False]), *in_turn(ONE_OF_EACH_KIND, [True])], ids=name_of
 )

@@ -95,6 +95,7 @@ def test_some_region_errors_end_the_call(model, kv, kind: str) -> None:
     assert caught.value.outcome is Outcome.NOT_APPLIED
 
 
+@pytest.mark.long(after=4)
 @only("kv", "cold")
 @pytest.mark.parametrize("kind", [*sorted(set(TABLE) - ENDS_AT_ONCE), "", "deadline"])
 def test_lasting_region_errors_end_within_the_budget(model, kv, kind: str) -> None:
@@ -456,6 +457,7 @@ def test_large_responses_are_asked_for_in_parts(model, kv, reverse: bool, too_la
     assert kv.batch_get(keys) == dict.fromkeys(keys, b"v")
 
 
+@pytest.mark.long
 @only("kv", "cold")
 def test_fewer_pairs_are_asked_for_after_a_large_response(model, kv) -> None:
     keys = [b"k%04d" % n for n in range(2000)]

@@ -98,7 +98,7 @@ def test_such_a_commit_ends_at_its_deadline_and_new_calls_still_fail_at_once(fle
 # --- clean-up ---------------------------------------------------------------------------------------------------------
 
 
-@pytest.mark.long(after=1)
+@pytest.mark.long
 @breaker_and_others
 def test_locks_of_a_rollback_during_an_outage_go_soon_after_it(fleet, rt, options):
     async def give_up(txn):

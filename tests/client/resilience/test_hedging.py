@@ -42,6 +42,7 @@ def test_an_unknown_store_is_hedged_by_what_the_others_need():
     assert hedger.begin("s:2", "RawGet") == pytest.approx(0.02)
 
 
+@pytest.mark.long
 def test_a_silent_replica_does_not_harm_reads_while_the_leader_is_slow():
     """Reads go to replicas that were never asked before, and one of them is down."""
 

@@ -6,6 +6,8 @@ import dataclasses
 from collections.abc import Awaitable, Callable
 from typing import Any
 
+import pytest
+
 import pytikv
 from pytikv.errors import TikvError
 from pytikv.testing.sim import Link, World
@@ -84,6 +86,7 @@ def test_calls_that_give_up_early_do_not_delay_others() -> None:
     assert max(call.seconds for call in service.calls[5.0]) < 3 * rtt_s
 
 
+@pytest.mark.long
 def test_the_breaker_opens_while_pd_is_silent() -> None:
     """With its defaults: PD gets only one request at a time, so few requests fail, but many calls."""
     times: list[float] = []

@@ -62,6 +62,7 @@ class SlowStore:
         return await proceed(rpc)
 
 
+@pytest.mark.long(after=1)
 @pytest.mark.parametrize(
     ("replica_read", "seconds", "attempts"), [("leader", 28, 1), ("mixed", 12, 1), ("mixed", 28, 2)]
 )

@@ -64,6 +64,7 @@ async def roll_back(txn):
     await txn.rollback()
 
 
+@pytest.mark.long(after=1)
 @pytest.mark.parametrize("options", [{}, {"bulkhead": 8}], ids=["alone", "with a bulkhead"])
 @pytest.mark.parametrize("work", [read, write, roll_back])
 def test_the_owner_passes_its_waiters(fleet, work, options):
@@ -75,6 +76,7 @@ def test_an_owner_without_waiters_is_limited(fleet):
         seconds_beside_a_crowd(fleet, b"other", read)
 
 
+@pytest.mark.long
 def test_transactions_on_one_key_keep_to_the_budget(fleet):
     rt, seconds = fleet.world.process("main"), 60
 

@@ -92,6 +92,7 @@ def test_cancelling_ends_the_wait_and_loses_nothing(place, db):
     asyncio.run(main())
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 def test_a_forked_child_cannot_read_the_watch_or_end_it(db):
     with db.watch() as changes:
         write(db, {b"a": b"1", b"b": b"1"})

@@ -61,6 +61,7 @@ def keys_up_to(watch, ts):
     return [change.key for change in read_up_to(watch, ts)]
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize(("commit", "ordered"), in_turn([after_put, after_delete, after_lock], [True, False]))
 def test_a_watch_that_begins_later_goes_on(db, commit, ordered):
     fail_at(db, commit(db, b"order_1"), b"order_1")
@@ -69,6 +70,7 @@ def test_a_watch_that_begins_later_goes_on(db, commit, ordered):
             assert keys_up_to(watch, write(db, {key: b"placed"})) == [key]
 
 
+@pytest.mark.long(on_tikv=True)
 def test_an_open_watch_goes_on_after_many_retries_and_many_lost_locks(db):
     with db.watch(b"order_") as watch:
         for number in range(20):
@@ -128,6 +130,7 @@ def test_a_given_start_ts_leaves_no_lost_lock(db, monkeypatch):
         assert keys_up_to(watch, write(db, {b"order_2": b"placed"})) == [b"order_1", b"order_2"]
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("options", [{}, {"causal": True}, {"one_pc": False}, {"pessimistic": True}])
 def test_no_transaction_begins_at_the_commit_timestamp_before_it(db, options):
     for _ in range(20):

@@ -207,6 +207,7 @@ def test_every_version_is_delivered_once_within_the_buffer(monkeypatch, ordered,
     assert (bool(sheds), bool(spills)) == (limit == 4096, limit == 4096 and buffers_in_file > 0)
 
 
+@pytest.mark.long(after=1)
 @pytest.mark.parametrize("limit", [1024, 2048])
 def test_an_unordered_watch_delivers_commits_over_the_buffer_once(limit):
     portions = 0

@@ -88,6 +88,7 @@ def is_decoded_alike(table, fields, bodies):
     return batch is not None
 
 
+@pytest.mark.long(after=1)
 @pytest.mark.parametrize("kind", ["dataclass", "struct", "pydantic"])
 def test_every_odd_member_in_every_type(kind):
     taken = 0
@@ -208,6 +209,7 @@ def values_of(table, snapshot):
     return [{name: getattr(row, name) for name in table.rows.records.fields} for row in table.query(snapshot)]
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize(
     ("cls", "both", "options"),
     [

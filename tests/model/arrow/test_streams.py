@@ -41,6 +41,7 @@ def as_dicts(rows):
     return [row if isinstance(row, dict) else dataclasses.asdict(row) for row in rows]
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 def test_the_rows_are_those_of_the_query(driver):
     driver.do(load(driver.db, flights, made(200)))
     driver.do(load(driver.db, sharded, made(200)))
@@ -51,6 +52,7 @@ def test_the_rows_are_those_of_the_query(driver):
         assert [row for batch in driver.rows(source.batches()) for row in batch.to_pylist()] == wanted
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("limit", [None, 3999])
 def test_the_small_pages_of_shards_are_joined_up_to_a_size(db, monkeypatch, limit):
     table = Table("row", dataclasses.make_dataclass("Row", [("id", int)]), key="id", shards=2)
@@ -92,6 +94,7 @@ def test_a_requested_schema_must_have_the_same_columns(db):
         pa.RecordBatchReader.from_stream(source, schema=pa.schema({"other": pa.int64()}))
 
 
+@pytest.mark.long(on_tikv=True)
 def test_threads_may_take_turns_and_drop_a_stream(server_url):
     with pytikv.TransactionClient.connect(server_url) as db:
         load(db, flights, made(450), split=3)
@@ -232,6 +235,7 @@ def test_bad_arguments_are_refused_at_once(db, monkeypatch):
         flights.arrow(db.snapshot())
 
 
+@pytest.mark.long
 @pytest.mark.process
 def test_the_libraries_are_imported_only_when_they_are_used():
     code = (

@@ -74,6 +74,7 @@ COLUMNS = [
 ]
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("kind", ["dataclass", "struct", "pydantic"])
 def test_each_type_has_its_column(db, kind):
     for hint, value, name, held in COLUMNS:
@@ -101,6 +102,7 @@ def test_constraints_of_the_class_choose_the_type(db, kind, hint, value, name):
     assert (str(column.type), column.to_pylist()) == (name, [value])
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize(
     ("hint", "fitting", "value", "other"),
     [

@@ -52,6 +52,7 @@ def edit_catalog(db, table, edit):
 UNSAFE_NAME = [("unsafe", "name", "before")]
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("renamed", [{}, {"name": "legal"}], ids=["removed", "renamed"])
 def test_a_name_stays_retired_through_later_releases(db, renamed):
     filled(db, release(NAME), name="Ann")
@@ -103,6 +104,7 @@ def test_a_declared_rename_is_no_reuse_before_and_after_its_first_write(db):
     assert warnings(db, old) == []
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("applied", ["", "2", "1", "21", "211"])
 @pytest.mark.parametrize("later", ["RETURNED", "LOST"])
 def test_the_value_of_an_abandoned_member_keeps_its_meaning(db, applied, later):
@@ -143,6 +145,7 @@ def named(*names, **options):
 LATER_NAMES = [names for count in (1, 2, 3) for names in itertools.permutations("abc", count) if names != ("c",)]
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("sample", [2, None])
 @pytest.mark.parametrize("writers", ["a", "ba", "b"])
 def test_any_later_list_of_names_is_unsafe_or_reads_the_same_values(db, writers, sample):
@@ -253,6 +256,7 @@ def test_a_row_is_refused_if_its_upgrade_is_gone(db, is_applied):
     assert third.check(db).is_sound
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("upgrade", [TO_CENTS[1], TO_CENTS[1].function], ids=["declared", "bare"])
 @pytest.mark.parametrize("past", [(1,), (2,), (1, 2), (1, 2, 1), (1, 3, 2)], ids=str)
 def test_a_new_upgrade_is_unsafe_unless_it_converts_the_rows(db, past, upgrade):
@@ -295,6 +299,7 @@ def test_an_upgrade_that_overwrites_a_value_converts_in_place(db, first, cents):
     assert warnings(db, release(CREDIT, CENTS, version=2, upgrade=TO_CENTS)) == [("unsafe", "cents", "stopped")]
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("applied", ["", "2", "1", "21", "211"])
 def test_a_corrected_upgrade_gets_a_note_also_after_a_rollback(db, applied):
     def has_note(table):
@@ -331,6 +336,7 @@ PLACES = {
 COMPUTED = ("uid", uuid.UUID, dataclasses.field(default_factory=uuid.uuid4))
 
 
+@pytest.mark.long(after=1)
 @pytest.mark.parametrize(("around", "may_be_added"), PLACES.values(), ids=PLACES)
 def test_a_new_version_does_not_cover_the_records_that_the_old_release_adds(around, may_be_added):
     def with_lines(*fields, **options):
@@ -395,6 +401,7 @@ def test_a_default_may_change_once_all_rows_store_the_field(db):
     assert warnings(db, with_size(50, 2), sample=4) == warnings(db, with_size(50, 2)) == unsafe
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("computed", [0, 1, 2], ids=["outer", "inner", "neither"])
 def test_a_row_lacks_the_fields_of_a_record_that_a_computed_default_builds(db, computed):
     def with_days(days, version=1):
@@ -412,6 +419,7 @@ def test_a_row_lacks_the_fields_of_a_record_that_a_computed_default_builds(db, c
     assert warnings(db, with_days(7, 2)) == []
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @each_value(pytest.mark.parametrize("grouped", [False, True]), pytest.mark.parametrize("write", ["update", "put"]))
 def test_a_migration_stores_the_new_name_again_after_a_write_from_before_the_rename(db, write, grouped):
     def of(*names, version):

@@ -73,6 +73,7 @@ CHANGES = {
 }
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("change", CHANGES)
 def test_two_releases_do_not_take_turns(db, change):
     fields, options = CHANGES[change]

@@ -81,6 +81,7 @@ def test_a_new_version_without_an_upgrade_is_migrated(db, options):
 Colour = enum.Enum("Colour", {"RED": "red"})
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize(
     ("fields", "options", "name", "reason"),
     [
@@ -120,6 +121,7 @@ def test_a_damaged_row_is_unsafe(db):
     assert "the row with the key 7" in step.reason
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("shards", [0, 3])
 @pytest.mark.parametrize(("odd", "is_sampled"), [(0, True), (59, True), (30, False)])
 def test_the_sample_has_the_first_and_the_last_rows(db, monkeypatch, odd, is_sampled, shards):

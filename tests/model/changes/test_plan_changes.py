@@ -150,6 +150,7 @@ def test_every_kind_of_change_has_an_example():
     assert {example.change for example in EXAMPLES} | tested_below | OF_MEANINGS | OF_THE_PAST == set(Change)
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("example", EXAMPLES, ids=lambda example: example.change.name.lower())
 def test_plan_gives_the_verdict_of_the_list(db, example):
     old, new = releases(example)
@@ -279,6 +280,7 @@ def test_a_higher_version_is_not_held_to_the_types_of_a_lower_one(db):
 # --- what only the rows show ------------------------------------------------------------------------------------------
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize(
     ("first", "removal", "reason"),
     [

@@ -61,6 +61,7 @@ def test_a_clock_that_is_too_coarse_for_the_trial(db):
     assert listed(db, release(LABEL, lambda row: row | {"label": str(datetime.time(9))})) == []
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("kind", KINDS)
 def test_a_missing_field_must_count_as_its_default(db, kind):
     fields = {"size": (int, 5)}
@@ -95,6 +96,7 @@ def test_a_default_has_the_form_of_the_codec_and_all_names_of_its_field(db, defa
     assert not listed(db, release(fields, labelled(lambda row: row.get("old", default)), **options))
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("kind", KINDS)
 def test_a_field_that_only_the_old_release_reads(db, kind):
     deploy(db, release({"size": (int, 5)}, kind=kind), size=9)

@@ -27,6 +27,7 @@ def restored(db, monkeypatch):
     return db
 
 
+@pytest.mark.long(on_tikv=True)
 def test_the_first_plan_lists_only_the_description_for_unchanged_classes(restored):
     for action in ("read", "write"):
         act(restored, action)

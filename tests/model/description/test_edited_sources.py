@@ -105,7 +105,7 @@ def try_edit(seed, folder, monkeypatch):
     return edit, "safe" if is_safe else "harmless"
 
 
-@pytest.mark.long(after=1)
+@pytest.mark.long
 @pytest.mark.parametrize("first_seed", range(0, 80, 10))
 def test_an_edit_is_listed_or_both_releases_agree(first_seed, tmp_path, monkeypatch):
     seeds = range(first_seed, first_seed + 10)

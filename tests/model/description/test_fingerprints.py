@@ -88,6 +88,7 @@ def test_looks_and_other_code_do_not_count(printed, old, new):
     assert printed(SOURCE.replace(old, new)) == printed(SOURCE)
 
 
+@pytest.mark.long(after=2)
 @pytest.mark.parametrize(
     ("old", "new"),
     [

@@ -178,6 +178,7 @@ def found(make):
     return [one.change for one in differences(stored, make(True).description) if one.change.verdict != "safe"]
 
 
+@pytest.mark.long(after=3)
 @pytest.mark.parametrize("name", EDITS)
 def test_an_edit_has_its_own_line(name):
     change, make = EDITS[name]
@@ -263,6 +264,7 @@ def test_an_appended_member_stops_no_release(db):
     assert old.get(db, 1).value.name == new.get(db, 1).value.name == "PAID"
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @each_value(
     pytest.mark.parametrize("is_nested", [False, True]), pytest.mark.parametrize("base", [enum.Enum, enum.Flag])
 )

@@ -97,6 +97,7 @@ def sources(layout, utils=UTILS):
     return {models: MODELS.format(top=top, inner=inner, call=call), helpers: utils}
 
 
+@pytest.mark.long(after=1)
 @pytest.mark.parametrize("layout", LAYOUTS)
 def test_a_changed_helper_needs_a_review(db, release, layout):
     running(db, release(sources(layout)), name="McKay")
@@ -137,6 +138,7 @@ def test_a_file_that_has_changed_before_the_declaration_is_not_taken_for_the_cod
     assert fingerprint(loaded) != pulled
 
 
+@pytest.mark.long(after=1)
 @pytest.mark.parametrize("layout", LAYOUTS)
 def test_a_release_is_the_same_in_a_checkout_and_installed(release, layout):
     modules = sources(layout)
@@ -167,6 +169,7 @@ def test_a_setting_that_a_helper_imports_counts_by_its_source(db, release, monke
     assert_refused(db, with_width("20", 2), "t.name")
 
 
+@pytest.mark.long(after=1)
 @pytest.mark.parametrize(
     "layout", [*LAYOUTS, ("common.models", "common.utils", "from .utils import clean", "", "clean")]
 )
@@ -198,6 +201,7 @@ def alarming(steps):
     return [step for step in steps if step.action != "describe"]
 
 
+@pytest.mark.long(after=1)
 @pytest.mark.parametrize("hint", ["int", "Annotated[int | None, pydantic.AfterValidator(abs)]"])
 def test_options_for_sql_are_no_change(db, release, hint):
     options = ["", "description='x'", "index=True", "unique=False", "sa_type=sqlalchemy.BigInteger"]
@@ -212,6 +216,7 @@ def test_options_for_sql_are_no_change(db, release, hint):
 VALIDATOR = "m: str = ''\n    @pydantic.field_validator('m')\n    @classmethod\n    def f(cls, v): return v.{}()"
 
 
+@pytest.mark.long(after=1)
 @pytest.mark.parametrize("library", ["sqlalchemy", "sqlmodel", "pydantic", "msgspec", "pytikv._version"])
 @pytest.mark.parametrize(
     "declared",
@@ -312,6 +317,7 @@ def test_a_constant_of_another_distribution_counts_by_its_value(db, release):
     assert_refused(db, with_width(3), "t.name")
 
 
+@pytest.mark.long
 def test_a_long_chain_of_imported_helpers_counts_to_its_end(release):
     chain = "".join(f"def step{n}(text): return step{n + 1}(text)\n" for n in range(600))
     utils = f"{chain}def clean(text): return step0(text)\ndef step600(text): return text.strip()\n"

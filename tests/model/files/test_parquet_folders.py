@@ -68,6 +68,7 @@ class Event:
     at: datetime.datetime
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("writer", [by_pyarrow, by_polars, by_duckdb])
 def test_values_of_every_type_come_back_from_nested_folders(db, tmp_path, writer):
     labels = ["007", "a/b=c", "50% + more", "%41", "Київ 😀", " x ", "_x", "..", "1.234", None]

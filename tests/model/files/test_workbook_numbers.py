@@ -53,6 +53,7 @@ def rewrite(path, change):
             archive.writestr(name, data)
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 def test_calculated_amounts_have_no_binary_error(db, path):
     rng = random.Random(1)
     pairs = [(D(rng.randrange(-(10**6), 10**6)) / 100, rng.randrange(1, 1000)) for _ in range(30)]

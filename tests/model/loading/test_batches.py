@@ -229,6 +229,7 @@ def test_an_exception_writes_nothing_more(driver: Any) -> None:
         driver.do(writer.put(users, user(1)))
 
 
+@pytest.mark.long(after=1)
 @pytest.mark.parametrize("kind", [KeyboardInterrupt, RuntimeError])
 @pytest.mark.own_server("needs the order in which the embedded store serves tasks")
 def test_interrupted_work_is_in_the_result(

@@ -52,6 +52,7 @@ ROWS = st.builds(
 TABLES = [Table(f"plain{number}", Row, **declaration) for number, declaration in enumerate(DECLARATIONS)]
 
 
+@pytest.mark.long
 @given(st.sampled_from(TABLES), st.lists(ROWS, min_size=1, max_size=6))
 def test_the_columns_of_keys_are_those_of_each_row(table, records) -> None:
     layout, fields = table.rows.layout, key_fields(table.rows.layout)
@@ -110,6 +111,7 @@ def plain(monkeypatch) -> list[int]:
     return counts
 
 
+@pytest.mark.long(after=2)
 @pytest.mark.parametrize("max_errors", [1, 100])
 @pytest.mark.parametrize("number", range(len(DECLARATIONS)))
 def test_plain_rows_change_nothing_about_a_load(number, max_errors, plain, monkeypatch) -> None:

@@ -107,6 +107,7 @@ def test_a_load_starts_again_if_its_earlier_rows_were_deleted(db, tmp_path):
     assert (stored(db), stored_jobs(db)) == (ITEMS, [])
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("format", FORMATS)
 @pytest.mark.parametrize("is_file", [False, True])
 def test_workers_load_every_row_once(new_place, pool, tmp_path, format, is_file):
@@ -118,6 +119,7 @@ def test_workers_load_every_row_once(new_place, pool, tmp_path, format, is_file)
         assert (stored(db), stored_jobs(db)) == (ITEMS, [])
 
 
+@pytest.mark.long(on_tikv=True)
 def test_an_asyncio_client_loads_and_exports_with_workers(served, pool, tmp_path):
     async def main():
         async with pytikv.AsyncTransactionClient.connect(served.url) as db:
@@ -128,6 +130,7 @@ def test_an_asyncio_client_loads_and_exports_with_workers(served, pool, tmp_path
     asyncio.run(main())
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("format", FORMATS)
 @pytest.mark.parametrize(("first", "second"), [(True, True), (True, False), (False, True), (False, False)])
 def test_a_progress_file_serves_loads_with_and_without_workers(db, pool, tmp_path, format, first, second):
@@ -149,6 +152,7 @@ def test_a_progress_file_serves_loads_with_and_without_workers(db, pool, tmp_pat
     assert (stored(db), state.exists()) == (ITEMS, False)
 
 
+@pytest.mark.long(on_tikv=True)
 def test_without_a_progress_file_the_store_keeps_the_positions_of_unchanged_files(db, pool, tmp_path):
     def interrupted():
         with pytest.raises(Stop):
@@ -172,6 +176,7 @@ def test_without_a_progress_file_the_store_keeps_the_positions_of_unchanged_file
     assert (load(db, items, tmp_path).rows, stored_jobs(db)) == (90, [])
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize(
     "emptying", [items.truncate, lambda db: call(db, drop_table, items.rows)], ids=["truncate", "drop"]
 )
@@ -211,6 +216,7 @@ def test_workers_continue_the_load_of_one_file_and_the_caller_theirs(db, tmp_pat
     assert stored(db) == ITEMS
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("format", ["parquet", "csv"])
 @pytest.mark.parametrize("is_resumed", [False, True])
 def test_a_strict_load_finds_a_key_that_two_files_share(new_place, tmp_path, format, is_resumed):
@@ -228,6 +234,7 @@ def test_a_strict_load_finds_a_key_that_two_files_share(new_place, tmp_path, for
         assert "any one is kept" in report.notes[0]
 
 
+@pytest.mark.long(on_tikv=True)
 def test_a_step_that_runs_twice_repeats_no_key(served, tmp_path):
     with served.connect(strict=True) as db:
         assert load(db, items, save(tmp_path, "jsonl"), executor=Inline(2)).rows == 90
@@ -318,6 +325,7 @@ def exported(files):
     return [Item(**row) for row in rows]
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize(
     ("name", "format"), [("out/", "jsonl"), ("out/", "parquet"), ("out.jsonl.gz", None), ("out.parquet", None)]
 )

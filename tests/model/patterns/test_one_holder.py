@@ -61,6 +61,7 @@ def test_a_lease_that_is_shorter_than_every_commit_is_not_acquired(store):
     assert lease.token == 0
 
 
+@pytest.mark.long(after=1)
 @pytest.mark.parametrize("seed", range(4))
 def test_holders_take_turns_under_random_stalls(store, seed):
     """Each holder counts the entries of a log and adds one under a key of its own, so only the lease orders them."""

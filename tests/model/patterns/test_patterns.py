@@ -226,6 +226,7 @@ def test_the_holder_acquires_its_lease_again(store: Any) -> None:
 MODES = [{}, {"pessimistic": True}, {"causal": True}, {"pessimistic": True, "isolation": "RC"}]
 
 
+@pytest.mark.long(after=9)
 @each_pair(
     pytest.mark.parametrize("options", MODES, ids=str),
     pytest.mark.parametrize("writes", [False, True]),

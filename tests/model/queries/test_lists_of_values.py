@@ -71,6 +71,7 @@ def all_pages(table, reader, conditions, options, limit):
     return rows
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("is_small", [False, True], ids=["usual waves", "small waves"])
 def test_every_way_to_read_gives_the_same_rows(db, items, monkeypatch, is_small):
     if is_small:

@@ -60,6 +60,7 @@ def test_a_negation_counts_half():
     assert table.explain(c.a != 1, c.name == "x", c.b == 1).index_name == "name_a"
 
 
+@pytest.mark.long
 def test_an_error_has_the_advice_that_helps():
     for declared, query, text in [
         ({}, {"a": 1, "b": Not(1)}, "begins with a: add an index, or pass scan=True to read the whole table$"),

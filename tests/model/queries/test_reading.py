@@ -132,6 +132,7 @@ def test_groups_are_read_only_if_requested(store: Any) -> None:
     store.run(run(), node)
 
 
+@pytest.mark.long(after=1)
 @pytest.mark.parametrize("shards", [0, 4])
 def test_pages_are_fetched_when_the_iteration_reaches_them(store: Any, shards: int) -> None:
     node, table = store.node(), table_of(shards=shards)

@@ -72,6 +72,7 @@ def content(value):
     return value if isinstance(value, bytes) else str(value).encode()
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize(
     ("library", "shape"),
     # Either msgspec or pydantic converts the value, and both get every shape.

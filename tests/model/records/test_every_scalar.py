@@ -71,6 +71,7 @@ def test_the_entry_is_consistent(scalar):
         assert (key[0], len(key)) == (scalar.fixed_key.code, 1 + scalar.fixed_key.size)
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 def test_every_codec_and_kind_of_class(scalar, db):
     for kind in KINDS:
         cls, rows = rows_of(scalar, kind)
@@ -84,6 +85,7 @@ def test_every_codec_and_kind_of_class(scalar, db):
         assert description.type_text(description.fields["many"].schema) == f"list[{scalar.name}]"
 
 
+@pytest.mark.long(after=3, on_tikv=True)
 def test_conditions_without_an_index(scalar, db):
     cls, rows = rows_of(scalar)
     table = Table("row", cls, key="id")
@@ -92,6 +94,7 @@ def test_conditions_without_an_index(scalar, db):
     assert list(table.query(db, table.c.many.contains(rows[1].value), scan=True)) == [rows[1]]
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 def test_every_key_and_index(scalar, db):
     cls, rows = rows_of(scalar)
     declarations = {
@@ -130,6 +133,7 @@ def test_text_keys(scalar, db):
         assert list(table.query(db, table.c.value >= rows[1].value)) == rows[1:]
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 def test_every_file_format(scalar, db, tmp_path):
     cls, rows = rows_of(scalar)
     table = Table("row", cls, key="id")

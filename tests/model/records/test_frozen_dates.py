@@ -91,5 +91,6 @@ with freezegun.freeze_time("2024-01-01") as clock:
 """
 
 
+@pytest.mark.long
 def test_the_import_and_the_class_may_come_during_a_freeze():
     subprocess.run([sys.executable, "-c", FIRST_IMPORT], timeout=120, check=True)

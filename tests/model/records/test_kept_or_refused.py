@@ -252,6 +252,7 @@ KEPT = {
 }
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @every_codec
 @pytest.mark.parametrize("record", KEPT.values(), ids=KEPT)
 def test_kept_by_put_update_and_files(db, tmp_path, codec, record):
@@ -301,6 +302,7 @@ REFUSED = {
 }
 
 
+@pytest.mark.long(after=8, on_tikv=True)
 @every_codec
 @pytest.mark.parametrize(("record", "field"), REFUSED.values(), ids=REFUSED)
 def test_refused_with_the_name_of_the_field(db, codec, record, field):

@@ -30,6 +30,7 @@ def releases(kind, **options):
     return [Table("shop", record_class(kind, code, **SHOP), key="id", **options) for code in (None, tidy)]
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("kind", KINDS)
 def test_a_value_that_the_class_already_shows_is_stored(db, kind):
     for at, options in enumerate(OPTIONS):
@@ -40,6 +41,7 @@ def test_a_value_that_the_class_already_shows_is_stored(db, kind):
         assert plain.check(db).is_sound
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 def test_update_where_stores_it_and_leaves_other_fields(remote_driver):
     db, do = remote_driver.db, remote_driver.do
     plain, tidying = releases("dataclass")

@@ -61,6 +61,7 @@ def test_check_accepts_covering_entries_that_lack_a_member_like_their_rows(db, a
     assert new.check(db).problems == []
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @each_value(
     every_place,
     pytest.mark.parametrize("wider", [int, float, decimal.Decimal]),
@@ -148,7 +149,7 @@ def setting(**members):
     return {"version": 1, "upgrade": {0: Upgrade(upgrade, changes=["lines"])}}
 
 
-@pytest.mark.long(after=3, on_tikv=True)
+@pytest.mark.long(after=1, on_tikv=True)
 @each_pair(
     pytest.mark.parametrize("make", CLASSES.values(), ids=CLASSES),
     pytest.mark.parametrize("index", INDEXES.values(), ids=INDEXES),

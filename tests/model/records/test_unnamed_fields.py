@@ -57,6 +57,7 @@ def drawn_model(rng):
     )
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @each_value(pytest.mark.parametrize("codec", ["json", "msgpack"]), pytest.mark.parametrize("seed", range(4)))
 def test_validators_change_no_other_field(db, codec, seed):
     cls, line = drawn_model(random.Random(seed)), {"unitCount": 2}

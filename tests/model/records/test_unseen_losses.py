@@ -47,6 +47,7 @@ def nestings(hint):
     yield root, root, lambda one: one.root
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @every_codec
 @each_value(
     pytest.mark.parametrize("kind", ["dataclass", "struct", "model", "pydantic dataclass"]),

@@ -46,6 +46,7 @@ def release(kind, codec, *, has_floor, **options):
     return address, user, Table("user", user, key="id", codec=codec, **options)
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @each_value(every_class_and_codec, pytest.mark.parametrize("groups", [None, {"places": ["home", "past"]}]))
 def test_an_update_keeps_unknown_members_of_nested_records(db, kind, codec, groups):
     address, user, new = release(kind, codec, has_floor=True)
@@ -131,6 +132,7 @@ def test_other_fields_keep_their_very_bytes(db):
     assert json.loads(db.snapshot().get(b"user_1"))["tags"] == ["a"]
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @every_class_and_codec
 def test_releases_before_and_after_a_rename_see_each_others_writes(db, kind, codec):
     def declared(name, **options):

@@ -71,6 +71,7 @@ IMPOSSIBLE = [
 ]
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("kind", KINDS)
 def test_no_call_takes_an_impossible_value_in_silence(db, kind):
     for at, (hint, good, bad) in enumerate(IMPOSSIBLE):
@@ -153,6 +154,7 @@ class Dog(pydantic.BaseModel):
     stat: str = ""
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("kind", PYDANTIC_KINDS)
 def test_unrelated_code_does_not_let_an_update_drop_a_key(db, kind):
     typo = {"stat": "Shut"}

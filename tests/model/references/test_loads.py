@@ -95,6 +95,7 @@ def test_a_group_has_the_rows_that_reach_each_other_and_follows_its_parents(pare
     assert len(done) == 8
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.usefixtures("small_limits")
 @each_pair(
     pytest.mark.parametrize("shape", SHAPES),
@@ -269,6 +270,7 @@ def test_a_cycle_whose_field_cannot_be_none(db, monkeypatch, kind):
     assert links.select().all(db) == rows
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("shape", SHAPES)
 def test_each_row_is_tried_only_a_few_times(db, transactions, shape):
     assert load(db, declare(), SHAPES[shape](200), max_bytes=5000).is_complete

@@ -56,6 +56,7 @@ def family(place):
         yield Family(db)
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 def test_a_child_of_an_older_transaction_is_refused_after_the_delete(family):
     for parent, late, early in family.cases(MODES):
         txn = family.db.begin(**late)
@@ -66,6 +67,7 @@ def test_a_child_of_an_older_transaction_is_refused_after_the_delete(family):
         assert family.state(parent) == (False, 0)
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 def test_a_delete_of_an_older_transaction_finds_the_child_or_conflicts(family):
     for parent, late, early in family.cases(MODES):
         txn = family.db.begin(**late)
@@ -81,6 +83,7 @@ def test_a_delete_of_an_older_transaction_finds_the_child_or_conflicts(family):
             assert family.state(parent) == (True, 1)
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 def test_of_two_that_have_not_seen_each_other_the_second_commit_conflicts(family):
     for (parent, late, _), child_is_first in zip(family.cases(OPTIMISTIC), itertools.cycle([True, False, False])):
         child, delete = family.db.begin(**late), family.db.begin(**late)

@@ -63,6 +63,7 @@ def test_no_snapshot_has_an_orphan():
     assert outcomes["WriteConflict"]
 
 
+@pytest.mark.long
 def test_the_judge_notices_a_delete_that_takes_no_guards(monkeypatch):
     monkeypatch.setattr(cascade, "all_guards", lambda marks, spread: [])
     with pytest.raises(AssertionError, match="orphans at"):
@@ -123,7 +124,7 @@ async def programs(rt, count):
         yield [await stack.enter_async_context(await one) for one in opening]
 
 
-@pytest.mark.long(after=1)
+@pytest.mark.long
 @pytest.mark.parametrize(("connections", "pessimistic"), [(1, False), (16, False), (16, True)])
 def test_sixteen_writers_under_a_parent_that_is_being_updated_rarely_repeat(connections, pessimistic):
     ids, attempts, each = itertools.count(100), [], 25

@@ -175,6 +175,7 @@ def test_the_rows_of_a_batch_may_refer_to_each_other_in_any_order(db, monkeypatc
     assert folders.count(db) == 30
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @both_kinds
 def test_a_long_chain_needs_no_recursion(db, pessimistic):
     folders = tree("cascade")
@@ -254,6 +255,7 @@ def test_a_cascade_that_is_too_large_writes_nothing(db, monkeypatch, limit, on_d
     assert (list(users.query(db)), posts.count(db, parent=1), posts.count(db, parent=2)) == ([Row(1)], 4, 0)
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("on_delete", ["restrict", "cascade", "set_null"])
 def test_a_program_that_has_not_imported_the_child_leaves_no_orphans(db, on_delete):
     users, posts = family(on_delete)

@@ -76,6 +76,7 @@ def everything(db):
     return list(db.snapshot().scan())
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @each_value(pytest.mark.parametrize("codec", ["json", "msgpack"]), pytest.mark.parametrize("kind", KINDS))
 def test_values_have_their_types(db, kind, codec, tmp_path):
     table = Table("row", KINDS[kind], key="id", codec=codec)

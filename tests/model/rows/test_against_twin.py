@@ -385,7 +385,7 @@ FAULTS = st.lists(
 )
 
 
-@pytest.mark.long(after=1)
+@pytest.mark.long
 @pytest.mark.parametrize("kind", CLASSES)
 @settings(max_examples=15)
 @given(options=OPTIONS, transactions=TRANSACTIONS, faults=FAULTS, borders=st.sets(IDS, max_size=2))

@@ -127,6 +127,7 @@ def drawn_request(draw, records):
     return kind, given, {}
 
 
+@pytest.mark.long
 def test_every_combination_of_participants_stores_what_a_dictionary_would():
     outcomes = set()
     for seed, names in enumerate(COMBINATIONS):

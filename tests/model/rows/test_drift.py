@@ -88,6 +88,7 @@ WRITES = {
 }
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize(
     ("releases", "write"),
     # Each write meets a table with groups and one without.
@@ -114,6 +115,7 @@ def test_a_deleted_row_leaves_no_entry(db, releases):
     assert new.check(db).entries == 0
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @each_value(pytest.mark.parametrize("correct", ["delete", "update"]), every_release)
 def test_a_duplicate_is_reported_and_takes_no_entry_from_the_other_row(db, releases, correct):
     old, new = releases

@@ -88,11 +88,13 @@ def every_way(driver, ways):
         assert (report.problems, report.skipped) == ([], ["partial"]), way
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @each_value(every_driver, pytest.mark.parametrize("way", WAYS))
 def test_every_write_maintains_or_marks_undeclared_indexes(driver, way):
     every_way(driver, [way])
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize(("server", "remote_driver"), [("1", "blocking"), ("2", "asyncio")], indirect=True)
 def test_undeclared_indexes_on_a_server(remote_driver, monkeypatch):
     monkeypatch.setattr("pytikv.model.catalog.leases.LEASE_S", 0.01)
@@ -276,6 +278,7 @@ def test_no_read_sees_an_older_row(db, options):
     assert not people.needs_migration(db)
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @each_value(pytest.mark.parametrize("expires", [None, "until"]), pytest.mark.parametrize("seed", range(2)))
 def test_some_fields_equal_those_of_the_record_whichever_release_wrote_last(db, seed, expires):
     shared = [("terms", str, ""), ("note", str, ""), ("until", datetime.datetime | None, None)]
@@ -366,6 +369,7 @@ def test_an_index_over_a_field_that_an_upgrade_adds(db):
     assert people.first(db.snapshot(), last="L!") == ADA
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @each_pair(
     pytest.mark.parametrize("options", [{}, {"groups": {"cold": ["zip"]}}]),
     pytest.mark.parametrize("unique", [False, True]),
@@ -479,6 +483,7 @@ def test_check_lists_the_row_and_keeps_its_entries(db, accounts):
     assert accounts.count(db.snapshot(), index="label") == 2
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("way", ["put", "update", "delete", "delete_where", "truncate"])
 def test_the_row_is_replaced_or_deleted_with_its_entries(db, accounts, way):
     {

@@ -39,7 +39,7 @@ class Registers(Work):
         await self.calls.judge(db)
 
 
-@pytest.mark.long(after=1)
+@pytest.mark.long
 @pytest.mark.parametrize("seed", range(8))
 def test_histories_under_faults_are_linearizable(seed):
     work = Registers()

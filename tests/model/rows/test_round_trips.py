@@ -174,6 +174,7 @@ EXCEPTIONS = {
 }
 
 
+@pytest.mark.long(after=1)
 @pytest.mark.parametrize("kind", KINDS)
 def test_the_trips_of_everyday_calls(kind):
     async def work(db, rt):
@@ -184,6 +185,7 @@ def test_the_trips_of_everyday_calls(kind):
     assert simulate(work) == TRIPS | EXCEPTIONS.get(kind, {})
 
 
+@pytest.mark.long(after=1)
 @pytest.mark.parametrize("kind", ["plain", "shards"])
 def test_ranges_fetch_their_further_pages_together(kind):
     async def work(db, rt):

@@ -37,6 +37,7 @@ async def reads_many_ranges(txn):
     await txn.put(b"out", b"")
 
 
+@pytest.mark.long(after=1)
 @pytest.mark.parametrize("pessimistic", [False, True])
 def test_a_check_costs_two_trips_however_much_was_read(pessimistic):
     async def work(db, rt):
@@ -80,6 +81,7 @@ def test_a_row_that_is_read_and_put_back_needs_no_check(kind):
     assert simulate(work) == 2
 
 
+@pytest.mark.long(after=1)
 @pytest.mark.parametrize("kind", KINDS)
 def test_one_line_calls_by_key_cost_no_further_trip(kind):
     async def work(db, rt):
@@ -101,6 +103,7 @@ def test_one_line_calls_by_key_cost_no_further_trip(kind):
     assert simulate(work, isolation="serializable") == simulate(work)
 
 
+@pytest.mark.long(after=1)
 @pytest.mark.parametrize("pessimistic", [False, True])
 def test_workers_that_count_a_range_and_insert_into_it_all_finish_beside_readers(pessimistic):
     async def work(db, rt):

@@ -328,6 +328,7 @@ class Block:
         await self.steps.join()
 
 
+@pytest.mark.long(after=7, on_tikv=True)
 @pytest.mark.parametrize(
     ("steps", "kept"),
     [

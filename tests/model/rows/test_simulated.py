@@ -146,7 +146,7 @@ class Changing(Seats):
             pass  # the transaction continues
 
 
-@pytest.mark.long(after=2)
+@pytest.mark.long(after=1)
 @pytest.mark.parametrize("pessimistic", [False, True])
 @pytest.mark.parametrize("seed", range(3))
 def test_a_unique_value_is_given_only_once(seed: int, pessimistic: bool) -> None:
@@ -156,7 +156,7 @@ def test_a_unique_value_is_given_only_once(seed: int, pessimistic: bool) -> None
     assert work.refused >= 3
 
 
-@pytest.mark.long(after=1)
+@pytest.mark.long
 @pytest.mark.parametrize("seed", range(3))
 def test_rows_match_their_entries(seed: int) -> None:
     work = Changing(shards=seed % 2 * 3)
@@ -164,6 +164,7 @@ def test_rows_match_their_entries(seed: int) -> None:
     assert work.done >= 5
 
 
+@pytest.mark.long
 def test_some_seed_finds_missing_checks_of_unique_values(monkeypatch: pytest.MonkeyPatch) -> None:
     """The planted mistake: writers treat every existing entry as their own."""
     monkeypatch.setattr(Write, "is_foreign", lambda self, entry, row: False)

@@ -74,6 +74,7 @@ def test_a_record_is_inserted_or_its_row_is_changed(driver):
     assert not do(visits.check(db)).problems
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("pessimistic", [False, True])
 @pytest.mark.parametrize("options", [{}, {"keys": "text"}, {"shards": 3, "groups": {"note": ["note"]}}], ids=str)
 def test_upserts_agree_with_sqlite(db, new_prefix, options, pessimistic):
@@ -110,6 +111,7 @@ RACES = {
 }
 
 
+@pytest.mark.long(after=1)
 @every_mode
 def test_racing_upserts_give_one_row_and_lose_no_increment(options):
     async def race(db, rt, name):

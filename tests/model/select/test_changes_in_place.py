@@ -74,6 +74,7 @@ def returning(result, change):
     return lambda row: (change(row), result)[1]
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("cls", [Plain, Struct, Model])
 def test_backfill_stores_or_reports_it(db, new_prefix, cls):
     table, strict = Table("row", cls, key="id", codec="msgpack", prefix=new_prefix()), db.with_options(strict=True)
@@ -92,6 +93,7 @@ def test_backfill_stores_or_reports_it(db, new_prefix, cls):
     assert every.backfill(strict, lambda row: row.tags.sort()).changed == 0
 
 
+@pytest.mark.long(on_tikv=True)
 def test_backfill_notices_it_in_extra_fields_and_messages(db, new_prefix):
     models = Table("model", Model, key="id", codec="msgpack", prefix=new_prefix())
     models.put(db, record(Model, more=[1]))

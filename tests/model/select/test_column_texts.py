@@ -74,6 +74,7 @@ def test_an_attribute_that_hides_a_nested_value_is_refused(db, posts, hidden, ad
     assert posts.get(db, 1) == Post(1)
 
 
+@pytest.mark.long(after=4, on_tikv=True)
 @pytest.mark.parametrize("write", WRITES.values(), ids=WRITES)
 @pytest.mark.parametrize(
     "changes",

@@ -148,6 +148,7 @@ def filled(db, prefix, rows, body=""):
     return posts
 
 
+@pytest.mark.long
 def test_a_job_over_a_list_of_keys_takes_no_more_work_for_each_key_if_it_is_long(embedded, new_prefix):
     posts = filled(embedded, new_prefix(), 800)
 
@@ -158,6 +159,7 @@ def test_a_job_over_a_list_of_keys_takes_no_more_work_for_each_key_if_it_is_long
     assert work(800) < 11 * work(80)
 
 
+@pytest.mark.long
 def test_ten_times_the_rows_take_ten_times_the_work(embedded, new_prefix):
     def work(rows):
         db, posts = embedded, filled(embedded, new_prefix(), rows)
@@ -180,6 +182,7 @@ def test_ten_times_the_rows_take_ten_times_the_work(embedded, new_prefix):
     assert {name: many[name] / few[name] for name in few if many[name] > 12 * few[name]} == {}
 
 
+@pytest.mark.long
 def test_more_rows_need_no_more_memory(embedded, new_prefix, monkeypatch):
     # With smaller pages, even the smaller table has several.
     monkeypatch.setattr("pytikv.model.queries.running.path_run.MAX_FETCHED", 20)

@@ -109,6 +109,7 @@ def check_writes(db, table, query, wanted, *, may_raise, must_raise):
             assert (must_raise, has_warned, changed) == (False, may_raise, set(wanted)), query
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("is_nested", [False, True])
 @pytest.mark.parametrize("hint", STORED, ids=str)
 def test_every_operator_agrees_with_python(db, new_prefix, hint, is_nested):

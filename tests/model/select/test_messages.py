@@ -105,6 +105,7 @@ def table(db, new_prefix):
     return table
 
 
+@pytest.mark.long(after=14, on_tikv=True)
 @pytest.mark.parametrize(("call", "error", "text"), MISTAKES, ids=range(len(MISTAKES)))
 def test_a_mistake_says_what_to_write_and_changes_nothing(db, table, call, error, text):
     with pytest.raises(error, match=text):

@@ -64,6 +64,7 @@ def test_the_refusals_of_update_and_delete_apply(db, items):
         items.select(id=1).returning().delete(db.snapshot())
 
 
+@pytest.mark.long(after=1)
 @every_mode
 def test_racing_consumers_get_each_row_once(options):
     items = items_table(b"queue/")
@@ -92,6 +93,7 @@ ADVISED = {
 }
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("pessimistic", [False, True])
 @pytest.mark.parametrize("shape", ADVISED)
 def test_the_advised_limit_works_for_any_query_with_a_subquery(db, new_prefix, shape, pessimistic):

@@ -20,6 +20,7 @@ def stocks(db, new_prefix):
     return table, table.c.stock.in_(table.select(shelf=0).values("stock"))
 
 
+@pytest.mark.long(on_tikv=True)
 def test_none_in_a_result_never_adds_a_row(db, stocks):
     table, among = stocks
     c = table.c

@@ -261,6 +261,7 @@ def test_requests_and_bytes_with_an_asyncio_client():
     assert simulate(work, interceptors=(measure,)) == list(Size)
 
 
+@pytest.mark.long
 def test_memory_grows_with_the_groups_alone():
     def memory(pages):
         step = accumulation_of("price", n=Count(), sum=Sum("weight"), top=Max("weight"))
@@ -298,6 +299,7 @@ READS = {
 }
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("change", CHANGES)
 def test_a_serializable_transaction_conflicts_if_its_result_has_changed(db, orders, change):
     transactions = {name: db.begin(isolation="serializable") for name in READS}

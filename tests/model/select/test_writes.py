@@ -150,6 +150,7 @@ def test_with_a_limit_the_next_row_takes_the_place_of_one_that_no_longer_matches
     assert waiting.limit(0).update(db, note="none") == 0
 
 
+@pytest.mark.long(after=1)
 @every_mode
 @pytest.mark.parametrize("by_subquery", [False, True])
 def test_racing_workers_claim_each_row_once_and_leave_none(options, by_subquery):
@@ -192,6 +193,7 @@ def test_a_stale_entry_changes_no_row(db, items):
     assert items.select(shelf=9).delete(db) == items.select(shelf=9).delete_in_steps(db).changed == 0
 
 
+@pytest.mark.long(after=1)
 @every_mode
 def test_racing_sales_never_oversell(options):
     items = items_table(b"race/")
@@ -269,6 +271,7 @@ def test_a_field_may_have_the_name_of_an_argument_or_option(db, new_prefix):
     assert table.select().all(db) == [cls(1, 1, 1, 1), cls(2, 3, 4, 5)]
 
 
+@pytest.mark.long(on_tikv=True)
 def test_a_list_or_subquery_may_have_any_length(db, items):
     many = Table("many", Box, key="size", prefix=items.schema.prefix)
     many.put_many(db, map(Box, range(1, 1100)))

@@ -224,6 +224,7 @@ def test_invalid_values_of_other_programs(driver: Any, value: bytes) -> None:
 TEXTS = st.text(st.characters(exclude_categories=["Cs"]), max_size=5)
 
 
+@pytest.mark.long
 @settings(max_examples=20)
 @given(rows=st.dictionaries(st.integers(-(10**6), 10**30), st.tuples(TEXTS, st.integers(-5, 5), TEXTS), max_size=5))
 def test_every_accepted_row_is_found_again(rows: dict[int, tuple[str, int, str]]) -> None:

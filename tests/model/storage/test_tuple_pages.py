@@ -56,12 +56,14 @@ def assert_is_cut(head, rows):
     assert cut(tuples, len(head), 3, ()) == []
 
 
+@pytest.mark.long
 @settings(max_examples=50)
 @given(st.sampled_from([b"", b"\xff\x7f"]), pages(USUAL + RARE))
 def test_pieces_are_the_encoded_parts(head, rows):
     assert_is_cut(head, rows)
 
 
+@pytest.mark.long
 @settings(max_examples=60)
 @given(st.sampled_from([b"", b"\xff\x7f"]), pages(USUAL))
 def test_usual_parts_are_cut_without_decoding_them(head, rows):

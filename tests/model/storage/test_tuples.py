@@ -84,6 +84,7 @@ def test_many_tuples_are_encoded_like_single_ones(kinds: list[Any], data: st.Dat
     assert encode_all(rows) == list(map(encode, rows))
 
 
+@pytest.mark.long
 @given(TUPLE, TUPLE)
 def test_different_tuples_have_different_bytes(first: tuple[Any, ...], second: tuple[Any, ...]) -> None:
     if repr(first) != repr(second) and encode(first) == encode(second):

@@ -52,6 +52,7 @@ def stop_after(rows, error=InterruptedError):
     return stop
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @each_value(
     pytest.mark.parametrize("options", [{}, {"shards": 3}, {"keys": "text"}], ids=["plain", "shards", "text"]),
     pytest.mark.parametrize(("jobs", "batch"), [(4, 7), (3, 10), (2, 30), (64, 256)]),
@@ -80,6 +81,7 @@ def test_jobs_repair_and_count_all_damage(db, declare):
     assert table.check(db).problems == []
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("other", [1, 5, 12, 99])
 def test_a_duplicate_is_found_in_any_range(db, declare, other):
     declare().put_many(db, [*PEOPLE, Person(other, "e0", 0)])
@@ -87,6 +89,7 @@ def test_a_duplicate_is_found_in_any_range(db, declare, other):
         declare(unique=["email"]).build_index(db, "email", jobs=4, batch=5)
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @each_value(
     pytest.mark.parametrize(("first", "second"), [(4, 1), (1, 4), (4, 2)]),
     pytest.mark.parametrize("error", [InterruptedError, KeyboardInterrupt]),
@@ -151,6 +154,7 @@ def test_rows_without_a_version_are_converted_by_one_job(db, declare):
         declare(keys="text", version=1).migrate(db, convert=older, jobs=2)
 
 
+@pytest.mark.long(after=1)
 @pytest.mark.parametrize("jobs", [1, 4])
 def test_the_rate_holds_for_all_jobs_together(declare, jobs):
     async def test(rt, db, _):
@@ -182,6 +186,7 @@ def test_the_rate_of_apply_holds_while_it_plans(declare, version, sample):
     simulated(test)
 
 
+@pytest.mark.long
 def test_jobs_wait_for_the_store_at_the_same_time(declare):
     """The simulated clock counts only the time that messages take."""
 
@@ -206,6 +211,7 @@ def test_jobs_wait_for_the_store_at_the_same_time(declare):
     simulated(test)
 
 
+@pytest.mark.long
 def test_a_cancelled_build_has_stored_its_position(declare):
     async def test(rt, db, _):
         await declare().put_many(db, PEOPLE)
@@ -237,6 +243,7 @@ def test_jobs_leave_no_entry_of_an_index_that_is_dropped_meanwhile(declare):
     simulated(test)
 
 
+@pytest.mark.long(on_tikv=True)
 def test_asyncio(new_place, declare):
     async def run():
         async with await pytikv.AsyncTransactionClient.connect(new_place().url) as db:

@@ -81,6 +81,7 @@ def test_a_writer_learns_of_a_new_index_before_it_is_built():
     simulated(test)
 
 
+@pytest.mark.long(after=1)
 @pytest.mark.parametrize("options", PROTOCOLS.values(), ids=PROTOCOLS)
 def test_a_commit_after_the_lease_checks_again(options):
     async def test(rt, old, new):
@@ -161,6 +162,7 @@ def test_readers_notice_an_outdated_index_before_the_write_that_it_lacks(caplog)
     assert sum("the index is now out of date" in text for text in caplog.messages) == 1
 
 
+@pytest.mark.long(after=1)
 @pytest.mark.parametrize("delay_s", [0, LEASE_S / 2, LEASE_S - 0.01, LEASE_S + 0.01, 3 * LEASE_S])
 def test_a_row_that_an_upgrade_changes_is_found_whenever_an_old_release_writes_it(delay_s, monkeypatch):
     monkeypatch.setattr("pytikv.model.catalog.upgrade_proofs._PAGE", 8)
@@ -224,6 +226,7 @@ def test_a_table_is_used_again_after_all_keys_were_deleted():
     simulated(test)
 
 
+@pytest.mark.long
 def test_the_catalog_is_read_about_once_in_a_lease(monkeypatch):
     reads, read = [], Leases.read
     monkeypatch.setattr(Leases, "read", lambda self, backend: reads.append(1) or read(self, backend))

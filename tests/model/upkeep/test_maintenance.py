@@ -193,6 +193,7 @@ CHANGES: dict[str, tuple[dict[str, Any], Any, dict[str, Any], str]] = {
 }
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("change", CHANGES)
 def test_an_index_that_is_declared_otherwise_is_built_again(
     db: pytikv.TransactionClient, prefix: bytes, change: str

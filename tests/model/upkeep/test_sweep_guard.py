@@ -48,6 +48,7 @@ CHANGES = {
 }
 
 
+@pytest.mark.long(after=3)
 @pytest.mark.parametrize("options", [{}, {"keys": "text"}], ids=str)
 @pytest.mark.parametrize("change", CHANGES)
 @pytest.mark.parametrize("left", [4, 2, 0])

@@ -79,6 +79,7 @@ WAYS = {
 }
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("way", WAYS.values(), ids=WAYS)
 def test_a_row_that_an_old_release_writes_later_is_found(db, way):
     new = upgraded(Renaming())

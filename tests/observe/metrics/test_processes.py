@@ -123,6 +123,7 @@ def test_several_processes_are_merged(tmp_path: Path) -> None:
     assert len(list(tmp_path.glob("histogram_*.db"))) == 3
 
 
+@pytest.mark.long
 def test_a_missing_directory(tmp_path: Path) -> None:
     text = run(
         """

@@ -171,6 +171,7 @@ with pytikv.RawClient.connect("embedded://:memory:") as client:
 """
 
 
+@pytest.mark.long
 def test_without_prometheus_client() -> None:
     done = subprocess.run([sys.executable, "-c", WITHOUT], capture_output=True, text=True, check=True)
     assert done.stdout.splitlines() == ['metrics need prometheus_client: pip install "pytikv[metrics]"'] * 3

@@ -33,6 +33,7 @@ def keys_left(url: str) -> list[object]:
         return list(db.snapshot().scan_prefix(b"bench_", limit=1))
 
 
+@pytest.mark.long
 def test_a_simulated_crowd_is_served(benchmark_module, capsys) -> None:
     benchmark_module("crowd").main(["--simulate", *SMALL_CROWD])
     rows = printed_rows(capsys)

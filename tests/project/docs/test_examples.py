@@ -44,7 +44,7 @@ def test_python_examples(page: Path, server_url: str, tmp_path: Path) -> None:
     check_python_examples(page, server_url, tmp_path)
 
 
-@pytest.mark.long(after=1)
+@pytest.mark.long
 @pytest.mark.process
 @pytest.mark.parametrize("page", with_python(ON_SERVERS, "python"), ids=lambda p: str(p.relative_to(ROOT)))
 def test_python_examples_on_a_server(page: Path, tmp_path: Path) -> None:

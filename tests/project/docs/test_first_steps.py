@@ -66,6 +66,7 @@ def test_the_readme_first_installs_what_a_service_and_its_examples_need():
     assert len({name for name, _ in installed_by(first)}) <= 20
 
 
+@pytest.mark.long
 def test_the_extra_all_brings_what_any_part_needs():
     source = "\n".join(path.read_text() for path in (ROOT / "src").rglob("*.py") if "_pb2" not in path.name)
     asked_for = {extra for names in EXTRAS.findall(source) for extra in names.split(",")}

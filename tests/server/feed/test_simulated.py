@@ -94,7 +94,7 @@ def test_one_store(seed):
     OneStore(seed, options(seed)).check()
 
 
-@pytest.mark.long(after=1)
+@pytest.mark.long
 @pytest.mark.parametrize("seed", [0, 1])
 def test_raft_stores(seed):
     RaftStores(seed, milder(options(seed))).check()

@@ -15,6 +15,7 @@ SEEDS = 60
 MUTANT_SEEDS = 200
 
 
+@pytest.mark.long
 def test_promises_are_kept() -> None:
     committed = faults = 0
     for seed in range(SEEDS):

@@ -267,6 +267,7 @@ def test_a_failed_force_lock_waiter_passes_the_lock_on(txns: Txns) -> None:
     assert len(txns.storage.runner.queues._detector) == 0
 
 
+@pytest.mark.long
 def test_hundreds_of_waiters_do_not_overflow_the_stack(txns: Txns) -> None:
     holder = txns.ts()
     txns.locked(holder, b"a")

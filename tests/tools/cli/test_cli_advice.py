@@ -37,6 +37,7 @@ def tables(tmp_path, monkeypatch):
     sys.modules.pop("visit_tables", None)
 
 
+@pytest.mark.long(after=1)
 @pytest.mark.parametrize(
     ("command", "argument", "advice"),
     [

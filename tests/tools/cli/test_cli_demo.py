@@ -35,6 +35,7 @@ needs_data = pytest.mark.skipif(
 FEW = ("--rows", "300", "--buyers", "2", "--seats", "8")
 
 
+@pytest.mark.long
 @needs_data
 @pytest.mark.usefixtures("few_questions")
 def test_demo(run: Run, tmp_path: Path) -> None:

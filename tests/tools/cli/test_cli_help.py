@@ -52,6 +52,7 @@ def test_each_page_begins_with_an_example_of_its_command(pages):
         assert page.count("Examples") == 1, name
 
 
+@pytest.mark.long
 def test_examples_use_only_options_that_exist(pages):
     for example in {example for page in pages.values() for example in examples(page)}:
         words = shlex.split(example.partition("pytikv ")[2].partition(" | ")[0])

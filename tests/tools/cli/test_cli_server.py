@@ -100,7 +100,7 @@ def test_serve_prints_one_line_and_stops_with_code_0(tmp_path: Path) -> None:
         assert server.stop() == 0
 
 
-@pytest.mark.long(after=1)
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("words", "code", "text"),
     [

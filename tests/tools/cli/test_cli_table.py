@@ -163,6 +163,7 @@ def test_query_with_an_order_and_an_exclusion(loaded: Run) -> None:
     assert loaded("table", "query", "user", "id=1..6", "age!=22", "--analyze").out.endswith("read: 5, returned: 4\n")
 
 
+@pytest.mark.long
 def test_query_in_other_forms(loaded: Run) -> None:
     assert loaded("table", "query", "user", "age=20..25", "--count").out == "5\n"
     assert loaded("table", "query", "user", "id=1", "--field", "email").out == "u1@x\n"
@@ -295,6 +296,7 @@ points = Table("point", Point, key="id")
 """
 
 
+@pytest.mark.long
 def test_an_interrupted_load_says_how_to_resume(run: Run, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(tmp_path)
     Path("stopping.py").write_text(STOPPING)
@@ -318,6 +320,7 @@ def test_standard_input_and_output(loaded: Run) -> None:
     assert len(loaded("table", "export", "user", "-").out.splitlines()) == 10
 
 
+@pytest.mark.long
 @on_disk
 def test_export_round_trip(loaded: Run, tmp_path: Path) -> None:
     target = tmp_path / "out.csv.gz"
@@ -385,6 +388,7 @@ def test_plan_and_apply(loaded: Run, tables: str) -> None:
     assert loaded("table", "plan", *option).out.startswith("drop user.age: ")
 
 
+@pytest.mark.long
 def test_plan_fails_only_on_the_chosen_steps(loaded: Run, tables: str) -> None:
     option = later(tables, '    HIGH = "high"\n', '    HIGH = "high"\n    TOP = "top"\n')
 
@@ -407,6 +411,7 @@ def test_a_note_fails_plan_unless_only_unsafe_steps_do(loaded: Run, tables: str)
     assert [loaded("table", "plan", *option, "--fail-on", level).code for level in ("unsafe", "note")] == [0, 1]
 
 
+@pytest.mark.long
 def test_put_and_delete_repair_rows_that_do_not_fit(loaded: Run, tables: str) -> None:
     row = {"id": 1, "email": "new@x", "age": 1, "born": "2001-02-03", "level": "high"}
     assert loaded("table", "put", "user", json.dumps(row)).out == "1 row replaced\n"

@@ -101,6 +101,7 @@ def test_truncate_leaves_a_usable_table(shop):
     assert shop("table", "query", "user2", "--count").out == "5\n"
 
 
+@pytest.mark.long(after=1)
 @pytest.mark.parametrize(("name", "head"), [("user", b"\x02user\0"), ("text", b"app/")])
 def test_drop_deletes_every_key_of_the_table_and_no_other(shop, url, name, head):
     others = {key: value for key, value in stored(url).items() if not key.startswith(head)}
@@ -110,6 +111,7 @@ def test_drop_deletes_every_key_of_the_table_and_no_other(shop, url, name, head)
     assert "has no table" in again.err
 
 
+@pytest.mark.long
 def test_drop_frees_the_name_for_a_declaration_that_does_not_fit_the_rows(shop, tmp_path):
     later = tmp_path / "changed_tables.py"
     later.write_text(MODULE.replace('Table("user", User, key="id"', 'Table("user", User, key=("email", "id")'))

@@ -464,6 +464,7 @@ def test_an_unreachable_store() -> None:
     assert seen.severity("values") == "unknown", seen.words("values")
 
 
+@pytest.mark.long
 def test_invalid_options(server: ServerProcess) -> None:
     seen = Seen(f"{server.url}/nowhere")
     assert seen.code == 2

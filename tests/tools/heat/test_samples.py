@@ -85,7 +85,7 @@ def test_a_large_cluster_is_asked_only_for_the_buckets_of_its_busiest_regions(mo
     assert pd.paths[-1].endswith("/hotspot/buckets?region_id=3")
 
 
-@pytest.mark.long(after=1)
+@pytest.mark.long
 @pytest.mark.parametrize("seed", range(3))
 def test_a_long_run_with_splits_and_merges_keeps_all_traffic_in_bounded_memory(seed, monkeypatch):
     monkeypatch.setattr(history, "MAX_BORDERS", 30)

@@ -55,6 +55,7 @@ def test_a_failing_sweep_does_not_stop_the_other_duties(store):
     assert "these tasks have failed: sweep login" in done.err
 
 
+@pytest.mark.long
 def test_a_table_with_another_stored_expiry_is_reported_and_not_swept(store):
     without_expiry = Table("login", store.tables.Login, key="id", index=["until"])
     without_expiry.put(store.db, store.tables.Login(1, PAST))
@@ -72,6 +73,7 @@ def test_nothing_is_written_until_a_row_has_expired(store):
     assert (store.run(*ONCE).code, list(store.db.snapshot().scan())) == (0, before)
 
 
+@pytest.mark.long
 def test_the_target_of_a_restore_gets_no_writes(store):
     assert "does not have this table yet" in store.run(*ONCE).out
     assert list(store.db.snapshot().scan(b"", None)) == []

@@ -57,7 +57,7 @@ def check_alerts(folder, faulty, cured, alerts):
     run_unit_tests(folder, [{"interval": "10m", "input_series": series, "promql_expr_test": checks}], every="10m")
 
 
-@pytest.mark.long(after=2)
+@pytest.mark.long(after=1)
 @pytest.mark.parametrize("name", FAULTS)
 def test_a_fault_is_reported_until_the_advice_is_followed(store, name):
     fault = FAULTS[name]
@@ -139,6 +139,7 @@ def test_a_declaration_that_does_not_fit_hides_no_other_table(store):
     assert kinds(store.findings()) == ["table_mismatch", "expired_rows"]
 
 
+@pytest.mark.long(after=1)
 @pytest.mark.parametrize("options", [{}, {"keys": "text"}, {"prefix": b"\x01/"}], ids=str)
 def test_a_table_that_the_module_lacks_is_examined_whatever_other_data_there_is(store, options):
     store.monkeypatch.setattr(doctor_tables, "PILE", 3)
@@ -151,6 +152,7 @@ def test_a_table_that_the_module_lacks_is_examined_whatever_other_data_there_is(
     assert "`pytikv table sweep token --tables MODULE`" in finding["advice"]
 
 
+@pytest.mark.long
 def test_only_a_backup_of_the_whole_keyspace_counts(store):
     no_backup(store)
     root, url = store.folder / "backups", store.server.url
@@ -175,6 +177,7 @@ def test_a_broken_module_in_the_environment_does_not_stop_the_doctor(run):
     assert "needs --backups" in run(*memory, "--backup-age", "1h").err
 
 
+@pytest.mark.long(after=1)
 @pytest.mark.parametrize("options", [{}, {"shards": 4}, {"keys": "text"}, {"prefix": b"p/"}], ids=str)
 def test_overdue_rows_are_counted_up_to_a_limit(store, options):
     db, login = store.db, store.tables.Login
@@ -203,6 +206,7 @@ def test_overdue_rows_are_counted_up_to_a_limit(store, options):
     assert overdue() == 1
 
 
+@pytest.mark.long
 def test_the_cost_does_not_grow_with_the_rows(store):
     store.monkeypatch.setattr(doctor_tables, "PILE", 10)
     costs, undeclared = [], Table("account", store.tables.User, key="id", keys="text")

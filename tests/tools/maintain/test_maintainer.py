@@ -54,6 +54,7 @@ def active(*copies):
     return [copy for copy in copies if copy.status.is_active]
 
 
+@pytest.mark.long
 def test_one_copy_works_and_another_takes_over(play, tables):
     async def scenario(cluster, new):
         db, sleep = await cluster.connect(), cluster.here.sleep
@@ -87,6 +88,7 @@ def test_one_copy_works_and_another_takes_over(play, tables):
     play(scenario)
 
 
+@pytest.mark.long(after=1)
 @pytest.mark.parametrize("seed", range(3))
 def test_of_copies_that_cron_starts_at_once_exactly_one_works(play, seed):
     async def scenario(cluster, new):
@@ -138,6 +140,7 @@ def test_two_copies_do_not_go_on_working_after_the_barrier_was_deleted(play):
     play(scenario)
 
 
+@pytest.mark.long
 def test_outages_are_survived_and_end_no_finding(play, tables):
     async def scenario(cluster, new):
         db, network, sleep = await cluster.connect(), cluster.world.network, cluster.here.sleep

@@ -24,6 +24,7 @@ trees = st.recursive(
 )
 
 
+@pytest.mark.long
 @given(st.dictionaries(keys, trees, min_size=1, max_size=4))
 def test_written_yaml_round_trips(data: dict[str, Any]) -> None:
     assert yaml.safe_load(dump(data, head="two\nlines")) == data

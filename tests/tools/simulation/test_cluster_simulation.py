@@ -142,6 +142,7 @@ def test_a_new_leader_that_does_not_ask_pd_for_max_ts_is_found(monkeypatch: pyte
     assert found("has max_ts", api_version="2")
 
 
+@pytest.mark.long
 def test_a_follower_that_applies_before_its_leader_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
     """A client could read a value at the follower, and then an older one at the leader."""
     stepped = RaftStore.stepped

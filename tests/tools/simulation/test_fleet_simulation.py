@@ -37,6 +37,7 @@ def test_histories_are_linearizable_although_enough_faults_occur() -> None:
     assert sum(count["ok"] for count in counts) > 1000
 
 
+@pytest.mark.long
 def test_a_seed_replays_exactly() -> None:
     first, second, other = (run_fleet(seed, FleetOptions.draw(seed, operations=12)) for seed in (3, 3, 4))
     assert first.digest == second.digest

@@ -36,7 +36,7 @@ def test_more_histories_pass_although_reads_conflict(run, seeds):
     assert any("ReadConflict" in outcome.counts() for outcome in outcomes)
 
 
-@pytest.mark.long(after=1)
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("run", "seeds", "operations"), [(run_serial, 2, 8), (run_serial, 6, 12), (run_cluster_serial, 2, 12)]
 )
@@ -74,7 +74,7 @@ def ranges_only_count_their_pairs(patch):
     patch.setattr(stretches.Stretch, "is_same", lambda self, stored: len(self._without_own(stored)) == self.length)
 
 
-@pytest.mark.long(after=1)
+@pytest.mark.long
 @pytest.mark.parametrize(
     "plant",
     [without_a_check, every_lock_guards, without_the_end_of_a_scan, without_single_keys, ranges_only_count_their_pairs],

@@ -21,6 +21,7 @@ def short_run(seed, options=STORMY, **consumers):
     return run_watch(seed, draw_watch_options(seed, **options), **consumers)
 
 
+@pytest.mark.long
 def test_watches_deliver_the_committed_versions():
     outcomes = [short_run(seed) for seed in range(3)]
     for outcome in outcomes:
@@ -53,6 +54,7 @@ def test_watches_deliver_the_same_if_no_resolved_timestamp_ever_advances(monkeyp
     assert outcome.counts()["changes"] > 0
 
 
+@pytest.mark.long
 def test_a_seed_replays_exactly():
     assert short_run(1, CALM).digest == short_run(1, CALM).digest
 
@@ -78,6 +80,7 @@ def test_a_lost_row_is_found(monkeypatch, ordered):
     assert is_found("where the store has", ordered=ordered, by_transaction=False)
 
 
+@pytest.mark.long
 def test_a_missing_barrier_is_found(monkeypatch):
     async def forget(*_):
         pass
@@ -109,6 +112,7 @@ def test_subscribing_again_from_a_commit_timestamp_is_found(monkeypatch):
     assert is_found("where the store has", STORMY | {"pause_seconds": 0.05, "clients": 4}, ordered=True)
 
 
+@pytest.mark.long
 @pytest.mark.breaks_watches
 def test_restarting_from_a_commit_timestamp_is_found(monkeypatch):
     changes_of = watch.changes_of
@@ -121,6 +125,7 @@ def test_restarting_from_a_commit_timestamp_is_found(monkeypatch):
     assert is_found("none of a consumer's", ordered=False, by_transaction=False, store_share=1.0, handle_seconds=0.5)
 
 
+@pytest.mark.long
 def test_a_watch_that_waits_for_a_dead_client_is_found(monkeypatch):
     async def ignore(self):
         pass

@@ -38,6 +38,7 @@ def versions(db: pytikv.TransactionClient, key: bytes) -> list[bytes | None]:
 # --- garbage ----------------------------------------------------------------------------------------------------------
 
 
+@pytest.mark.long(after=2, on_tikv=True)
 def test_gc_removes_replaced_versions(db: pytikv.TransactionClient, place: Place) -> None:
     for number in range(3):
         put(db, {b"k": b"%d" % number, b"long": b"%d" % number * 1000})
@@ -67,6 +68,7 @@ def test_gc_keeps_newer_versions(db: pytikv.TransactionClient) -> None:
     assert versions(db, b"k") == [b"2", b"1", b"0"]
 
 
+@pytest.mark.long(after=2, on_tikv=True)
 def test_gc_resolves_locks_first(db: pytikv.TransactionClient, place: Place, leave_locks: LeaveLocks, tikv_has) -> None:
     put(db, {b"a": b"1", b"b": b"1"})
     leave_locks(db, [b"a", b"b"])
@@ -99,6 +101,7 @@ def test_older_readers_raise_snapshot_too_old(db: pytikv.TransactionClient, plac
             other.snapshot(old.ts).get(b"k")
 
 
+@pytest.mark.long(after=2, on_tikv=True)
 def test_a_barrier_holds_gc_back(db: pytikv.TransactionClient) -> None:
     put(db, {b"k": b"1"})
     moment = db.current_timestamp()
@@ -178,6 +181,7 @@ def put_ts(place: Place) -> int:
 # --- locks ------------------------------------------------------------------------------------------------------------
 
 
+@pytest.mark.long(after=2, on_tikv=True)
 def test_locks_are_listed_and_resolved(db: pytikv.TransactionClient, leave_locks: LeaveLocks) -> None:
     first = leave_locks(db, [b"a", b"b", b"c"])
     second = leave_locks(db, [b"d"])
@@ -199,6 +203,7 @@ def test_locks_are_listed_and_resolved(db: pytikv.TransactionClient, leave_locks
     assert db.list_locks() == []
 
 
+@pytest.mark.long(after=2, on_tikv=True)
 def test_many_locks_take_many_pages(
     db: pytikv.TransactionClient, monkeypatch: pytest.MonkeyPatch, leave_locks: LeaveLocks
 ) -> None:
@@ -214,6 +219,7 @@ def test_many_locks_take_many_pages(
 # --- ranges -----------------------------------------------------------------------------------------------------------
 
 
+@pytest.mark.long(after=3, on_tikv=True)
 @pytest.mark.parametrize("method", ["delete_range", "unsafe_destroy_range"])
 def test_deleting_a_range_removes_all_versions(db: pytikv.TransactionClient, method: str) -> None:
     put(db, {b"a": b"1", b"b": b"1", b"c": b"1" * 1000, b"d": b"1"})
@@ -244,6 +250,7 @@ def test_unbounded_ranges_end_with_the_keyspace(db: pytikv.TransactionClient) ->
 # --- regions ----------------------------------------------------------------------------------------------------------
 
 
+@pytest.mark.long(after=2, on_tikv=True)
 def test_regions_are_split_where_they_are_not_yet(
     db: pytikv.TransactionClient, place: Place, leave_locks: LeaveLocks, tikv_has
 ) -> None:

@@ -134,6 +134,7 @@ def test_commits_of_other_keyspaces_stay_in_an_embedded_store(leave_locks: Any) 
         assert a.snapshot().get(b"k2") == b"left"
 
 
+@pytest.mark.long(after=1)
 @pytest.mark.parametrize("pd", ["new", "old", "away"])
 def test_an_old_snapshot_reads_its_data_or_fails(play: Any, monkeypatch: pytest.MonkeyPatch, pd: str) -> None:
     if pd == "old":
@@ -204,6 +205,7 @@ def test_what_does_not_fit_into_the_time_is_left_to_the_next_call(play: Any, way
     play(scenario)
 
 
+@pytest.mark.long(after=1)
 @pytest.mark.parametrize("timeout", [40, 100, 101, 120, 140])
 def test_regular_calls_collect_if_the_timeout_allows_the_search_for_locks(play: Any, timeout: int) -> None:
     """The search takes 30 s, so some timeouts allow for the wait or for the search, but not for both."""

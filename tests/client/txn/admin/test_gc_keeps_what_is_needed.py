@@ -91,6 +91,7 @@ def test_a_barrier_keeps_its_data_and_reads_fail_without_the_barrier(
     play(scenario)
 
 
+@pytest.mark.long(after=1)
 @pytest.mark.parametrize("is_published", [False, True])
 def test_gc_stops_at_a_barrier_that_only_the_keyspace_has(play: Any, is_published: bool) -> None:
     """client-go sets such barriers. `is_published`: a collector that ignores them has begun a collection."""
@@ -152,6 +153,7 @@ def test_a_background_collection_that_can_free_nothing_warns(play: Any, caplog: 
 # --- locks ------------------------------------------------------------------------------------------------------------
 
 
+@pytest.mark.long
 @settings(max_examples=25)
 @given(holders=st.lists(st.integers(0, 7), max_size=6), page=st.integers(1, 6), way=st.sampled_from(["gc", "resolve"]))
 def test_no_lock_is_missed(leave_locks: Any, holders: list[int], page: int, way: str) -> None:

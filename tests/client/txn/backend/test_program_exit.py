@@ -6,6 +6,8 @@ import subprocess
 import sys
 from types import SimpleNamespace
 
+import pytest
+
 import pytikv
 from pytikv.client.txn.backend import background
 from pytikv.settings.url import Target
@@ -37,11 +39,13 @@ def lock_at_once(url: str) -> None:
         txn.lock_keys([b"k"], wait=0)
 
 
+@pytest.mark.long(on_tikv=True)
 def test_the_exit_releases_the_locks_of_a_block_that_it_ended(clean_tikv_server) -> None:
     exit_with_a_lock(clean_tikv_server.url, delay_s=0.2, limit_s=60)
     lock_at_once(clean_tikv_server.url)
 
 
+@pytest.mark.long(on_tikv=True)
 def test_the_exit_does_not_wait_for_work_that_hangs(clean_tikv_server) -> None:
     exit_with_a_lock(clean_tikv_server.url, delay_s=3600, limit_s=0.1)
 

@@ -392,6 +392,7 @@ def test_ctrl_c_while_waiting_for_a_lock(start_child: Callable[..., Child]) -> N
             txn.lock_keys([b"own", b"held"], wait=0)
 
 
+@pytest.mark.long
 def test_ctrl_c_in_a_commit_without_a_response(
     start_server: Callable[..., Any], start_child: Callable[..., Child]
 ) -> None:

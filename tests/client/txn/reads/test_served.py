@@ -186,6 +186,7 @@ PRIMARY, SECONDARIES = b"p", [b"a", b"h", b"m", b"z"]
 # --- plain reads ------------------------------------------------------------------------------------------------------
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 def test_snapshots_read_any_history_correctly(db: Db) -> None:
     """Compare snapshots at random times with a list of versions, while regions split."""
     rng = random.Random(5)
@@ -409,7 +410,7 @@ def test_readers_see_all_or_nothing(db: Db, name: str, way: str) -> None:
     assert read(db.client.snapshot(), "scan", KEYS) == case.wanted
 
 
-@pytest.mark.long(after=7, on_tikv=True)
+@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize(
     ("db", "case", "pessimistic"),
     [

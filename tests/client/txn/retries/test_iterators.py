@@ -200,6 +200,7 @@ def made_once():
     return given
 
 
+@pytest.mark.long(after=7, on_tikv=True)
 @TWINS
 @pytest.mark.parametrize("call", CALLS)
 def test_a_retry_refuses_a_used_up_generator_and_takes_a_fresh_one(places, call, twin):
@@ -232,6 +233,7 @@ SOURCES = {
 }
 
 
+@pytest.mark.long(after=2, on_tikv=True)
 @each_pair(pytest.mark.parametrize("source", SOURCES), TWINS, WAYS, STORES, MODES, LEVELS, STRICTNESS)
 def test_the_rows_of_an_iterator_are_stored_or_the_call_raises(
     places, source, twin, way, kind, pessimistic, isolation, strict

@@ -66,6 +66,7 @@ def peak_bytes(db, pairs, isolation, **scan):
         tracemalloc.stop()
 
 
+@pytest.mark.long
 @pytest.mark.own_server("needs no server")
 def test_a_scan_keeps_digests_in_place_of_its_pairs(db, monkeypatch):
     monkeypatch.setattr(read_log, "KEPT_BYTES", 10_000)

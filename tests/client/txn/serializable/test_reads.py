@@ -86,6 +86,7 @@ def draw_program(rng, prefix):
     return program, written
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @BOTH
 @pytest.mark.parametrize("kept_bytes", [read_log.KEPT_BYTES, 0], ids=["pairs", "digests"])
 def test_a_commit_fails_exactly_if_a_read_would_differ(place, pessimistic, kept_bytes, monkeypatch):
@@ -121,6 +122,7 @@ def test_a_scan_that_was_left_early_forgets_the_own_writes_behind_its_end(db):
     assert commits(txn)
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("kept_bytes", [read_log.KEPT_BYTES, 600], ids=["pairs", "some digests"])
 def test_a_transaction_that_runs_alone_never_conflicts(db, kept_bytes, monkeypatch):
     monkeypatch.setattr(read_log, "KEPT_BYTES", kept_bytes)
@@ -161,6 +163,7 @@ def test_an_asyncio_scan_covers_the_pairs_that_it_handed_out_and_the_gaps_before
         db._rt.run(main(db._core))
 
 
+@pytest.mark.long(on_tikv=True)
 def test_pages_that_were_read_ahead_do_not_count(new_place):
     with new_place("served v2").connect() as db:
         write(db, {b"k%05d" % number: b"old" for number in range(6000)})

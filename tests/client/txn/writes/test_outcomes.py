@@ -277,6 +277,7 @@ CANCELLATIONS = [
 ]
 
 
+@pytest.mark.long(after=13)
 @pytest.mark.parametrize(("kind", "step", "served"), CANCELLATIONS)
 def test_a_cancelled_commit_keeps_its_outcome(store: Store, kind: str, step: tuple[str, int], served: bool) -> None:
     case = Case(store, kind)

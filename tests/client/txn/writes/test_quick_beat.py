@@ -52,6 +52,7 @@ async def wait_after_kill(store, dying, reader, work):
     return reader.rt.now() - began, first is not None
 
 
+@pytest.mark.long(after=4)
 @BOTH
 @pytest.mark.parametrize("shape", SHAPES)
 @pytest.mark.parametrize("moment", ["without the primary", "without a secondary", "before the commit"])

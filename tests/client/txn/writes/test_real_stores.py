@@ -132,6 +132,7 @@ def write(client: Any, pairs: dict[bytes, bytes], **options: Any) -> Any:
 # --- what programs do -------------------------------------------------------------------------------------------------
 
 
+@pytest.mark.long(after=4, on_tikv=True)
 @pytest.mark.parametrize(
     ("place", "kind"),
     [
@@ -169,6 +170,7 @@ def test_a_day_in_the_life(place: Place, kind: str) -> None:
     assert db.snapshot().get(b"a") == b"2"
 
 
+@pytest.mark.long(after=2, on_tikv=True)
 @only("place", MEMORY, "server v2")
 def test_conflicts_and_locks(place: Place) -> None:
     db, other = place.client(), place.client()
@@ -197,6 +199,7 @@ def test_conflicts_and_locks(place: Place) -> None:
     assert db.snapshot().batch_get([b"a", b"b"]) == {b"a": b"3", b"b": b"2"}
 
 
+@pytest.mark.long(after=2, on_tikv=True)
 @pytest.mark.parametrize(
     ("place", "fair", "key"),
     [

@@ -50,6 +50,7 @@ def test_apply_stores_the_reference_of_an_empty_table(db):
     assert states(db, tables[1]) == {"author": True}
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 def test_a_reference_is_added_changed_and_removed(db):
     plain = filled(db, *release(index=[]))
     restrict, cascade = release("restrict"), release("cascade")
@@ -82,6 +83,7 @@ def test_apply_refuses_a_reference_whose_sample_has_orphans(db):
     assert states(db, posts) == {}
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("jobs", [1, 3])
 def test_an_orphan_outside_the_sample_leaves_the_reference_unchecked(db, jobs):
     users, posts = filled(db, *release())
@@ -127,6 +129,7 @@ def test_a_reference_that_its_parent_has_lost_is_announced_again(db):
     assert (states(db, posts), catalog(db, users).children) == ({"author": True}, {posts.schema.place})
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("on_delete", [None, "cascade"])
 def test_check_lists_orphans_and_leaves_them(db, on_delete):
     users, posts = filled(db, *release("cascade"))
@@ -172,6 +175,7 @@ def test_a_reflected_table_has_the_references_of_the_catalog(db):
     assert Table.reflect(db, "post", prefix=b"links/").description.refs == expected
 
 
+@pytest.mark.long(after=2, on_tikv=True)
 @pytest.mark.parametrize("is_reflected", [False, True])
 def test_a_table_is_dropped_only_if_no_other_row_refers_to_it(db, is_reflected):
     users, posts = filled(db, *release("cascade"))
@@ -198,6 +202,7 @@ def test_a_table_that_refers_to_itself_can_be_dropped(db):
     assert list(db.snapshot().scan()) == []
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("on_delete", [None, "cascade"])
 def test_a_table_is_truncated_only_if_no_other_row_refers_to_it(db, on_delete):
     filled(db, *release("cascade"))
@@ -223,6 +228,7 @@ def test_a_reference_with_one_none_does_not_hold_its_parent(db, index):
     assert users.truncate(db).rows == 1
 
 
+@pytest.mark.long(after=2, on_tikv=True)
 @pytest.mark.parametrize("on_delete", ["restrict", "cascade", "set_null"])
 def test_a_table_that_refers_to_itself_can_be_truncated(db, on_delete):
     tree = Table("tree", Post, key="id", index=["author"], refs={"author": Ref("tree", on_delete)})

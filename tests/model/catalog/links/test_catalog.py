@@ -9,6 +9,7 @@ from pytikv.model import Desc, Index, Ref, SchemaError, Table
 from tests.model.catalog.links.support import Post, User, catalog, duty, referrers_of, release, states
 
 
+@pytest.mark.long(after=3, on_tikv=True)
 @pytest.mark.parametrize("first", ["parent", "child", "earlier release", "earlier release with an empty child"])
 def test_the_first_write_makes_the_reference_of_an_empty_table_ready(db, first):
     users, posts = release("cascade")
@@ -74,6 +75,7 @@ def test_a_link_follows_the_renames_of_its_field(db):
     assert states(db, posts) == {"author": True}
 
 
+@pytest.mark.long(after=2, on_tikv=True)
 @pytest.mark.parametrize("shards", [0, 3])
 @pytest.mark.parametrize(
     "options",

@@ -85,6 +85,7 @@ def test_the_transaction_of_the_first_child_is_told_that_it_may_have_missed_a_de
     simulated(test)
 
 
+@pytest.mark.long(after=1)
 @pytest.mark.parametrize(
     ("protocol", "on_delete"), [*((name, None) for name in PROTOCOLS), ("1PC", "restrict"), ("pessimistic", "restrict")]
 )

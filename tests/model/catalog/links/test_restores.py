@@ -49,6 +49,7 @@ every_way = pytest.mark.parametrize("how", ["table", "range", "copy"])
 either_table = pytest.mark.parametrize("which", [0, 1], ids=["parent", "child"])
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @every_way
 @either_table
 def test_one_table_leaves_the_reference_unchecked_and_known(db, tables, tmp_path, other, how, which, caplog):
@@ -76,6 +77,7 @@ def test_an_interrupted_run_leaves_no_reference_ready(db, tables, tmp_path, othe
     assert states(db, tables[1]) == {"author": False}
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @every_way
 def test_a_parent_from_before_the_reference_gets_its_child_back(db, tmp_path, other, how):
     filled(db, *release())
@@ -90,6 +92,7 @@ def test_a_parent_from_before_the_reference_gets_its_child_back(db, tmp_path, ot
     assert steps(plan(db, tables)) == [("unsafe", "post.author"), *LINK]
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @every_way
 def test_a_child_from_before_the_reference_leaves_the_list_of_its_parent(db, tmp_path, other, how, caplog):
     filled(db, *release())
@@ -102,6 +105,7 @@ def test_a_child_from_before_the_reference_leaves_the_list_of_its_parent(db, tmp
     assert LINK[0] in steps(plan(db, tables))
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("options", [{}, {"prefix": b"links/"}, {"tables": ["user", "post"]}], ids=str)
 def test_both_tables_together_keep_the_reference(db, tables, tmp_path, other, options, caplog):
     db.run(lambda txn: txn.put(b"a neighbour", b"1"))
@@ -120,6 +124,7 @@ def test_one_table_after_the_other_needs_a_check(db, tables, tmp_path, other, wh
     assert steps(apply(other, tables)) == LINK
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize(("names", "is_ready"), [(["user"], False), (["post"], False), (["user", "post"], True)])
 def test_a_moment_of_a_log_counts_like_a_backup(db, tmp_path, names, is_ready):
     filled(db, *release())

@@ -111,6 +111,7 @@ class LinearMap:
         ]
 
 
+@pytest.mark.long
 @settings(max_examples=60)
 @given(REPORTS, KEYS, KEYS)
 def test_the_map_equals_a_simple_list(reports, key, other_key):

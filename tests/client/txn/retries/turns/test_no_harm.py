@@ -28,6 +28,7 @@ async def add_slowly(txn, rt, seconds):
     await txn.put(b"row", b"%d" % (count + 1))
 
 
+@pytest.mark.long(after=1)
 @pytest.mark.parametrize(("work_s", "deadline_s"), [(0.02, 0.2), (0.0, 0.04)])
 @in_simulation
 async def test_an_overloaded_row_keeps_its_rate_when_calls_have_deadlines(sim, work_s, deadline_s):
@@ -108,6 +109,7 @@ async def test_a_call_that_turns_pessimistic_does_not_wait_for_its_own_fence(sim
     await sim.assert_nothing_is_left()
 
 
+@pytest.mark.long
 @in_simulation
 async def test_a_pessimistic_transaction_is_not_stopped_at_a_row_that_it_has_locked(sim):
     db, done = await sim.connect(), []

@@ -91,6 +91,7 @@ def test_no_wake_up_is_lost(turns):
                     assert ticket.near.done(), seed
 
 
+@pytest.mark.long(after=1)
 @pytest.mark.parametrize("turns", [ROWS, RANGES], ids=["rows", "ranges"])
 def test_without_cancellations_a_ticket_runs_as_soon_as_no_earlier_one_excludes_it(turns):
     for seed in range(40):
