@@ -167,7 +167,7 @@ def test_the_entries_of_a_row_that_lacks_a_nested_field_are_known_without_a_scan
     assert "i" not in [step.name for step in plan(db, [new])]
     assert new.count(db, index="i") == old.count(db, index="i")
     with monkeypatch.context() as patch:
-        patch.setattr(AsyncSnapshot, "scan", None)
+        patch.setattr(AsyncSnapshot, "_scan", None)
         new.update(db, 0, team="b")
         new.update(db, 1, team="b")
         new.delete(db, 2)

@@ -62,7 +62,7 @@ def test_rows_expire_by_the_running_clock_of_pd(db, options):
 
 @LAYOUTS
 def test_a_sweep_scans_neither_live_rows_nor_deleted_entries(db, at, options, monkeypatch):
-    table, scanned, scan = logins(**options), [], AsyncSnapshot.scan
+    table, scanned, scan = logins(**options), [], AsyncSnapshot._scan
     rows = [Login(1, None, at(-5)), Login(2, None, at(20)), Login(3, None, at(40)), Login(4, None, at(99)), Login(5)]
     db.run(table.put_many, rows)
     keys = {key: key_of for key_of, row in enumerate(rows, 1) for key in table.rows.new_row(row).puts}
@@ -70,11 +70,11 @@ def test_a_sweep_scans_neither_live_rows_nor_deleted_entries(db, at, options, mo
     at.now = 30
     assert table.sweep(db).changed == 2
 
-    def noted(self, start, end, **options):
+    def noted(self, start, end, *options):
         scanned.extend(of for key, of in keys.items() if start <= key < end)
-        return scan(self, start, end, **options)
+        return scan(self, start, end, *options)
 
-    monkeypatch.setattr(AsyncSnapshot, "scan", noted)
+    monkeypatch.setattr(AsyncSnapshot, "_scan", noted)
     at.now = 50
     assert (table.sweep(db).changed, scanned) == (1, [3])
 

@@ -8,7 +8,7 @@ import pytest
 import pytikv
 from pytikv import backup
 from pytikv.client.txn.for_tables.access import core_of, runtime_of
-from pytikv.client.txn.snapshot import AsyncSnapshot
+from pytikv.client.txn.reads.scan import SnapshotScan
 from pytikv.jobs.parts import Label
 from pytikv.model import Table, apply
 from pytikv.model.storage import registry
@@ -220,14 +220,14 @@ def test_the_cost_does_not_grow_with_the_rows(store):
 
 def pairs_read(store):
     read = []
-    scan = AsyncSnapshot.scan
+    next_page = SnapshotScan.next_page
 
-    async def counting(*arguments, **options):
-        async for pair in scan(*arguments, **options):
-            read.append(pair)
-            yield pair
+    async def counting(scan):
+        page = await next_page(scan)
+        read.extend(page)
+        return page
 
     with store.monkeypatch.context() as patch:
-        patch.setattr(AsyncSnapshot, "scan", counting)
+        patch.setattr(SnapshotScan, "next_page", counting)
         assert kinds(store.findings()) == kinds(store.findings(declared=False)) == ["expired_rows"]
     return len(read)

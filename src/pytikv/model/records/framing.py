@@ -79,6 +79,8 @@ class Framing(Generic[R]):
         """Return the schema version of a value, 0 if it is plain. Raises RowError."""
         if self.is_plain:
             return 0
+        if value.startswith(self.frame_head):
+            return self.version
         return self._read_version(value)[0]
 
     def head_like(self, value: bytes) -> bytes | None:

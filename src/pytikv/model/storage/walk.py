@@ -16,7 +16,7 @@ from pytikv._pickles import ClassOrBase
 from pytikv.client.arguments import check_count
 from pytikv.client.txn.batches.step_size import STEP_BYTES, StepTooLarge, check_step
 from pytikv.client.txn.client import AsyncTransactionClient
-from pytikv.client.txn.for_tables.access import Reader
+from pytikv.client.txn.for_tables.access import Reader, scan_all
 from pytikv.client.txn.snapshot import AsyncSnapshot
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import CommitUndetermined, TransactionAborted, TransactionTooLarge, WriteConflict
@@ -192,7 +192,5 @@ async def read_batch(txn: Reader, spans: StepSpans, after: bytes | None, limit: 
     found: list[Found] = []
     for start, high in behind(spans, after):
         if start < high and len(found) < limit:
-            found += [
-                pair async for pair in txn.scan(start, high, limit=limit - len(found), batch_size=min(limit, 1024))
-            ]
+            found += await scan_all(txn, start, high, limit - len(found), min(limit, 1024))
     return found

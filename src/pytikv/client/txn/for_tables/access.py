@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Any, Final, TypeVar, overload
 
 from pytikv._context_vars import reset_variable
 from pytikv.calls.current import end_of_call
+from pytikv.client.pages import Pair, drain
 from pytikv.client.txn.backend.interface import TxnBackend
 from pytikv.client.txn.backend.interface import shared_service as shared_service
 from pytikv.client.txn.blocking.client import Snapshot, Transaction, TransactionClient
@@ -321,6 +322,11 @@ def write_at_once(txn: AsyncTransaction, writes: Mapping[bytes, bytes | None], n
 def write_all(txn: AsyncTransaction, writes: Mapping[bytes, bytes | None]) -> Coroutine[Any, Any, None]:
     """Like `txn.batch_put`, for pairs that are known to be bytes. None deletes a key."""
     return txn._write_all(writes)
+
+
+def scan_all(txn: Reader, start: bytes, end: bytes, limit: int, batch_size: int) -> Coroutine[Any, Any, list[Pair]]:
+    """Like `txn.scan`, but return a list. That saves a coroutine for each pair."""
+    return drain(txn._scan(start, end, limit, False, False, batch_size))
 
 
 async def note_scanned(txn: AsyncTransaction, values: Mapping[bytes, bytes]) -> None:
