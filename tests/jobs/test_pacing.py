@@ -54,6 +54,15 @@ def test_refined_parts_cover_the_rest_and_know_their_sizes(db, monkeypatch, leas
     assert units_left(parts, "rows") == 50
 
 
+@pytest.mark.parametrize("count", [33, 64, 1000])
+def test_a_long_list_of_spans_is_refined_without_a_scan(db, monkeypatch, count):
+    monkeypatch.setattr(cutting.ParallelReads, "scan", None)
+    spans = [(b"k%04d" % at, b"k%04d\0" % at) for at in range(count)]
+    parts = call(db, refine, spans, [Part(0, b"k", b"l")], 256)
+    assert 16 < len(parts) <= 32
+    assert [span for part in parts for span in Within(spans, *part.rest)] == spans
+
+
 @pytest.mark.long
 def test_a_running_job_follows_a_new_rate_and_tells_its_speed():
     async def test(rt, db, other):

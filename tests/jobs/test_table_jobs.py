@@ -218,9 +218,20 @@ def test_a_name_belongs_to_one_query_until_its_job_ends(filled):
     assert stored_jobs(filled) == []
 
 
-def test_a_name_belongs_to_the_functions_among_its_conditions_and_to_its_rows(filled):
+def test_a_job_with_a_name_refuses_a_function_as_a_condition(filled):
+    query = orders().select(lambda order: order.id < 5).allow_scan()
+    for job in (
+        functools.partial(query.backfill, filled, raise_by_one),
+        functools.partial(query.delete_in_steps, filled),
+    ):
+        with pytest.raises(InvalidArgument, match="cannot have a function as a condition"):
+            job(name="few")
+        assert job().changed == 5
+
+
+def test_a_name_belongs_to_the_values_in_its_conditions_and_to_its_rows(filled):
     def below(end):
-        return table.select(lambda order: order.id < end).allow_scan()
+        return table.select(table.c.id < end)
 
     table = orders()
     interrupted(functools.partial(below(ROWS).backfill, filled, raise_by_one, name="raise"), 30)

@@ -84,8 +84,9 @@ async def refine(
 ) -> list[Part]:
     """Return all parts, after splitting the unfinished parts of `stage` if they are too few for several workers.
 
-    A new part has at least `least_keys` keys, unless it is the last one of its region. Existing parts keep their
-    numbers and their progress, and new parts are appended. `unit` is the entry of `Part.counts` that counts keys.
+    A new part has at least `least_keys` keys, unless it is the last one of its region, or was cut from a long list of
+    spans. Existing parts keep their numbers and their progress, and new parts are appended. `unit` is the entry of
+    `Part.counts` that counts keys.
     """
     unfinished = [part for part in parts if not part.is_done and part.stage == stage]
     if not 0 < len(unfinished) < ENOUGH_PARTS:
@@ -107,11 +108,18 @@ async def refine(
 async def _sample(
     snapshot: AsyncSnapshot, spans: Spans, stride: int, most: int, part: Part
 ) -> tuple[list[bytes], int, int]:
-    """Scan the rest of a part. Return fewer than `most` borders, the keys between two borders, and the key count."""
+    """Scan the rest of a part. Return fewer than `most` borders, the keys between two borders, and the key count.
+
+    Many spans are cut between them, since a scan of each would take longer than the job. Both counts are then 0.
+    """
+    pieces = list(Within(spans, *part.rest))
+    if len(pieces) > ENOUGH_PARTS:
+        together = -(-len(pieces) // min(most, ENOUGH_PARTS))
+        return [low for low, _ in pieces[together::together]], 0, 0
     borders: list[bytes] = []
     count = 0
     last = b""
-    for low, high in Within(spans, *part.rest):
+    for low, high in pieces:
         pages = ParallelReads(snapshot).scan(low, high, reverse=False, keys_only=True, paging=_PAGING)
         while page := await pages.next_page():
             while (at := stride * (len(borders) + 1) - count) < len(page):

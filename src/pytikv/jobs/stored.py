@@ -187,6 +187,15 @@ async def forget_jobs(db: AsyncTransactionClient, is_void: Callable[[Label], boo
             await forget_job(db, record.label.name, record.run)
 
 
+async def cancel_jobs(db: AsyncTransactionClient, is_void: Callable[[Label], bool]) -> None:
+    """Like `cancel_job`, for all jobs whose labels pass a test."""
+    for record in await _read_records(snapshot_at(backend_of(db), None)):
+        if is_void(record.label):
+            # The job may have finished since it was listed.
+            with contextlib.suppress(InvalidArgument):
+                await cancel_job(db, record.label.name)
+
+
 async def _read_records(txn: Reader) -> list[Record]:
     return [decode(key, value, Record.from_json) async for key, value in txn.scan_prefix(RECORDS)]
 

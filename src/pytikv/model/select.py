@@ -472,7 +472,8 @@ class Select(Subquery, Generic[T]):
 
         With a `name`, the job keeps its positions in the store. The same call then continues after an interruption, and
         each row is changed once. Such a job walks the table's key, and uses no index. When it has finished, the name is
-        free again. Until then, a call with this name and other conditions raises InvalidArgument.
+        free again. Until then, a call with this name and other conditions raises InvalidArgument. Functions
+        cannot be compared, so a job with a name cannot have one as a condition.
 
         The other options are those of `Table.build_index`.
         """

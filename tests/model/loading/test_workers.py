@@ -187,6 +187,14 @@ def test_a_stored_load_does_not_outlive_its_rows(db, pool, tmp_path, emptying):
     assert (load(db, items, tmp_path, executor=pool).skipped, stored(db)) == (0, ITEMS)
 
 
+def test_a_load_does_not_report_success_after_a_truncate(db, tmp_path):
+    def truncate(report):
+        other.submit(items.truncate, db).result()
+
+    with OneByOne() as pool, OneByOne() as other, pytest.raises(JobCancelled):
+        load(db, items, save(tmp_path, "csv"), executor=pool, on_progress=truncate)
+
+
 def test_a_load_can_be_cancelled(db, tmp_path):
     def cancel(report):
         for job in other.submit(stored_jobs, db).result():

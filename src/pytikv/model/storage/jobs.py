@@ -17,7 +17,7 @@ from pytikv.jobs.dispatch import Tally
 from pytikv.jobs.engine import Job
 from pytikv.jobs.ledgers import Ledger, MemoryLedger
 from pytikv.jobs.parts import Label, Part
-from pytikv.jobs.stored import StoreLedger, forget_jobs
+from pytikv.jobs.stored import StoreLedger, cancel_jobs, forget_jobs
 from pytikv.jobs.turns import Work
 from pytikv.model.storage.passes import Inspection, Keep, Look, Looking, Pass, Stepping
 from pytikv.model.storage.place import Place
@@ -46,9 +46,11 @@ def table_label(place: Place) -> str:
 
 
 async def forget_changes(db: AsyncTransactionClient, place: Place) -> None:
-    """Forget a table's unfinished loads, backfills, deletions and checks, because its rows are about to be deleted."""
-    kinds = ("load", "backfill", "delete", "check")
-    await forget_jobs(db, lambda label: label.kind in kinds and label.table == table_label(place))
+    """End a table's unfinished loads, backfills, deletions and checks, because its rows are about to be deleted."""
+    table = table_label(place)
+    # A caller takes a forgotten job for finished. That is true only of the jobs that work on existing rows.
+    await cancel_jobs(db, lambda label: label.kind == "load" and label.table == table)
+    await forget_jobs(db, lambda label: label.kind in ("backfill", "delete", "check") and label.table == table)
 
 
 async def stored_ledger(

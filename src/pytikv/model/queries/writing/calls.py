@@ -124,6 +124,14 @@ class Writes:
         from pytikv.model.queries.writing.stepwise import StepwiseChange
 
         check_name(job)
+        if job is not None and self._query.where is not None:
+            ending = (
+                "leave out the name" if function is None else "let the backfill's function return None for other rows"
+            )
+            raise InvalidArgument(
+                f"{name} with a name cannot have a function as a condition, because pytikv cannot tell whether the "
+                f"call that continues the job selects the same rows. Write the condition with columns, or {ending}"
+            )
         if self._chooser.plan(self._query).is_stand_in:
             raise self._rows.records.error(
                 f"is walked along one index by {name}, which cannot search | across fields: call {name} once for each "

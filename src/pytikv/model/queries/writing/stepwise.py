@@ -25,9 +25,7 @@ from pytikv.client.txn.for_tables.barrier import AsyncHeldBarrier
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import WrongType
 from pytikv.jobs.parts import Label
-from pytikv.model.description.fingerprints import fingerprint
 from pytikv.model.errors import shown
-from pytikv.model.queries.language.arguments import functions_of
 from pytikv.model.queries.language.formulas import Assignments
 from pytikv.model.queries.language.hidden_names import hidden_name
 from pytikv.model.queries.language.query import Query
@@ -113,8 +111,7 @@ class StepwiseChange(Generic[R]):
         conditions = sorted(
             repr(([one.field for one in each.subjects()], each.identity())) for each in self._query.conditions
         )
-        functions = [fingerprint(function) for function in functions_of(self._query.where)]
-        digest = hashlib.sha256(repr((conditions, functions, self._query.named, self._spans())).encode()).hexdigest()
+        digest = hashlib.sha256(repr((conditions, self._query.named, self._spans())).encode()).hexdigest()
         ledger = await stored_ledger(db, place, label, (kind, digest), replaces=False)
         return await walk.run_passes(ledger, [Pass(self._spans(), self._step)])
 
