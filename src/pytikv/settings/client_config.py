@@ -102,9 +102,10 @@ class ClientConfig(_RemembersGiven):
     failed. The timeout also limits `connect`, which gives up after at most 10 s if no member of PD responds."""
 
     sla: Sla = field(default=(), metadata=kinds.kind(_SLA_KIND))  # type: ignore[assignment]  # converted by the check
-    """Time limits for named kinds of calls, which are called service classes. Each class has the seconds that its calls
-    may take, as in `{"core": 0.05, "background": 0.2}`. In a URL or the environment, write `core=0.05,background=0.2`,
-    and in the TOML file write a table `[sla]`. Use `client.sla` to change the limits at run time."""
+    """Time limits for named kinds of calls, which are called service classes. The value pairs the name of each class
+    with the seconds that its calls may take, as in `{"core": 0.05, "background": 0.2}`. In a URL or the environment,
+    write `core=0.05,background=0.2`, and in the TOML file write a table `[sla]`. Use `client.sla` to change the limits
+    at run time."""
 
     service_class: str | None = field(default=None, metadata=kinds.kind(kinds.text, view="all"))
     """Service class of the client's calls. The time limit that `sla` gives for this class is used instead of `timeout`.

@@ -272,9 +272,9 @@ class TxnOptions:
     memory. Such a transaction must be optimistic, and cannot use savepoints, locks, `async_commit` or `one_pc`."""
 
     max_entry_bytes: int = field(default=6 << 20, metadata=_kind(_count(1, 1 << 25)))
-    """Largest size of a key with its value. `put` raises TransactionTooLarge above this limit. Stores accept 8 MiB by
-    default (TiKV's raftstore.raft-entry-max-size), and refuse a larger entry at the commit. A message is limited to 32
-    MiB."""
+    """Largest size of a key with its value. `put` raises TransactionTooLarge above this limit. TiKV has a separate
+    limit, raftstore.raft-entry-max-size, which is 8 MiB by default. If a key with its value exceeds TiKV's limit, the
+    commit fails. A message is limited to 32 MiB."""
 
     max_txn_bytes: int = field(default=100 << 20, metadata=_kind(_count(1, 1 << 40)))
     """Largest size of all writes together. `put` raises TransactionTooLarge above this limit. The limit does not apply
