@@ -156,7 +156,8 @@ def test_threads_have_a_channel_each(fakes, blocking) -> None:
 
 
 def test_a_part_waits_for_the_channel_of_another_only_until_its_own_deadline(fakes, blocking, monkeypatch) -> None:
-    address = fakes.cluster().endpoints[0]
+    cluster = fakes.cluster()
+    address = cluster.endpoints[0]
     one, connect, errors = blocking(connect_timeout_s=20), ClientChannel.connect, []
 
     async def connect_late(*args) -> None:
@@ -175,6 +176,8 @@ def test_a_part_waits_for_the_channel_of_another_only_until_its_own_deadline(fak
     monkeypatch.setattr(ClientChannel, "connect", connect_late)
     one.call(main)
     assert errors == [f"{address}: could not connect in time"]
+    # asyncio leaks a connection that it is still accepting when its server closes.
+    until(lambda: cluster.members[0].connections)
 
 
 def test_the_channel_of_a_cancelled_call_is_not_reused(fakes, blocking) -> None:
