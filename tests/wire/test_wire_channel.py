@@ -153,24 +153,6 @@ def test_commands_of_one_turn_share_a_message_and_a_write(scripted: Any) -> None
     scripted(body)
 
 
-def test_commands_that_come_one_after_another_do_not_wait_for_the_end_of_the_turn(scripted: Any) -> None:
-    async def body(s: Script) -> None:
-        steps = []
-        for count in (1, 1, 3, 3, 1, 1):
-            s.wire.deliver()
-            tasks = [s.start() for _ in range(count)]
-            await asyncio.sleep(0)
-            is_early = bool(s.wire.writes)
-            await s.turn()
-            messages = s.commands()
-            s.reply(*((13, b"=", c.id) for message in messages for c in message), head=not steps)
-            assert await asyncio.gather(*tasks) == [b"="] * count
-            steps.append((is_early, [len(message) for message in messages]))
-        assert steps == [(False, [1]), (True, [1]), (True, [1, 2]), (False, [3]), (False, [1]), (True, [1])]
-
-    scripted(body)
-
-
 def test_messages_are_split_by_count_and_bytes(scripted: Any) -> None:
     async def body(s: Script) -> None:
         tasks = [s.start(body=bytes(size)) for size in [10] * 9 + [3000, 3000, 9000, 1]]

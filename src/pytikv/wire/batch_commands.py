@@ -4,7 +4,7 @@ An id ties a response to its command. Ids are unique on the stream, so a late re
 encoded form, so that a response's id is found by slicing the message.
 
 There are two paths. In general, `submit` queues commands, `flush` encodes all commands of one turn of the loop, and
-`on_data` decodes the responses. The short path serves a command that is alone on its connection: `send_now`
+`on_data` decodes the responses. The short path serves a single command on a connection used by one caller: `send_now`
 builds and writes envelope, gRPC prefix and DATA header in one step, and `answer_in` finds the response in the received
 bytes. The short path updates the engine's windows, so both paths can alternate.
 
@@ -98,7 +98,6 @@ class BatchStream(StreamSink):
         "posted",
         "queued",
         "stream",
-        "was_idle",
     )
 
     stream: Stream
@@ -121,8 +120,6 @@ class BatchStream(StreamSink):
         self.pending: dict[bytes, Pending] = {}
         self.posted = 0
         """How many of the pending commands are posted."""
-        self.was_idle = False
-        """On a shared runtime: whether no other command was awaited when the last one came."""
         self.closed = False
 
     # --- sending ----------------------------------------------------------------------------------------------------

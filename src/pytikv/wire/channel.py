@@ -2,9 +2,8 @@
 
 On a shared runtime (asyncio, simulation), all requests of one turn of the loop leave in one write, commands among them
 in one BatchCommands message, and one timer serves deadlines and keepalive. On an exclusive runtime (the blocking API),
-the caller's own wait has the deadline, and a single response bypasses the HTTP/2 engine (`answer_in`). On both,
-commands that come one after another are sent at once (`send_now`), as are the messages of a stream with one message at
-a time (`ClientStream.ask`).
+the caller's own wait has the deadline, and a single command bypasses the HTTP/2 engine (`send_now`, `answer_in`). On
+both, a stream with one message at a time sends that message at once (`ClientStream.ask`).
 
 All errors are RpcError or subclasses of it. Limits: `ChannelConfig`.
 
@@ -52,12 +51,10 @@ class ClientChannel(ClientConnection):
         self.used_at = now = self.rt.now()
         if deadline <= now:
             raise RpcError(Status.DEADLINE_EXCEEDED, "no time left to send the command", not_processed=True)
-        is_idle = len(batch.pending) == batch.posted and not self._blocked
-        if not self._exclusive:
-            future: Future[bytes] = self.rt.create_future()
-            ident = self._start_shared(batch, slot, request, future, deadline, is_idle)
-        elif (
-            is_idle
+        if (
+            self._exclusive
+            and len(batch.pending) == batch.posted
+            and not self._blocked
             and not self._is_doubtful
             and self.rt.is_alone()
             and (sent := batch.send_now(slot, request)) is not None
@@ -73,7 +70,9 @@ class ClientChannel(ClientConnection):
             self.check_room()
             future = self.rt.create_future()
             ident = batch.submit(slot, request, future, deadline)
-            if not self._flush_queued:
+            if not self._exclusive and len(batch.queued) >= _SENT_TOGETHER:
+                self._flush_turn()
+            elif not self._flush_queued:
                 self._flush_soon()
         try:
             if self._exclusive:
@@ -93,22 +92,6 @@ class ClientChannel(ClientConnection):
             if _is_timeout(error):
                 self._on_timeout(now)
             raise
-
-    def _start_shared(
-        self, batch: BatchStream, slot: int, request: bytes, future: Future[bytes], deadline: float, is_idle: bool
-    ) -> bytes:
-        """Send or queue a command on a shared runtime, and return its id. `is_idle`: no other command is awaited."""
-        # Waiting for more commands costs a turn of the loop. That is in vain while they come one after another.
-        was_idle, batch.was_idle = batch.was_idle, is_idle
-        if is_idle and was_idle and not batch.queued and (sent := batch.send_now(slot, request)) is not None:
-            return batch.expect(slot, sent[0], future, deadline)
-        self.check_room()
-        ident = batch.submit(slot, request, future, deadline)
-        if len(batch.queued) >= _SENT_TOGETHER:
-            self._flush_turn()
-        elif not self._flush_queued:
-            self._flush_soon()
-        return ident
 
     def _look_further(
         self, batch: BatchStream, slot: int, end: bytes, data: bytes, deadline: float

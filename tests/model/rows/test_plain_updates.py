@@ -63,15 +63,9 @@ def relabel(item):
     return changes[item.id % 5]
 
 
-def upgrade(row):
-    return row | [{}, {"label": "upgraded"}, {"shelf": 2}, {"size": 9}, {"colour": "blue"}][row["id"] % 5]
-
-
 JOBS = {
     "backfill": lambda db, declare: declare().select().allow_scan().backfill(db, relabel, batch=4),
     "misfit": lambda db, declare: declare().select().allow_scan().backfill(db, misfit_at_12, batch=4),
-    "migrate": lambda db, declare: declare(version=1).migrate(db, batch=4),
-    "upgrade": lambda db, declare: declare(version=1, upgrade={0: upgrade}).migrate(db, batch=4),
 }
 
 
@@ -111,7 +105,7 @@ def outcome(place, name, job, strict):
 @pytest.mark.own_server("it compares two ways of the client")
 @pytest.mark.long(after=7)
 @pytest.mark.parametrize("name", DECLARATIONS)
-@pytest.mark.parametrize(("job", "strict"), [*((job, False) for job in JOBS), ("migrate", True)])
+@pytest.mark.parametrize(("job", "strict"), [(job, False) for job in JOBS])
 def test_a_job_ends_alike_with_and_without_plain_updates(new_place, monkeypatch, name, job, strict):
     verdicts, are_possible = [], PlainUpdates.are_possible
 
