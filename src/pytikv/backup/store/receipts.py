@@ -65,7 +65,7 @@ def summary(span: Span, live: Block, expired: int = 0) -> Written:
 
 
 def counting(marker: Unfinished, written: Written) -> Unfinished:
-    """Return a marker that also counts a block."""
+    """Return a copy of the marker, with the pairs of one written block added to its counts."""
 
     def plus(total: int | None) -> int | None:
         # The markers of earlier releases have no digests.

@@ -115,7 +115,7 @@ class _Slice:
         self.is_last = True
 
     def _rows_for(self, work_s: float) -> int:
-        """Return the most rows of a step that must work for some time to be worth its search."""
+        """Return the row limit of a step. With a rate, the limit allows at least `work_s` seconds of work."""
         allowance, rate = self._turn.allowance, self._turn.rate
         if allowance is None or rate is None:
             return self._most_rows

@@ -282,7 +282,7 @@ class Loader:
         return _MORE
 
     def _take_run(self, run: Sequence[Numbered | BadRow], given: Sequence[Given]) -> bool:
-        """Add all rows of a run to the wave. Return False if the load stops at one of them."""
+        """Add consecutive input rows to the wave. Return False if one of these rows stops the load."""
         collected = self._plain.collect_all(run, given)
         if not collected or not self._keys.are_all_set([row[1] for row in run]):
             return self._take_rows(self._losses.replayed(run, given), takes_all=True) is not _STOP

@@ -106,7 +106,7 @@ class SharedKeys:
         return shared
 
     def _overlapped(self, low: bytes, high: bytes) -> range:
-        """Return the indexes of the ranges that overlap some keys."""
+        """Return the list positions of the ranges that overlap the keys from `low` to `high`."""
         return range(
             bisect.bisect_left(self._ranges, low, key=_HIGH), bisect.bisect_right(self._ranges, high, key=_LOW)
         )

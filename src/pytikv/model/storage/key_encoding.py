@@ -48,14 +48,14 @@ class KeyEncoding:
         self._records = records
         paths = [(None, schema.key), *((name, index.parts) for name, index in schema.indexes.items())]
         self._descending = {name for name, parts in paths if any(part.is_descending for part in parts)}
-        """The indexes with a descending part, and None if the key has one."""
+        """The names of the indexes that have a descending part. None stands for the table's key."""
 
     def parts_of(self, index: IndexSchema | None) -> tuple[Part, ...]:
         """Return the parts of an index, or of the key (None)."""
         return self._schema.key if index is None else index.parts
 
     def encode(self, index: IndexSchema | None, values: Sequence[Any]) -> bytes:
-        """Encode values of the first parts of an index, or of the key (None). Raises RowError."""
+        """Encode the leading values of an index, or of the table's key if `index` is None. Raises RowError."""
         if (None if index is None else index.name) in self._descending:
             pairs = zip(self.parts_of(index), values, strict=False)
             values = [Desc(value) if part.is_descending else value for part, value in pairs]

@@ -107,7 +107,7 @@ def _advanced(part: Part, found: Sequence[Found], position: bytes | None, **coun
 
 
 class Stepping(_Work):
-    """Commits the steps of some passes."""
+    """The work function of a job that writes. It runs each step in its own transaction."""
 
     def __init__(
         self, db: AsyncTransactionClient, pace: Pace, passes: Sequence[Pass], read: ReadStep, small: bytes | None
