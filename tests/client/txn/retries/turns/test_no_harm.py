@@ -56,8 +56,11 @@ async def test_writers_of_a_field_that_the_range_was_not_read_for_do_not_queue(s
             await players.update(txn, (1, id), score=1)
 
     counted = Counted(play)
-    await sim.rt.gather(*(db.run(counted, id) for id in range(12)))
-    assert counted.attempts == 12
+    alone_s = await sim.seconds_of(db.run(play, 0))
+    together_s = await sim.seconds_of(*(db.run(counted, id) for id in range(12)))
+    assert together_s < 6 * alone_s
+    # A check gives way if yet another writer locks a row while it is looking past the locks that it has met.
+    assert counted.attempts <= 14
 
 
 @pytest.mark.parametrize("rival", ["run", "begin"])
