@@ -43,6 +43,17 @@ class OtherItem:
 
 
 @dataclasses.dataclass
+class EarlierItem:
+    """The class before it got `size`."""
+
+    id: int
+    shelf: int
+    label: str = ""
+    ends: datetime | None = None
+    revision: int = 0
+
+
+@dataclasses.dataclass
 class Shelf:
     id: int
 
@@ -63,9 +74,15 @@ def relabel(item):
     return changes[item.id % 5]
 
 
+def upgrade(row):
+    return row | [{}, {"label": "upgraded"}, {"shelf": 2}, {"size": 9}, {"colour": "blue"}][row["id"] % 5]
+
+
 JOBS = {
     "backfill": lambda db, declare: declare().select().allow_scan().backfill(db, relabel, batch=4),
     "misfit": lambda db, declare: declare().select().allow_scan().backfill(db, misfit_at_12, batch=4),
+    "migrate": lambda db, declare: declare(version=1).migrate(db, batch=4),
+    "upgrade": lambda db, declare: declare(version=1, upgrade={0: upgrade}).migrate(db, batch=4),
 }
 
 
@@ -73,8 +90,16 @@ def misfit_at_12(item):
     return {"size": "large" if item.id == 12 else 6}
 
 
+def store_as(cls, db, table, rows):
+    layout, codec = table.rows.layout, Table(cls.__name__, cls, key="id", codec=table.rows.codec.name).rows.codec
+    with db.begin() as txn:
+        for row in rows:
+            record = cls(row.id, row.shelf, row.label, getattr(row, "ends", None))
+            txn.put(layout.row_key(layout.encoded(row.id)), codec.encode(record))
+
+
 def outcome(place, name, job, strict):
-    """Run a job on rows of two releases, and return its result with the stored rows and entries."""
+    """Run a job on rows of three releases, and return its result with the stored rows and entries."""
     options, cls = DECLARATIONS[name], ItemModel if name == "pydantic" else Item
     shelves = Table("shelf", Shelf, key="id")
     if name == "reference":
@@ -90,11 +115,9 @@ def outcome(place, name, job, strict):
             db,
             [cls(id=at, shelf=at % 3, label="x" * 9 * at, ends=[FUTURE, PAST, None][at % 7 % 3]) for at in range(20)],
         )
-        layout, codec = table.rows.layout, Table("other", OtherItem, key="id", codec=table.rows.codec.name).rows.codec
-        with db.begin() as txn:
-            for row in table.select().allow_scan().all(db)[7::2]:
-                other = OtherItem(row.id, row.shelf, row.label, getattr(row, "ends", None))
-                txn.put(layout.row_key(layout.encoded(row.id)), codec.encode(other))
+        rows = table.select().allow_scan().all(db)
+        store_as(OtherItem, db, table, rows[7::2])
+        store_as(EarlierItem, db, table, rows[2::4])
         try:
             result = JOBS[job](db.with_options(strict=strict), declare)
         except TikvError as error:
@@ -105,7 +128,7 @@ def outcome(place, name, job, strict):
 @pytest.mark.own_server("it compares two ways of the client")
 @pytest.mark.long(after=7)
 @pytest.mark.parametrize("name", DECLARATIONS)
-@pytest.mark.parametrize(("job", "strict"), [(job, False) for job in JOBS])
+@pytest.mark.parametrize(("job", "strict"), [*((job, False) for job in JOBS), ("migrate", True)])
 def test_a_job_ends_alike_with_and_without_plain_updates(new_place, monkeypatch, name, job, strict):
     verdicts, are_possible = [], PlainUpdates.are_possible
 

@@ -56,6 +56,45 @@ class PlainUpdates(Generic[R]):
             return False
         return all(one.allows_plain_updates for one in rows.writer.way.participants if one.takes_part(duty))
 
+    async def migrate(self, values: Mapping[bytes, bytes], *, keeps_unknown: bool) -> dict[bytes, bytes]:
+        """Write rows of older versions with the present one. Return the new values of the rows that were plain."""
+        written = self._with_new_heads(values)
+        for row_key, stored in values.items() if len(written) < len(values) else ():
+            try:
+                value = written.get(row_key) or self._migrated(stored, keeps_unknown)
+            except RowError:
+                continue
+            if value is not None:
+                written[row_key] = value
+        await write_all(self._txn, written)
+        return written
+
+    def _with_new_heads(self, values: Mapping[bytes, bytes]) -> dict[bytes, bytes]:
+        """Return the new values of those rows that the class would store alike, apart from the version."""
+        codec, stored = self._codec, list(values.values())
+        head = codec.head_like(stored[0])
+        if head is None or self._rows.stored.is_old(stored[0]) or (records := codec.decode_page(stored, head)) is None:
+            return {}
+        try:
+            # A decoded record may lack its defaults until it is settled.
+            again = [value or codec.encode(record) for record, value in map(codec.settled, records)]
+        except RowError:
+            return {}
+        triples = zip(values, stored, again, strict=True)
+        return {row_key: new for row_key, old, new in triples if new == codec.head + old[len(head) :]}
+
+    def _migrated(self, stored: bytes, keeps_unknown: bool) -> bytes | None:
+        codec = self._codec
+        (upgraded,) = self._rows.stored.upgraded((stored,))
+        old = codec.decode_one(upgraded)
+        new, value = codec.settled(old)
+        value = value or codec.encode(new)
+        if keeps_unknown and codec.opened(value) != codec.opened(upgraded):
+            value = self._merged(upgraded, old, new, ())
+        # An upgrade or a default may have given the row other entries.
+        before = codec.stored_part(stored, self._fixed)
+        return value if before is not None and before == codec.stored_part(value, self._fixed) else None
+
     async def change(
         self, values: Mapping[bytes, bytes], compute: Callable[[R], Changes]
     ) -> tuple[int, dict[bytes, Changes]] | None:

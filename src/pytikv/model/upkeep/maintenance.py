@@ -17,7 +17,7 @@ from __future__ import annotations
 import contextlib
 import dataclasses
 import functools
-from collections.abc import Callable, Collection, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from typing import Any, Final, NamedTuple
 
 from pytikv.client.txn.client import AsyncTransactionClient
@@ -36,6 +36,7 @@ from pytikv.model.description.memory import Names
 from pytikv.model.errors import RowError, SchemaError, shown
 from pytikv.model.records.renames import resolved
 from pytikv.model.rows.pending import read_to_write
+from pytikv.model.rows.plain_updates import PlainUpdates
 from pytikv.model.storage.jobs import Walk, label_of, stored_ledger
 from pytikv.model.storage.passes import Pass
 from pytikv.model.storage.stored_rows import StoredRow
@@ -189,10 +190,12 @@ class Maintenance(TableJob):
         values = dict(found)
         await note_scanned(txn, values)
         older = self._older(values)
-        changed = await self._rewrite(txn, self._stored.all_at(older), convert, keeps_unknown)
+        plain = await self._rewrite_plainly(txn, older, keeps_unknown) if convert is None else {}
+        others = self._stored.all_at({key: value for key, value in older.items() if key not in plain})
+        changed = await self._rewrite(txn, others, convert, keeps_unknown)
         tidied = await self._tidy(txn, found, removed_names, removed_groups)
         if fields is not None:
-            tidied |= await fields.step(txn, values)
+            tidied |= await fields.step(txn, values | plain)
         if changed:
             upgraded = dict.fromkeys(sorted(changed), self._declaration.upgrades_to)
             await revise(self._catalog, txn, lambda row: row.upgraded.update(upgraded))
@@ -242,6 +245,15 @@ class Maintenance(TableJob):
             return self._rows.codec.version_of(value) < self._declaration.version
         except RowError as error:
             raise self._stored.named(error, row_key) from None
+
+    async def _rewrite_plainly(
+        self, txn: AsyncTransaction, older: Mapping[bytes, bytes], keeps_unknown: bool
+    ) -> dict[bytes, bytes]:
+        """Like `_rewrite`, for those rows whose entries stay. Return their new values."""
+        updates = PlainUpdates(self._rows, txn)
+        if not older or not updates.are_possible(await self._catalog.duty(txn, is_upkeep=True)):
+            return {}
+        return await updates.migrate(older, keeps_unknown=keeps_unknown)
 
     async def _rewrite(
         self, txn: AsyncTransaction, old: Sequence[StoredRow], convert: _Convert | None, keeps_unknown: bool
