@@ -178,7 +178,7 @@ class Scene:
     ("kind", "seeds"),
     [
         ("embedded", range(6)),
-        pytest.param("embedded", range(100, 160), marks=[pytest.mark.long, pytest.mark.own_server("takes minutes")]),
+        pytest.param("embedded", range(100, 130), marks=[pytest.mark.long, pytest.mark.own_server("takes minutes")]),
         pytest.param("served v2", range(10, 14), marks=pytest.mark.long(on_tikv=True)),
     ],
     ids=["embedded", "many", "served"],

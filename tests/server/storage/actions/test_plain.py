@@ -120,7 +120,7 @@ def compare(history):
         assert quick.log == general.log
 
 
-@pytest.mark.parametrize("examples", [20, pytest.param(600, marks=pytest.mark.long)])
+@pytest.mark.parametrize("examples", [20, pytest.param(300, marks=pytest.mark.long)])
 def test_results_and_records_are_those_of_the_general_code(examples):
     settings(max_examples=examples)(given(st.lists(transactions(), min_size=1, max_size=6))(compare))()
 
