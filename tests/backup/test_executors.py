@@ -166,6 +166,7 @@ def test_a_worker_overwrites_nothing_and_stops_when_another_run_has_taken_over(d
     assert data.txn(taken) == {}
 
 
+@pytest.mark.own_server("needs an embedded store")
 def test_what_workers_cannot_reach_is_refused_before_anything_is_written(data, keyspaces, source, tmp_path):
     embedded, served, folder = data.filled(), keyspaces(), tmp_path / "backup"
     with pytest.raises(InvalidArgument, match="embedded store belongs to one process"):
