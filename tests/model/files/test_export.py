@@ -252,7 +252,7 @@ def test_an_export_of_an_earlier_version_is_resumed(db, tmp_path, is_first_relea
     state = {"table": sharded.name, "fingerprint": parts[0].fingerprint, "format": "csv", "ts": whole.ts}
     state |= {"parts": [[one.head.hex(), one.start.hex(), one.end.hex()] for one in parts], "rows": {1: len(lines)}}
     if not is_first_release:
-        state |= {"store": f"{db.cluster_id}/", "formulas": 3}
+        state |= {"store": f"{db.cluster_id}/{db.config.keyspace or ''}", "formulas": 3}
     work = tmp_path / f".{name}.export"
     work.mkdir()
     (work / "manifest.json").write_text(json.dumps(state))

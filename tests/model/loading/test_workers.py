@@ -289,6 +289,7 @@ class Node:
     parent: int | None = None
 
 
+@pytest.mark.own_server("needs an embedded store")
 def test_what_workers_cannot_do_is_refused_before_anything_is_written(db, pool, tmp_path):
     save(tmp_path, "csv")
     tree = Table("worked_tree", Node, key="id", index=["parent"], refs={"parent": Ref("worked_tree")})
@@ -362,6 +363,7 @@ def test_an_export_whose_steps_run_twice_has_each_row_once_and_writes_nothing_to
         assert list(db.snapshot().scan()) == before
 
 
+@pytest.mark.own_server("needs an embedded store")
 def test_an_export_that_cannot_begin_leaves_no_barrier(db, tmp_path):
     with pytest.raises(InvalidArgument, match="embedded store"):
         export(db, items, tmp_path / "out.csv", executor=Inline())

@@ -99,8 +99,10 @@ def test_a_walk_without_an_interruption_repeats_nothing(letters):
 def test_calls_of_one_step_finish_a_walk_and_repeat_each_row_once(letters, jobs):
     walk = Recorded(letters, jobs)
     assert any(walk.call(1) for _ in range(12))
+    first = [step for step in walk.steps if not step.startswith("again")]
     again = [step.removeprefix("again ") for step in walk.steps if step.startswith("again")]
-    assert "".join(step for step in walk.steps if not step.startswith("again")) == "".join(again) == "abcefg"
+    # On a cluster, parts that run side by side take their steps in any order.
+    assert "".join(sorted(first)) == "".join(sorted(again)) == "abcefg"
 
 
 def test_each_job_gets_whole_batches(letters):
