@@ -224,18 +224,18 @@ def test_a_rate_limits_the_whole_job(db, tmp_path, monkeypatch, capfd, way):
         assert capfd.readouterr().out.split()[1:] == [f"{one.id},{one.name}" for one in rows]
 
 
-def test_the_rate_of_a_listed_load_can_be_lifted(db, tmp_path, monkeypatch):
+def test_the_rate_of_a_listed_load_can_be_lifted(new_place, tmp_path, monkeypatch):
     monkeypatch.setattr("pytikv.jobs.dispatch.POLL_EVERY_S", 0.01)
-    rates = []
+    place, rates = new_place(), []
 
     def lift(_):
-        for job in other.submit(stored_jobs, db).result():
+        for job in other.submit(stored_jobs, operator).result():
             rates.append(job.rate)
-            other.submit(call, db, limit_job, job.label.name, None).result()
+            other.submit(call, operator, limit_job, job.label.name, None).result()
 
-    with OneByOne() as pool, OneByOne() as other:
+    with place.connect() as db, place.connect() as operator, OneByOne() as pool, OneByOne() as other:
         load(db, items, save(tmp_path, "csv"), executor=pool, rate=1, on_progress=lift)
-    assert (rates[0], len(rates) < 30, stored(db)) == (1, True, ITEMS)
+        assert (rates[0], len(rates) < 30, stored(db)) == (1, True, ITEMS)
 
 
 def test_a_bad_rate_is_refused(db, tmp_path):

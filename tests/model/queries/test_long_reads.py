@@ -33,10 +33,12 @@ CALLS = {
 
 
 @pytest.fixture
-def db(place):
+def db(place, monkeypatch):
     with place.connect() as db:
         load(db, readings, [Reading(number, "a") for number in range(20)])
         yield db
+    # Real TiKV is wiped after the test, and garbage collection must not overtake that.
+    monkeypatch.undo()
 
 
 def collect_during_each_page(db, monkeypatch):
