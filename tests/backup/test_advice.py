@@ -74,6 +74,7 @@ def ahead(monkeypatch):
     return seconds
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @restore_v1_and_copy_v2
 def test_run_it_again(data, words, source, target, tmp_path):
     assert interrupt(data, words, target).endswith("run it again to continue")
@@ -84,6 +85,7 @@ def test_run_it_again(data, words, source, target, tmp_path):
     succeeds(*later)
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @restore_v2_and_copy_v1
 def test_start_over_after_a_change(data, words, source, target, tmp_path):
     interrupt(data, words, target)
@@ -94,6 +96,7 @@ def test_start_over_after_a_change(data, words, source, target, tmp_path):
     succeeds("backup", tmp_path / "later", "--url", target, "--kind", "txn")
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @restore_v1_and_copy_v2
 def test_start_over_for_another_run(data, words, source, target):
     interrupt(data, ["copy", data.filled(txn=40, raw=0)], target)
@@ -119,6 +122,7 @@ def test_give_up_by_deleting_the_marker(data, words, target, tmp_path):
     succeeds("backup", tmp_path / "later", "--url", target, "--kind", "txn")
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @restore_v1_and_copy_v2
 def test_replace_what_is_in_the_way(data, words, source, target):
     data.put(target, {b"key_0001": b"x" * 400, b"other": b""})
@@ -134,6 +138,7 @@ def test_a_copy_does_not_replace_its_own_source(data, source):
     assert len(data.txn(source)) == 82
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize(
     ("target", "prefix"), [("v1", "key_"), ("v1", "key_00000000"), ("v2", "key_")], indirect=["target"]
 )
@@ -163,6 +168,7 @@ def damage(path, how="flip"):
     return good
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize(
     ("target", "number", "how"), [("v1", 1, "flip"), ("v2", -1, "flip"), ("v2", 1, "delete")], indirect=["target"]
 )
@@ -213,6 +219,7 @@ def test_replace_deletes_nothing_for_a_damaged_backup(data, source, folder, targ
     assert data.txn(target) == {b"live": b"1"}
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize(("target", "flag"), [("v1", "--allow-old"), ("v2", "--start-over")], indirect=["target"])
 def test_an_old_copy_needs_a_flag(data, source, target, ahead, flag):
     words, before = ["copy", source, target], data.txn(source)
@@ -227,6 +234,7 @@ def test_an_old_copy_needs_a_flag(data, source, target, ahead, flag):
     assert data.txn(target) == (before if flag == "--allow-old" else data.txn(source))
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 def test_a_copy_of_raw_data_has_an_age_too(data, target, ahead):
     words = ["copy", data.filled(data.new(), txn=0), target, "--kind", "raw"]
     with pytest.raises(KeyboardInterrupt):

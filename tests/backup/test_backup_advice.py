@@ -62,6 +62,7 @@ def shop(request, data, folder, monkeypatch):
     return Shop(data, query, data.filled(data.new(query), txn=80, raw=0), folder)
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 def test_run_the_same_command_again(shop):
     shop.interrupt()
     assert "is unfinished" in command("verify", shop.folder, code=1).stderr
@@ -69,6 +70,7 @@ def test_run_the_same_command_again(shop):
     shop.check()
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize(("shop", "obstacle"), [("v1", "backup"), ("v2", "file")], indirect=["shop"])
 def test_use_a_new_folder(shop, tmp_path, obstacle):
     shop.backup()
@@ -120,6 +122,7 @@ def test_continue_it_with_its_moment(shop):
     shop.check()
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize(("shop", "has_begun"), [("v2", False), ("v1", True)], indirect=["shop"])
 def test_choose_the_oldest_moment_that_is_left(shop, has_begun):
     with pytikv.TransactionClient.connect(shop.url) as db:
@@ -131,6 +134,7 @@ def test_choose_the_oldest_moment_that_is_left(shop, has_begun):
     shop.check()
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 def test_finish_the_restore_first_and_choose_another_moment(shop, tmp_path):
     shop.backup(folder=tmp_path / "first")
     shop.url = shop.data.new(shop.query)
@@ -207,6 +211,7 @@ def test_a_backup_of_nothing_says_so(shop, tmp_path, caplog):
     assert [(record.name, record.levelname) for record in caplog.records] == [("pytikv.backup", "WARNING")]
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 def test_the_cron_job_works_as_written_and_fails_for_an_empty_store(shop, tmp_path):
     def night(pod, url, last_code):
         steps = cron_job_commands(pod)

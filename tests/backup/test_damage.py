@@ -41,6 +41,7 @@ def with_log(data, folder, source=None, days=(b"monday", b"tuesday")):
     return source
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("how", ["a wrong byte", "a wrong format", "missing"])
 def test_the_segments_restore_without_their_head(data, folder, how):
     source, target = with_log(data, folder), data.new()
@@ -203,6 +204,7 @@ def with_lost_part(data, folder, seed):
     return source, changes, part
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("seed", range(2))
 def test_a_damaged_part_costs_no_key_that_the_log_has(data, folder, seed):
     (source, changes, _), target = with_lost_part(data, folder, seed), data.new()
@@ -213,6 +215,7 @@ def test_a_damaged_part_costs_no_key_that_the_log_has(data, folder, seed):
     assert (data.txn(target), caught.value.pairs) == (expected, len(expected))
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("is_repaired", [False, True])
 def test_a_continued_restore_does_not_take_the_range_of_a_damaged_part_for_done(data, folder, monkeypatch, is_repaired):
     def interrupt(*_):

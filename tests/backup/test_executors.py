@@ -166,6 +166,7 @@ def test_a_worker_overwrites_nothing_and_stops_when_another_run_has_taken_over(d
     assert data.txn(taken) == {}
 
 
+@pytest.mark.long
 @pytest.mark.own_server("needs an embedded store")
 def test_what_workers_cannot_reach_is_refused_before_anything_is_written(data, keyspaces, source, tmp_path):
     embedded, served, folder = data.filled(), keyspaces(), tmp_path / "backup"
@@ -189,6 +190,7 @@ def test_a_worker_with_a_folder_of_its_own_writes_no_part(source):
     assert not memory.exists(url)
 
 
+@pytest.mark.long(on_tikv=True)
 def test_the_temporary_file_of_a_killed_worker_is_removed(source, folder):
     draft = folder / ".txn-000000-000000-0123456789abcdef.zst.1.part"
     backup(source, folder, executor=Elsewhere(before=lambda number: number == 2 and draft.touch()))
@@ -204,6 +206,7 @@ def test_a_backup_leaves_no_key_in_its_source(data, source, folder):
     assert reserved() == []
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("operation", [backup, restore, copy])
 def test_the_rate_limits_all_threads_together(data, folder, monkeypatch, operation):
     """The test's budget adds up the waits, and lets every turn begin at once."""

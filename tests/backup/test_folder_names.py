@@ -21,6 +21,7 @@ def here(tmp_path, monkeypatch):
     monkeypatch.setenv("HOME", str(tmp_path / "home"))
 
 
+@pytest.mark.long(after=3, on_tikv=True)
 @pytest.mark.parametrize(
     "name",
     [

@@ -129,6 +129,7 @@ def test_an_interrupted_copy_catches_up_on_the_writes_since(data):
     assert data.txn(target) == data.txn(source)
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 def test_the_second_follower_takes_over_and_the_first_stops(data, either):
     source = data.filled(txn=5, raw=0)
     with either.running(source) as first, either.running(source) as second:
@@ -269,6 +270,7 @@ def test_only_progress_renews_the_barrier(data, folder, monkeypatch):
     assert barriers[1:] == sorted(set(barriers))
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 def test_raw_data_is_refused_unless_only_transactions_are_wanted(data, either):
     source = data.filled(txn=5, raw=0)
     with either.running(source) as follower:

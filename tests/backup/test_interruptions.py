@@ -224,6 +224,7 @@ def test_a_raw_write_that_may_still_arrive_fails_the_run(data, monkeypatch):
     assert len(calls) == 1
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("target", ["-", "rows.jsonl"])
 def test_an_export_of_a_table_holds_the_same_barrier(data, tmp_path, monkeypatch, capsysbinary, target):
     monkeypatch.chdir(tmp_path)

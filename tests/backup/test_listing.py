@@ -46,6 +46,7 @@ def age(folder, days):
         os.utime(path, (time.time() - days * 86400,) * 2)
 
 
+@pytest.mark.long(on_tikv=True)
 def test_each_state_is_listed_in_the_order_of_time(data, source, save, tmp_path):
     save("z", "shop/2026/y", "damaged", "unreadable", "newer")
     save("secret", prefix=b"key_", kind="raw", encrypt_to=PUBLIC)

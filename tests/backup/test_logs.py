@@ -128,6 +128,7 @@ def test_an_idle_follower_moves_on_without_segments(data, folder):
     assert not segments(folder)
 
 
+@pytest.mark.long(on_tikv=True)
 def test_tables_come_back_from_the_log_while_it_goes_on(data, folder):
     source = data.new()
     users, before = (Table(name, User, key="id", unique=["email"], prefix=b"app/") for name in ("user", "before"))
@@ -252,6 +253,7 @@ def test_an_encrypted_log_needs_only_the_public_key(data, folder):
         verify(folder)
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("began_following", [True, False])
 def test_an_interrupted_full_backup_continues_only_if_it_began_as_a_follower(data, folder, began_following):
     source = data.filled(txn=80, raw=0)

@@ -147,6 +147,7 @@ def test_an_encrypted_log_is_merged_with_the_public_key_alone():
     assert not any(b"value" in data for data in folder.held.values())
 
 
+@pytest.mark.long
 def test_a_kill_before_any_request_loses_nothing_and_leaves_nothing_behind():
     def die():
         raise Killed
@@ -183,7 +184,7 @@ def test_a_reader_succeeds_whenever_the_files_are_merged_under_it():
     assert at > 7
 
 
-@pytest.mark.long(after=1)
+@pytest.mark.long
 @pytest.mark.parametrize("steps", [1, 9])
 def test_a_follower_that_wakes_up_in_the_middle_of_its_successor_destroys_nothing(steps):
     for at in itertools.count():
@@ -249,6 +250,7 @@ def test_a_running_follower_notices_that_its_log_has_lost_a_file():
         follow(writer, 4)
 
 
+@pytest.mark.long(after=1)
 @pytest.mark.parametrize("seed", range(5))
 def test_files_of_any_sizes_end_up_in_few_bundles_and_are_rewritten_seldom(monkeypatch, seed):
     monkeypatch.setattr(log_layout, "BUNDLE_BYTES", 10_000)

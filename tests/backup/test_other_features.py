@@ -103,6 +103,7 @@ def test_scans_leave_out_the_records(data, db):
             assert list(view.scan(**options, keys_only=True)) == [(key, b"") for key, _ in expected]
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize(("db", "is_saved"), [("v1", False), ("v2", True)], indirect=["db"])
 def test_no_token_of_a_lease_is_given_twice(db, tmp_path, is_saved):
     db.run(lambda txn: txn.put(b"data", b""))

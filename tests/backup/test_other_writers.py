@@ -69,6 +69,7 @@ def test_a_change_between_two_runs_is_refused_before_any_write(data, run, kind, 
     assert getattr(data, kind)(target) == before
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize(("run", "kind"), [("restore", "txn"), ("copy", "raw")], indirect=["run"])
 def test_a_change_during_a_run_stays_and_fails_the_run(data, run, kind):
     for change in CHANGES.values():
@@ -114,6 +115,7 @@ def test_a_transaction_that_was_suspended_before_its_commit_writes_nothing(data,
     assert data.txn(target) == {b"key_0037": b"value 37", b"later": b"1"}
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize(("run", "kind"), [("restore", "raw"), ("copy", "txn")], indirect=["run"])
 def test_a_run_that_wakes_up_after_its_successor_writes_nothing(data, run, kind):
     target, emptied = data.new("?api_version=1"), []
@@ -153,6 +155,7 @@ def test_raw_writes_end_with_their_lease_and_a_successor_outwaits_it(data, keysp
     assert data.raw(target)[b"key_0000"] == b"later"
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("kind", ["txn", "raw"])
 def test_a_marker_of_the_first_format_is_continued(data, run, kind):
     target = data.new("?api_version=1")
@@ -179,6 +182,7 @@ def test_a_marker_of_the_first_format_is_continued(data, run, kind):
     assert len(getattr(data, kind)(target)) == 40
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.needs(OWN_REGIONS)
 def test_a_run_that_was_killed_while_it_deleted_is_not_continued(data, run, monkeypatch):
     target = data.filled(raw=0)

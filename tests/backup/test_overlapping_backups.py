@@ -75,7 +75,7 @@ class Turns:
 
 @pytest.mark.parametrize("other", ["continues", "starts over", "starts over and is killed"])
 @pytest.mark.parametrize("start_over", [False, True])
-@pytest.mark.long(after=1, on_tikv=True)
+@pytest.mark.long(on_tikv=True)
 def test_a_run_is_overtaken_at_each_of_its_steps(data, tmp_path, monkeypatch, start_over, other):
     source, steps_left, succeeded = data.filled(txn=3, raw=2), [0], []
 

@@ -74,6 +74,7 @@ def test_between_embedded_stores_and_keyspaces(data, keyspaces, move, way):
             assert [start for start, _ in kv.region_ranges()] == [b"", b"key_0003"]
 
 
+@pytest.mark.long(on_tikv=True)
 @pytest.mark.process
 def test_a_restore_splits_a_large_region_before_it_writes(data, keyspaces, folder, monkeypatch):
     monkeypatch.setattr("pytikv.backup.plan.restore_plan.REGION_PAIRS", 50)
@@ -256,6 +257,7 @@ def test_a_key_that_vanishes_before_its_ttl_is_read_does_not_live_for_ever(data,
     assert data.raw(target) == {}
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 def test_large_values_are_read_and_written_few_at_a_time(data, move):
     source, target = data.new(), data.new()
     small, large = [b"a%d" % n for n in range(7)], [b"b%d" % n for n in range(4)]
@@ -314,7 +316,7 @@ def test_the_program_in_the_reference_reads_a_backup():
     assert dict(program["pairs"](SAMPLE))[b"key_3"] == b"3"
 
 
-@pytest.mark.long(after=1, on_tikv=True)
+@pytest.mark.long(on_tikv=True)
 @pytest.mark.parametrize("kind", ["txn", "raw"])
 def test_large_values_after_many_small_values_do_not_fill_the_memory(data, folder, monkeypatch, kind):
     monkeypatch.setattr("pytikv.embedded.store.MAX_SCAN_BYTES", 200_000)
@@ -356,6 +358,7 @@ def test_values_that_do_not_fit_into_a_page_are_read_singly(data, keyspaces, mon
     assert 0 < len(refused) < 25
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("kind", ["txn", "raw"])
 def test_the_largest_value_is_restored_after_small_values(data, kind):
     source, target = data.filled(txn=40, raw=20), data.new()

@@ -90,6 +90,7 @@ def test_a_url_that_has_lost_a_slash_does_not_become_a_local_folder(data, tmp_pa
     assert not list(tmp_path.iterdir())
 
 
+@pytest.mark.long(after=2, on_tikv=True)
 @pytest.mark.parametrize("query", ["", "?api_version=1&ttl=on"])
 @pytest.mark.parametrize(("before", "after", "ttl"), [(None, b"new", 500), (b"new", b"new", 0), (b"new", b"new", 500)])
 def test_a_value_is_saved_with_its_own_expiry(data, monkeypatch, query, before, after, ttl):
@@ -133,6 +134,7 @@ def test_a_lock_that_is_free_while_its_ttl_is_read_keeps_its_expiry(data, monkey
         assert kv.get_ttl(b"a_lock") == pytest.approx(500, abs=60)
 
 
+@pytest.mark.long(on_tikv=True)
 def test_the_short_time_limits_of_a_service_do_not_apply_to_its_backup(data, keyspaces, folder):
     url = data.filled(keyspaces())
     with pytikv.TransactionClient.connect(url, sla={"core": 30}, service_class="core") as db:

@@ -34,6 +34,7 @@ def is_refused(store, prefix, position):
     return False
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("earlier", ["standby", "restore"])
 def test_starting_over_ends_positions_before_it_deletes(data, folder, monkeypatch, earlier):
     source, target = data.filled(txn=40, raw=0), data.new()
@@ -80,6 +81,7 @@ def test_after_a_failover_only_starting_over_replaces_the_standby(data):
         assert data.txn(standby) == data.txn(source)
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize(("prefix", "is_late"), [(None, False), (b"key_", True)])
 def test_a_restore_into_the_source_ends_the_positions_of_its_range_on_the_standby(data, folder, prefix, is_late):
     source, standby = data.filled(txn=20, raw=0), data.new()
@@ -113,6 +115,7 @@ def test_an_open_watch_of_the_standby_gets_no_change_of_a_restore(data, folder):
             changes.poll(30)
 
 
+@pytest.mark.long(on_tikv=True)
 def test_a_standby_says_while_it_has_half_of_a_restore(data, folder):
     source, standby = data.filled(txn=40, raw=0), data.new()
     backup(source, folder)
@@ -127,6 +130,7 @@ def test_a_standby_says_while_it_has_half_of_a_restore(data, folder):
         assert not unfinished(standby)[0].source_holds
 
 
+@pytest.mark.long(on_tikv=True)
 def test_a_log_that_ends_in_a_restore_names_a_moment_before_it(data, folder, tmp_path, caplog):
     source, log = data.filled(txn=40, raw=0), tmp_path / "log"
     backup(source, folder)

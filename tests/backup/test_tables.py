@@ -282,7 +282,7 @@ def test_a_backup_with_a_part_of_the_table_is_refused(data, db, folder):
         restore(folder, data.new(), tables=["member"])
 
 
-@pytest.mark.long(after=1, on_tikv=True)
+@pytest.mark.long(on_tikv=True)
 @pytest.mark.parametrize(("shape", "tables"), [("plain", None), ("text", ["member"])])
 def test_the_table_that_a_damaged_part_belongs_to_is_named_and_can_be_repaired(data, folder, shape, tables):
     with pytikv.TransactionClient.connect(data.new()) as db:
@@ -305,6 +305,7 @@ def test_the_table_that_a_damaged_part_belongs_to_is_named_and_can_be_repaired(d
         assert len(rows_of(db, table)) == 100
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize(("target", "shape"), [("v1", "plain"), ("v2", "text")], indirect=["target"])
 def test_a_lost_range_with_a_part_of_a_table_comes_from_an_older_backup(data, db, target, folder, shape):
     older = folder.with_name("older")

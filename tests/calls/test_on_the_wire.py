@@ -303,6 +303,7 @@ def test_cancelling_ends_what_was_sent(run, fleet, silent) -> None:
     assert seen.method == ("RawCompareAndSwap" if silent == "store" else "GetRegion")
 
 
+@pytest.mark.long(after=3)
 @pytest.mark.parametrize("call", ["get", "put", "batch_get", "batch_put", "delete", "compare_and_swap"])
 @pytest.mark.parametrize("known", [False, True], ids=["at_pd", "at_store"])
 def test_less_than_one_round_trip(run, fleet, world, call, known) -> None:

@@ -58,6 +58,7 @@ def test_every_stream_carries_the_token(run, fleet, world) -> None:
     assert tokens(fleet, "KvGet") == ["Bearer of-alice"]
 
 
+@pytest.mark.long
 def test_a_token_is_renewed_before_it_expires(run, fleet, world) -> None:
     provider = Provider(world)
 

@@ -167,6 +167,7 @@ def test_closing_the_owner_closes_its_views(kv, used):
     view.get(b"k")
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 def test_closed_views_and_clients_stay_closed(served, kv):
     before, after, gone = kv.with_options(timeout=11), kv.with_options(timeout=12), served.connect_raw()
     before.close()
@@ -203,6 +204,7 @@ def test_grandchildren(kv, is_used):
     assert forked(child) == kv.get(b"generation") == b"2"
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 def test_threads_of_a_child_open_one_connection(kv):
     clients = [kv, kv, kv, *(kv.with_options(timeout=11) for _ in range(5))]
 
@@ -279,6 +281,7 @@ def test_a_child_reports_a_server_that_is_down():
         forked(child)
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 def test_a_second_client_from_an_inherited_one(db):
     def child():
         with pytikv.RawClient.connect(db) as kv:
@@ -297,6 +300,7 @@ def test_tls(tmp_path):
         assert kv.get(b"k") == b"child"
 
 
+@pytest.mark.long
 @told
 @pytest.mark.own_server("a server with TLS")
 def test_relative_tls_files_are_found_after_a_change_of_directory(tmp_path, monkeypatch, caplog):
@@ -378,6 +382,7 @@ def test_asyncio_clients_stay_with_the_parent(served):
     asyncio.run(main())
 
 
+@pytest.mark.long(after=1)
 @pytest.mark.own_server("the embedded store")
 @pytest.mark.parametrize("where", ["disk", "memory"])
 def test_an_embedded_store_stays_with_the_parent(tmp_path, where):
@@ -443,6 +448,7 @@ def test_any_first_call_of_an_asyncio_client_is_refused_even_on_the_loop_of_the_
             runner.run(end())
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 def test_a_client_that_the_child_opens_first_is_its_own(served, kv):
     def child():
         with served.connect_raw() as own:
@@ -453,6 +459,7 @@ def test_a_client_that_the_child_opens_first_is_its_own(served, kv):
     forked(child)
 
 
+@pytest.mark.long(after=1)
 @pytest.mark.own_server("the embedded store")
 def test_a_store_on_disk_is_refused_if_the_parent_has_used_another(tmp_path):
     def child():

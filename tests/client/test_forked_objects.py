@@ -94,6 +94,7 @@ def test_a_transaction(db, options):
     assert db.snapshot().get(b"mine") == value
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 def test_a_transaction_is_dropped_without_a_warning(db):
     def child():
         with warnings.catch_warnings(record=True, action="always") as caught:
@@ -125,12 +126,14 @@ def hold_in_another_thread(lock, work):
     return result()
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 def test_a_child_leaves_a_transaction_whose_heartbeat_was_being_started(db):
     with db.begin(pessimistic=True) as txn:
         txn.get_for_update(b"held")
         hold_in_another_thread(Heartbeats.of(db._core._backend)._lock, lambda: txn.__exit__(*EXIT))
 
 
+@pytest.mark.long(on_tikv=True)
 @after_a_plain_call
 def test_snapshots_scans_and_attempts(clients):
     db, snapshot = clients.db, clients.db.snapshot()
@@ -174,6 +177,7 @@ def test_batches(clients):
     assert (clients.kv.get(b"batch"), ITEMS.get(clients.db, 50)) == (b"parent", Item(50, 7))
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 def test_a_watch(db):
     def child():
         assert_refused(watch.poll, watch.done, lambda: next(watch), lambda: next(watch.transactions()))
@@ -203,6 +207,7 @@ def test_a_barrier(db, monkeypatch):
         assert forked(child) == []
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 def test_a_lease(db):
     held, free = Lease("held", ttl_s=600), Lease("free", ttl_s=600)
 
@@ -247,6 +252,7 @@ def test_a_table_reads_its_catalog_again(db):
     assert forked(child) == [2]
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 def test_adaptive_does_not_wait_for_transactions_of_the_parent(db):
     adaptive = Adaptive(db)
 

@@ -91,7 +91,7 @@ async def work_async(db):
             await waiter.lock_keys([b"lock"], wait=0.01)
 
 
-@pytest.mark.long(after=1, on_tikv=True)
+@pytest.mark.long(on_tikv=True)
 @pytest.mark.parametrize("kind", KINDS)
 def test_blocking_clients_work_across_the_start_and_the_end_of_a_freeze(new_place, kind, freeze):
     place = new_place(kind)
@@ -102,6 +102,7 @@ def test_blocking_clients_work_across_the_start_and_the_end_of_a_freeze(new_plac
         work(later)
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("kind", KINDS)
 def test_asyncio_clients_work_across_the_start_and_the_end_of_a_freeze(new_place, kind, freeze):
     async def main():
@@ -189,6 +190,7 @@ def test_the_first_import_may_come_during_a_freeze():
     subprocess.run([sys.executable, "-c", FIRST_IMPORT], timeout=120, check=True)
 
 
+@pytest.mark.long
 def test_the_library_waits_by_one_clock():
     other_clocks = re.compile(
         r"time\.monotonic\(|loop(\(\))?\.time\b|asyncio\.(sleep\((?!0\))|timeout\w*\(|wait_for\()"
@@ -210,6 +212,7 @@ def test_a_pause_and_a_timeout_outside_a_client_end(freeze):
     asyncio.run(main())
 
 
+@pytest.mark.long(after=1)
 def test_a_backup_is_made_and_restored(tmp_path, freeze):
     connect = pytikv.TransactionClient.connect
     with freeze(PAST), connect(f"embedded://{tmp_path}/a") as source, connect(f"embedded://{tmp_path}/b") as target:

@@ -128,6 +128,7 @@ def test_at_every_point_of_a_get(clients, monkeypatch):
     check(clients, ["RawClient.get"], [TimeoutError], 1, monkeypatch)
 
 
+@pytest.mark.long(after=1)
 @interrupts_calls
 @pytest.mark.parametrize("kind", KINDS)
 def test_all_coroutines_end_with_their_call_wherever_it_is_interrupted(kind, monkeypatch):
@@ -185,6 +186,7 @@ def test_no_slot_of_a_bulkhead_is_lost(name, new_place, monkeypatch):
         check(Clients(kv, db), [name], [RuntimeError], 1, monkeypatch)
 
 
+@pytest.mark.long
 @interrupts_calls
 @pytest.mark.own_server("it is about the embedded store")
 def test_a_refused_command_of_the_embedded_store_keeps_no_latch(new_place, monkeypatch):
@@ -229,6 +231,7 @@ def test_at_every_point_of_a_batch_put(clients, monkeypatch):
     check(clients, ["RawClient.batch_put"], KINDS, 1, monkeypatch)
 
 
+@pytest.mark.long(after=1)
 @interrupts_calls
 @pytest.mark.own_server("repeats the commit dozens of times, and the store plays no part")
 @pytest.mark.parametrize("path", ["client/txn/writes/committer.py", "client/txn/backend/background.py"])
@@ -451,6 +454,7 @@ def swallows_timeouts(node):
     return ast.unparse(node.body[-1]) != "raise" and "_interrupt(" not in ast.unparse(node)
 
 
+@pytest.mark.long
 def test_no_code_in_a_callers_thread_takes_an_interrupt_for_its_own_timeout():
     """The tests above reach only some of these places, because most need a real timeout."""
     paths = [path for folder in CALLERS_CODE.split() for path in Path(PACKAGE, folder).rglob("*.py")]

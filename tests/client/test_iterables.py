@@ -26,6 +26,7 @@ TAKERS = [
 ]
 
 
+@pytest.mark.long(after=10)
 @pytest.mark.parametrize("is_iterator", [True, False])
 @pytest.mark.parametrize(("kind", "name", "parameter"), TAKERS)
 def test_an_iterable_may_use_the_client_of_its_call(kind, name, parameter, is_iterator):

@@ -71,6 +71,7 @@ def test_a_reverse_scan_warns_of_swapped_bounds(start, kind, caplog):
         assert "pass the lower key first" in caplog.text
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 def test_a_blocking_scan_reads_ahead_between_calls_and_can_be_dropped(start, kind):
     arrived = threading.Semaphore(0)
 
@@ -118,6 +119,7 @@ def test_an_asyncio_scan_is_sent_before_the_caller_works_and_can_be_dropped(star
     asyncio.run(body())
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("place", ["2", "embedded"])
 def test_a_page_that_has_grown_is_refused_if_its_values_are_large(start, kind, place):
     pairs = {b"k%03d" % n: bytes(20_000 if 100 <= n < 130 else 1) for n in range(200)}

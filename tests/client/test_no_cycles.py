@@ -109,12 +109,13 @@ def check(twin, url, **options):
         pytest.fail(found, pytrace=False)
 
 
+@pytest.mark.long(after=1)
 @pytest.mark.parametrize("twin", TWINS)
 def test_embedded(twin):
     check(twin, f"embedded://:memory:cycles-{twin}")
 
 
-@pytest.mark.long(after=1)
+@pytest.mark.long
 @pytest.mark.parametrize("twin", TWINS)
 def test_served(twin, server_url):
     check(twin, server_url)

@@ -56,6 +56,7 @@ def test_a_broken_or_huge_response_leaves_a_change_open(response, post, outcome,
     assert caught.value.outcome is outcome
 
 
+@pytest.mark.long
 def test_a_cluster_in_kubernetes_uses_the_certificates_of_its_route(tmp_path, monkeypatch):
     async def find_route(rt, target, config, deadline):
         return types.SimpleNamespace(

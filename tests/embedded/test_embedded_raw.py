@@ -126,6 +126,7 @@ def test_a_path_keeps_its_version(tmp_path) -> None:
         pytikv.RawClient.connect(target, ttl=True)
 
 
+@pytest.mark.long
 def test_the_error_names_the_process_that_uses_the_store(tmp_path) -> None:
     target = f"embedded://{tmp_path}/db"
     with pytikv.RawClient.connect(target):
@@ -201,6 +202,7 @@ def test_writes_of_one_loop_share_flushes(tmp_path) -> None:
     assert asyncio.run(body()) < 20
 
 
+@pytest.mark.long(after=1)
 @pytest.mark.parametrize("place", [":memory:", "disk"])
 @pytest.mark.parametrize("batch", [1, 100])
 def test_cleaning_follows_the_writes(monkeypatch, tmp_path, place, batch) -> None:

@@ -48,6 +48,7 @@ def commit(db: pytikv.TransactionClient, **pairs: bytes) -> pytikv.Transaction:
 # --- one transaction --------------------------------------------------------------------------------------------------
 
 
+@pytest.mark.long(after=8)
 @pytest.mark.parametrize(
     "options",
     [
@@ -180,6 +181,7 @@ def waiters(db: pytikv.TransactionClient) -> int:
     return len(db._core._backend._store.txn.runner.queues.waits())
 
 
+@pytest.mark.long(after=1)
 def test_threads_wait_for_each_other(db: pytikv.TransactionClient) -> None:
     commit(db, k=b"0")
 

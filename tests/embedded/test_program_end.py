@@ -119,13 +119,13 @@ def test_daemon_threads_end_without_a_traceback(tmp_path: Path, kind: str) -> No
     run(SLOW_EXIT + PROGRAM.replace("{kind}", kind), f"embedded://{tmp_path}/db")
 
 
-@pytest.mark.long(after=1, on_tikv=True)
+@pytest.mark.long(on_tikv=True)
 @pytest.mark.parametrize("kind", ["raw", "transactions"])
 def test_daemon_threads_that_use_a_server_end_without_a_traceback(new_place, kind: str) -> None:
     run(SLOW_EXIT + PROGRAM.replace("{kind}", kind), new_place("served").url)
 
 
-@pytest.mark.long(after=1)
+@pytest.mark.long
 @pytest.mark.parametrize("start", ["threading.Thread(target=late).start()", "atexit.register(asyncio.run, work())"])
 def test_asyncio_after_the_main_thread_has_ended(tmp_path: Path, start: str) -> None:
     run(AFTER_THE_MAIN_THREAD + start, f"embedded://{tmp_path}/db")

@@ -135,6 +135,7 @@ def test_an_error_keeps_the_finished_steps(db, threads):
     assert counters(db) == [1] * 60
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 def test_a_cancelled_job_commits_no_further_step_and_starts_again(place):
     with place.connect() as db, ThreadPoolExecutor(1) as other:
         fill(db)

@@ -82,6 +82,7 @@ def elsewhere(function, *args):
 # --- builds -----------------------------------------------------------------------------------------------------------
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize(("strict", "reads"), [(True, ROWS - 110), (False, ROWS)])
 def test_a_continued_build_reads_its_earlier_rows_only_if_version_0_1_may_write(filled, strict, reads):
     seen = []
@@ -110,6 +111,7 @@ def test_the_parts_of_a_build_are_void_if_its_index_was_out_of_use(filled):
     assert table.check(db).problems == []
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("strict", [True, False])
 def test_a_build_and_a_migration_of_version_0_3_continue(filled, strict):
     table, db = orders(index=["customer"], version=1), filled.with_options(strict=strict)
@@ -291,7 +293,7 @@ def test_a_worker_with_another_release_of_the_class_is_refused(served, monkeypat
         orders().check(served, executor=WithOlderClass())
 
 
-@pytest.mark.long(after=1, on_tikv=True)
+@pytest.mark.long(on_tikv=True)
 @pytest.mark.parametrize("name", [None, "raise"])
 @pytest.mark.parametrize("executor", [None, Inline()], ids=["caller", "pickled"])
 def test_a_row_with_several_entries_is_changed_once_and_one_without_any_is_not(served, name, executor):

@@ -185,6 +185,7 @@ class Portal(StreamServer):
             writer.write(b"HTTP/1.1 200 OK\r\nContent-Length: 14\r\n\r\n<html></html>\n")
 
 
+@pytest.mark.long
 def test_a_response_that_is_not_kubernetes(tmp_path: Path) -> None:
     config = tmp_path / "config"
     with Portal() as portal:

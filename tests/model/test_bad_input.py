@@ -130,6 +130,7 @@ def test_a_value_of_another_type(txn: Any, things: Any, codec: str, field: str, 
     assert list(txn.scan()) == []
 
 
+@pytest.mark.long(after=2, on_tikv=True)
 @pytest.mark.parametrize("value", [float("nan"), float("inf"), -float("inf")])
 @pytest.mark.parametrize(("cls", "field"), [(Flat, "ratio"), (Everything, "ratio"), (Model, "size")])
 def test_json_has_no_infinite_numbers(txn: Any, cls: Any, field: str, value: float) -> None:
@@ -384,6 +385,7 @@ def test_contradictory_declarations(make: Any, says: str) -> None:
         make()
 
 
+@pytest.mark.long
 def test_two_tables_with_one_name() -> None:
     first = declare(index=["age"])
     assert declare(index=["age"], codec="msgpack", version=2).name == first.name
@@ -467,6 +469,7 @@ def test_fields_are_added_removed_and_renamed(txn: Any, codec: str) -> None:
     assert caught.value.field == "email"
 
 
+@pytest.mark.long(after=2, on_tikv=True)
 @pytest.mark.parametrize(
     "options", [{}, {"codec": "msgpack"}, {"compress": True}, {"keys": "text"}, {"groups": {"g": ["note"]}}]
 )

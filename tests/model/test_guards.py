@@ -194,6 +194,7 @@ def test_racing_requests_end_with_one_row(place, find):
 # --- tasks that share a transaction ---
 
 
+@pytest.mark.long(after=2, on_tikv=True)
 @pytest.mark.parametrize("is_pessimistic", [False, True])
 def test_gathered_calls_run_one_after_another(place, is_pessimistic):
     async def listed(rows):
@@ -224,6 +225,7 @@ def test_gathered_calls_run_one_after_another(place, is_pessimistic):
     asyncio.run(main())
 
 
+@pytest.mark.long(after=3, on_tikv=True)
 @pytest.mark.parametrize("is_savepoint_first", [False, True])
 @pytest.mark.parametrize("other", ["row", "pair"])
 def test_a_savepoint_drops_no_write_of_a_call_that_takes_turns_with_it(place, other, is_savepoint_first):

@@ -63,7 +63,7 @@ def test_a_crowd_that_locks_the_parent_keeps_the_rule(new_place, retried):
     assert asyncio.run(main()) == SEATS
 
 
-@pytest.mark.long(after=1)
+@pytest.mark.long
 @pytest.mark.parametrize("reads_first", [False, True], ids=["lock first", "read first"])
 @pytest.mark.parametrize("clients", [1, 3])
 @in_simulation

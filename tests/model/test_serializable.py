@@ -95,7 +95,7 @@ def draw_read(rng, query):
     )
 
 
-@pytest.mark.long(after=1, on_tikv=True)
+@pytest.mark.long(on_tikv=True)
 @pytest.mark.parametrize("kind", KINDS)
 def test_a_query_conflicts_with_changes_of_its_result_and_not_with_those_behind_it(db, kind):
     jobs, rng, seen = jobs_of(kind), random.Random(kind), set()
@@ -120,7 +120,7 @@ def test_a_query_conflicts_with_changes_of_its_result_and_not_with_those_behind_
     assert seen == {"changed", "behind", "before"}
 
 
-@pytest.mark.long(after=1, on_tikv=True)
+@pytest.mark.long(on_tikv=True)
 @pytest.mark.parametrize("kind", KINDS)
 def test_a_transaction_that_runs_alone_never_conflicts(db, kind):
     jobs, rng = jobs_of(kind), random.Random(kind)

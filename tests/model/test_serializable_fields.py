@@ -122,7 +122,7 @@ def test_a_commit_fails_exactly_if_a_read_would_differ(db, kind):
     race(db, kind, may_scan=kind != "text keys")
 
 
-@pytest.mark.long(after=1, on_tikv=True)
+@pytest.mark.long(on_tikv=True)
 @pytest.mark.parametrize(("kind", "kept_bytes"), [("plain", 700), ("groups", 0)])
 def test_values_that_the_log_cannot_keep_are_compared_by_fields_too(db, monkeypatch, kind, kept_bytes):
     monkeypatch.setattr(read_log, "KEPT_BYTES", kept_bytes)

@@ -178,6 +178,7 @@ def test_every_input_gives_valid_short_lines(message: str, extra: dict[str, Any]
     assert len(written) <= MAX_LINE
 
 
+@pytest.mark.long(after=1)
 @pytest.mark.parametrize("size", [1_000, 100_000])
 @pytest.mark.parametrize("sign", ["x", "\x00", "\ud800"])
 def test_the_length_of_a_line_is_limited(size: int, sign: str) -> None:

@@ -292,6 +292,7 @@ def test_an_invalid_provider_is_an_error() -> None:
     assert not telemetry.sinks()
 
 
+@pytest.mark.long
 def test_calls_are_traced_once_there_is_a_provider() -> None:
     program = """
 import asyncio

@@ -109,6 +109,7 @@ def test_each_call_refuses_just_the_rows_that_come_back_changed_until_the_review
     CALLS[call](db, new, 1)
 
 
+@pytest.mark.long(after=1)
 @pytest.mark.parametrize("options", OPTIONS)
 def test_a_harmless_edit_is_a_note_and_stops_nothing(db, release, options):
     filled(db, release(STRIP, options=options))
@@ -157,6 +158,7 @@ def test_plan_shows_the_changed_rows_of_its_sample_and_apply_tries_all(db, relea
     assert release(LOWER, field="town: str = ''").get(db, 5).name == "ann"
 
 
+@pytest.mark.long(after=1)
 @pytest.mark.parametrize("ending", ["accept", "apply"])
 def test_only_code_in_doubt_costs_a_comparison(db, release, compared, ending):
     def comparisons(client, one):
@@ -328,6 +330,7 @@ def test_a_changed_factory_stops_only_the_rows_that_lack_its_field(db, release):
     assert new.get(db, 2).pid
 
 
+@pytest.mark.long(after=1)
 @pytest.mark.parametrize(
     ("before", "after", "options"),
     [
@@ -342,6 +345,7 @@ def test_a_hook_that_may_compute_entries_needs_a_review(db, release, before, aft
     assert_refused(db, release(after, options=options), "t", "__post_init__")
 
 
+@pytest.mark.long(after=1)
 @pytest.mark.parametrize("own", [{}, {"seen": (int, 0), "a": (bytes, b""), "b": (bytes, b"")}])
 def test_a_script_without_the_hook_is_refused_only_the_writes_that_could_change_entries(db, release, own):
     service = filled(db, release("self.name = str(self.age)", field="seen: int = 0", options="index=['name']"))
@@ -463,6 +467,7 @@ def test_a_change_is_found_at_any_depth(db, hint, stored, change):
 # --- a review covers what it showed -----------------------------------------------------------------------------------
 
 
+@pytest.mark.long(after=1)
 @pytest.mark.parametrize(
     ("before", "after", "words"),
     [

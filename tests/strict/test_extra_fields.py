@@ -18,6 +18,7 @@ class New(Old):
     lang: str = "en"
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("is_applied", [False, True])
 @pytest.mark.parametrize("options", [{}, {"index": ["name"]}, {"groups": {"more": ["name"]}}])
 def test_a_put_keeps_the_field_of_another_release_and_replaces_extra_fields(new_place, is_applied, options):

@@ -89,6 +89,7 @@ def test_a_new_default_that_is_stored_as_an_equal_value_is_welcome(db, make, hin
     assert_welcome(db, table(make(id=int, x=(hint, default))))
 
 
+@pytest.mark.long(after=1)
 @pytest.mark.parametrize(
     "field",
     [
@@ -103,6 +104,7 @@ def test_constraints_validators_and_nested_values_count(db, field):
     assert_refused(db, table(model(id=int, x=field)), "t.x", "its default")
 
 
+@pytest.mark.long(after=1)
 @pytest.mark.parametrize(
     "field",
     [
@@ -117,6 +119,7 @@ def test_the_types_of_pydantic_are_welcome(db, field):
     assert_welcome(db, table(model(id=int, x=field)))
 
 
+@pytest.mark.long(after=1)
 @each_kind
 def test_the_default_of_a_nested_field_is_judged(db, make):
     old = make(city=(str, ""))
@@ -161,6 +164,7 @@ def test_a_validator_that_fails_for_the_default_is_refused(db):
     assert_refused(db, validated(strip, str | None, None), "t.x", "let its validator")
 
 
+@pytest.mark.long(after=1)
 @pytest.mark.parametrize(("function", "options"), [(strip, {"validate_default": True}), (strip, {}), (compare, {})])
 def test_a_validator_that_keeps_the_default_is_welcome(db, function, options):
     running(db, table(model(id=int)))

@@ -99,6 +99,7 @@ def test_a_task_that_a_transaction_starts_may_write_with_the_client(new_place):
     asyncio.run(main(new_place()))
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 def test_patterns_and_jobs_work(place):  # noqa: F811
     with place.connect(strict=True) as db:
         lease, counter, sequence = Lease("job", ttl_s=600), Counter("hits"), Sequence("numbers")
@@ -139,6 +140,7 @@ def test_raw_calls_work(place):  # noqa: F811
         assert list(kv.scan()) == [(b"a", b"1"), (b"c", b"3")]
 
 
+@pytest.mark.long(on_tikv=True)
 def test_a_backup_is_made_and_restored(new_place, tmp_path):
     source, target = new_place("served v2"), new_place("served v2")
     with source.connect(strict=True) as db, source.connect_raw(strict=True) as kv:

@@ -58,6 +58,7 @@ def restored(db):
     return db.with_options(strict=True)
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("tier", ["free", "trial", "gold", "reviewed"])
 def test_a_release_that_has_run_or_was_reviewed_is_let_in(restored, tier):
     teams, _ = release(tier)

@@ -99,6 +99,7 @@ def test_every_call_is_refused_until_the_change_is_accepted(db, call):
     CALLS[call](db, new)
 
 
+@pytest.mark.long(on_tikv=True)
 def test_programs_on_a_server_learn_of_a_review_and_of_each_other(clean_tikv_server):
     def program():
         return pytikv.TransactionClient.connect(clean_tikv_server.url, strict=True)
@@ -128,6 +129,7 @@ def test_asyncio_tasks_share_the_review():
     asyncio.run(main())
 
 
+@pytest.mark.long(after=1)
 @pytest.mark.parametrize(
     "later",
     [

@@ -53,6 +53,7 @@ def test_a_default_may_change_as_long_as_every_row_has_the_field(db):
     assert_refused(db, table(quota=(int, 7), name=(str, "")), "t.quota", "lack the field")
 
 
+@pytest.mark.long(after=1)
 @pytest.mark.parametrize("options", [{}, {"keys": "text"}, {"groups": {"extra": ["quota"]}}], ids=str)
 def test_a_migration_stores_the_defaults_so_that_they_may_change(db, options):
     running(db, table(options={name: one for name, one in options.items() if name == "keys"}))
@@ -126,6 +127,7 @@ def test_none_may_go_unless_an_index_would_pass_over_its_rows(db):
 # --- who wrote last ---------------------------------------------------------------------------------------------------
 
 
+@pytest.mark.long(after=1)
 @pytest.mark.parametrize("applies", [True, False])
 def test_a_script_is_never_the_class_to_compare_with(db, applies):
     running(db, table(name=(str, "")))
@@ -240,6 +242,7 @@ def test_apply_gives_no_right_to_stop_another_service(db):
     assert_sound(db, owing)
 
 
+@pytest.mark.long(after=1)
 @pytest.mark.parametrize("strict", [True, False])
 def test_programs_whose_default_differs_at_each_start_leave_the_catalog_alone_after_a_while(db, strict):
     client, programs = db.with_options(strict=strict), [table(started=(int, n)) for n in range(15)]
@@ -287,6 +290,7 @@ def test_a_program_on_a_server_is_noted_if_it_writes_right_after_apply(clean_tik
         assert billing.get(one, 1).credit == 700
 
 
+@pytest.mark.long(after=1)
 @pytest.mark.parametrize("applies", [True, False])
 def test_the_old_name_of_a_finished_rename_gives_an_error_also_in_a_running_program(db, applies):
     old = running(db, table(mail=(str, "")), mail="ann@example.com")
@@ -419,6 +423,7 @@ def test_a_write_that_would_stop_others_needs_a_release_that_is_applied_or_accep
     assert all(status.state == "outdated" for status in service.index_report(db).values())
 
 
+@pytest.mark.long(after=1)
 @pytest.mark.parametrize("writes", [True, False])
 def test_a_new_row_gets_no_borrowed_entry_while_the_classes_in_use_have_different_defaults(db, writes):
     old, new = (table(lang=(str, lang), options={"index": ["lang"]}) for lang in ("en", "de"))
@@ -433,6 +438,7 @@ def test_a_new_row_gets_no_borrowed_entry_while_the_classes_in_use_have_differen
     assert_sound(db, new)
 
 
+@pytest.mark.long(after=1)
 @pytest.mark.parametrize(
     "token", [str, (str, dataclasses.field(default_factory=lambda: uuid.uuid4().hex))], ids=["required", "computed"]
 )
@@ -446,6 +452,7 @@ def test_only_the_default_of_a_later_release_lets_a_new_row_lack_a_field(db, tok
     fewer.put(db, fewer.cls(2, 2))
 
 
+@pytest.mark.long(after=1)
 @pytest.mark.parametrize("migrates", [True, False])
 def test_an_earlier_release_adds_no_row_without_a_field_that_has_become_required(db, migrates):
     first = running(db, table())
@@ -525,7 +532,7 @@ def test_a_reference_holds_although_a_class_lacks_its_field(db):
 # --- restores ---------------------------------------------------------------------------------------------------------
 
 
-@pytest.mark.long(after=1)
+@pytest.mark.long
 @pytest.mark.parametrize(("tables", "is_interrupted"), [(["t"], False), (["t"], True), (None, False)])
 def test_a_restore_keeps_the_reviews_of_the_running_release_and_of_those_before_it(
     db, tmp_path, monkeypatch, tables, is_interrupted

@@ -261,7 +261,7 @@ WELCOME = {
 }
 
 
-@pytest.mark.long(after=1)
+@pytest.mark.long
 @pytest.mark.parametrize("is_table", [True, False])
 def test_what_a_column_declares_is_checked_by_the_class_or_refused(is_table):
     for name, (hint, field, line) in IGNORED.items():

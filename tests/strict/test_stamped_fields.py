@@ -34,6 +34,7 @@ def declared(tmp_path, monkeypatch):
     return of
 
 
+@pytest.mark.long(after=3)
 @pytest.mark.parametrize(
     ("form", "body"),
     [
@@ -53,6 +54,7 @@ def test_a_field_that_each_read_stamps_is_refused(db, declared, form, body):
     assert one.get(db.with_options(strict=False), 1) is None
 
 
+@pytest.mark.long(after=3)
 @pytest.mark.parametrize(
     ("form", "body"),
     [

@@ -160,6 +160,7 @@ def test_server_away_resets(echo_port: int) -> None:
         connection.recv(1)
 
 
+@pytest.mark.long
 def test_a_delay_ends_while_the_time_is_frozen(proxy: FaultProxy) -> None:
     with connect(proxy) as connection, with_freezegun(PAST):
         proxy.delay(0.01)

@@ -31,6 +31,7 @@ def test_a_map_is_like_a_dict(memory_bytes, updates, asked):
             assert sum(map(len, pairs._newest.values())) + 100 * len(pairs._newest) <= memory_bytes
 
 
+@pytest.mark.long
 @given(limits, st.lists(st.none() | st.tuples(st.integers(), st.lists(short))))
 def test_a_list_is_like_a_list(memory_bytes, steps):
     with pytest.MonkeyPatch.context() as patch, contextlib.closing(LargeList()) as items:

@@ -184,6 +184,7 @@ def test_interrupt_keeps_what_was_acknowledged(number: int) -> None:
     assert signal.getsignal(number) is before
 
 
+@pytest.mark.long
 def test_interrupt_waits_for_running_batches() -> None:
     started, store = threading.Event(), Store()
 
@@ -217,6 +218,7 @@ row_lists = st.lists(
 )
 
 
+@pytest.mark.long
 @given(row_lists, st.integers(1, 5), st.integers(1, 4), st.sets(st.integers(0, 5), max_size=2), st.booleans())
 @settings(max_examples=60, deadline=None)
 def test_resuming_at_the_acknowledged_row_equals_one_complete_run(

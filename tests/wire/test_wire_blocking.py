@@ -187,6 +187,7 @@ async def error_of(awaitable: Any) -> RpcError:
 both = pytest.mark.parametrize("kind", ["aio", "caller"])
 
 
+@pytest.mark.long(after=1)
 @both
 def test_all_kinds_of_calls(kind: str) -> None:
     async def body(rt: Any, channel: ClientChannel) -> None:
@@ -698,6 +699,7 @@ def received(pieces: list[bytes]) -> tuple[Any, ...]:
     return messages, call.done, call._got_message, call._waiting_bytes, engine.recv_left, streams, engine.closed
 
 
+@pytest.mark.long
 @settings(max_examples=50, deadline=None, suppress_health_check=[HealthCheck.too_slow])
 @given(st.lists(st.one_of(st.binary(max_size=30), st.sampled_from([bytes(16_000), bytes(70_000)])), max_size=9))
 def test_a_stream_receives_the_same_by_the_short_path(messages: list[bytes]) -> None:

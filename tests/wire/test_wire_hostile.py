@@ -80,6 +80,7 @@ CONNECTION_ERRORS = {
 }
 
 
+@pytest.mark.long(after=15)
 @pytest.mark.parametrize("name", CONNECTION_ERRORS)
 def test_connection_errors_of_a_client(name: str, make_endpoint: Any) -> None:
     data, code = CONNECTION_ERRORS[name]
@@ -108,6 +109,7 @@ def too_many_streams(number: int) -> bytes:
     return b"".join(headers(n) for n in range(1, 2 * number, 2))
 
 
+@pytest.mark.long(after=1)
 @pytest.mark.parametrize("attack", [rapid_reset, made_you_reset, too_many_streams])
 @pytest.mark.breaks_protocol
 def test_early_resets_are_limited(attack: Callable[[int], bytes], make_endpoint: Any) -> None:
@@ -139,6 +141,7 @@ def test_allowed_rates_are_accepted(make_endpoint: Any) -> None:
     assert not endpoint.engine.closed
 
 
+@pytest.mark.long
 def test_a_ping_for_every_data_frame_is_accepted(make_endpoint: Any) -> None:
     endpoint = make_endpoint(client=False)
     endpoint.feed(HELLO + headers(1, 4))

@@ -79,6 +79,7 @@ def served(tmp_path_factory):
         yield pd, store, f"ca={folder / 'ca.crt'}"
 
 
+@pytest.mark.long
 def test_every_connection_is_mapped(served):
     pd, _, tls = served
     use_every_connection(f"tikv://inside:{pd}?{tls}&addresses=*=127.0.0.1")

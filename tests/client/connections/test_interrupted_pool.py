@@ -47,6 +47,7 @@ def check(client, call, *, within=PACKAGE, prepare=lambda: None):
             return
 
 
+@pytest.mark.long
 def test_while_a_call_takes_or_returns_its_connection(place):
     with place.connect_raw() as kv:
         check(kv, lambda: kv.get(b"k"))

@@ -44,7 +44,7 @@ def check(client, call, prepare=lambda: None, **how):
     assert stored
 
 
-@pytest.mark.long(after=1)
+@pytest.mark.long
 @pytest.mark.parametrize("is_sent", [False, True], ids=["signal", "thread"])
 def test_a_leased_connection(place, is_sent):
     with place.connect_raw() as kv:

@@ -126,6 +126,7 @@ def test_a_response_of_more_than_64_mib(serving) -> None:
         assert [len(value) for _, value in kv.scan()] == [7_000_000] * 10
 
 
+@pytest.mark.long
 @pytest.mark.breaks_connections
 def test_responses_that_are_too_large_together(serving) -> None:
     """Each response is within `max_message_bytes`, but not all of them in one message."""

@@ -35,6 +35,7 @@ def kv(request, tmp_path, new_place) -> Iterator[pytikv.RawClient]:
         yield client
 
 
+@pytest.mark.long(after=3, on_tikv=True)
 def test_single_keys(kv) -> None:
     assert kv.get(b"k") is None
     kv.put(b"k", b"v")
@@ -107,6 +108,7 @@ def test_a_batch_larger_than_one_entry(kv) -> None:
     assert len(list(kv.scan(keys_only=True))) == 9
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @only("kv", *backends("memory-2", "served-1"))
 def test_a_value_over_the_limit(kv) -> None:
     """The error has the same code everywhere, and the smaller values of a batch are written."""
@@ -122,6 +124,7 @@ def test_a_value_over_the_limit(kv) -> None:
     assert dict(kv.scan()) == {b"a": b"1", b"z": b"2"}
 
 
+@pytest.mark.long(after=3, on_tikv=True)
 def test_ttl(kv, request) -> None:
     if request.node.callspec.params["kv"][1] == "1":
         with pytest.raises(UnsupportedByServer):

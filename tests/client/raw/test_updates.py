@@ -210,6 +210,7 @@ def test_endless_contention_ends_at_the_deadline_without_a_write(call):
     simulate(scenario)
 
 
+@pytest.mark.long(after=1)
 @pytest.mark.parametrize("clock_skew", [0.0, 0.43])
 def test_a_counter_expires_although_it_is_incremented_all_the_time(clock_skew):
     async def scenario(rt, connect):
@@ -245,6 +246,7 @@ def test_a_key_that_expires_during_the_call_starts_again(before):
     simulate(scenario)
 
 
+@pytest.mark.long(after=1)
 @pytest.mark.parametrize("clock_skew", [0.0, 0.43])
 def test_the_errors_of_many_increments_do_not_add_up(clock_skew):
     async def scenario(rt, connect):

@@ -116,6 +116,7 @@ def with_all_stores_down(world, mode, is_silent):
     return rt, revive
 
 
+@pytest.mark.long(after=1)
 @pytest.mark.parametrize("is_silent", [False, True], ids=["refusing", "silent"])
 @pytest.mark.parametrize(("mode", "options"), [("1", {}), ("2", {"api_version": 2})])
 def test_a_client_with_the_right_version_works_once_the_stores_are_back(mode, options, is_silent):

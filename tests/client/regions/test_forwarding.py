@@ -56,6 +56,7 @@ async def forwarded(scene, cut=refuse, **options):
     return kv
 
 
+@pytest.mark.long(after=1)
 @cuts
 @pytest.mark.parametrize("options", [{}, {"breaker": BreakerPolicy(min_calls=2, open_s=60.0, open_cap_s=60.0)}])
 def test_no_call_fails_and_later_calls_take_two_hops(play, cut, options):
@@ -229,6 +230,7 @@ def test_an_idle_client_tests_nothing(play):
     play(script)
 
 
+@pytest.mark.long(after=2)
 @pytest.mark.parametrize("after_hops", [0.5, 1.5, 2.5], ids=["before the forwarder", "behind it", "applied"])
 @pytest.mark.parametrize(("write", "is_silent"), [("put", False), ("put", True), ("put once", False), ("swap", True)])
 def test_a_write_whose_forwarder_dies_has_a_true_outcome(play, write, after_hops, is_silent):

@@ -274,6 +274,7 @@ def test_older_regions_from_a_store_are_ignored() -> None:
     assert cache.locate(b"a", 0.0) is old
 
 
+@pytest.mark.long
 def test_concurrent_lookups_return_valid_regions() -> None:
     """Regions are split and merged during look-ups, but every region found contains its key."""
     cache = make()

@@ -81,7 +81,7 @@ def test_the_store_survives_a_write_over_the_locks_of_a_dead_client(db, pessimis
     assert list(db.snapshot().scan()) == [(b"meal", b"1"), (b"seat", b"1")]
 
 
-@pytest.mark.long(after=1)
+@pytest.mark.long
 @pytest.mark.tikv("5.4", "6.5", "7.5")
 def test_every_call_sends_only_what_the_release_has(place, db, tikv_profile):
     with place.connect_raw() as kv:
@@ -164,6 +164,7 @@ def test_pd_is_asked_about_a_store_that_has_just_joined(place, db, version, is_r
         assert backend.supports(Feature.PIPELINED)
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.tikv("5.4", "6.1", "6.5", None)
 def test_an_untested_version_connects_with_one_warning(place, tikv_profile, caplog):
     with place.connect() as db:
@@ -175,6 +176,7 @@ def test_an_untested_version_connects_with_one_warning(place, tikv_profile, capl
     assert warnings_in(caplog, "untested") == expected
 
 
+@pytest.mark.long(after=1)
 @pytest.mark.own_server("imitates a release")
 @pytest.mark.tikv("6.1", "6.5")
 def test_doctor_reports_an_untested_version(place, tikv_profile):
@@ -218,6 +220,7 @@ def test_pessimistic_locks_are_listed_or_a_warning_says_why_not(db, tikv_has, ca
     assert len(warnings_in(caplog, "pessimistic locks are left out")) == (0 if is_listed else 2)
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.tikv(None, "7.5")
 def test_gc_is_safe_whether_or_not_it_finds_pessimistic_locks(db):
     db.run(lambda txn: txn.batch_put({b"idle": b"old", b"seat": b"old"}))

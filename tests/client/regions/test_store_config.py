@@ -134,6 +134,7 @@ def test_ttl_is_known_or_declared(model) -> None:
         rt.run(configs.require_ttl(store_id, True, until))
 
 
+@pytest.mark.long(after=1)
 @pytest.mark.parametrize("is_silent", [False, True])
 @pytest.mark.parametrize("down", [1, 2], ids=["old leader", "follower"])
 @pytest.mark.parametrize("mode", ["1", "1ttl"])

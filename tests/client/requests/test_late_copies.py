@@ -69,6 +69,7 @@ def test_a_request_that_a_frozen_forwarder_holds_is_repeated_only_if_it_is_harml
     play(script)
 
 
+@pytest.mark.long(after=2)
 @pytest.mark.parametrize("name", ["put", "delete", "batch_put", "batch_delete", "delete_range", "batch"])
 def test_no_call_reports_success_for_a_write_that_a_frozen_forwarder_holds(play, name):
     async def script(scene):

@@ -69,6 +69,7 @@ def kv(request, model):
 ENDS_AT_ONCE = {"FlashbackInProgress", "FlashbackNotPrepared", "raft_entry_too_large"}
 
 
+@pytest.mark.long(after=12)
 @pytest.mark.parametrize("kind", [*sorted(set(TABLE) - ENDS_AT_ONCE), ""])
 @pytest.mark.parametrize(("kv", "operation"), [("warm", "get"), ("warm", "put"), ("cold", "scan")], indirect=["kv"])
 def test_one_region_error_is_survived(model, kv, kind: str, operation: str) -> None:

@@ -47,6 +47,7 @@ def test_the_only_call_is_not_refused(play, name, options):
     play(script)
 
 
+@pytest.mark.long
 def test_the_parts_wait_until_the_deadline_of_their_call(play):
     async def script(scene):
         kv = await scene.connect(batch_keys=1, batch_concurrency=200, rpc_timeout=1, timeout=3, bulkhead=NO_QUEUE)
@@ -106,6 +107,7 @@ def test_admission_by_one_store_does_not_count_at_another(play):
     play(script)
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("pessimistic", [False, True])
 def test_a_transaction_with_many_requests_commits_through_one_slot(new_place, pessimistic):
     pairs = {b"key%03d" % number + b"-" * 300: b"v" * 300 for number in range(300)}

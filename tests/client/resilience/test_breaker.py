@@ -53,6 +53,7 @@ class Model:
         return has_stopped or fails >= POLICY.error_rate * len(kept) or slows >= POLICY.slow_rate * len(kept)
 
 
+@pytest.mark.long
 @settings(max_examples=100, deadline=None)
 @given(
     st.lists(

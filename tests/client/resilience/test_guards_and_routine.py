@@ -74,7 +74,7 @@ async def commit_during_an_outage(fleet, rt, db, protocol, down_s):
     await rt.gather(restart(), *(txn.commit() for txn in txns))
 
 
-@pytest.mark.long(after=2)
+@pytest.mark.long(after=1)
 @breaker_and_others
 @pytest.mark.parametrize("protocol", PROTOCOLS)
 def test_a_commit_that_is_under_way_outlasts_a_restart(fleet, rt, options, protocol):
@@ -180,7 +180,7 @@ def test_regions_that_stay_missing_use_the_budget(fleet, rt):
         read_moved_regions(fleet, rt, {"retry_budget": 0.1}, times=1000)
 
 
-@pytest.mark.long(after=1)
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("options", "hold_s"),
     [
@@ -212,6 +212,7 @@ def test_waits_for_a_lock_do_not_count_against_the_store(fleet, rt, options, hol
     run(fleet, rt, AsyncTransactionClient, options, use)
 
 
+@pytest.mark.long(after=1)
 @each_guard
 def test_a_large_call_does_not_open_the_breaker_by_itself(fleet, rt, options):
     fleet.trouble(1).delay_seconds = 1.2
@@ -237,6 +238,7 @@ def test_many_slow_calls_with_several_parts_open_the_breaker(fleet, rt):
 # --- views ------------------------------------------------------------------------------------------------------------
 
 
+@pytest.mark.long(after=1)
 @pytest.mark.parametrize(("after", "slow_from"), [(5, 0), ("p95", 90)])
 def test_views_share_the_times_and_the_ratio_of_hedged_reads(fleet, rt, after, slow_from):
     sent = []

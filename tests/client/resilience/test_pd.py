@@ -57,7 +57,7 @@ def brown_out(fault: Callable[[Fleet], None], **options: Any) -> tuple[LoadRun, 
     return run.play(script), found, calm
 
 
-@pytest.mark.long(after=1)
+@pytest.mark.long
 @pytest.mark.parametrize("fault", [slow, silent, refusing])
 def test_calls_to_known_regions_continue(fault: Callable[[Fleet], None]) -> None:
     run, found, calm = brown_out(fault)

@@ -75,6 +75,7 @@ def test_an_expired_deadline_sends_nothing() -> None:
     assert seen == [(Outcome.NOT_APPLIED, pytest.approx(0.0, abs=1e-6))]
 
 
+@pytest.mark.long
 def test_a_clock_that_jumps_changes_nothing() -> None:
     """The clocks of client, stores and PD jump by hours in both directions. No call is affected."""
 

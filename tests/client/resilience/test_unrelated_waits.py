@@ -109,6 +109,7 @@ def open_for(rt, name: str, *interceptors):
     return kind._open(rt, URL, {"api_version": 1, "interceptors": interceptors})
 
 
+@pytest.mark.long(after=2)
 @pytest.mark.parametrize("stores", [1, 3])
 @pytest.mark.parametrize("name", OTHER_CALLS)
 def test_a_late_request_gets_the_rest_of_its_calls_time(world, rt, name, stores) -> None:
@@ -187,6 +188,7 @@ def test_a_call_outlasts_a_store_that_drops_requests_for_a_while(world, rt) -> N
 # --- connect ----------------------------------------------------------------------------------------------------------
 
 
+@pytest.mark.long(after=1)
 @pytest.mark.parametrize("refused", [b"/pdpb.PD/GetMembers", b"/pdpb.PD/GetAllStores"])
 @pytest.mark.parametrize(("election_s", "succeeds"), [(15, True), (40, False)])
 def test_connect_waits_for_an_election_once_a_member_has_responded(

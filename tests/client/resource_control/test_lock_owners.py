@@ -71,6 +71,7 @@ def test_the_owner_passes_its_waiters(fleet, work, options):
     assert seconds_beside_a_crowd(fleet, b"a", work, **options) < 0.2
 
 
+@pytest.mark.long
 def test_an_owner_without_waiters_is_limited(fleet):
     with pytest.raises(pytikv.Overloaded):
         seconds_beside_a_crowd(fleet, b"other", read)

@@ -7,6 +7,7 @@ from pytikv.client.regions.features import Feature
 from tests.support.rivals import as_rival
 
 
+@pytest.mark.long(on_tikv=True)
 @pytest.mark.needs(Feature.LISTED_PESSIMISTIC_LOCKS)
 def test_any_number_of_missing_keys_may_come_before_the_first_lock(db):
     keys = [b"%04d" % number for number in range(1500)]

@@ -25,6 +25,7 @@ def is_waiting(watch):
     return arrival is not None and bool(arrival._wakers)
 
 
+@pytest.mark.long(after=2, on_tikv=True)
 def test_closing_the_watch_ends_a_waiting_loop_and_closing_the_client_raises(db, watcher):
     with concurrent.futures.ThreadPoolExecutor(3) as pool:
         watches = [watcher.watch() for _ in range(3)]
@@ -145,6 +146,7 @@ def test_bad_arguments_are_named(arguments, text):
         db.watch(**arguments)
 
 
+@pytest.mark.long(after=1)
 @pytest.mark.parametrize("is_served", [False, True])
 def test_api_v1_needs_an_option_and_a_range_without_keys_that_begin_with_r(quick, connect, is_served):
     with Serving("1", feed=QUICK) as server:
@@ -160,6 +162,7 @@ def test_api_v1_needs_an_option_and_a_range_without_keys_that_begin_with_r(quick
                 assert told(take(low, 1) + take(high, 1)) == [(b"a", b"1", None), (b"\xff\xff", b"2", None)]
 
 
+@pytest.mark.long(after=1)
 def test_a_watch_uses_the_tls_of_its_client(tmp_path, connect):
     write_certificates(str(tmp_path))
     tls = pytikv.TLS(**certificate_files(str(tmp_path)))
@@ -173,6 +176,7 @@ def test_a_watch_uses_the_tls_of_its_client(tmp_path, connect):
         assert len(take(changes, 1)) == 1
 
 
+@pytest.mark.long
 def test_a_watch_follows_the_leader(tmp_path):
     async def test(cluster):
         async with pytikv.AsyncTransactionClient.connect(cluster.url) as db, db.watch(b"a", api_v1=True) as changes:

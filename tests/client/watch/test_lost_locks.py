@@ -110,6 +110,7 @@ def test_a_lock_outside_the_range_holds_a_watch_back_only_on_older_stores(db, ti
         assert keys_up_to(watch, commit_ts) == [b"order_1"]
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("begins_later", [False, True])
 def test_a_watch_goes_on_after_a_range_delete_has_removed_a_lock(db, begins_later):
     with contextlib.ExitStack() as stack:

@@ -194,7 +194,7 @@ class Run:
         self.frontier.spill.clear()
 
 
-@pytest.mark.long(after=2)
+@pytest.mark.long(after=1)
 @pytest.mark.parametrize("ordered", [True, False])
 @pytest.mark.parametrize(("limit", "buffers_in_file"), [(1 << 20, 256), (4096, 0), (4096, 2), (4096, 256)])
 def test_every_version_is_delivered_once_within_the_buffer(monkeypatch, ordered, limit, buffers_in_file):
@@ -207,7 +207,7 @@ def test_every_version_is_delivered_once_within_the_buffer(monkeypatch, ordered,
     assert (bool(sheds), bool(spills)) == (limit == 4096, limit == 4096 and buffers_in_file > 0)
 
 
-@pytest.mark.long(after=1)
+@pytest.mark.long
 @pytest.mark.parametrize("limit", [1024, 2048])
 def test_an_unordered_watch_delivers_commits_over_the_buffer_once(limit):
     portions = 0
@@ -233,6 +233,7 @@ def test_a_backlog_that_fills_the_file_leaves_room_for_commits_over_the_buffer(m
     run.play(0, steps=40_000)
 
 
+@pytest.mark.long
 def test_an_ordered_watch_delivers_commits_over_the_buffer_once():
     largest = 0
     for seed in range(8):

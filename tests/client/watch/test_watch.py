@@ -17,6 +17,7 @@ each_once = pytest.mark.parametrize(("place", "connect"), in_turn(PLACES, TWINS)
 each_once_crosswise = pytest.mark.parametrize(("place", "connect"), in_turn(PLACES, TWINS[::-1]), indirect=True)
 
 
+@pytest.mark.long(after=2, on_tikv=True)
 def test_changes_come_in_commit_order_with_their_old_values(db, watcher):
     write(db, {b"u_a": b"before"})
     db.split([b"u_b"])
@@ -60,6 +61,7 @@ def test_a_watch_from_a_resume_ts_repeats_only_the_unfinished_transaction(db, wa
         assert told(take(changes, 2)) == [(b"a", b"2", b"1"), (b"b", b"2", None)]
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @each_once
 def test_transactions_are_whole_and_marks_come_while_nothing_changes(db, watcher):
     db.split([b"k0300"])
@@ -78,6 +80,7 @@ def test_transactions_are_whole_and_marks_come_while_nothing_changes(db, watcher
     assert [txn.resume_ts for txn in found] == sorted(txn.resume_ts for txn in found)
 
 
+@pytest.mark.long(after=2, on_tikv=True)
 def test_an_unordered_watch_does_not_wait_for_a_lock_and_lag_names_the_lock(db, watcher):
     with watcher.watch(ordered=False) as at_once, watcher.watch() as ordered:
         locked = _leave_locks(db, [b"held"])
@@ -106,6 +109,7 @@ def test_each_keyspace_has_its_own_changes(place, db, connect):
         assert told(read_up_to(watch, last)) == [(b"", b"first", None), (b"\xff\xff", b"last", None)]
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @each_once_crosswise
 @pytest.mark.parametrize("ordered", [True, False])
 def test_a_backlog_over_the_buffer_comes_whole(db, watcher, ordered):
@@ -179,6 +183,7 @@ def collect(db):
     return db.gc_state().txn_safe_point
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @each_once_crosswise
 def test_only_done_moves_the_barrier_and_a_start_below_the_safe_point_is_an_error(db, watcher):
     with watcher.watch(keep="mailer") as changes:

@@ -249,6 +249,7 @@ def test_a_stored_row_that_does_not_fit_is_the_error_of_a_query(db):
         Table("row", Renamed, key="id").arrow(db.snapshot()).read_all()
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("codec", ["json", "msgpack"])
 def test_expired_rows_are_hidden_in_streams_and_exports(db, tmp_path, codec):
     table = Table("row", New, key="id", expires="until", codec=codec)

@@ -52,7 +52,7 @@ def test_the_rows_are_those_of_the_query(driver):
         assert [row for batch in driver.rows(source.batches()) for row in batch.to_pylist()] == wanted
 
 
-@pytest.mark.long(after=1, on_tikv=True)
+@pytest.mark.long(on_tikv=True)
 @pytest.mark.parametrize("limit", [None, 3999])
 def test_the_small_pages_of_shards_are_joined_up_to_a_size(db, monkeypatch, limit):
     table = Table("row", dataclasses.make_dataclass("Row", [("id", int)]), key="id", shards=2)

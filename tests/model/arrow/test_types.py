@@ -74,7 +74,7 @@ COLUMNS = [
 ]
 
 
-@pytest.mark.long(after=1, on_tikv=True)
+@pytest.mark.long(on_tikv=True)
 @pytest.mark.parametrize("kind", ["dataclass", "struct", "pydantic"])
 def test_each_type_has_its_column(db, kind):
     for hint, value, name, held in COLUMNS:

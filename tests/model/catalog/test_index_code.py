@@ -81,7 +81,7 @@ def test_apply_repairs_the_entries_of_other_code_outside_the_sample(db, declare)
         assert (last.check(db).problems, plan(db, [last])) == ([], [])
 
 
-@pytest.mark.long(after=1, on_tikv=True)
+@pytest.mark.long(on_tikv=True)
 @each_value(
     pytest.mark.parametrize("parts", [("login",), ("name", "login")], ids="-".join),
     pytest.mark.parametrize("order", [1, -1], ids=["to a property", "to a field"]),

@@ -145,7 +145,7 @@ def named(*names, **options):
 LATER_NAMES = [names for count in (1, 2, 3) for names in itertools.permutations("abc", count) if names != ("c",)]
 
 
-@pytest.mark.long(after=1, on_tikv=True)
+@pytest.mark.long(on_tikv=True)
 @pytest.mark.parametrize("sample", [2, None])
 @pytest.mark.parametrize("writers", ["a", "ba", "b"])
 def test_any_later_list_of_names_is_unsafe_or_reads_the_same_values(db, writers, sample):
@@ -177,6 +177,7 @@ def test_a_class_with_extra_fields_must_keep_its_rename(db):
     assert warnings(db, Table("user", cls, key="id")) == [("unsafe", "legal", "later")]
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("unique", [False, True])
 def test_a_migration_stores_the_new_name_in_covering_entries(db, unique):
     def covered(*names, version):
@@ -197,6 +198,7 @@ def test_a_migration_stores_the_new_name_in_covering_entries(db, unique):
     assert last.check(db).problems == []
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("source", ["name", "legal"])
 @pytest.mark.parametrize("target", ["name", "legal"])
 def test_an_upgrade_sees_a_renamed_field_as_readers_do(db, source, target):
@@ -234,6 +236,7 @@ READS = {
 }
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("is_applied", [True, False])
 def test_a_row_is_refused_if_its_upgrade_is_gone(db, is_applied):
     first = filled(db, release(CREDIT, index=["credit"]), credit=1.0)
@@ -256,7 +259,7 @@ def test_a_row_is_refused_if_its_upgrade_is_gone(db, is_applied):
     assert third.check(db).is_sound
 
 
-@pytest.mark.long(after=1, on_tikv=True)
+@pytest.mark.long(on_tikv=True)
 @pytest.mark.parametrize("upgrade", [TO_CENTS[1], TO_CENTS[1].function], ids=["declared", "bare"])
 @pytest.mark.parametrize("past", [(1,), (2,), (1, 2), (1, 2, 1), (1, 3, 2)], ids=str)
 def test_a_new_upgrade_is_unsafe_unless_it_converts_the_rows(db, past, upgrade):
@@ -269,6 +272,7 @@ def test_a_new_upgrade_is_unsafe_unless_it_converts_the_rows(db, past, upgrade):
         assert is_unsafe == (new.get(db, 0).cents != 100), (old, version)
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @each_value(
     pytest.mark.parametrize("codec", ["json", "msgpack"]),
     pytest.mark.parametrize(
@@ -456,6 +460,7 @@ NEED_ALL_ROWS = {
 }
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @each_value(
     pytest.mark.parametrize("keys", ["tuple", "text"]),
     pytest.mark.parametrize(("fields", "options", "later"), NEED_ALL_ROWS.values(), ids=NEED_ALL_ROWS),
@@ -510,6 +515,7 @@ def test_a_build_is_due_early_if_the_old_release_can_maintain_the_index(db):
 SOME = Index("id", where=bool, name="some")
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize(
     ("options", "others"),
     [
@@ -528,6 +534,7 @@ def test_no_build_is_due_early_if_the_writes_of_the_new_release_harm_the_old_one
 UPGRADING = {"version": 2, "upgrade": {1: lambda row: row | {"name": "Ann"}}}
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("options", [{}, UPGRADING], ids=["alone", "with an upgrade"])
 def test_a_changed_condition_is_repaired_also_outside_the_sample(db, options):
     filled(db, release(NAME, index=[Index("name", where=lambda row: row.id != 20)]))
@@ -578,6 +585,7 @@ def test_migrate_deletes_a_removed_group_in_all_rows_but_those_of_a_newer_releas
     assert [old.get(db, key).name for key in range(3)] == ["", "", "Bo"]
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("is_nested", [False, True])
 @pytest.mark.parametrize("version", [1, 2])
 def test_migrate_with_a_raised_version_deletes_a_removed_field_whoever_wrote_the_row(db, version, is_nested):

@@ -51,6 +51,7 @@ def test_a_table_cannot_take_the_keys_of_another_tables_index(db, declare, name,
     assert course.count(db, status="open") == 1
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("has_catalog", [False, True])
 @pytest.mark.parametrize("kind", ["index", "unique"])
 def test_tables_that_already_share_an_index_are_read_and_keep_their_entries(db, declare, caplog, kind, has_catalog):

@@ -154,6 +154,7 @@ CALLS = {
 }
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("expires", [None, "until"])
 @pytest.mark.parametrize("cause", ["shards", "description"])
 def test_every_call_of_a_program_that_would_misread_is_refused(db, cause, expires, monkeypatch):

@@ -69,6 +69,7 @@ def test_apply_does_what_is_due_and_drops_nothing(db):
     assert plan(db, [new]) == []
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("options", [{}, {"codec": "msgpack"}, {"shards": 4}, {"groups": {"extra": ["age"]}}])
 def test_a_new_version_without_an_upgrade_is_migrated(db, options):
     fill(db, release(("age", int), **options), age=30)
@@ -137,6 +138,7 @@ def test_the_sample_has_the_first_and_the_last_rows(db, monkeypatch, odd, is_sam
         assert step.reason.startswith("1 of 60 rows read")
 
 
+@pytest.mark.long(on_tikv=True)
 def test_apply_with_several_jobs(db):
     fill(db, release(), 200)
     new = release(index=["city"], version=1)

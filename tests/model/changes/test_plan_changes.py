@@ -264,6 +264,7 @@ def test_apply_refuses_a_declaration_that_would_misread(db):
         apply(db, [declared([BASE, field("text", bytes, b"")])])
 
 
+@pytest.mark.long(on_tikv=True)
 def test_a_higher_version_is_not_held_to_the_types_of_a_lower_one(db):
     binary, grouped = field("text", bytes, b""), field("notes", str, "") | {"groups": {"cold": ["notes"]}}
     deployed(db, declared([BASE]))

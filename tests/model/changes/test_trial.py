@@ -166,6 +166,7 @@ def test_a_lost_entry_of_a_plain_index_is_not_blamed_on_a_new_release(db):
     assert steps(db, release(NAME, index=["id"])) == ["repair id after"]
 
 
+@pytest.mark.long(on_tikv=True)
 def test_an_index_is_built_early_only_over_flat_fields_that_stay_as_they_are(db):
     tags = ("tags", list[str] | None, None)
     filled(db, release(NAME, tags), 1)

@@ -71,6 +71,7 @@ def test_descriptions_are_the_same_with_every_python_and_pydantic():
     assert (REVISION, [digest_of(by_source(one)) for one in described]) == (2, digests)
 
 
+@pytest.mark.long(after=1)
 @pytest.mark.parametrize(
     ("old", "new"),
     [
@@ -175,6 +176,7 @@ class Row:
     status: str
 
 
+@pytest.mark.long
 def test_a_constant_counts_by_its_value_however_it_is_built_and_read(tmp_path, monkeypatch):
     def printed(source, *states):
         rules = load(f"OPEN = {states}", tmp_path, monkeypatch)

@@ -113,6 +113,7 @@ def pull():
         file.write_text("# The next release.\n" + file.read_text().replace("strip", "title").replace("10", "3"))
 
 
+@pytest.mark.long(after=1)
 @pytest.mark.parametrize("layout", [layout for layout in LAYOUTS if not layout[3]])
 def test_a_release_stays_the_same_when_its_files_change_before_its_first_use(release, layout):
     expected = release(sources(layout)).description
@@ -145,6 +146,7 @@ def test_a_release_is_the_same_in_a_checkout_and_installed(release, layout):
     assert release(modules).description == release(modules, wheels=[modules]).description
 
 
+@pytest.mark.long(after=1)
 @pytest.mark.parametrize(("top", "inner"), [("from vendor import clean", ""), ("", "from vendor import clean")])
 @pytest.mark.parametrize("wheels", [[["vendor"]], [["vendor"], ["models"]]])
 def test_another_distribution_in_the_same_folder_does_not_count(release, top, inner, wheels):
@@ -201,7 +203,7 @@ def alarming(steps):
     return [step for step in steps if step.action != "describe"]
 
 
-@pytest.mark.long(after=1)
+@pytest.mark.long
 @pytest.mark.parametrize("hint", ["int", "Annotated[int | None, pydantic.AfterValidator(abs)]"])
 def test_options_for_sql_are_no_change(db, release, hint):
     options = ["", "description='x'", "index=True", "unique=False", "sa_type=sqlalchemy.BigInteger"]

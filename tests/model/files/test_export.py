@@ -71,6 +71,7 @@ def test_standard_output(db: Any, capfdbinary: Any) -> None:
     assert len(numbers(capfdbinary.readouterr().out)) == 10
 
 
+@pytest.mark.long(on_tikv=True)
 def test_many_regions_give_one_ordered_file_of_one_snapshot(remote: Any, tmp_path: Path) -> None:
     ts = remote.current_timestamp()
     with remote.begin() as txn:
@@ -240,6 +241,7 @@ def test_the_first_part_after_those_of_an_export_is_a_surplus_one(db, tmp_path):
         export(db, flights, tmp_path, format="csv")
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("is_first_release", [False, True])
 @pytest.mark.parametrize("name", ["out.csv", "out"])
 def test_an_export_of_an_earlier_version_is_resumed(db, tmp_path, is_first_release, name):

@@ -32,6 +32,7 @@ def is_sound(db: Any) -> bool:
     return bool(flights.check(db).is_sound)
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 def test_records_are_loaded_with_their_indexes(driver: Any) -> None:
     rows = made(200)
     seen = []
@@ -241,6 +242,7 @@ def test_protobuf_messages(db: Any, tmp_path: Path) -> None:
     assert (found.state, found.physically_destroyed) == (metapb.StoreState.Offline, True)
 
 
+@pytest.mark.long(on_tikv=True)
 def test_regions_are_split_before_the_load(server_url: str) -> None:
     with pytikv.TransactionClient.connect(server_url) as db:
         before = len(pieces(db))

@@ -96,7 +96,7 @@ def test_a_name_in_any_row_is_reported_and_logged_once(db, source, caplog, kind)
     assert caplog.text.count(NOTE) == 1
 
 
-@pytest.mark.long(after=1, on_tikv=True)
+@pytest.mark.long(on_tikv=True)
 def test_there_is_a_note_exactly_if_a_value_is_dropped(db, source):
     before = Annotated[HomeModel, pydantic.BeforeValidator(translated)]
     of_models = [Home, HomeDict, HomeModel | int, Checked, Translating, before, Open, OpenDict, Aliased]

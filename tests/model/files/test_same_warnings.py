@@ -80,6 +80,7 @@ def interrupt(report):
     raise Interrupted
 
 
+@pytest.mark.long(after=2, on_tikv=True)
 @pytest.mark.parametrize("kind", ["dicts", "csv", "jsonl"])
 def test_each_note_of_a_load_is_logged_once(call, shops, tmp_path, caplog, kind):
     report = call(load, shops, source_of([{"id": 1, "telephone": "5"}] * 2, kind, tmp_path), max_bytes=1)
@@ -98,6 +99,7 @@ def test_a_load_that_ends_early_still_names_the_fields_that_it_has_reset(db, sho
     assert caplog.text.count(LACKS_PHONE) == 2
 
 
+@pytest.mark.long(after=2, on_tikv=True)
 @pytest.mark.parametrize("cls", [Shop, ShopStruct, ShopModel, OpenShop])
 @pytest.mark.parametrize("kind", ["dicts", "jsonl"])
 def test_there_is_a_note_exactly_if_a_value_is_dropped(db, tmp_path, cls, kind):

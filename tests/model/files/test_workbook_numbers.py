@@ -53,7 +53,7 @@ def rewrite(path, change):
             archive.writestr(name, data)
 
 
-@pytest.mark.long(after=1, on_tikv=True)
+@pytest.mark.long(on_tikv=True)
 def test_calculated_amounts_have_no_binary_error(db, path):
     rng = random.Random(1)
     pairs = [(D(rng.randrange(-(10**6), 10**6)) / 100, rng.randrange(1, 1000)) for _ in range(30)]
@@ -121,6 +121,7 @@ def test_other_formats_change_nothing_and_no_format_hides_digits(db, path):
     assert found == [(text, "02494") for text in AMOUNTS.values()]
 
 
+@pytest.mark.long(after=2, on_tikv=True)
 @pytest.mark.parametrize("id", [14, 27, 31, 36, 50, 55, 57, 58])
 def test_built_in_formats_of_east_asia_are_dates(db, tmp_path, id):
     path = write_workbook(tmp_path / "a.xlsx", [["id", "c0"], [1, Formatted(45761, "mm-dd-yy", "")]])
@@ -139,6 +140,7 @@ LAYOUTS = {
 }
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("layout", LAYOUTS)
 def test_the_parts_of_a_workbook_may_be_anywhere(db, tmp_path, layout):
     path = write_workbook(tmp_path / "download", [["id", "c0"], [1, ZIP_CODE], [2, ERROR]], format="xlsx")

@@ -128,6 +128,7 @@ def test_an_early_date_is_not_taken_for_a_time_of_day(db, items, tmp_path, forma
     assert ["before 1900" in reason for _, reason in report.errors] == [True] * 4
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 def test_a_duration_of_any_length_is_no_text(db, items, path):
     cells = [*(datetime.timedelta(hours=hours) for hours in (23, 24, 29, 30, 99, 100, -6, -30)), "PT30H00M00S"]
     load(db, items, write_workbook(path, [["id", "code"], *enumerate(cells)]))
@@ -214,6 +215,7 @@ def test_the_format_of_texts_does_not_apply_to_numbers_and_dates(db, items, tmp_
     ]
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 def test_a_sheet_is_chosen_only_if_the_choice_is_clear(db, items, path):
     write_workbook(path, Notes=[["read me"]], Empty=[], Old=[["id"], [1]], New=[["id"], [2]])
     with pytest.raises(InvalidArgument, match="any of the sheets 'Old', 'New': pass sheet="):

@@ -59,6 +59,7 @@ def user(n: int, **changes: Any) -> User:
     return User(n, **{"email": f"u{n}", "age": n % 7, **changes})
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 def test_puts_and_deletes_of_several_tables(driver: Any) -> None:
     def first(do: Any, writer: Any) -> None:
         for n in range(300):
@@ -111,6 +112,7 @@ def test_a_value_moves_from_a_row_that_goes_to_another(driver: Any, is_known: bo
     assert driver.do(users.check(driver.db)).is_sound
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @each_value(pytest.mark.parametrize("step", [1, -1]), every_driver)
 def test_rows_take_over_the_values_of_their_neighbours(driver: Any, monkeypatch: pytest.MonkeyPatch, step: int) -> None:
     """As when somebody is inserted into a numbered list. The rows are in several transactions."""
@@ -149,6 +151,7 @@ def test_rows_are_written_in_the_order_of_their_keys(
     assert sorted(key for _, key in refused) == list(range(201, 220, 2))
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @each_value(pytest.mark.parametrize("duplicates", [1, 7]), every_driver)
 def test_a_refused_record_does_not_affect_others(driver: Any, duplicates: int) -> None:
     def work(do: Any, writer: Any) -> None:

@@ -260,6 +260,7 @@ def test_shared_keys_are_those_of_a_set(steps):
     keys.close()
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("has_workers", [False, True])
 def test_a_bad_row_names_its_text_file_and_a_corrected_file_is_loaded_again(db, pool, tmp_path, has_workers):
     folder = save(tmp_path / "in", "csv", ITEMS[:30], [*ITEMS[30:50], Item("x", "y")], [*ITEMS[60:], Item(99, "n60")])

@@ -34,6 +34,7 @@ def client_of(node, stall_s=lambda name: 0.0):
     return db
 
 
+@pytest.mark.long(after=7)
 @pytest.mark.parametrize("call", ["acquire", "renew"])
 @pytest.mark.parametrize("stalled", range(10))
 def test_a_call_that_succeeds_after_a_stall_holds_the_lease(store, call, stalled):

@@ -318,6 +318,7 @@ def test_a_lease_is_one_row_that_other_releases_read_and_write(db: pytikv.Transa
 # --- counters with locks ----------------------------------------------------------------------------------------------
 
 
+@pytest.mark.long(after=1)
 @pytest.mark.parametrize("options", MODES, ids=str)
 def test_a_counter_has_a_value_that_existed_plus_the_own_additions(store: Any, options: dict[str, Any]) -> None:
     one = store.node()
@@ -450,6 +451,7 @@ def work_together(key_range: Range, workers: int, count: int, turn_s: float, loc
     return now_s, locked / count
 
 
+@pytest.mark.long(after=1)
 @pytest.mark.parametrize(
     ("workers", "turn_s", "locked_s", "share"),
     [(16, 0.002, 0.004, 0.03), (16, 0.02, 0.002, 0.99), (4, 0.02, 0.002, 0.0), (1, 0.001, 0.001, 0.0)],

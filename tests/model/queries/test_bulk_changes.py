@@ -37,6 +37,7 @@ def test_a_row_that_moves_ahead_in_the_index_is_updated_once(db, jobs, rank, ord
     assert jobs.check(db).is_sound
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @each_pair(
     pytest.mark.parametrize("batch", [1, 4], ids=["locking", "optimistic"]),
     pytest.mark.parametrize("by", ["condition", "partial index"]),
@@ -72,6 +73,7 @@ def test_a_refused_row_ends_the_call_and_keeps_the_earlier_steps(db, jobs):
     assert [job.id for job in jobs.query(db, name="one")] == [0]
 
 
+@pytest.mark.long(after=3, on_tikv=True)
 @pytest.mark.parametrize(
     ("changes", "options", "error", "text"),
     [

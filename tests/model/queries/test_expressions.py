@@ -58,6 +58,7 @@ def ids(rows):
     return sorted(row.id for row in rows)
 
 
+@pytest.mark.long(after=3, on_tikv=True)
 @pytest.mark.parametrize(
     ("conditions", "found", "plan"),
     [
@@ -319,6 +320,7 @@ def test_with_text_keys_an_index_hides_no_row_that_has_none(db):
     assert ids(table.query(db, city="Rome", index="city_note")) == ["b"]
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("wanted", [{"year": [1, 2, 3]}, {"year": (1, 4)}, {"tags": ["a", "b"]}], ids=str)
 def test_a_loop_that_updates_its_rows_gets_each_once(db, wanted):
     pupil = dataclasses.make_dataclass("Pupil", [("id", int), ("year", int), ("tags", list[str])])

@@ -109,6 +109,7 @@ def test_a_loop_over_keys_does_not_see_its_own_writes(db, items, monkeypatch):
     txn.rollback()
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 def test_a_list_on_the_key_or_a_unique_index_may_have_any_length(db, items):
     c = items.c
     found = items.explain(db, c.shop == 2, c.id.in_(range(30, 1100)))

@@ -55,6 +55,7 @@ def collect_during_each_page(db, monkeypatch):
     monkeypatch.setattr(scan.SnapshotReader, "ensure_visible", ensure_visible)
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 def test_long_calls_hold_a_barrier_until_they_end(db, monkeypatch):
     for call in CALLS.values():
         call(db)
@@ -70,6 +71,7 @@ def test_long_calls_hold_a_barrier_until_they_end(db, monkeypatch):
         list(snapshot.scan())
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 def test_short_calls_set_no_barrier(db, monkeypatch):
     for call in CALLS.values():
         call(db)

@@ -132,7 +132,7 @@ def test_groups_are_read_only_if_requested(store: Any) -> None:
     store.run(run(), node)
 
 
-@pytest.mark.long(after=1)
+@pytest.mark.long
 @pytest.mark.parametrize("shards", [0, 4])
 def test_pages_are_fetched_when_the_iteration_reaches_them(store: Any, shards: int) -> None:
     node, table = store.node(), table_of(shards=shards)
@@ -262,6 +262,7 @@ def test_a_large_limit_requests_no_more_pairs_than_it_needs(db, new_prefix, monk
     assert list(table.query(db.snapshot(), limit=1600, where=lambda item: item.id >= 90)) == items[90:1690]
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("fields", [None, ["id", "kind", "note"]])
 @pytest.mark.parametrize("conditions", [{}, {"id": list(range(200))}, {"kind": (0, 9)}], ids=["range", "keys", "index"])
 def test_read_committed_returns_each_row_as_one_commit_left_it(db, new_prefix, conditions, fields):

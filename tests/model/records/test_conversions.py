@@ -105,6 +105,7 @@ def test_a_record_that_becomes_a_dict_keeps_its_numbers(db):
         table.put(db, cls(1, [part(float("nan"))]))
 
 
+@pytest.mark.long(after=4, on_tikv=True)
 @pytest.mark.parametrize("codec", ["json", "msgpack"])
 @pytest.mark.parametrize(
     ("base", "arguments"),
@@ -141,6 +142,7 @@ def test_a_default_of_another_class_does_not_lock_old_rows(db, library, hint, de
     assert [(type(row.added), row.added) for row in new.query(db)] == [(hint, hint(default))] * 2
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @each_pair(
     pytest.mark.parametrize("slots", [False, True]),
     pytest.mark.parametrize("codec", ["json", "msgpack"]),
@@ -195,6 +197,7 @@ def test_a_conversion_does_not_hide_a_validator_that_changes_its_result(db, shap
         Table("row", cls, key="id").put(db, unchecked(cls, of_value(value)))
 
 
+@pytest.mark.long(after=2, on_tikv=True)
 @pytest.mark.parametrize("codec", ["json", "msgpack"])
 @each_value(
     pytest.mark.parametrize("shape", ["field", "list", "dict"]),

@@ -119,6 +119,7 @@ def test_every_key_and_index(scalar, db):
         assert repr(list(covered)) == repr([{"value": rows[1].value, "maybe": rows[1].value}])
 
 
+@pytest.mark.long(after=2, on_tikv=True)
 def test_text_keys(scalar, db):
     cls, rows = rows_of(scalar)
     if scalar.text_key is None:

@@ -50,6 +50,7 @@ def test_update_where_stores_it_and_leaves_other_fields(remote_driver):
     assert do(plain.get(db, 1)) == plain.cls(city="Oslo")
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("kind", KINDS)
 def test_a_read_gives_what_the_update_returned(db, kind):
     plain, tidying = releases(kind)
@@ -58,6 +59,7 @@ def test_a_read_gives_what_the_update_returned(db, kind):
     assert plain.get(db, 1) == plain.cls(seats=9, free=4)
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("kind", KINDS)
 def test_nested_values_are_stored_and_keep_the_members_of_other_releases(db, kind):
     def table(part):

@@ -43,6 +43,7 @@ def release(around, *fields, members=None, **options):
     return line, Table("order", order, key="id", **options)
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @every_place
 def test_a_covering_index_gives_the_members_that_the_row_has(db, around, value_of):
     index = [Index("team", covering=["lines"])]
@@ -53,6 +54,7 @@ def test_a_covering_index_gives_the_members_that_the_row_has(db, around, value_o
     assert list(new.query(db, team="b", fields=["lines"])) == [{"lines": lines}]
 
 
+@pytest.mark.long(after=3, on_tikv=True)
 @every_place
 def test_check_accepts_covering_entries_that_lack_a_member_like_their_rows(db, around, value_of):
     index = [Index("team", covering=["lines"])]
@@ -97,7 +99,7 @@ CLASSES = {
 }
 
 
-@pytest.mark.long(after=1, on_tikv=True)
+@pytest.mark.long(on_tikv=True)
 @each_value(
     pytest.mark.parametrize("make", CLASSES.values(), ids=CLASSES), pytest.mark.parametrize("changed", ["sku", "name"])
 )

@@ -131,6 +131,7 @@ class ModelAccount(pydantic.BaseModel, arbitrary_types_allowed=True):
     spare: Email | None = None
 
 
+@pytest.mark.long(after=2, on_tikv=True)
 @pytest.mark.parametrize("cls", [Account, StructAccount, ModelAccount])
 @pytest.mark.parametrize("options", [{}, {"codec": "msgpack"}], ids=str)
 def test_a_subclass_of_str(db, cls, options):

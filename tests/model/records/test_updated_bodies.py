@@ -70,6 +70,7 @@ def cart(kind, codec, **more):
     return item, record
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @every_class_and_codec
 def test_a_changed_element_is_recognized_by_its_first_field(db, kind, codec):
     (item, new), (short, old) = cart(kind, codec, discount=(int, 0)), cart(kind, codec)
@@ -84,6 +85,7 @@ def test_a_changed_element_is_recognized_by_its_first_field(db, kind, codec):
     ]
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @every_class_and_codec
 def test_a_record_that_omits_defaults_keeps_unknown_members(db, kind, codec):
     (item, new), (short, old) = cart(kind, codec, discount=(int, 0)), cart(kind, codec)
@@ -170,6 +172,7 @@ def test_an_index_covers_a_renamed_field_under_both_names(db):
     assert list(declared("phone").query(db.snapshot(), city="Oslo", fields=["phone"])) == [{"phone": "111"}]
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @each_value(
     every_class_and_codec,
     pytest.mark.parametrize("options", [{}, {"groups": {"contact": ["email"]}}, {"keys": "text"}]),
@@ -263,6 +266,7 @@ def test_an_update_replaces_the_keys_that_a_validator_renames(db):
     assert table.get(db, 1).limits == wanted
 
 
+@pytest.mark.long(after=2, on_tikv=True)
 @each_pair(
     pytest.mark.parametrize("codec", ["json", "msgpack"]),
     pytest.mark.parametrize("extra", ["ignore", "forbid"]),

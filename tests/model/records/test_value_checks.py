@@ -87,6 +87,7 @@ def test_no_call_takes_an_impossible_value_in_silence(db, kind):
         assert table.update_where(db, {"value": good}, table.c.value == good, scan=True).changed == 1
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 def test_reads_warn_of_a_keyword_and_changes_refuse_it(remote_driver):
     db, do = remote_driver.db, remote_driver.do
     cls = record_class("dataclass", id=(State, "Open"), state=(State, "Open"), past=(tuple[State, ...], ()))
@@ -154,7 +155,7 @@ class Dog(pydantic.BaseModel):
     stat: str = ""
 
 
-@pytest.mark.long(after=1, on_tikv=True)
+@pytest.mark.long(on_tikv=True)
 @pytest.mark.parametrize("kind", PYDANTIC_KINDS)
 def test_unrelated_code_does_not_let_an_update_drop_a_key(db, kind):
     typo = {"stat": "Shut"}

@@ -113,6 +113,7 @@ def test_an_export_loads_back_unchanged(new_place, tmp_path, shape, name, strict
         assert people.check(db).is_sound
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.usefixtures("small_limits")
 @pytest.mark.parametrize("shape", SHAPES)
 def test_an_asyncio_load_on_a_server(new_place, shape):
@@ -167,6 +168,7 @@ def test_only_the_rows_with_a_missing_ancestor_are_refused(parents, order, max_b
         assert (report.is_complete, report.rows) == (True, 11 - len(bad))
 
 
+@pytest.mark.long(after=2, on_tikv=True)
 @pytest.mark.parametrize("max_bytes", [1, 10_000])
 @pytest.mark.parametrize("fault", [{"mentor": 99}, {"badge": 7}])
 @pytest.mark.parametrize("last_boss", [None, 1])
@@ -179,6 +181,7 @@ def test_a_load_stops_at_the_bad_row_and_not_at_its_descendants(db, max_bytes, f
     assert report.errors[0].reason.startswith("its parent in line 2 was not written")
 
 
+@pytest.mark.long(after=2, on_tikv=True)
 @pytest.mark.parametrize("max_bytes", [1, 10_000])
 @pytest.mark.parametrize(
     ("rows", "written"),

@@ -96,6 +96,7 @@ def test_of_two_that_have_not_seen_each_other_the_second_commit_conflicts(family
         assert family.state(parent) == (child_is_first, child_is_first)
 
 
+@pytest.mark.long(after=1)
 @pytest.mark.own_server("a collection waits for 100 s")
 def test_garbage_collection_keeps_the_lock_records_that_a_transaction_must_meet(family):
     parent = family.new_parent()

@@ -184,6 +184,7 @@ def test_the_query_of_the_children_may_have_a_subquery_and_sort_in_memory(db, bl
         assert own == [post for post in wanted if post.author == user.id]
 
 
+@pytest.mark.long(on_tikv=True)
 def test_a_loop_gets_the_related_rows_of_its_beginning(db, new_prefix):
     users, _, posts = declare(new_prefix())
     users.put_many(db, [User(id, "old") for id in range(100)])

@@ -155,7 +155,7 @@ def test_sixteen_writers_under_a_parent_that_is_being_updated_rarely_repeat(conn
     assert len(attempts) <= 1.3 * 16 * each
 
 
-@pytest.mark.long(after=1)
+@pytest.mark.long
 @pytest.mark.parametrize(("children", "writers", "pessimistic"), [(20, 2, False), (1000, 16, False), (1000, 16, True)])
 def test_a_parent_is_deleted_under_steady_inserts(children, writers, pessimistic):
     ids = itertools.count(10_000)

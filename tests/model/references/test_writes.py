@@ -282,6 +282,7 @@ def test_a_release_without_the_reference_keeps_it_from_the_catalog(db):
         posts.put(db, Row(3, 7))
 
 
+@pytest.mark.long(after=2)
 @both_kinds
 @pytest.mark.parametrize("on_delete", ["restrict", "cascade", "set_null"])
 def test_an_expired_child_goes_with_its_parent_and_cannot_be_extended(db, at, on_delete, pessimistic):
@@ -308,6 +309,7 @@ def test_a_live_child_behind_expired_ones_still_restricts_and_a_sweep_needs_no_p
     assert stored_ids(db, posts) == [20]
 
 
+@pytest.mark.long(after=3, on_tikv=True)
 @both_kinds
 @pytest.mark.parametrize("index", [("parent", "note"), ("parent", "changed"), Index("parent", covering=["note"])])
 @pytest.mark.parametrize("on_delete", ["restrict", "cascade"])

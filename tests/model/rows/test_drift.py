@@ -109,6 +109,7 @@ def test_a_written_row_suits_both_releases(db, releases, write):
             table.insert(db, table.cls(id=2, email="ann"))
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 def test_a_deleted_row_leaves_no_entry(db, releases):
     _, new = releases
     new.delete(db, 1)
@@ -129,6 +130,7 @@ def test_a_duplicate_is_reported_and_takes_no_entry_from_the_other_row(db, relea
     assert old.check(db).problems == new.check(db).problems == []
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("kind", RELEASES)
 def test_a_new_index_suits_both_releases(db, kind):
     before, after, options = RELEASES[kind]

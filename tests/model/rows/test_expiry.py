@@ -200,6 +200,7 @@ def test_the_time_is_judged_after_an_upgrade(db, at, groups):
     assert (table.sweep(db).changed, stored_ids(db, table)) == (1, [1])
 
 
+@pytest.mark.long(after=1)
 @pytest.mark.parametrize("batch", [1, 2, 9])
 def test_expired_rows_do_not_stop_the_build_of_a_unique_index(db, at, batch):
     times = [at(-1), None, at(-1), None, at(-1), at(-1), at(-1), at(-1)]

@@ -67,6 +67,7 @@ def test_threads_and_copies_of_a_table_get_different_ids(db, orders):
     assert len(made) == 60
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("options", [{}, {"pessimistic": True}, {"pipelined": True}], ids=str)
 def test_ids_that_another_release_has_used_are_skipped(db, orders, without_ids, options):
     orders.put(db, Order())
@@ -157,6 +158,7 @@ def test_rows_under_the_default_id_are_loaded_back(db, tmp_path, source, default
         table.truncate(db)
 
 
+@pytest.mark.long(after=3, on_tikv=True)
 @pytest.mark.parametrize("key", ["id", ("order", "id")])
 @pytest.mark.parametrize("default", [0, None])
 @pytest.mark.parametrize("has_ids", [False, True])

@@ -94,7 +94,7 @@ def test_every_write_maintains_or_marks_undeclared_indexes(driver, way):
     every_way(driver, [way])
 
 
-@pytest.mark.long(after=1, on_tikv=True)
+@pytest.mark.long(on_tikv=True)
 @pytest.mark.parametrize(("server", "remote_driver"), [("1", "blocking"), ("2", "asyncio")], indirect=True)
 def test_undeclared_indexes_on_a_server(remote_driver, monkeypatch):
     monkeypatch.setattr("pytikv.model.catalog.leases.LEASE_S", 0.01)
@@ -256,6 +256,7 @@ def upgraded(db, *, upgrade=UPGRADE, index=(), **options):
     return Table("p", After, key="id", unique=["email"], index=index, version=5, upgrade=upgrade, **options)
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("options", [{}, {"codec": "msgpack", "compress": True}, {"groups": {"cold": ["zip"]}}])
 def test_no_read_sees_an_older_row(db, options):
     people = upgraded(db, **options)
@@ -393,6 +394,7 @@ def test_an_index_is_searched_only_if_the_upgrade_changes_the_entry(db, monkeypa
     assert people.check(db).is_sound
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize(
     ("function", "says"),
     [
@@ -454,6 +456,7 @@ def accounts(request, db):
     return new
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 def test_every_error_names_the_row(db, accounts):
     later = Table("account", accounts.cls, key="id", index=["id"], version=1, groups=accounts.schema.groups)
     for call in (
@@ -475,6 +478,7 @@ def test_every_error_names_the_row(db, accounts):
         assert (raised.value.key, raised.value.field) == (47, "plan")
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 def test_check_lists_the_row_and_keeps_its_entries(db, accounts):
     report = accounts.check(db, repair=True)
     assert [(one.kind, one.row) for one in report.problems] == [("unreadable", 47)]

@@ -50,6 +50,7 @@ def rewrite(db, table, read, pessimistic=False):
         table.put(txn, dataclasses.replace(read(table, txn), note="seen"))
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @each_value(
     pytest.mark.parametrize("options", OPTIONS.values(), ids=OPTIONS),
     pytest.mark.parametrize("read", READS.values(), ids=READS),
@@ -64,6 +65,7 @@ def test_an_old_release_does_not_undo_an_upgrade(db, read, options):
     assert new.check(db).is_sound
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @each_value(
     pytest.mark.parametrize("options", OPTIONS.values(), ids=OPTIONS),
     pytest.mark.parametrize("read", READS.values(), ids=READS),

@@ -205,6 +205,7 @@ def test_the_shards_of_a_table_fetch_their_pages_together_in_a_transaction():
     assert simulate(work) <= 4
 
 
+@pytest.mark.long(after=1)
 @pytest.mark.parametrize("field", ["id", "email"])
 def test_a_long_list_of_keys_is_read_in_few_pieces(field):
     async def work(db, rt):

@@ -37,7 +37,7 @@ async def reads_many_ranges(txn):
     await txn.put(b"out", b"")
 
 
-@pytest.mark.long(after=1)
+@pytest.mark.long
 @pytest.mark.parametrize("pessimistic", [False, True])
 def test_a_check_costs_two_trips_however_much_was_read(pessimistic):
     async def work(db, rt):
@@ -69,6 +69,7 @@ def test_a_lock_that_meets_a_newer_version_of_the_same_value_needs_no_check():
     assert simulate(work) == 2
 
 
+@pytest.mark.long(after=1)
 @pytest.mark.parametrize("kind", KINDS)
 def test_a_row_that_is_read_and_put_back_needs_no_check(kind):
     async def work(db, rt):
@@ -103,7 +104,7 @@ def test_one_line_calls_by_key_cost_no_further_trip(kind):
     assert simulate(work, isolation="serializable") == simulate(work)
 
 
-@pytest.mark.long(after=1)
+@pytest.mark.long
 @pytest.mark.parametrize("pessimistic", [False, True])
 def test_workers_that_count_a_range_and_insert_into_it_all_finish_beside_readers(pessimistic):
     async def work(db, rt):

@@ -129,6 +129,7 @@ def test_repair_does_not_move_a_row_onto_another(db):
     assert [tile.name for tile in tiles.get_many(db, [(1, 2), (1.0, 2.0)])] == ["b", "other"]
 
 
+@pytest.mark.long(on_tikv=True)
 def test_a_row_that_expires_is_found_under_its_former_key(db):
     cls = dataclasses.make_dataclass("Tile", [("until", datetime.datetime | None, None)], bases=(Tile,))
     expiring = Table("tile", cls, key="corner", unique=["name"], revision="rev", expires="until")

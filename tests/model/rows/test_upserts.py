@@ -303,6 +303,7 @@ def test_tasks_that_share_a_transaction_lose_nothing():
     assert asyncio.run(main()) == [Visit(1, "/", 4), Visit(2, "/upsert")]
 
 
+@pytest.mark.long(after=1)
 @pytest.mark.parametrize("kind", ["plain", "everything"])
 def test_the_round_trips(kind):
     async def work(db, rt):

@@ -112,6 +112,7 @@ def test_backfill_notices_it_in_extra_fields_and_messages(db, new_prefix):
             table.select().backfill(strict, change)
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize(("field", "change"), CHANGES)
 def test_migrate_stores_it(db, new_prefix, field, change):
     options = {"key": "id", "codec": "msgpack", "prefix": new_prefix()}

@@ -136,6 +136,7 @@ def test_a_query_receives_at_most_2k_times_the_bytes_of_its_best_path(seed):
         truth.close()
 
 
+@pytest.mark.long
 def test_a_narrow_path_takes_no_further_trip():
     orders, meter = orders_table(b"trips/"), Meter()
     c = orders.c
@@ -178,6 +179,7 @@ def test_a_path_that_gives_the_order_stops_at_the_limit(db, orders):
     )
 
 
+@pytest.mark.long
 def test_the_end_of_an_index_gives_the_maximum_of_a_wide_condition(new_prefix):
     orders, meter = orders_table(new_prefix(), ["status", "at"]), Meter()
 

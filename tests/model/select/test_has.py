@@ -86,6 +86,7 @@ def test_has_agrees_with_exists_of_sqlite(db, new_prefix, by_shop):
     truth.close()
 
 
+@pytest.mark.long
 def test_one_row_does_not_read_the_whole_subquery_and_few_values_not_the_whole_table():
     (customers, orders), meter = shop_tables(b"cost/"), Meter()
     paid, lost = Has(orders.select(status="paid")), Has(orders.select(status="lost"))
@@ -168,6 +169,7 @@ def test_the_number_of_values_never_makes_a_query_fail(db, new_prefix, monkeypat
     assert customers.select(~Has(orders)).order_by("id").values("id").all(db) == [1, 3, 5, 7, 9]
 
 
+@pytest.mark.long
 def test_a_limit_is_filled_without_reading_the_whole_subquery():
     (customers, orders), meter = shop_tables(b"limit/"), Meter()
     paying = customers.select(Has(orders.select(status="paid")))

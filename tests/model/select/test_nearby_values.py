@@ -53,7 +53,7 @@ def test_a_crowded_gap_costs_one_trip_and_is_then_avoided():
     assert scans_and_trips([1, 3, 5, *[2] * 300], [1, 3, 5], 4) == [(3, 2), (3, 3), (3, 2), (3, 2)]
 
 
-@pytest.mark.long(after=1, on_tikv=True)
+@pytest.mark.long(on_tikv=True)
 @pytest.mark.parametrize("part", ["city", Desc("city")], ids=["ascending", "descending"])
 def test_shared_scans_give_the_same_rows(db, new_prefix, monkeypatch, part):
     # Without a memory of failures, many scans are given up, also in the middle of a wanted value.

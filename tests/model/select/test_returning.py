@@ -11,6 +11,7 @@ from tests.model.select.conftest import Item, items_table, six_items
 from tests.model.select.test_writes import every_mode
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("pessimistic", [False, True])
 def test_update_returns_the_new_rows_and_delete_the_old_ones(driver, pessimistic):
     do, items = driver.do, items_table(b"", groups={"note": ["note"]})

@@ -77,6 +77,7 @@ def test_subqueries_work_to_their_limit_and_are_refused_beyond(db, items):
         nested(items, deepest, 1)
 
 
+@pytest.mark.long(on_tikv=True)
 def test_the_limits_of_subqueries_conditions_and_formulas_hold_together(db, items):
     inner = items.select(deepest_condition(items, items.c.id == 1) | (items.c.id == 1)).allow_scan()
     middle = items.c.id.in_(nested(items, inner, MAX_LEVELS - 1).values("id"))

@@ -91,6 +91,7 @@ def test_different_tuples_have_different_bytes(first: tuple[Any, ...], second: t
         assert decode(encode(first)) == second  # equal values with two notations, such as 1.0 and 1.00
 
 
+@pytest.mark.long
 @given(TUPLE, TUPLE)
 def test_tuples_with_the_same_beginning_are_a_range(first: tuple[Any, ...], rest: tuple[Any, ...]) -> None:
     low, high = prefix_range(encode(first))

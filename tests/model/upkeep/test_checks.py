@@ -136,13 +136,14 @@ def twice_indexed(db, request):
     return table
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("jobs", [1, 3])
 def test_an_interrupted_check_continues(db, twice_indexed, jobs):
     report = continued(db, twice_indexed, 4, jobs=jobs)
     assert (report.is_sound, report.rows) == (True, 0)
 
 
-@pytest.mark.long(after=1, on_tikv=True)
+@pytest.mark.long(on_tikv=True)
 @pytest.mark.parametrize("jobs", [1, 3])
 def test_a_continued_check_finds_and_repairs_all_damage(db, twice_indexed, jobs):
     table, layout = twice_indexed, twice_indexed.rows.layout

@@ -118,6 +118,7 @@ def test_a_migration_starts_again_if_an_old_release_wrote_meanwhile(db, declare,
     assert list(new.query(db.snapshot())) == list(map(older, PEOPLE))
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("jobs", [1, 3])
 def test_a_continued_build_finds_what_a_program_without_a_catalog_wrote_meanwhile(db, declare, jobs):
     declare().put_many(db, PEOPLE)

@@ -100,6 +100,7 @@ def test_a_commit_after_the_lease_checks_again(options):
     simulated(test)
 
 
+@pytest.mark.long(after=1)
 @pytest.mark.parametrize("protocol", ["1PC", "async commit", "2PC"])
 def test_a_prewrite_that_arrives_after_the_lease_does_not_commit(protocol, monkeypatch):
     from pytikv.client.txn.writes.prewrite import Prewrite

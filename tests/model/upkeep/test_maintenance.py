@@ -513,6 +513,7 @@ def test_truncate_and_drop(db: pytikv.TransactionClient, prefix: bytes, caplog: 
         assert again.by(txn, email="e1") == PEOPLE[1]
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @each_value(
     pytest.mark.parametrize("shards", [0, 3]),
     pytest.mark.parametrize(

@@ -92,6 +92,7 @@ def test_another_key_field_is_no_rename(db):
     assert rows(db, release(("number", int), key="number", renamed={"id": "number"})) == [(1,)]
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("is_earlier", [False, True])
 def test_another_covered_field_is_no_rename(db, is_earlier):
     def covering(field, *fields, **options):
@@ -111,6 +112,7 @@ def test_another_covered_field_is_no_rename(db, is_earlier):
     assert other.first(db.snapshot(), name="ann", fields=["cents"]) == {"cents": 1250}
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("hint", [list[uuid.UUID], set[uuid.UUID] | None, tuple[uuid.UUID, ...]])
 def test_an_index_over_elements_of_another_type_is_built_again(db, hint):
     tag, index = uuid.UUID(int=7), [Index("tags", each="tags")]

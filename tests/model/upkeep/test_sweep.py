@@ -143,6 +143,7 @@ def test_only_near_times_leave_notes(db, at):
     assert sweep_keys(db, table) == []
 
 
+@pytest.mark.long(after=1)
 @pytest.mark.parametrize("how", ["full", "an hour later", "rebuilt"])
 def test_a_sweep_from_the_beginning_finds_the_past_times_of_a_release_without_expiry(db, at, how):
     table, older = logins(), logins(expires=None)
@@ -251,6 +252,7 @@ def test_a_sweep_corrects_the_entries_of_a_release_that_ignores_the_index(db, at
     assert (table.sweep(db).changed, stored_ids(db, table)) == (1, [1])
 
 
+@pytest.mark.long(after=1)
 @pytest.mark.parametrize("options", [{}, {"shards": 3}], ids=str)
 def test_expiry_is_added_to_a_table_in_use_and_removed_again(db, at, options):
     table, older = logins(**options), logins(expires=None, **options)

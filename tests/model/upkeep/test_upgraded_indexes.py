@@ -135,6 +135,7 @@ def test_declared_changes_spare_other_indexes_the_proof(db):
     assert new.first(db.snapshot(), city="Oslo") == Shop(1, "Oslo", rank=1)
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize(
     "index", [Index("rank"), Index("city", covering=["rank"]), Index("city", where=lambda shop: shop.rank == 0)]
 )

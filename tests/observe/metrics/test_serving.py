@@ -177,6 +177,7 @@ def test_without_prometheus_client() -> None:
     assert done.stdout.splitlines() == ['metrics need prometheus_client: pip install "pytikv[metrics]"'] * 3
 
 
+@pytest.mark.long
 def test_a_client_does_not_import_prometheus_client() -> None:
     program = "import sys, pytikv; pytikv.RawClient.connect('embedded://:memory:').close(); print(*sys.modules)"
     done = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, check=True)

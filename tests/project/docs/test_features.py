@@ -8,6 +8,8 @@ import re
 import tomllib
 from pathlib import Path
 
+import pytest
+
 from tests.support.paths import ROOT
 
 PAGE = ROOT / "docs" / "completeness.md"
@@ -42,6 +44,7 @@ def is_quick(test: str) -> bool:
     return not marked or not all(marked)
 
 
+@pytest.mark.long
 def test_every_feature_has_tests() -> None:
     tests = {
         (section, name): found

@@ -115,7 +115,7 @@ def test_a_power_cut_loses_only_the_last_writes(
         assert DURABLE <= survivors(path, sync=sync) <= WRITTEN
 
 
-@pytest.mark.long(after=1)
+@pytest.mark.long
 @pytest.mark.parametrize("how", [zeros, lost_page, garbage])
 def test_damage_before_durable_writes_is_an_error(
     image: StoreCopy, tmp_path: Path, how: Callable[[bytearray, int], None], caplog: pytest.LogCaptureFixture
@@ -141,6 +141,7 @@ def test_damage_before_durable_writes_is_an_error(
     assert not caplog.text
 
 
+@pytest.mark.long(after=1)
 @pytest.mark.parametrize("sync", [True, False])
 def test_a_truncated_log_is_reported(
     image: StoreCopy, tmp_path: Path, caplog: pytest.LogCaptureFixture, sync: bool

@@ -214,6 +214,7 @@ def test_read_only_directory(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) ->
         RocksEngine(str(tmp_path / "db"))
 
 
+@pytest.mark.long
 def test_damaged_data_file_is_named(tmp_path: Path) -> None:
     fill(tmp_path / "db", compact=True)
     data_file = max((tmp_path / "db").glob("*.sst"), key=lambda path: path.stat().st_size)
@@ -247,6 +248,7 @@ def unclean(path: Path) -> Path:
     return max(path.glob("*.log"), key=lambda log: log.stat().st_size)
 
 
+@pytest.mark.long
 def test_damage_within_the_log_is_an_error(tmp_path: Path) -> None:
     log = unclean(tmp_path / "db")
     damage(log)
@@ -282,6 +284,7 @@ def test_damaged_or_missing_rocksdb_files(tmp_path: Path, pattern: str) -> None:
         RocksEngine(str(tmp_path / "db"))
 
 
+@pytest.mark.long
 def test_a_full_disk_makes_the_engine_read_only(tmp_path: Path) -> None:
     child = run_child(
         """

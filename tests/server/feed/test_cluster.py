@@ -2,6 +2,8 @@
 
 import dataclasses
 
+import pytest
+
 from pytikv.codec import memcomparable
 from pytikv.proto import eraftpb_pb2 as eraftpb
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
@@ -68,6 +70,7 @@ def error_of(call):
     return call.messages[-1].events[0].error
 
 
+@pytest.mark.long
 @in_cluster
 async def test_a_subscription_follows_the_leader(stores):
     """The steps and the rows are those of the recording s17."""

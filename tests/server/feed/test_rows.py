@@ -63,6 +63,7 @@ def decoded(encoded):
     return list(cdcpb.Event.Entries.FromString(b"".join(filter(None, encoded))).entries)
 
 
+@pytest.mark.long
 @given(SIZED, st.none() | SIZED, st.none() | SIZED)
 def test_rows_are_encoded_as_protobuf_does(key, value, old):
     head = {"type": cdcpb.Event.COMMITTED, "op_type": 1, "start_ts": NOW, "commit_ts": NOW + 1, "txn_source": 3}

@@ -145,6 +145,7 @@ async def test_messages_are_cut_near_six_megabytes(scene):
     assert max(message.ByteSize() for message in call.messages) < 8.1 * 2**20
 
 
+@pytest.mark.long
 @in_scene(memory_quota_bytes=4 << 20)
 async def test_a_client_that_does_not_read_is_congested_and_others_are_not(scene):
     slow, prompt = await scene.watch(), await scene.watch()

@@ -110,6 +110,7 @@ def test_a_range_and_a_limit(engine: Engine) -> None:
         gc_step(engine.snapshot(), b"", 1, 9)
 
 
+@pytest.mark.long
 @given(
     st.lists(
         st.tuples(

@@ -62,6 +62,7 @@ def test_an_acknowledgement_before_the_disk_is_found(monkeypatch: pytest.MonkeyP
     assert found("which only")
 
 
+@pytest.mark.long
 def test_an_old_terms_entry_committed_by_counting_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
     def careless(raft: state.Raft) -> bool:
         before = raft.log.committed

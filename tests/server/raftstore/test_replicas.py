@@ -190,6 +190,7 @@ def test_a_leader_that_removes_itself_is_replaced() -> None:
     run(test)
 
 
+@pytest.mark.long
 def test_the_log_of_a_removed_replica_is_released() -> None:
     async def test(wire: Wire) -> None:
         _, store = await started(wire)

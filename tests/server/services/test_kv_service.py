@@ -144,6 +144,7 @@ def test_hot_requests_with_huge_lengths() -> None:
     assert hot_requests.split_put(b"\x0a\x00\x12" + b"\xff" * 1_000_000) is None
 
 
+@pytest.mark.long(after=1)
 @pytest.mark.parametrize("version", list(ApiVersion))
 def test_hot_and_slow_paths_give_the_same_responses(version: ApiVersion) -> None:
     store = new_store(version=version)

@@ -347,6 +347,7 @@ def test_a_sale_continues_if_the_store_is_too_busy_for_an_audit(
     assert report.audits == len(asked) - 1 >= 1
 
 
+@pytest.mark.long(after=1)
 @pytest.mark.parametrize(
     ("tamper", "finding"),
     [

@@ -88,6 +88,7 @@ def test_following_the_advice_spreads_a_hot_end(run, new_place, kind):
         assert (third["shape"], third["label"], third["advice"]) == ("spread", "order2 (rows)", "")
 
 
+@pytest.mark.long
 @OWN
 def test_one_round_of_advice_finds_the_hot_table_among_many(run, new_place):
     place = new_place("served v2")

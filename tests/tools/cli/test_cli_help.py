@@ -108,6 +108,7 @@ def test_order_of_words(given, meant):
     assert in_usual_order(ROOT, given.split()) == meant.split()
 
 
+@pytest.mark.long
 @on_disk
 def test_the_url_can_stand_before_the_command(run, tmp_path):
     other = f"embedded://{tmp_path}/other"
@@ -115,6 +116,7 @@ def test_the_url_can_stand_before_the_command(run, tmp_path):
     assert [path.name for path in tmp_path.iterdir()] == ["other"]
 
 
+@pytest.mark.long
 def test_help_is_a_command(run):
     assert "table put [OPTIONS]" in run("help", "table", "put").out
     done = run("help", "tabel")

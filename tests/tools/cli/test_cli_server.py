@@ -65,6 +65,7 @@ def test_stores_of_a_keyspace(run: Run) -> None:
         assert run("stores", "--url", server.url).code == 0
 
 
+@pytest.mark.long(on_tikv=True)
 def test_export_and_import(run: Run, tmp_path: Path) -> None:
     rows = "".join(f'{{"key": "k{n:05}", "value": "{n}"}}\n' for n in range(3000))
     assert run("import", "-", "--format", "jsonl", "--json", stdin=rows).json()["rows"] == 3000
@@ -82,6 +83,7 @@ def test_demo(run: Run, url: str) -> None:
     assert record["rows"] == {"airports": 300, "flights": 300}
 
 
+@pytest.mark.long(on_tikv=True)
 def test_bench(run: Run) -> None:
     assert run("bench", "-n", "100", "-c", "2", "--json").json()["results"]["put"]["operations"] == 100
 

@@ -56,6 +56,7 @@ def test_a_script_has_the_clients_and_the_reflected_tables(shell):
     assert (done.code, done.out, done.err) == (0, "1\nb'v'\n", "")
 
 
+@pytest.mark.long(on_tikv=True)
 def test_declared_tables_can_be_written(shell, tmp_path, monkeypatch):
     (tmp_path / "shell_tables.py").write_text(MODULE)
     monkeypatch.syspath_prepend(tmp_path)

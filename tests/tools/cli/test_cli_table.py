@@ -193,6 +193,7 @@ def test_check_finds_and_repairs(loaded: Run, url: str) -> None:
     assert loaded("table", "check", "user").code == 0
 
 
+@pytest.mark.long
 def test_build_index(tables: str, run: Run, tmp_path: Path) -> None:
     path = tmp_path / "seats.csv"
     path.write_text("flight,row,letter\nLH1,5,A\nLH1,6,B\n")
@@ -227,6 +228,7 @@ seats = Table("chair", Seat, key="row", OPTIONS)
 """
 
 
+@pytest.mark.long
 def test_build_index_fails_for_equal_values(tables: str, run: Run, tmp_path: Path) -> None:
     """The build has written entries by then, but the rows must be corrected, and no write is in doubt."""
     for name, options in (("plain", "version=1"), ("strict", 'unique=["letter"], version=1')):
@@ -243,6 +245,7 @@ def test_build_index_fails_for_equal_values(tables: str, run: Run, tmp_path: Pat
     assert "may not have taken effect" not in done.err
 
 
+@pytest.mark.long
 def test_drop_index_and_migrate(tables: str, run: Run, tmp_path: Path) -> None:
     for name, options in (("earlier", 'index=["letter"], version=1'), ("later", "version=2")):
         (tmp_path / f"{name}_tables.py").write_text(RELEASE.replace("OPTIONS", options))
@@ -374,6 +377,7 @@ def test_ls_lists_the_tables_of_the_store(loaded: Run) -> None:
     assert loaded("table", "ls", "--prefix", "x", env={"PYTIKV_TABLES": ""}).err == "the store has no tables\n"
 
 
+@pytest.mark.long
 def test_plan_and_apply(loaded: Run, tables: str) -> None:
     done = loaded("table", "plan")
     assert (done.code, done.out) == (0, "nothing is due or unsafe in 2 tables\n")
@@ -435,6 +439,7 @@ def test_put_and_delete_repair_rows_that_do_not_fit(loaded: Run, tables: str) ->
     assert "do not fit" not in plan
 
 
+@pytest.mark.long(after=1)
 @pytest.mark.parametrize(
     ("row", "text"),
     [

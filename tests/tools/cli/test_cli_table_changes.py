@@ -86,6 +86,7 @@ def test_a_refused_update_changes_nothing(shop, url, words, says):
     assert stored(url) == before
 
 
+@pytest.mark.long(after=1)
 @pytest.mark.parametrize("command", ["truncate", "drop"])
 def test_deleting_everything_needs_a_confirmation(shop, url, command):
     before = stored(url)
@@ -196,6 +197,7 @@ def test_drop_refuses_text_entries_that_another_table_shares(db):
     assert people.first(db, email="a") == Person(1, "a")
 
 
+@pytest.mark.long(after=1)
 @pytest.mark.parametrize("env", [{}, {"PYTIKV_TABLES": ""}], ids=["declared", "stored"])
 def test_sizes_are_those_of_the_stored_pairs(shop, url, monkeypatch, env):
     monkeypatch.setattr(sizes, "_PAIRS_IN_SNAPSHOT", 2)
@@ -228,6 +230,7 @@ def test_a_uuid_stays_on_one_line_of_any_terminal(capsys, monkeypatch, width):
     assert max(map(len, text.splitlines())) <= width
 
 
+@pytest.mark.long(after=1)
 @pytest.mark.parametrize(("row", "needed"), [('{"id": 9}', "the field 'email'"), ("{}", "fields")])
 def test_put_names_a_missing_field_without_advice_for_files(shop, row, needed):
     done = shop("table", "put", "user", row)

@@ -50,6 +50,7 @@ def write(url):
     return write
 
 
+@pytest.mark.long(after=1)
 @pytest.mark.parametrize("options", [{}, {"codec": "msgpack", "shards": 2, "groups": {"n": ["note"]}, "prefix": b"a/"}])
 def test_every_reading_command_works_and_writes_nothing(run, write, url, options):
     before = write(**options)

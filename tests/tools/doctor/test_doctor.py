@@ -311,7 +311,7 @@ def certificate(directory: Path, days: float) -> tuple[Path, Path]:
     return cert_path, key_path
 
 
-@pytest.mark.long(after=1)
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("days", "severity", "words"),
     [(90, "ok", "good for"), (10.5, "warning", "expires soon"), (1, "critical", "about to expire")],

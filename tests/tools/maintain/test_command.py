@@ -26,6 +26,7 @@ PAGE = ROOT / "docs" / "howto" / "production.md"
 ONCE = ("maintain", "--once", "--tables", MODULE)
 
 
+@pytest.mark.long
 def test_once_collects_sweeps_and_reports(store):
     store.add_logins(range(3))
     old_barrier(store)

@@ -57,7 +57,7 @@ def check_alerts(folder, faulty, cured, alerts):
     run_unit_tests(folder, [{"interval": "10m", "input_series": series, "promql_expr_test": checks}], every="10m")
 
 
-@pytest.mark.long(after=1)
+@pytest.mark.long
 @pytest.mark.parametrize("name", FAULTS)
 def test_a_fault_is_reported_until_the_advice_is_followed(store, name):
     fault = FAULTS[name]
@@ -78,6 +78,7 @@ def test_every_kind_has_an_alert():
     assert [kind for kind in Kind if not any(kind in alert.expr for alert in ALERTS)] == []
 
 
+@pytest.mark.long
 def test_a_healthy_store_has_no_findings(store):
     assert store.findings() == []
     tables = store.tables
@@ -124,6 +125,7 @@ def test_a_reference_that_apply_has_not_finished_shows_without_the_declarations(
     assert kinds(store.findings(declared=False)) == ["reference_not_ready"]
 
 
+@pytest.mark.long
 def test_a_stalled_restore_is_not_reported_as_a_job_too(store):
     stopped_restore(store)
     stalled_job(store, Label("restore:1", "restore"))

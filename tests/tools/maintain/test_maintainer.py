@@ -166,6 +166,7 @@ def test_outages_are_survived_and_end_no_finding(play, tables):
     play(scenario)
 
 
+@pytest.mark.long
 def test_garbage_collection_is_left_to_tidb(play, tables, monkeypatch):
     """Our PD's etcd has only the key of the safe point, so that stands for TiDB's key."""
     monkeypatch.setattr(pd_etcd, "_TIDB_SCHEMA", pd_etcd._SAFE_POINT)

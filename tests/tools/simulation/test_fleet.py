@@ -102,6 +102,7 @@ def test_a_silent_store_receives_requests_but_does_not_respond() -> None:
     assert run.arrivals(1)
 
 
+@pytest.mark.long
 def test_a_run_replays_exactly() -> None:
     runs = [LoadRun(seed, per_second=100, seconds=2, capacity=Capacity()).play() for seed in (7, 7, 8)]
     assert runs[0].answers == runs[1].answers
@@ -120,6 +121,7 @@ def test_a_failing_script_ends_the_run() -> None:
 # --- capacity ---
 
 
+@pytest.mark.long
 def test_a_store_executes_as_much_as_its_workers_can() -> None:
     capacity = Capacity(workers=2, service_seconds=0.02)
     run = LoadRun(

@@ -35,6 +35,7 @@ def checked_run(seed: int) -> RawOutcome:
     return outcome
 
 
+@pytest.mark.long(after=1)
 @pytest.mark.parametrize("seed", range(20, 23))
 def test_histories_are_linearizable(seed: int) -> None:
     checked_run(seed)

@@ -84,6 +84,7 @@ def test_gc_resolves_locks_first(db: pytikv.TransactionClient, place: Place, lea
     later.rollback()
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 def test_older_readers_raise_snapshot_too_old(db: pytikv.TransactionClient, place: Place) -> None:
     put(db, {b"k": b"1"})
     old = db.snapshot(db.current_timestamp())
@@ -119,6 +120,7 @@ def test_a_barrier_holds_gc_back(db: pytikv.TransactionClient) -> None:
         db.set_gc_barrier("late", moment, 60)
 
 
+@pytest.mark.long(after=2, on_tikv=True)
 def test_the_safe_point_never_decreases(db: pytikv.TransactionClient) -> None:
     first = db.gc(0)
     second = db.gc(600)
@@ -235,6 +237,7 @@ def test_deleting_a_range_removes_all_versions(db: pytikv.TransactionClient, met
         remove("a", b"b")
 
 
+@pytest.mark.long(after=2, on_tikv=True)
 def test_unbounded_ranges_end_with_the_keyspace(db: pytikv.TransactionClient) -> None:
     put(db, {b"a": b"1", b"\xff": b"1"})
     if db.config.api_version == 1:
@@ -292,6 +295,7 @@ def test_regions_split_during_work_on_a_range(db: pytikv.TransactionClient, plac
 # --- a look inside ----------------------------------------------------------------------------------------------------
 
 
+@pytest.mark.long(after=2, on_tikv=True)
 def test_all_versions_of_a_key(db: pytikv.TransactionClient) -> None:
     first = put(db, {b"k": b"short"})
     second = put(db, {b"k": b"long" * 100})

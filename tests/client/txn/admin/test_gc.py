@@ -95,6 +95,7 @@ def die_after_the_commit_point(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(Committer, "_commit_others", nothing)
 
 
+@pytest.mark.long(after=1)
 @pytest.mark.parametrize("way", ["gc", "gc_interval"])
 def test_commits_of_other_keyspaces_stay(play: Any, monkeypatch: pytest.MonkeyPatch, way: str) -> None:
     async def scenario(cluster: Cluster) -> None:
@@ -134,7 +135,7 @@ def test_commits_of_other_keyspaces_stay_in_an_embedded_store(leave_locks: Any) 
         assert a.snapshot().get(b"k2") == b"left"
 
 
-@pytest.mark.long(after=1)
+@pytest.mark.long
 @pytest.mark.parametrize("pd", ["new", "old", "away"])
 def test_an_old_snapshot_reads_its_data_or_fails(play: Any, monkeypatch: pytest.MonkeyPatch, pd: str) -> None:
     if pd == "old":
@@ -175,6 +176,7 @@ def test_an_old_snapshot_reads_its_data_or_fails(play: Any, monkeypatch: pytest.
 # --- the wait ---------------------------------------------------------------------------------------------------------
 
 
+@pytest.mark.long(after=1)
 @pytest.mark.parametrize("way", ["timeout", "ambient"])
 def test_what_does_not_fit_into_the_time_is_left_to_the_next_call(play: Any, way: str) -> None:
     async def scenario(cluster: Cluster) -> None:

@@ -58,7 +58,7 @@ async def collect(cluster: Cluster, collector: str) -> Any:
 # --- barriers and readers ---------------------------------------------------------------------------------------------
 
 
-@pytest.mark.long(after=2)
+@pytest.mark.long(after=1)
 @pytest.mark.tikv("8.5", None)
 @pytest.mark.parametrize(("keyspace", "collector"), [("a", "b"), ("a", "own"), ("own", "own"), ("own", "raw")])
 def test_a_barrier_keeps_its_data_and_reads_fail_without_the_barrier(
@@ -213,6 +213,7 @@ def locks_seen_by_doctor(db: pytikv.TransactionClient) -> tuple[Any, ...]:
     return db._rt.run(doctor_data.locks(site, backend.rt.now() + 20)).locks
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.needs(Feature.SHARED_LOCKS)
 def test_doctor_sees_each_holder_of_a_shared_lock(db: pytikv.TransactionClient) -> None:
     with db.begin(pessimistic=True) as first, db.begin(pessimistic=True) as second:

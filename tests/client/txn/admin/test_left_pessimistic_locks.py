@@ -31,6 +31,7 @@ def lock(db: pytikv.TransactionClient, start_ts: int, key: bytes, primary: bytes
     assert not response.errors
 
 
+@pytest.mark.long(after=2, on_tikv=True)
 @pytest.mark.parametrize("clear", [lambda db: db.gc(0), lambda db: db.resolve_locks()], ids=["gc", "resolve_locks"])
 def test_all_left_locks_are_removed(
     db: pytikv.TransactionClient, leave_locks: Callable[..., int], clear: Callable[..., Any]

@@ -135,6 +135,7 @@ def test_newer_kinds_of_transactions_are_refused(db: pytikv.TransactionClient) -
     assert locks_after_background_work(db) == []
 
 
+@pytest.mark.long(after=1)
 @pytest.mark.tikv("6.5", "7.5", None)
 @pytest.mark.parametrize("fair_locking", [False, True])
 def test_a_late_lock_request_hides_no_lost_lock(
@@ -165,6 +166,7 @@ def test_a_late_lock_request_hides_no_lost_lock(
     assert is_forced is (tikv_profile is None or tikv_profile.release >= "7.2")
 
 
+@pytest.mark.long(after=1)
 @pytest.mark.tikv("5.4", None)
 @pytest.mark.parametrize(
     ("end", "written"), [("commit", None), ("commit", b"other"), ("commit", b"missing"), ("rollback", b"other")]

@@ -218,6 +218,7 @@ def test_snapshots_read_any_history_correctly(db: Db) -> None:
         )[:3]
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 def test_splits_under_a_scan(db: Db) -> None:
     pairs = {b"k%04d" % n: b"v%d" % n for n in range(160)}
     db.put(dict(pairs))
@@ -270,6 +271,7 @@ def test_threads_share_a_snapshot(db: Db) -> None:
     assert not failures
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @only("db", "1")
 def test_the_latest(db: Db) -> None:
     latest = db.client.snapshot(MAX_TIMESTAMP)
@@ -282,6 +284,7 @@ def test_the_latest(db: Db) -> None:
         list(latest.scan())
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize(
     ("db", "options"),
     in_turn(MODES, [{"stale_read": True}, {"replica_read": "follower"}, {"replica_read": "closest"}]),
@@ -293,6 +296,7 @@ def test_other_replicas(db: Db, options: dict[str, Any]) -> None:
         assert read(db.client.snapshot(**options), way, KEYS) == OLD
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @only("db", "1")
 def test_rc(db: Db) -> None:
     db.put_long_ago(OLD)

@@ -119,6 +119,7 @@ def test_it_is_never_below_the_gc_safe_point(monkeypatch):
     simulate(test, monkeypatch, {1: 30, 2: 10, 3: 20})
 
 
+@pytest.mark.long
 def test_it_stays_fresh_without_pd_and_rests_when_unused(monkeypatch):
     reported = dict.fromkeys((1, 2, 3), 10)
 
@@ -143,6 +144,7 @@ def test_it_stays_fresh_without_pd_and_rests_when_unused(monkeypatch):
     simulate(test, monkeypatch, reported)
 
 
+@pytest.mark.long
 def test_the_error_says_why_there_is_none(monkeypatch):
     async def test(db, fleet, asked):
         with pytest.raises(pytikv.DeadlineExceeded, match=r"resolved-ts\.enable"):

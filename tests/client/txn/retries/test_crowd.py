@@ -101,6 +101,7 @@ async def test_a_crowd_commits_almost_as_fast_as_one_worker(sim, kind, clients, 
     await sim.assert_nothing_is_left()
 
 
+@pytest.mark.long(after=1)
 @pytest.mark.parametrize("clients", [1, 3])
 @in_simulation
 async def test_only_the_first_guests_get_the_few_places(sim, clients):
@@ -140,6 +141,7 @@ async def test_a_crowd_that_writes_one_row(sim, clients, isolation):
     await sim.assert_nothing_is_left()
 
 
+@pytest.mark.long(after=1)
 @pytest.mark.parametrize("clients", [1, 4])
 @in_simulation
 async def test_one_line_calls_that_write_one_row(sim, clients, recorder):

@@ -128,6 +128,7 @@ def waited_for_by(helper, inner_locks=False, **options):
     return script
 
 
+@pytest.mark.long(after=5, on_tikv=True)
 @each_pair(HELPERS, TWINS, WAYS, STORES, MODES, INNER_MODES, LEVELS, STRICTNESS)
 def test_a_transaction_that_meets_its_inner_one_ends_at_once(
     places, helper, twin, way, kind, pessimistic, inner_locks, isolation, strict
@@ -227,6 +228,7 @@ ONE_LINE_CALLS = {
 }
 
 
+@pytest.mark.long(after=3, on_tikv=True)
 @MODES
 @each_value(pytest.mark.parametrize("call", ONE_LINE_CALLS), TWINS, WAYS, STORES, LEVELS)
 def test_a_call_that_is_given_the_client_is_an_inner_transaction(places, call, twin, way, kind, pessimistic, isolation):
@@ -298,6 +300,7 @@ def test_an_adaptive_transaction_does_not_queue_behind_the_one_around_it(places,
 # --- independent inner transactions -----------------------------------------------------------------------------------
 
 
+@pytest.mark.long(after=3, on_tikv=True)
 @each_pair(HELPERS, TWINS, WAYS, STORES, MODES, LEVELS, STRICTNESS)
 def test_an_independent_inner_transaction_commits_and_stays(
     places, helper, twin, way, kind, pessimistic, isolation, strict
@@ -317,6 +320,7 @@ def test_an_independent_inner_transaction_commits_and_stays(
     play(script, places[kind], twin, way, strict=strict)
 
 
+@pytest.mark.long(after=2, on_tikv=True)
 @each_pair(HELPERS, TWINS, WAYS, MODES, STRICTNESS)
 def test_retries_that_repeat_an_inner_transaction_warn_once(places, helper, twin, way, pessimistic, strict):
     async def script(program):
@@ -405,6 +409,7 @@ async def write_only_once(program, txn):
 HARMLESS = [take_ids, use_a_new_table, insert_without_an_id, hold_a_lease, only_read, roll_back, write_only_once]
 
 
+@pytest.mark.long(after=3, on_tikv=True)
 @each_pair(pytest.mark.parametrize("step", HARMLESS), TWINS, MODES, STRICTNESS)
 def test_a_retry_gives_no_warning_for_what_is_safe_to_repeat(places, step, twin, pessimistic, strict):
     async def script(program):

@@ -122,7 +122,7 @@ def test_a_scan_that_was_left_early_forgets_the_own_writes_behind_its_end(db):
     assert commits(txn)
 
 
-@pytest.mark.long(after=1, on_tikv=True)
+@pytest.mark.long(on_tikv=True)
 @pytest.mark.parametrize("kept_bytes", [read_log.KEPT_BYTES, 600], ids=["pairs", "some digests"])
 def test_a_transaction_that_runs_alone_never_conflicts(db, kept_bytes, monkeypatch):
     monkeypatch.setattr(read_log, "KEPT_BYTES", kept_bytes)

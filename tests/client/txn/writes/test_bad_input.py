@@ -103,6 +103,7 @@ def test_a_key_that_is_too_long(db: pytikv.TransactionClient, kind: str) -> None
     assert list(db.snapshot().scan()) == []
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @only("target", MEMORY, "server v2")
 def test_redacted_keys_stay_hidden_in_refusals(db: pytikv.TransactionClient) -> None:
     pytikv.redact_keys(True)

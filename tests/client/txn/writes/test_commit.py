@@ -425,6 +425,7 @@ def test_a_scan_with_a_limit_asks_for_the_keys_that_the_transaction_has_deleted_
 # --- batches and regions ----------------------------------------------------------------------------------------------
 
 
+@pytest.mark.long(after=2)
 @pytest.mark.parametrize("options", PROTOCOLS, ids=str)
 def test_many_keys_in_many_batches_and_regions(store: Store, options: dict[str, Any]) -> None:
     store.split(b"k0090", b"k0180")

@@ -103,6 +103,7 @@ def test_the_response_to_the_commit_of_the_primary_is_lost(store: Store, kind: s
     assert case.seen == truth
 
 
+@pytest.mark.long(after=8)
 @pytest.mark.parametrize(
     ("kind", "name"),
     [

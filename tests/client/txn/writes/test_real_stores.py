@@ -255,7 +255,7 @@ def test_a_lock_is_handed_over_between_threads(place: Place) -> None:
     assert db.snapshot().get(b"a") == b"2"
 
 
-@pytest.mark.long(after=3)
+@pytest.mark.long(after=1)
 @pytest.mark.parametrize(
     ("place", "options"),
     [*in_turn([MEMORY, DISK], LOCKING), *in_turn(["server v2", "server v1"], LOCKING)],
@@ -361,6 +361,7 @@ def test_ctrl_c_in_a_commit_keeps_the_outcome(place: Place) -> None:
     assert db.snapshot().get(b"a") == b"2"
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @only("place", MEMORY, "server v2")
 @pytest.mark.filterwarnings("ignore:transaction .* was neither:ResourceWarning")
 def test_closing_lets_secondaries_finish_and_open_transactions_fail(place: Place) -> None:

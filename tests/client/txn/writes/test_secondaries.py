@@ -148,6 +148,7 @@ def test_no_lock_is_left_when_an_asyncio_client_closes(server: Server, kind: str
     assert not server.locks
 
 
+@pytest.mark.long
 def test_many_keys_are_left_to_the_background(server: Server, db: pytikv.TransactionClient) -> None:
     sent = replace_post(db)
     with db.begin() as txn:
@@ -157,6 +158,7 @@ def test_many_keys_are_left_to_the_background(server: Server, db: pytikv.Transac
     until(lambda: not server.locks)
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("kind", KINDS)
 def test_a_call_with_several_transactions_does_not_wait_for_its_own_locks(new_place: Any, kind: str) -> None:
     """The jobs of tables are such calls. Each commit must be sent before the call waits for anything."""

@@ -69,6 +69,7 @@ def test_reads_of_transactions(url: str) -> None:
                 assert caught.value.outcome is READ
 
 
+@pytest.mark.long(after=1)
 @pytest.mark.parametrize(
     ("options", "name", "is_in_doubt"),
     [

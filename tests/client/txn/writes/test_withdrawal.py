@@ -86,6 +86,7 @@ async def test_a_holder_reads_and_locks_the_other_keys_of_the_commit_at_once(
     assert store.locks() == 0
 
 
+@pytest.mark.long(after=4)
 @EACH_KIND
 @EACH_ORDER
 @pytest.mark.parametrize("regions", [1, 2])
@@ -165,6 +166,7 @@ async def test_the_wait_ends_with_the_time_of_the_call(store, node):
     assert store.locks() == 0
 
 
+@pytest.mark.long(after=4)
 @pytest.mark.parametrize("name", ["KvPrewrite", "KvBatchRollback", "KvPessimisticLock", "KvPessimisticRollback"])
 @pytest.mark.parametrize("what", ["drop answer", "stale", 0.07])
 @simulated

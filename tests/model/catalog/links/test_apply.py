@@ -43,6 +43,7 @@ def test_nothing_is_due_for_tables_that_began_with_their_reference(db):
     assert plan(db, tables) == []
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 def test_apply_stores_the_reference_of_an_empty_table(db):
     release()[0].put(db, User(1))
     tables = release("cascade")
@@ -72,6 +73,7 @@ def test_a_reference_is_added_changed_and_removed(db):
     assert steps(apply(db, cascade)) == [("describe", "post"), ("link", "post.author")]
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 def test_apply_refuses_a_reference_whose_sample_has_orphans(db):
     users, posts = filled(db, *release())
     users.delete(db, 2)
@@ -114,6 +116,7 @@ def test_a_check_of_a_reference_does_not_outlast_a_restore(db, monkeypatch):
     assert states(db, posts) == {"author": False}
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 def test_a_reference_is_checked_again_with_a_changed_index(db):
     filled(db, *release("restrict"))
     new = release("restrict", index=[Index("author", "title", name="author")])
@@ -187,6 +190,7 @@ def test_a_table_is_dropped_only_if_no_other_row_refers_to_it(db, is_reflected):
     assert (drop(db, parent), states(db, posts)) == (2, {})
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 def test_a_dropped_child_leaves_the_list_of_its_parent(db):
     users, posts = filled(db, *release("restrict"))
     assert drop(db, Table.reflect(db, "post", prefix=b"links/")) == 3
@@ -214,6 +218,7 @@ def test_a_table_is_truncated_only_if_no_other_row_refers_to_it(db, on_delete):
     assert (users.truncate(db).rows, posts.truncate(db).rows, states(db, posts)) == (2, 1, {"author": True})
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("index", [("title", "author"), (Desc("title"), Desc("author"))], ids=["up", "down"])
 def test_a_reference_with_one_none_does_not_hold_its_parent(db, index):
     users = Table("user", User, key=("name", "id"), prefix=b"pairs/")
@@ -236,6 +241,7 @@ def test_a_table_that_refers_to_itself_can_be_truncated(db, on_delete):
     assert (tree.truncate(db, batch=2).rows, tree.count(db), tree.check(db).entries) == (7, 0, 0)
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 def test_a_reference_to_itself_that_cannot_be_none_must_cascade_for_that(db):
     def tree(on_delete):
         return Table("tree", Node, key="id", index=["up"], refs={"up": Ref("tree", on_delete)})

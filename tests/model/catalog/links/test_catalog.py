@@ -28,6 +28,7 @@ def test_the_first_write_makes_the_reference_of_an_empty_table_ready(db, first):
     assert catalog(db, users).children == {posts.schema.place}
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 def test_a_write_stores_no_reference_for_a_table_with_rows(db, caplog):
     release()[1].put(db, Post(1, 7))
     users, posts = release("restrict")
@@ -56,6 +57,7 @@ def test_a_table_without_references_has_none_in_its_catalog_row(db):
         assert (duty(txn, posts).links, duty(txn, users).children) == ((), frozenset())
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 def test_a_link_follows_the_renames_of_its_field(db):
     @dataclasses.dataclass
     class Renamed:
@@ -119,6 +121,7 @@ def test_a_parent_cannot_begin_to_expire(db):
         Table("user", Expiring, key="id", prefix=b"links/", expires="until").put(db, Expiring(1))
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 def test_the_only_index_of_a_reference_cannot_be_dropped(db):
     posts = release("restrict")[1]
     posts.put(db, Post(1))
@@ -131,6 +134,7 @@ def test_the_only_index_of_a_reference_cannot_be_dropped(db):
     assert states(db, posts) == {"author": True}
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 def test_a_rollback_to_a_class_without_the_field_takes_the_reference_out_of_use(db):
     users, posts = release("restrict")
     posts.put(db, Post(1))

@@ -32,6 +32,7 @@ def test_a_reference_holds_for_its_own_release_at_once_and_for_others_from_apply
     assert (refuses_orphans(db, *old), refuses_orphans(db, *new)) == ([False, False], [True, True])
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 def test_each_release_does_only_the_on_delete_that_it_declares(db):
     posts = filled(db, *release("cascade"))[1]
     for on_delete in (None, "restrict"):
@@ -43,6 +44,7 @@ def test_each_release_does_only_the_on_delete_that_it_declares(db):
     assert posts.get(db, 1) == Post(1, None)
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 def test_a_parent_is_not_deleted_before_the_index_is_built(db):
     filled(db, *release(index=[]))
     users, posts = release("cascade")
@@ -62,6 +64,7 @@ def test_the_first_transaction_can_write_and_delete_in_both_tables(db):
     assert (list(posts.query(db)), states(db, posts)) == ([Post(2)], {"author": True})
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 def test_a_cascade_leaves_a_restored_copy_alone(db, tmp_path):
     users, posts = filled(db, *release("cascade"))
     backup(db, tmp_path, kind="txn")

@@ -33,6 +33,7 @@ def test_new_tables_do_not_wait_for_each_other(first):
     simulated(test)
 
 
+@pytest.mark.long(after=1)
 @every_protocol
 def test_the_first_child_waits_until_the_writers_of_its_parent_know_it(options):
     async def test(rt, old, new):
@@ -102,6 +103,7 @@ def test_a_child_from_before_the_link_does_not_commit_after_the_search(protocol,
     simulated(test)
 
 
+@pytest.mark.long(after=1)
 @pytest.mark.parametrize("has_asked", [False, True])
 def test_a_delete_from_before_the_link_does_not_commit_after_the_search(has_asked):
     async def test(rt, old, new):

@@ -124,6 +124,7 @@ def test_values(with_server):
     with_server(body)
 
 
+@pytest.mark.long(after=3)
 @pytest.mark.parametrize(
     ("path", "status"),
     [

@@ -181,6 +181,7 @@ def test_replicas_reach_the_wished_stores(old, new, leader):
     assert set(world.replicas()) == set(new[:3])
 
 
+@pytest.mark.long
 @given(wishes=st.lists(st.tuples(st.permutations([1, 2, 3, 4, 5]), st.integers(0, 3)), min_size=2, max_size=5))
 @example(wishes=[([2, 3, 4], 1), ([3, 4, 5], 0)])
 def test_a_new_wish_replaces_a_half_done_wish(wishes):

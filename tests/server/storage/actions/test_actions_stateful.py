@@ -542,7 +542,7 @@ def _step(machine: Transactions, dice: random.Random) -> None:
     dice.choices(choices, weights)[0]()
 
 
-@pytest.mark.long(after=3)
+@pytest.mark.long(after=1)
 @pytest.mark.parametrize("seed", range(20))
 def test_random_transactions(seed: int) -> None:
     dice = random.Random(seed)

@@ -71,6 +71,7 @@ def play(seed, turns):
     assert queues.queued_rows(KEYS) == []
 
 
+@pytest.mark.long(after=1)
 @pytest.mark.parametrize("turns", [ROWS, RANGES, ROWS + RANGES], ids=["rows", "ranges", "both"])
 def test_no_ticket_runs_beside_or_before_an_earlier_one_that_it_excludes(turns):
     for seed in range(40):
@@ -80,6 +81,7 @@ def test_no_ticket_runs_beside_or_before_an_earlier_one_that_it_excludes(turns):
             assert all(runs(ticket) == (ticket.since is not None) for ticket in present), seed
 
 
+@pytest.mark.long(after=1)
 @pytest.mark.parametrize("turns", [ROWS, RANGES, ROWS + RANGES], ids=["rows", "ranges", "both"])
 def test_no_wake_up_is_lost(turns):
     for seed in range(40):

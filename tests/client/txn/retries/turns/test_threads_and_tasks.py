@@ -37,6 +37,7 @@ def add_blocking(txn, guest, is_range):
     return count
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @CASES
 def test_threads(new_place, recorder, kind, clients, is_range, is_loop):
     all_have_read, has_run = threading.Barrier(GUESTS, timeout=60), set()
@@ -69,6 +70,7 @@ def test_threads(new_place, recorder, kind, clients, is_range, is_loop):
     assert recorder.methods().count("txn_turn") >= GUESTS // 2
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @CASES
 def test_tasks(new_place, recorder, kind, clients, is_range, is_loop):
     all_have_read, has_run = asyncio.Barrier(GUESTS), set()
