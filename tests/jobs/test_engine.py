@@ -130,7 +130,10 @@ def test_an_error_keeps_the_finished_steps(db, threads):
     keys = fill(db)
     with ThreadPoolExecutor(2) as pool, pytest.raises(ZeroDivisionError):
         run(db, Increment(fails_at=keys[32]), executor=pool if threads else None)
-    assert counters(db)[:25] == [1] * 25
+    assert counters(db)[32] == 0
+    # The error also stops the parts of other threads, wherever they are.
+    if not threads:
+        assert counters(db)[:25] == [1] * 25
     run(db)
     assert counters(db) == [1] * 60
 
