@@ -67,7 +67,7 @@ def rows(db):
 
 
 def interrupt(job, *args, after, unit="rows", **options):
-    """Stop a job when it reports so many units."""
+    """Stop a job once it reports that it has done `after` units, such as rows."""
 
     def stop(report):
         if getattr(report, unit) >= after:
@@ -187,7 +187,7 @@ def test_the_check_of_a_new_reference_continues(db):
 
 
 def write_check(db):
-    """The rows 1 and 10 lack their index entries, and the check has found the first of them."""
+    """Rows 1 and 10 lack their index entries. The check is interrupted after it has found row 1."""
     table = fill(db, index=["shelf"])
     with db.begin() as txn:
         for item in (ITEMS[1], ITEMS[10]):
@@ -254,7 +254,11 @@ def test_a_named_deletion_continues(db):
 # --- loads and exports ------------------------------------------------------------------------------------------------
 
 HERE = Path("/proc/self/cwd")
-"""The current folder, under a name that is the same on all machines. A load in the store has a digest of that name."""
+"""A path to the current folder that is the same on all Linux machines.
+
+A load that keeps its progress in the store is identified by a digest of its input's path, so its sample needs
+this fixed path.
+"""
 
 
 def load_files(db, *, in_store, **options):

@@ -110,7 +110,7 @@ def test_accepted_code_may_go_only_when_a_migration_has_stored_its_values(db):
 
 
 def write_reviews(db):
-    """A changed default was accepted after a backup. A restore has then deleted the table, and failed."""
+    """Accept a changed default after a backup. Then let a restore delete the table, and make that restore fail."""
 
     def fail(*_):
         raise InterruptedError

@@ -59,9 +59,11 @@ class PlainUpdates(Generic[R]):
     async def migrate(self, values: Mapping[bytes, bytes], *, keeps_unknown: bool) -> dict[bytes, bytes]:
         """Write rows of older versions with the present one. Return the new values of the rows that were plain."""
         written = self._with_new_heads(values)
-        for row_key, stored in values.items() if len(written) < len(values) else ():
+        for row_key, stored in values.items():
+            if row_key in written:
+                continue
             try:
-                value = written.get(row_key) or self._migrated(stored, keeps_unknown)
+                value = self._migrated(stored, keeps_unknown)
             except RowError:
                 continue
             if value is not None:
