@@ -55,8 +55,10 @@ async def release(backend: Any, start_ts: int, key: bytes) -> None:
 def test_the_main_tests_run_under_each_profile(pytestconfig: pytest.Config) -> None:
     """`MAIN_TESTS` names files, fixtures and tests by text, so a rename could end these runs unnoticed."""
     files = [f"tests/{name}" for name in MAIN_TESTS]
-    command = [sys.executable, "-m", "pytest", "--collect-only", "--verbosity=-1", "-p", "no:cacheprovider", *files]
-    done = subprocess.run(command, cwd=pytestconfig.rootpath, capture_output=True, text=True, timeout=120, check=True)
+    command = [sys.executable, "-m", "pytest", "--collect-only", "--long", "--verbosity=-1", "-p", "no:cacheprovider"]
+    done = subprocess.run(
+        [*command, *files], cwd=pytestconfig.rootpath, capture_output=True, text=True, timeout=120, check=True
+    )
     for file in files:
         found = "\n".join(line for line in done.stdout.splitlines() if line.startswith(file))
         assert [release for release in MAIN_RELEASES if f"tikv {release}" in found] == list(MAIN_RELEASES), file
