@@ -15,6 +15,7 @@ from pathlib import Path
 import pytest
 
 import pytikv
+from tests.support.waiting import until
 
 UWSGI = os.environ.get("PYTIKV_TEST_UWSGI") or shutil.which("uwsgi_python3")
 
@@ -44,12 +45,29 @@ def application(environ, start_response):
     start_response("200 OK", [])
     return [json.dumps(found).encode()]
 """
+# This makes likely what is otherwise rare: the background thread has the GIL when the master forks.
+BACKGROUND_WORK = """
+import pathlib, sys, time
+
+async def work():
+    until = time.monotonic() + 1
+    while time.monotonic() < until:
+        sum(range(100_000))
+        await db._rt.sleep(0)
+    pathlib.Path("finished").touch()
+
+async def begin():
+    db._rt.spawn(work(), name="work")
+
+sys.setswitchinterval(1e-6)
+db._rt.run(begin())
+"""
 
 
 @contextlib.contextmanager
-def serving(tmp_path, url, options):
+def serving(tmp_path, url, options, app=APP):
     """Run uWSGI, and yield a function that requests a user."""
-    (tmp_path / "app.py").write_text(APP)
+    (tmp_path / "app.py").write_text(app)
     paths = [str(Path(pytikv.__file__).parents[1]), sysconfig.get_path("purelib")]
     environment = {"PYTIKV_URL": url, "PYTHONPATH": os.pathsep.join(paths), "PYTHONDONTWRITEBYTECODE": "1"}
     with socket.create_server(("127.0.0.1", 0)) as listener:
@@ -88,3 +106,23 @@ def test_a_worker_that_replaces_another_works(new_place, tmp_path, options):
             os.kill(found[-1]["pid"], signal.SIGKILL)
             found.append(request(0))
     assert len({one["pid"] for one in found}) == len({one["id"] for one in found}) == 3
+
+
+@pytest.mark.parametrize(
+    "options",
+    [
+        "--master",
+        "--master --enable-threads",
+        "--master --threads 2",
+        "--master --threads 2 --py-call-uwsgi-fork-hooks",
+    ],
+    ids=str,
+)
+def test_workers_start_while_the_master_has_background_work(new_place, tmp_path, options):
+    with serving(tmp_path, new_place("served v2").url, options.split(), APP + BACKGROUND_WORK) as request:
+        assert request(3)["value"] == "profile of user3"
+
+
+def test_a_master_with_threads_finishes_its_background_work(new_place, tmp_path):
+    with serving(tmp_path, new_place("served v2").url, ["--master", "--enable-threads"], APP + BACKGROUND_WORK):
+        until((tmp_path / "finished").exists, 60)

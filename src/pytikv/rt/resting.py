@@ -1,8 +1,12 @@
-"""Lets the housekeeper rest between the calls of a uWSGI master that runs without threads.
+"""Lets the housekeeper rest between the calls of a uWSGI master, which forks its workers without regard for the GIL.
 
-Such a master keeps the GIL for ever once it has loaded the application. A thread that waits for the GIL meanwhile is
-missing in each worker that is forked later, and the worker hangs when Python tries to hand the GIL to that thread.
-A resting thread waits for a lock instead. That is the default of uWSGI before 2.0.27.
+A worker hangs if a thread of the master had the GIL, or was waiting for it, at the time of the fork. A resting thread
+waits for a lock instead.
+
+* A master without threads keeps the GIL for ever once it has loaded the application, so the rest lasts until the next
+  call. That is the default of uWSGI before 2.0.27.
+* A master with threads may have lasting work, such as a `Sweeper`, so the rest ends after a few seconds. This keeps the
+  work that the application's last call left behind away from the forks that follow the load.
 """
 
 from __future__ import annotations
@@ -19,12 +23,15 @@ from pytikv.rt.housekeeper import Housekeeper
 from pytikv.rt.locks import mutex
 
 _PATIENCE_S: Final = 5.0
+# A longer rest would endanger the locks of an open transaction, which expire 10 s after their heartbeat is due.
+_REST_WITH_THREADS_S: Final = 5.0
+_UNLIMITED: Final = -1
 
 
 def is_needed() -> bool:
-    """Return whether this process is a uWSGI master without threads."""
+    """Return whether this process is a uWSGI master."""
     uwsgi: Any = sys.modules.get("uwsgi")
-    return not getattr(uwsgi, "has_threads", True) and uwsgi.worker_id() == 0
+    return hasattr(uwsgi, "has_threads") and uwsgi.worker_id() == 0 and uwsgi.mule_id() == 0
 
 
 class Rest:
@@ -57,7 +64,8 @@ class Rest:
         arrival.acquire()
         gate.acquire()
         self._gate = gate
-        steps: list[Callable[[], object]] = [arrival.release, gate.acquire]
+        seconds = _REST_WITH_THREADS_S if sys.modules["uwsgi"].has_threads else _UNLIMITED
+        steps: list[Callable[[], object]] = [arrival.release, partial(gate.acquire, timeout=seconds)]
         self._housekeeper.loop.post(partial(_call_all, steps))
         arrival.acquire(timeout=_PATIENCE_S)
 
