@@ -269,6 +269,15 @@ def test_null_in_a_text_column_is_reported_once(db: Any, tmp_path: Path) -> None
     assert notes_of(report) == ["NULL in column 'name' is read as None: to keep it as text, pass null=''"]
 
 
+@pytest.mark.parametrize(("cell", "is_reported"), [("NULL", True), ('"NULL"', False)])
+def test_null_that_is_read_as_base64_is_reported_once(db: Any, tmp_path: Path, cell: str, is_reported: bool) -> None:
+    photos = Table("photo", dataclasses.make_dataclass("Photo", [("id", int), ("data", bytes)]), key="id")
+    rows, report = loaded(db, photos, tmp_path / "x.csv", f"id,data\n1,{cell}\n2,\n3,{cell}\n4,YQ==\n")
+    assert [row.data for row in rows] == [b"5B\xcb", b"", b"5B\xcb", b"a"]
+    note = "NULL in column 'data' is read as base64, because the field allows no None: to refuse it, pass null='NULL'"
+    assert notes_of(report) == [note] * is_reported
+
+
 @pytest.mark.parametrize("kind", TABLES)
 def test_json_settles_day_and_month_by_the_whole_column(db: Any, tmp_path: Path, kind: str) -> None:
     first = '{"id": 1, "ordered": "03/04/2026", "updated": "03/04/2026 10:00"}\n'

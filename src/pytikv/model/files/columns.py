@@ -61,8 +61,12 @@ class Cells:
         self._null: Any = None if type(None) in classes else DEFAULT
         self._field = field
         self._is_needed = self._null is DEFAULT and field.is_required
-        self._note = note if str in classes and nulls is FILE_NULLS else None
-        if self._null is DEFAULT and (str in classes or self._is_needed) and not (has_own_null and classes):
+        # The word NULL is also valid base64.
+        self._decodes_null = self._is_needed and tuple(classes) == (bytes,) and nulls is FILE_NULLS and not has_own_null
+        self._note = note if (str in classes or self._decodes_null) and nulls is FILE_NULLS else None
+        if self._decodes_null:
+            self._nulls = frozenset(["NULL"])
+        elif self._null is DEFAULT and (str in classes or self._is_needed) and not (has_own_null and classes):
             self._nulls = frozenset()
         # Some programs quote every cell, so quotes make a text only of what the field can hold.
         takes_texts = str in classes or has_texts(field)
@@ -75,11 +79,18 @@ class Cells:
 
     def _is_null(self, text: str) -> bool:
         is_null = text in self._nulls and (type(text) is str or text in self._quoted_nulls)
+        if is_null and self._decodes_null:
+            self._report(text, "base64, because the field allows no None: to refuse it, pass null='NULL'")
+            return False
         if is_null and self._is_needed:
             raise ValueError("the field allows no null and has no default")
-        if is_null and text and self._note is not None:
-            self._note(f"{text} in column {self._field.name!r} is read as None: to keep it as text, pass null=''")
+        if is_null and text:
+            self._report(text, "None: to keep it as text, pass null=''")
         return is_null
+
+    def _report(self, text: str, reading: str) -> None:
+        if self._note is not None:
+            self._note(f"{text} in column {self._field.name!r} is read as {reading}")
 
     def one(self, text: str) -> Any:
         """Return the value of a cell, or `DEFAULT`. Raises ValueError or TypeError."""
