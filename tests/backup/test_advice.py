@@ -154,6 +154,7 @@ def test_delete_the_range_with_a_transactional_command(request, data, source, fo
     succeeds("restore", folder, "--url", target)
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @restore_v2_and_copy_v1
 def test_delete_a_reserved_key_that_is_no_marker(data, words, target):
     data.put(target, {MARKER_PREFIX + b"mine": b"?"})
@@ -245,6 +246,7 @@ def test_a_copy_of_raw_data_has_an_age_too(data, target, ahead):
     succeeds(*words)
 
 
+@pytest.mark.long(after=1)
 @pytest.mark.own_server("moves the store's clock")
 @pytest.mark.parametrize(("query", "later_s"), [("", 110), ("?api_version=1&ttl=on", 1000)])
 def test_continue_after_all_written_keys_have_expired(data, folder, ahead, query, later_s):

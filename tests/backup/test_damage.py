@@ -68,6 +68,7 @@ def test_the_changes_after_a_damaged_segment_are_restored_and_the_gap_is_named(d
     assert data.txn(source).keys() - data.txn(target).keys() == {b"tuesday"}
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize(("identity", "prefix"), [(None, b"key_"), (str(KEY), None)], ids=["plain prefix", "encrypted"])
 def test_sound_parts_restore_without_their_manifest(data, folder, identity, prefix, caplog):
     source, target = data.filled(txn=60, raw=20), data.new()

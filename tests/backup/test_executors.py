@@ -197,6 +197,7 @@ def test_the_temporary_file_of_a_killed_worker_is_removed(source, folder):
     assert not list(folder.glob(".*"))
 
 
+@pytest.mark.long(on_tikv=True)
 def test_a_backup_leaves_no_key_in_its_source(data, source, folder):
     def reserved():
         with pytikv.TransactionClient.connect(source) as db:

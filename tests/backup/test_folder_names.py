@@ -49,6 +49,7 @@ def test_a_path_that_was_meant_otherwise_is_refused_unless_it_begins_with_a_dot(
     assert verify(name).pairs == verify(tmp_path / name).pairs == 3
 
 
+@pytest.mark.long(after=2, on_tikv=True)
 @pytest.mark.parametrize("name", ["2026-12-25T02:15:00", "nightly-02:15/x", "me@home", "a/b@c:d", "what?", "x~"])
 def test_ordinary_paths_are_not_refused(data, tmp_path, name):
     backup(data.filled(txn=1, raw=0), name)

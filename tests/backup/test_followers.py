@@ -284,6 +284,7 @@ def test_raw_data_is_refused_unless_only_transactions_are_wanted(data, either):
     assert either.pairs() == data.txn(source)
 
 
+@pytest.mark.long(after=1)
 @pytest.mark.own_server("a watch can crash a TiKV with API v1")
 def test_api_v1_is_followed_only_where_a_watch_is_safe(data, either):
     source = data.filled(data.new("?api_version=1"), txn=5, raw=0)

@@ -319,6 +319,7 @@ def test_an_abandoned_backup_beside_a_log_does_not_end_it(data, tmp_path, monkey
     assert backup(source, tmp_path / "real", follow=at_once()).continued
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("how", ["stalls", "fails"])
 def test_changes_that_have_arrived_are_saved_although_the_source(data, folder, monkeypatch, how):
     source, steps_of = data.filled(txn=5, raw=0), following.steps_of

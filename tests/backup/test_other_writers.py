@@ -131,6 +131,7 @@ def test_a_run_that_wakes_up_after_its_successor_writes_nothing(data, run, kind)
     assert (len(emptied), getattr(data, kind)(target), unfinished(target)) == (40, {}, [])
 
 
+@pytest.mark.long(on_tikv=True)
 @pytest.mark.process
 def test_raw_writes_end_with_their_lease_and_a_successor_outwaits_it(data, keyspaces, folder, monkeypatch, clock):
     target, batch_put = keyspaces(), pytikv.RawClient.batch_put

@@ -260,6 +260,7 @@ def test_pickles_name_the_modules_that_earlier_releases_have(value, module):
     assert Follow.__module__ == "pytikv.backup.follow_options"
 
 
+@pytest.mark.long
 def test_backups_use_no_private_attribute_of_another_object():
     for path in (ROOT / "src/pytikv/backup").rglob("*.py"):
         for node in ast.walk(ast.parse(path.read_text())):

@@ -129,6 +129,7 @@ def test_a_prefix_or_a_range(data, tmp_path, options, first, count):
 keys = st.binary(min_size=1, max_size=3).map(lambda key: bytes(b"\0\1\xfe\xff"[byte % 4] for byte in key))
 
 
+@pytest.mark.long
 @settings(max_examples=10)
 @given(st.dictionaries(keys, st.binary(max_size=300), max_size=40), keys)
 def test_any_pairs_and_any_prefix(tmp_path_factory, pairs, prefix):

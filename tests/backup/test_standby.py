@@ -64,6 +64,7 @@ def test_a_follower_says_that_its_marker_was_deleted(data):
             follower.result()
 
 
+@pytest.mark.long(on_tikv=True)
 def test_after_a_failover_only_starting_over_replaces_the_standby(data):
     source, standby = data.filled(txn=5, raw=0), data.filled(txn=1, raw=0)
     with running(copy, source, standby, replace=True):
@@ -81,7 +82,7 @@ def test_after_a_failover_only_starting_over_replaces_the_standby(data):
         assert data.txn(standby) == data.txn(source)
 
 
-@pytest.mark.long(after=1, on_tikv=True)
+@pytest.mark.long(on_tikv=True)
 @pytest.mark.parametrize(("prefix", "is_late"), [(None, False), (b"key_", True)])
 def test_a_restore_into_the_source_ends_the_positions_of_its_range_on_the_standby(data, folder, prefix, is_late):
     source, standby = data.filled(txn=20, raw=0), data.new()

@@ -99,7 +99,7 @@ def test_a_table_takes_all_its_keys_and_no_others(data, db, folder, shape):
     assert_whole(db, table)
 
 
-@pytest.mark.long(after=1, on_tikv=True)
+@pytest.mark.long(on_tikv=True)
 @pytest.mark.parametrize("shape", ["everything", "text with prefix and expiry"])
 def test_the_description_comes_with_a_table(db, folder, shape):
     table, prefix = fill(db, declare(shape=shape)), SHAPES[shape].get("prefix", b"")
@@ -158,6 +158,7 @@ def test_a_table_comes_back_beside_the_live_one(data, db, target, folder, shape)
     assert_whole(db, declare("member_before", shape))
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @both_apis
 def test_a_table_with_text_keys_leaves_its_indexes_to_the_live_one(data, db, target, folder):
     table = fill(db, declare(shape="text"))
@@ -327,6 +328,7 @@ def test_a_lost_range_with_a_part_of_a_table_comes_from_an_older_backup(data, db
     assert rows_of(db, table)[:-1] == ROWS[:-1]
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("shape", ["prefix", "text"])
 def test_tables_that_lay_wholly_in_a_lost_part_are_named(data, folder, monkeypatch, shape):
     monkeypatch.setattr("pytikv.backup.format.parts.PART_BYTES", 1 << 20)

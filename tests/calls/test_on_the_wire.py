@@ -333,6 +333,7 @@ def test_less_than_one_round_trip(run, fleet, world, call, known) -> None:
     assert error.outcome is (Outcome.UNDETERMINED if was_sent else Outcome.NOT_APPLIED)
 
 
+@pytest.mark.long(after=1)
 @pytest.mark.parametrize("left", [0.0, 0.0001])
 def test_no_time_at_all(run, fleet, left) -> None:
     async def body(client: Any) -> None:

@@ -290,6 +290,7 @@ def test_a_second_client_from_an_inherited_one(db):
     assert forked(child) == (db.url, 1)
 
 
+@pytest.mark.long
 @untold
 @pytest.mark.own_server("a server with TLS")
 def test_tls(tmp_path):
@@ -332,6 +333,7 @@ def test_calls_of_the_child_are_recorded_there(kv, db):
         telemetry.remove(sink)
 
 
+@pytest.mark.long(on_tikv=True)
 @told
 def test_multiprocessing(kv):
     context = multiprocessing.get_context("fork")
@@ -419,7 +421,7 @@ ASYNC_USES = {
 IDS = Sequence("async forks")
 
 
-@pytest.mark.long(after=1, on_tikv=True)
+@pytest.mark.long(on_tikv=True)
 @untold
 @pytest.mark.parametrize("where", ["embedded", "served v2"])
 def test_any_first_call_of_an_asyncio_client_is_refused_even_on_the_loop_of_the_parent(new_place, where):

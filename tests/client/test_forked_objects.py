@@ -177,7 +177,7 @@ def test_batches(clients):
     assert (clients.kv.get(b"batch"), ITEMS.get(clients.db, 50)) == (b"parent", Item(50, 7))
 
 
-@pytest.mark.long(after=1, on_tikv=True)
+@pytest.mark.long(on_tikv=True)
 def test_a_watch(db):
     def child():
         assert_refused(watch.poll, watch.done, lambda: next(watch), lambda: next(watch.transactions()))

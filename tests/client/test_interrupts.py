@@ -231,7 +231,7 @@ def test_at_every_point_of_a_batch_put(clients, monkeypatch):
     check(clients, ["RawClient.batch_put"], KINDS, 1, monkeypatch)
 
 
-@pytest.mark.long(after=1)
+@pytest.mark.long
 @interrupts_calls
 @pytest.mark.own_server("repeats the commit dozens of times, and the store plays no part")
 @pytest.mark.parametrize("path", ["client/txn/writes/committer.py", "client/txn/backend/background.py"])
@@ -265,6 +265,7 @@ def test_a_thread_gets_its_latch_although_an_interrupt_kept_it_from_being_woken(
         second.result().release()
 
 
+@pytest.mark.long(after=1)
 @interrupts_calls
 @pytest.mark.parametrize("kind", [RuntimeError, OSError])
 @pytest.mark.own_server("it is about the embedded store")

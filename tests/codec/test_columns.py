@@ -22,6 +22,7 @@ def test_pairs_are_never_lost_or_shifted(pairs, is_raw):
         assert [key for key, _ in found.pairs(1)] == [key[1:] for key in pairs]
 
 
+@pytest.mark.long
 @given(st.integers(0, 4), st.booleans(), st.booleans(), st.integers(0, 1), st.slices(5))
 def test_a_page_behaves_like_the_list_of_its_pairs(count, has_values, is_decoded, prefix_size, part):
     stored = [(b"k%d" % at, b"v%d" % at if has_values else b"") for at in range(count)]

@@ -104,6 +104,7 @@ def test_an_exception_rolls_back(db: pytikv.TransactionClient) -> None:
     assert db.list_locks() == []
 
 
+@pytest.mark.long(after=1)
 def test_many_keys_go_off_the_loop_and_come_back(target: str) -> None:
     async def body() -> None:
         async with await pytikv.AsyncTransactionClient.connect(target) as db:
@@ -419,6 +420,7 @@ def test_returning_from_the_block_never_hides_a_failed_commit(db: pytikv.Transac
     assert db.snapshot().get(b"k") == b"mine"
 
 
+@pytest.mark.long(after=2)
 @pytest.mark.parametrize("leaves", [False, True])
 def test_a_loop_that_is_left_before_its_retry_logs_the_lost_transaction(target, caplog, leaves):
     def work(db, tries):
@@ -646,7 +648,7 @@ def test_put_refuses_wrong_types_and_ended_transactions(options: dict[str, Any])
         open_txn.put(b"k", b"w")
 
 
-@pytest.mark.long(after=1)
+@pytest.mark.long
 def test_busy_tasks_leave_turns_to_others(target: str) -> None:
     """Calls of an embedded store rarely wait, but other tasks of the loop must run regularly."""
 

@@ -47,6 +47,7 @@ def test_raw_scan(tmp_path: Path) -> None:
         assert len(list(connect(url).scan(batch_size=1))) == 2
 
 
+@pytest.mark.long
 def test_asyncio(url: str) -> None:
     async def main() -> None:
         connect = pytikv.AsyncTransactionClient.connect

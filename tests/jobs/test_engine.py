@@ -181,6 +181,7 @@ def secret_token():
     return "hunter2"
 
 
+@pytest.mark.long(on_tikv=True)
 def test_workers_have_the_options_of_the_client_and_tasks_show_none(served):
     fill(served)
     executor = Inline()

@@ -145,6 +145,7 @@ def test_a_cancelled_build_starts_again_and_a_failed_one_leaves_no_job(filled):
     assert stored_jobs(filled) == []
 
 
+@pytest.mark.long(on_tikv=True)
 def test_a_restore_voids_the_positions_of_the_restored_table(filled, tmp_path):
     backup = pytest.importorskip("pytikv.backup")
     table, db = orders(index=["customer"]), filled.with_options(strict=True)
@@ -157,6 +158,7 @@ def test_a_restore_voids_the_positions_of_the_restored_table(filled, tmp_path):
     assert table.check(db).problems == []
 
 
+@pytest.mark.long(on_tikv=True)
 def test_the_check_of_a_new_reference_continues_and_counts_only_the_orphans_that_are_left(filled):
     customers, table = with_reference()
     customers.put_many(filled, [Customer(at) for at in range(7)])

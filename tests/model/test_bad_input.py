@@ -276,6 +276,7 @@ def test_updates_of_every_class(txn: Any, kind: str) -> None:
 # --- no partial writes ---
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("pessimistic", [False, True])
 @pytest.mark.parametrize("groups", [False, True])
 def test_a_refused_record_leaves_the_transaction_as_it_was(new_place, pessimistic: bool, groups: bool) -> None:
@@ -490,6 +491,7 @@ def test_an_update_keeps_the_fields_of_a_newer_class(txn: Any, options: dict[str
     assert newer.get(txn, 1) == kept
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize(
     ("before", "after"),
     [
@@ -558,6 +560,7 @@ def test_damaged_bytes_are_a_record_or_an_error(data: Any, table: Table[Any]) ->
             assert isinstance(read(bytes(value)), (table.cls, dict))
 
 
+@pytest.mark.long
 @settings(max_examples=100)
 @given(body=st.binary(max_size=30), table=st.sampled_from(TABLES), head=st.sampled_from([0, 1, 2, 3, 0x81, 0x82, 0x83]))
 def test_any_bytes_are_a_record_or_an_error(body: bytes, table: Table[Any], head: int) -> None:

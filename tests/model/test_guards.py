@@ -515,6 +515,7 @@ def test_nesting_works_up_to_its_limit_and_is_refused_beyond(db, negates):
         functools.reduce(lambda inner, _: Not(inner), range(MAX_DEPTH + 1), 1)
 
 
+@pytest.mark.long(after=2, on_tikv=True)
 @pytest.mark.parametrize("is_pessimistic", [False, True])
 def test_a_transaction_reads_several_tables_at_once(place, is_pessimistic):
     with place.connect() as db:

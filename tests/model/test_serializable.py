@@ -250,6 +250,7 @@ def test_a_unique_entry_counts_again_if_the_write_of_its_row_is_undone(db):
     assert conflict_of(txn)
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("method", ["update", "delete"])
 def test_the_change_of_a_query_has_the_isolation_of_its_client(new_place, method):
     jobs, place, calls = jobs_of("plain"), new_place("served v2"), []

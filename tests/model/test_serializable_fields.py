@@ -136,6 +136,7 @@ def conflicts(db, read, change):
     return conflict_of(txn) is not None
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("kept_bytes", [0, read_log.KEPT_BYTES])
 def test_a_row_that_is_read_twice_counts_with_the_fields_of_both_reads(db, monkeypatch, kept_bytes):
     monkeypatch.setattr(read_log, "KEPT_BYTES", kept_bytes)

@@ -94,6 +94,7 @@ def test_elements_that_cannot_be_indexed(driver: Any) -> None:
     driver.do(txn.rollback())
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @each_value(
     pytest.mark.parametrize(
         "options",

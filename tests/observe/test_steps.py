@@ -188,6 +188,7 @@ def test_a_region_lookup_is_a_reload(registry: CollectorRegistry) -> None:
     )
 
 
+@pytest.mark.long
 def test_heartbeats_are_separate_calls(recorder: RecordingSink) -> None:
     async def hold(run: LoadRun) -> None:
         db = await pytikv.AsyncTransactionClient._open(run.world.process("client-0"), URL, {})

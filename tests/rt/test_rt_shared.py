@@ -249,6 +249,7 @@ def test_connect_timeout_is_shared_but_a_callers_deadline_is_not() -> None:
         world.run(scenario())
 
 
+@pytest.mark.long
 def test_flights_that_lose_their_leaders(caller: CallerRuntime) -> None:
     """Random deadlines: every caller gets the value or its own TimeoutError, and no state is left."""
     flights = SingleFlight(caller)

@@ -117,7 +117,7 @@ def test_hot_regions_and_stores_have_rates(server):
     assert page(server, "hotspot/stores")["bytes-write-rate"] == {store_id: 250_000}
 
 
-@pytest.mark.long(after=1)
+@pytest.mark.long
 @pytest.mark.parametrize("is_listed", [True, False])
 def test_doctor_finds_a_hot_region_even_if_pd_lists_none(server, run, monkeypatch, is_listed):
     if not is_listed:

@@ -132,6 +132,7 @@ HOME = record(zip=(str, ""))
 ORDER, SWAPPED = enum.Enum("Kind", "A B"), enum.Enum("Kind", "B A")
 
 
+@pytest.mark.long(after=1)
 @pytest.mark.parametrize(
     ("old", "values", "new"),
     [

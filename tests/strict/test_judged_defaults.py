@@ -153,6 +153,7 @@ def strip(cls, value):
     return value.strip()
 
 
+@pytest.mark.long(after=1)
 @pytest.mark.parametrize("function", [fill, derive])
 def test_a_new_default_that_a_validator_computes_is_refused(db, function):
     running(db, table(model(id=int)))

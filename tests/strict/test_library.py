@@ -152,6 +152,7 @@ def test_a_backup_is_made_and_restored(new_place, tmp_path):
         assert (parts.by(db, code=""), kv.get(b"k")) == (Part(1), b"v")
 
 
+@pytest.mark.long
 def test_the_command_line_follows_the_url(run, url, tmp_path):  # noqa: F811
     strict = {"PYTIKV_URL": url + "?strict=true", "PYTIKV_TABLES": __name__}
     path = tmp_path / "parts.csv"

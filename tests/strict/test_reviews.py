@@ -158,6 +158,7 @@ def test_a_drained_table_needs_a_review_because_the_old_release_may_write_again(
     running(db, renamed)
 
 
+@pytest.mark.long
 def test_a_field_that_was_only_read_keeps_its_default(db):
     running(db, table())
     assert first().get(db, 1).plan == "free"
@@ -196,6 +197,7 @@ def test_a_review_holds_only_for_its_declaration_and_its_steps(db):
     assert accept(db, [new], ["t.plan", "t.age"]) == []
 
 
+@pytest.mark.long
 def test_a_team_that_never_applies_is_compared_with_its_last_release(db):
     running(db, table())
     running(db, first())

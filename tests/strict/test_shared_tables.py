@@ -242,7 +242,7 @@ def test_apply_gives_no_right_to_stop_another_service(db):
     assert_sound(db, owing)
 
 
-@pytest.mark.long(after=1)
+@pytest.mark.long
 @pytest.mark.parametrize("strict", [True, False])
 def test_programs_whose_default_differs_at_each_start_leave_the_catalog_alone_after_a_while(db, strict):
     client, programs = db.with_options(strict=strict), [table(started=(int, n)) for n in range(15)]

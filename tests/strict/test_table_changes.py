@@ -72,6 +72,7 @@ def test_a_new_field_with_a_computed_default_is_refused(db):
     assert_refused(db, table(token=(uuid.UUID, dataclasses.field(default_factory=uuid.uuid4))), "t.token", "each read")
 
 
+@pytest.mark.long
 def test_a_forgotten_rename_an_alias_and_a_late_rename_are_refused(db):
     class Aliased(pydantic.BaseModel):
         id: int

@@ -38,6 +38,7 @@ def test_export_round_trip(tmp_path: Path, form: str, encoding: str) -> None:
     assert [p.name for p in tmp_path.iterdir()] == [path.name]
 
 
+@pytest.mark.long
 @given(
     st.lists(st.tuples(st.binary(min_size=1, max_size=20), st.binary(max_size=20)), max_size=20),
     st.sampled_from(["csv", "jsonl"]),

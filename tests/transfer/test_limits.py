@@ -53,6 +53,7 @@ def test_a_mistake_far_into_a_line_names_its_column():
         list(read_objects(io.StringIO(start + '{"a": ?}, ' + '{"b": 1}, ' * 20_000 + "]")))
 
 
+@pytest.mark.long
 @settings(max_examples=40, deadline=None)
 @given(
     st.lists(st.dictionaries(st.text(), st.text() | st.integers(), max_size=3), max_size=3),

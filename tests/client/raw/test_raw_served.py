@@ -29,6 +29,7 @@ from tests.support.paths import ROOT
 MODES = ["1", "1ttl", "2"]
 
 
+@pytest.mark.long(after=1)
 @pytest.mark.parametrize("mode", ["1", "2"])
 def test_splits_while_reading_and_writing(serving, mode: str) -> None:
     keys = [b"%04d" % n for n in range(600)]

@@ -90,6 +90,7 @@ def test_a_swap_deletes(kv) -> None:
     assert kv.put_if_absent(b"k", b"3") is None
 
 
+@pytest.mark.long(after=2, on_tikv=True)
 @only("kv", *backends("memory-1", "disk-1ttl", "served-2"))
 def test_reports(kv) -> None:
     with pytest.raises(BatchError) as caught:
@@ -147,6 +148,7 @@ def test_ttl(kv, request) -> None:
     assert kv.get_ttl(b"d") in (68, 69, 70)
 
 
+@pytest.mark.long(after=3, on_tikv=True)
 def test_column_families(kv) -> None:
     if kv.config.api_version == 2:
         with pytest.raises(pytikv.ConfigError, match="column families"):

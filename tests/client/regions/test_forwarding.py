@@ -183,6 +183,7 @@ def test_calls_that_end_before_rpc_timeout_find_the_way_too(play, is_cancelled):
     play(script)
 
 
+@pytest.mark.long(after=2)
 @cuts
 @pytest.mark.parametrize("replica_read", ["leader", "prefer_leader"])
 def test_the_client_returns_to_the_direct_way(play, cut, replica_read):

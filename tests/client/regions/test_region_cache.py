@@ -205,6 +205,7 @@ def test_expired_regions_are_swept_out() -> None:
     assert cache.locate(b"b0000", 1000.0) is not None
 
 
+@pytest.mark.long
 def test_the_cache_keeps_its_limit() -> None:
     cache = make(max_regions=500)
     for i in range(5000):

@@ -140,6 +140,7 @@ def test_the_older_server_notices_a_client_that_ignores_its_version(db, tikv_pro
 # --- versions ---------------------------------------------------------------------------------------------------------
 
 
+@pytest.mark.long(after=12)
 @pytest.mark.parametrize("feature", Feature)
 @pytest.mark.parametrize("version", ["", "unknown", "8"])
 def test_an_unknown_version_counts_as_the_oldest(feature, version):

@@ -41,6 +41,7 @@ def test_closing_the_watch_ends_a_waiting_loop_and_closing_the_client_raises(db,
         watches[2].close()
 
 
+@pytest.mark.long(after=2, on_tikv=True)
 def test_a_deadline_ends_the_wait_but_not_the_watch(db, watcher):
     with watcher.watch() as changes:
         with pytikv.deadline(0.01), pytest.raises(pytikv.DeadlineExceeded):
@@ -162,7 +163,7 @@ def test_api_v1_needs_an_option_and_a_range_without_keys_that_begin_with_r(quick
                 assert told(take(low, 1) + take(high, 1)) == [(b"a", b"1", None), (b"\xff\xff", b"2", None)]
 
 
-@pytest.mark.long(after=1)
+@pytest.mark.long
 def test_a_watch_uses_the_tls_of_its_client(tmp_path, connect):
     write_certificates(str(tmp_path))
     tls = pytikv.TLS(**certificate_files(str(tmp_path)))

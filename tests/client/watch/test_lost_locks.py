@@ -96,6 +96,7 @@ def test_the_store_counts_the_lock_for_a_later_subscription(new_place, quick, mo
                 assert (watch.poll(), watch.resume_ts) == (None, lost_ts)
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.tikv(None, "7.5")
 @pytest.mark.needs(OWN_REGIONS)
 def test_a_lock_outside_the_range_holds_a_watch_back_only_on_older_stores(db, tikv_has):

@@ -75,6 +75,7 @@ def replay(recording):
     return all_of_them
 
 
+@pytest.mark.long(after=6)
 @pytest.mark.parametrize("name", [name for name in recorded_feeds.NAMES if not name.startswith(NOT_FOR_WATCHES)])
 def test_each_subscription_has_the_written_changes_up_to_its_resolved_timestamp(name):
     recording = recorded_feeds.load(name)

@@ -52,7 +52,7 @@ def edit_catalog(db, table, edit):
 UNSAFE_NAME = [("unsafe", "name", "before")]
 
 
-@pytest.mark.long(after=1, on_tikv=True)
+@pytest.mark.long(on_tikv=True)
 @pytest.mark.parametrize("renamed", [{}, {"name": "legal"}], ids=["removed", "renamed"])
 def test_a_name_stays_retired_through_later_releases(db, renamed):
     filled(db, release(NAME), name="Ann")
@@ -573,6 +573,7 @@ def test_migrate_deletes_a_removed_group_and_apply_does_not(db):
     assert list(db.snapshot().scan(*old.rows.layout.group_range())) == []
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("is_applied", [False, True])
 def test_migrate_deletes_a_removed_group_in_all_rows_but_those_of_a_newer_release(db, is_applied):
     old = filled(db, release(NAME, groups={"cold": ["name"]}), 3, name="Ann")

@@ -31,6 +31,7 @@ def without_description(db, table, values):
     Leases.of(backend_of(core_of(db)), key).revoke()
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @each_value(
     pytest.mark.parametrize(
         "options", [{}, {"groups": {"cold": ["data"]}}, {"keys": "text"}], ids=["", "group", "text"]

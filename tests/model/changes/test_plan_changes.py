@@ -281,7 +281,7 @@ def test_a_higher_version_is_not_held_to_the_types_of_a_lower_one(db):
 # --- what only the rows show ------------------------------------------------------------------------------------------
 
 
-@pytest.mark.long(after=1, on_tikv=True)
+@pytest.mark.long(on_tikv=True)
 @pytest.mark.parametrize(
     ("first", "removal", "reason"),
     [

@@ -137,6 +137,7 @@ def is_listed(order):
 """
 
 
+@pytest.mark.long(after=1)
 @pytest.mark.parametrize(
     ("old", "new", "counts"),
     [("< 2", "< 3", True), ("amount >", "amount >=", True), ("100", "200", True), ("return 7", "return 8", False)],

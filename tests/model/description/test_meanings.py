@@ -225,6 +225,7 @@ def shifted(row):
     return row | {"value": MOVED[OLD(row["value"]).name].value}
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize(
     "options",
     [
@@ -264,7 +265,7 @@ def test_an_appended_member_stops_no_release(db):
     assert old.get(db, 1).value.name == new.get(db, 1).value.name == "PAID"
 
 
-@pytest.mark.long(after=1, on_tikv=True)
+@pytest.mark.long(on_tikv=True)
 @each_value(
     pytest.mark.parametrize("is_nested", [False, True]), pytest.mark.parametrize("base", [enum.Enum, enum.Flag])
 )

@@ -39,6 +39,7 @@ def numbers(lines: bytes) -> list[int]:
 BY_KEY = [*range(0, 200, 2), *range(1, 200, 2)]
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 def test_json_lines_round_trip(driver: Any, tmp_path: Path) -> None:
     driver.do(load(driver.db, flights, made(200)))
     target = tmp_path / "out.jsonl"

@@ -118,6 +118,7 @@ def test_an_unset_field_is_not_exported_as_none(db, name, tmp_path, suffix):
         exported(db, name, tmp_path, suffix)
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @each_value(each_format, each_kind)
 def test_new_fields_load_back_and_a_row_without_its_upgrade_is_refused(db, name, tmp_path, suffix, kind):
     older = class_of(kind, kg=(float, 0.0))

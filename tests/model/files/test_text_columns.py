@@ -42,7 +42,7 @@ CLASSES = {
 }
 
 
-@pytest.mark.long(after=1)
+@pytest.mark.long
 @pytest.mark.parametrize("name", CLASSES)
 @given(
     cells=st.lists(st.tuples(st.sampled_from(TEXTS), st.booleans()), min_size=2, max_size=4),

@@ -90,6 +90,7 @@ class Article:
     code: str = ""
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("format", ["xlsx", "xls", "ods"])
 def test_a_workbook_of_libreoffice(db, format):
     table, day, hour = Table("article", Article, key="id"), datetime.date(2026, 3, 25), datetime.timedelta(hours=1)
@@ -272,6 +273,7 @@ def test_other_files_with_the_name_of_a_workbook(db, items, tmp_path):
         load(db, items, tmp_path / "missing.xlsx")
 
 
+@pytest.mark.long(after=2, on_tikv=True)
 def test_a_damaged_workbook_is_refused(db, items, path):
     data = write_workbook(path, [["id"], *([n] for n in range(300))]).read_bytes()
     path.write_bytes(data[: len(data) // 2])

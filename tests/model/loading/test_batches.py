@@ -129,6 +129,7 @@ def test_rows_take_over_the_values_of_their_neighbours(driver: Any, monkeypatch:
     assert driver.do(users.check(driver.db)).is_sound
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @each_value(pytest.mark.parametrize("options", [{}, {"shards": 8}], ids=str), every_driver)
 def test_rows_are_written_in_the_order_of_their_keys(
     driver: Any, monkeypatch: pytest.MonkeyPatch, options: dict[str, Any]
@@ -232,7 +233,7 @@ def test_an_exception_writes_nothing_more(driver: Any) -> None:
         driver.do(writer.put(users, user(1)))
 
 
-@pytest.mark.long(after=1)
+@pytest.mark.long
 @pytest.mark.parametrize("kind", [KeyboardInterrupt, RuntimeError])
 @pytest.mark.own_server("needs the order in which the embedded store serves tasks")
 def test_interrupted_work_is_in_the_result(
@@ -388,6 +389,7 @@ def test_deletions_among_new_rows_are_read_together(new_place: Any) -> None:
     assert [name for name in sent if name != "request"] == ["KvBatchGet", "KvBatchGet", "KvPrewrite"]
 
 
+@pytest.mark.long(on_tikv=True)
 @pytest.mark.needs(OWN_REGIONS)
 @pytest.mark.usefixtures("catalog_is_read_once")
 def test_a_hundred_keys_take_one_round_of_requests(new_place: Any) -> None:

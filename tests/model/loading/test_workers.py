@@ -96,6 +96,7 @@ def stored(db):
 # --- loads ------------------------------------------------------------------------------------------------------------
 
 
+@pytest.mark.long(on_tikv=True)
 def test_a_load_starts_again_if_its_earlier_rows_were_deleted(db, tmp_path):
     source = save(tmp_path, "jsonl")
     with OneByOne() as pool:
@@ -176,7 +177,7 @@ def test_without_a_progress_file_the_store_keeps_the_positions_of_unchanged_file
     assert (load(db, items, tmp_path).rows, stored_jobs(db)) == (90, [])
 
 
-@pytest.mark.long(after=1, on_tikv=True)
+@pytest.mark.long(on_tikv=True)
 @pytest.mark.parametrize(
     "emptying", [items.truncate, lambda db: call(db, drop_table, items.rows)], ids=["truncate", "drop"]
 )
@@ -205,6 +206,7 @@ def test_a_load_can_be_cancelled(db, tmp_path):
     assert len(stored(db)) < 90
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("has_workers", [False, True])
 def test_a_load_that_an_earlier_version_has_left_continues(db, pool, tmp_path, has_workers):
     folder, state = save(tmp_path / "in", "parquet"), tmp_path / "state"
@@ -224,7 +226,7 @@ def test_workers_continue_the_load_of_one_file_and_the_caller_theirs(db, tmp_pat
     assert stored(db) == ITEMS
 
 
-@pytest.mark.long(after=1, on_tikv=True)
+@pytest.mark.long(on_tikv=True)
 @pytest.mark.parametrize("format", ["parquet", "csv"])
 @pytest.mark.parametrize("is_resumed", [False, True])
 def test_a_strict_load_finds_a_key_that_two_files_share(new_place, tmp_path, format, is_resumed):
@@ -356,6 +358,7 @@ def test_an_export_continues_within_a_part_with_other_workers(db, pool, tmp_path
     assert ([path.name for path in tmp_path.iterdir()], holds_back_gc(db)) == ([name.rstrip("/")], False)
 
 
+@pytest.mark.long(on_tikv=True)
 def test_an_export_whose_steps_run_twice_has_each_row_once_and_writes_nothing_to_the_store(served, tmp_path):
     with served.connect() as db:
         load(db, items, ITEMS)

@@ -341,6 +341,7 @@ def test_a_counter_has_a_value_that_existed_plus_the_own_additions(store: Any, o
     store.run(run(), one)
 
 
+@pytest.mark.long(on_tikv=True)
 def test_a_transaction_adds_to_one_shard_and_transactions_use_all(db: pytikv.TransactionClient) -> None:
     """With two shards, transactions could lock them in different orders."""
     counter, head = Counter("c", shards=4), encode(("~counter", "c"))

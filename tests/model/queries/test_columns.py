@@ -59,6 +59,7 @@ def ids(table, db, condition):
     return sorted(row["id"] for row in table.query(db, condition, scan=True, fields=["id"]))
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("index", [[], ["title"]])
 def test_text_operators_and_between_agree_with_python(db, new_prefix, index):
     shops = Table("shop", Shop, key="id", index=index, prefix=new_prefix())

@@ -61,6 +61,7 @@ QUERIES: list[dict[str, Any]] = [
 ]
 
 
+@pytest.mark.long(on_tikv=True)
 def test_a_cursor_belongs_to_one_query(db: pytikv.TransactionClient, books: Table[Book]) -> None:
     with db.begin() as txn:
         cursors = [books.page(txn, limit=3, **query).cursor for query in QUERIES]
@@ -222,6 +223,7 @@ class User:
     age: int
 
 
+@pytest.mark.long(after=2, on_tikv=True)
 @pytest.mark.parametrize(
     ("query", "cursor", "following"),
     [

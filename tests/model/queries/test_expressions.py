@@ -265,6 +265,7 @@ def test_a_pair_on_an_enum_stays_a_range_and_warns(filled):
             assert users.count(filled, scan=True, **pair) == (3 if "status" in pair else 4)
 
 
+@pytest.mark.long(after=3, on_tikv=True)
 @pytest.mark.parametrize(
     ("table", "conditions", "keywords", "text"),
     [

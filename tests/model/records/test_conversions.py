@@ -130,6 +130,7 @@ class State(enum.Enum):
     NEW = "new"
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("library", [dataclasses.make_dataclass, msgspec.defstruct])
 @pytest.mark.parametrize(("hint", "default"), [(decimal.Decimal, 0), (State, "new")])
 def test_a_default_of_another_class_does_not_lock_old_rows(db, library, hint, default):
@@ -188,6 +189,7 @@ def test_a_derived_field_that_is_out_of_date_is_named_as_such(db):
         Table("article", Article, key="id", ids=Sequence("article")).put(db, Article())
 
 
+@pytest.mark.long(after=3, on_tikv=True)
 @pytest.mark.parametrize("shape", ["field", "list", "dict"])
 @pytest.mark.parametrize(("hint", "value"), [(decimal.Decimal, 1999), (float, "1999"), (decimal.Decimal, 19.5)])
 def test_a_conversion_does_not_hide_a_validator_that_changes_its_result(db, shape, hint, value):

@@ -155,6 +155,7 @@ def test_every_file_format(scalar, db, tmp_path):
         assert list(copy.query(db)) == rows, name
 
 
+@pytest.mark.long(after=3)
 def test_the_words_of_a_command_line(scalar):
     cls, rows = rows_of(scalar)
     texts = TextRows(Table("row", cls, key="id").rows.records, null="")

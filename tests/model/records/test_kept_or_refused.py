@@ -313,6 +313,7 @@ def test_refused_with_the_name_of_the_field(db, codec, record, field):
     assert table.get(db.snapshot(), 1) is None
 
 
+@pytest.mark.long(after=2, on_tikv=True)
 @pytest.mark.parametrize(
     ("record", "converted"),
     [

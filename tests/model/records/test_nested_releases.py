@@ -151,7 +151,7 @@ def setting(**members):
     return {"version": 1, "upgrade": {0: Upgrade(upgrade, changes=["lines"])}}
 
 
-@pytest.mark.long(after=1, on_tikv=True)
+@pytest.mark.long(on_tikv=True)
 @each_pair(
     pytest.mark.parametrize("make", CLASSES.values(), ids=CLASSES),
     pytest.mark.parametrize("index", INDEXES.values(), ids=INDEXES),

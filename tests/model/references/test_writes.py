@@ -85,6 +85,7 @@ WAYS = {
 }
 
 
+@pytest.mark.long(after=2, on_tikv=True)
 @pytest.mark.parametrize("way", WAYS)
 def test_no_call_writes_an_orphan(db, way):
     users, posts = family()
@@ -175,7 +176,7 @@ def test_the_rows_of_a_batch_may_refer_to_each_other_in_any_order(db, monkeypatc
     assert folders.count(db) == 30
 
 
-@pytest.mark.long(after=1, on_tikv=True)
+@pytest.mark.long(on_tikv=True)
 @both_kinds
 def test_a_long_chain_needs_no_recursion(db, pessimistic):
     folders = tree("cascade")

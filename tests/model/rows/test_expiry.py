@@ -53,6 +53,7 @@ def test_no_read_shows_an_expired_row(db, at, options):
     assert stored_ids(db, table) == keys
 
 
+@pytest.mark.long(after=1)
 @LAYOUTS
 def test_no_query_shows_an_expired_row(db, at, options, tmp_path):
     table = logins(**options)
@@ -232,6 +233,7 @@ def test_a_build_makes_no_entry_for_an_expired_row_that_its_upgrade_deletes(db, 
     assert (stored_ids(db, table), table.check(db).problems) == ([2], [])
 
 
+@pytest.mark.long(after=1)
 @pytest.mark.parametrize("way", ["one by one", "together", "batch"])
 @pytest.mark.parametrize("order", [1, -1])
 def test_a_row_with_a_past_time_never_causes_a_unique_violation(db, at, way, order):
@@ -250,6 +252,7 @@ def test_a_row_with_a_past_time_never_causes_a_unique_violation(db, at, way, ord
     assert table.check(db).is_sound
 
 
+@pytest.mark.long(after=1)
 @pytest.mark.parametrize("batch", [1, 9])
 def test_expired_rows_do_not_stop_a_migration(db, at, batch):
     rows = [Login(1, "a"), Login(2, "A", at(-1)), Login(3, "b", at(-1)), Login(4, "B"), Login(5, "C", at(-1))]

@@ -44,6 +44,7 @@ def stored(db, table):
     return list(table.query(db.snapshot()))
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize(("server", "remote_driver"), [("1", "blocking"), ("2", "asyncio")], indirect=True)
 def test_every_write_fills_the_key(remote_driver, orders):
     db, do, given = remote_driver.db, remote_driver.do, Order()
@@ -132,6 +133,7 @@ def numbered(default, key):
     return Table("line", cls, key=key), Table("line", cls, key=key, ids=Sequence("line"))
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @each_value(
     pytest.mark.parametrize("source", ["rows.jsonl", "rows.csv", "query"]),
     pytest.mark.parametrize(

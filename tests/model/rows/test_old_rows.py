@@ -501,6 +501,7 @@ def test_the_row_is_replaced_or_deleted_with_its_entries(db, accounts, way):
     assert (report.problems, report.entries) == ([], 3 * report.rows)
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 def test_a_damaged_row_is_deleted_with_its_entries(db, accounts):
     db.run(lambda txn: txn.put(accounts.rows.layout.row_key(accounts.rows.layout.encoded(47)), b"\xff"))
     assert db.run(accounts.delete, 47)

@@ -161,6 +161,7 @@ def test_a_narrow_path_takes_no_further_trip():
     simulate(work, interceptors=(meter,))
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("index", list(itertools.permutations(INDEXES)))
 def test_the_order_of_the_declarations_does_not_matter(db, orders, index):
     declared = orders_table(orders.schema.prefix, index)

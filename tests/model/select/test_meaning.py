@@ -134,6 +134,7 @@ def test_every_operator_agrees_with_python(db, new_prefix, hint, is_nested):
     assert accepted
 
 
+@pytest.mark.long(after=2)
 @pytest.mark.parametrize("hint", STORED, ids=str)
 def test_contains_agrees_with_python_for_every_value(hint):
     table, _ = table_of(hint, b"contains/")

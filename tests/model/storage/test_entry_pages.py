@@ -66,6 +66,7 @@ def entry_of(table, row):
     return entry.key, entry.value
 
 
+@pytest.mark.long
 @settings(max_examples=35)
 @given(st.lists(st.builds(Row, VALUES, VALUES, VALUES, VALUES), min_size=1, max_size=4))
 def test_a_page_has_the_values_of_its_rows(rows):

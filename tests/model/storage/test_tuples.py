@@ -73,6 +73,7 @@ PART = st.recursive(
 TUPLE = st.lists(PART | PART.map(Desc), max_size=5).map(tuple)
 
 
+@pytest.mark.long
 @given(TUPLE)
 def test_tuples_round_trip(values: tuple[Any, ...]) -> None:
     assert decode(encode(values)) == values

@@ -107,6 +107,7 @@ def test_work_continues_with_any_number_of_jobs(db, declare, first, second, erro
     assert table.check(db).problems == []
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("jobs", [1, 3])
 def test_a_migration_starts_again_if_an_old_release_wrote_meanwhile(db, declare, jobs):
     old, new = declare(version=1), declare(version=2)

@@ -134,6 +134,7 @@ class Tag:
     name: str
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize(
     ("hint", "tags"),
     [(list[Tag], [Tag("a")]), (list[str | Tag] | None, [Tag("a")]), (list[list[str]], [["a"]]), (Tag, Tag("a"))],

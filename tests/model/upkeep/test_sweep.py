@@ -105,6 +105,7 @@ def repair(db, table, row):
     assert table.check(db, repair=True).repaired
 
 
+@pytest.mark.long(after=1)
 @each_value(
     LAYOUTS,
     pytest.mark.parametrize(

@@ -52,6 +52,7 @@ def notes(db):
     return len(list(db.snapshot().scan(*prefix_range(encode(("shop", 3))))))
 
 
+@pytest.mark.long(on_tikv=True)
 def test_a_single_changed_row_among_a_thousand_is_found(db, monkeypatch):
     monkeypatch.setattr(upgrade_proofs, "_PAGE", 256)
     db.run(OLD.put_many, [*(Shop(key, "Rome") for key in range(30, 1100)), Shop(1100, "Christiania")])

@@ -102,6 +102,7 @@ def test_the_cost_of_tpcc_is_counted(benchmark_module, capsys, new_place) -> Non
     assert keys_left(url) == []
 
 
+@pytest.mark.long(after=2)
 @pytest.mark.parametrize(
     ("kind", "at", "change", "broken"),
     [

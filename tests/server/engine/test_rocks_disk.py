@@ -101,6 +101,7 @@ def test_open_in_another_process_names_the_owner(tmp_path: Path) -> None:
     engine.close()
 
 
+@pytest.mark.long
 def test_a_forked_child_can_neither_use_nor_open_the_engine(tmp_path: Path) -> None:
     child = run_child(
         """
@@ -135,6 +136,7 @@ def test_a_forked_child_can_neither_use_nor_open_the_engine(tmp_path: Path) -> N
     assert f"in use by process {pid}" in refusals[2]
 
 
+@pytest.mark.long
 def test_stale_lock_file_does_not_block(tmp_path: Path) -> None:
     child = run_child(
         """
@@ -261,6 +263,7 @@ def test_damage_within_the_log_is_an_error(tmp_path: Path) -> None:
     engine.close()
 
 
+@pytest.mark.long
 def test_a_truncated_end_of_the_log_is_dropped(tmp_path: Path) -> None:
     log = unclean(tmp_path / "db")
     os.truncate(log, log.stat().st_size - 50)

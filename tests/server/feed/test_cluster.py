@@ -93,6 +93,7 @@ async def test_a_subscription_follows_the_leader(stores):
     assert resolved_of(call.messages)[-1] > commit_ts
 
 
+@pytest.mark.long
 @in_cluster
 async def test_a_leader_that_is_cut_off_resolves_nothing_that_its_successor_commits(stores):
     call, (server, peer) = await stores.watch(), stores.leader()

@@ -133,6 +133,7 @@ async def test_a_long_scan_goes_in_steps_between_live_rows(scene):
     assert resolved_of(call.messages)[-1] > commit_ts
 
 
+@pytest.mark.long
 @in_scene()
 async def test_messages_are_cut_near_six_megabytes(scene):
     for key in (b"a", b"b", b"c", b"d", b"e", b"f", b"g"):

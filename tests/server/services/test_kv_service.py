@@ -241,6 +241,7 @@ def test_a_store_of_a_cluster_cannot_be_served_alone() -> None:
         new_store(engine)
 
 
+@pytest.mark.long(after=1)
 @pytest.mark.parametrize("version", [ApiVersion.V1, ApiVersion.V2])
 @pytest.mark.parametrize(
     "limits", [SplitLimits(size_bytes=20_000, keys=10**9), SplitLimits(size_bytes=10**9, keys=200)]

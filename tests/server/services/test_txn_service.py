@@ -507,6 +507,7 @@ def test_large_requests_do_not_block_other_clients() -> None:
     in_world(body, now=now)
 
 
+@pytest.mark.long
 def test_writes_of_many_keys_run_in_sequence() -> None:
     running = [0, 0]
 

@@ -54,6 +54,7 @@ def often(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(raw_cleaning, "CLEAN_EVERY", EVERY)
 
 
+@pytest.mark.long
 def test_an_import_causes_little_cleaning() -> None:
     store = Store(MemoryEngine())
     for start in range(0, 60_000, 500):

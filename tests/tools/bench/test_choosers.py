@@ -50,6 +50,7 @@ def test_zipfian_ranks_have_zipfs_frequencies() -> None:
         assert sum(found[rank] for rank in range(low, high)) == pytest.approx(expected, rel=0.12)
 
 
+@pytest.mark.long
 def test_zipfian_is_as_skewed_scattered() -> None:
     found = counts(Zipfian(), 1000)
     top = [number for number, _ in found.most_common(10)]

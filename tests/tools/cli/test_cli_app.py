@@ -39,6 +39,7 @@ def test_help_names_all_commands(run: Run) -> None:
     assert run().code in (0, 2)
 
 
+@pytest.mark.long
 def test_version(run: Run) -> None:
     assert run("--version").out.startswith("pytikv ")
 
@@ -70,6 +71,7 @@ def test_bad_target(run: Run, target: str) -> None:
     assert done.err.count("\n") == 1
 
 
+@pytest.mark.long
 def test_unknown_command_and_option_are_usage_errors(run: Run) -> None:
     assert run("gte", "k").code == 2
     assert run("get").code == 2

@@ -320,6 +320,7 @@ def test_loading_names_the_unexpected_row(db: pytikv.TransactionClient) -> None:
 SALE = seats.Sale(["UA1", "DL2"], "optimistic", buyers=8, seats=5, think_s=0.0)
 
 
+@pytest.mark.long(after=1)
 @pytest.mark.parametrize("strategy", seats.STRATEGIES)
 def test_a_sale(db: pytikv.TransactionClient, strategy: str) -> None:
     report = seats.sell(db, dataclasses.replace(SALE, strategy=strategy))

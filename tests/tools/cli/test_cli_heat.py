@@ -106,6 +106,7 @@ def test_one_round_of_advice_finds_the_hot_table_among_many(run, new_place):
     assert hot(heat(run, place), "written")["label"] == "shop: old/e (rows)"
 
 
+@pytest.mark.long
 @OWN
 def test_keyspaces_indexes_raw_keys_and_other_keys_are_named(run, new_place):
     place = new_place("served v2")

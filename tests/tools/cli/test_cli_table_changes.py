@@ -146,6 +146,7 @@ def test_a_watch_sees_each_row_of_a_dropped_table_deleted(db):
     assert Table.reflect(db, "person").description == people.description
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("wait", [1, 2], ids=["before the rows", "after the catalog"])
 def test_a_program_that_writes_during_a_drop_never_gets_a_wrong_index(new_place, monkeypatch, wait):
     monkeypatch.setattr(leases, "LEASE_S", 0.2)
@@ -214,6 +215,7 @@ def test_sizes_are_those_of_the_stored_pairs(shop, url, monkeypatch, env):
     assert f"text\tapp/\temail\t5\t{size(b'app/idx_email_')}" in lines
 
 
+@pytest.mark.long(after=1)
 @pytest.mark.parametrize("words", [[], ["user"]])
 def test_scan_points_to_the_tables(shop, words):
     assert "`pytikv table ls`" in shop("scan", *words).err

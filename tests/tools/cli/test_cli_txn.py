@@ -211,6 +211,7 @@ def test_scan_says_if_there_are_more_pairs(run, count):
     assert (len(done.out.splitlines()), "stopped after 100 pairs" in done.err) == (100, count > 100)
 
 
+@pytest.mark.long
 @given(st.lists(st.text("ab \"'#{}:", max_size=5), min_size=1, max_size=3), st.sampled_from(["'", '"']))
 @example(['{"a":1}'], '"')
 def test_words_of_standard_input_are_quoted_as_in_a_shell(words, quote):

@@ -94,6 +94,7 @@ def test_an_old_pd_lists_its_barriers_too(store):
     assert [finding["subject"] for finding in store.findings()] == ["yearly report"]
 
 
+@pytest.mark.long
 def test_a_barrier_of_a_keyspace_with_its_own_safe_points_is_named_once(store):
     store.server.server.pd.create_keyspace("own", {"gc_management_type": "keyspace_level"})
     with type(store.db).connect(f"{store.server.url}/own") as own:

@@ -127,6 +127,7 @@ def test_a_copy_that_is_cut_off_stops_before_another_begins(play):
     play(scenario)
 
 
+@pytest.mark.long
 def test_two_copies_do_not_go_on_working_after_the_barrier_was_deleted(play):
     async def scenario(cluster, new):
         db, copies = await cluster.connect(), [new(name, []).start() for name in "xy"]

@@ -272,6 +272,7 @@ def test_every_alert_has_a_case_in_which_it_fires() -> None:
     assert tested == {alert.name for alert in ALERTS}
 
 
+@pytest.mark.long
 @needs_promtool
 def test_texts_are_filled_in(rules: Path) -> None:
     alert = next(alert for alert in ALERTS if alert.name == "TikvBreakerOpen")

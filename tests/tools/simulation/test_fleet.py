@@ -23,6 +23,7 @@ def test_each_store_leads_a_third() -> None:
     assert errors_of(run.answers) == {}
 
 
+@pytest.mark.long
 def test_all_stores_serve_replica_reads() -> None:
     run = LoadRun(1, per_second=100, seconds=3, regions=(b"a",), options={"replica_read": "mixed"}).play()
     assert errors_of(run.answers) == {}

@@ -20,7 +20,7 @@ CALLS = {
 }
 
 
-@pytest.mark.long(after=2)
+@pytest.mark.long(after=1)
 @pytest.mark.parametrize(
     ("name", "is_connected", "cancel_after"),
     [

@@ -185,6 +185,7 @@ def test_no_lock_is_missed(leave_locks: Any, holders: list[int], page: int, way:
             txn.rollback()
 
 
+@pytest.mark.long(after=1)
 @pytest.mark.parametrize("way", ["list_locks", "resolve_locks", "gc", "doctor"])
 def test_a_commit_in_progress_hides_no_locks(leave_locks: Any, monkeypatch: pytest.MonkeyPatch, way: str) -> None:
     """While a store writes a 1PC or async commit, it responds to ScanLock with that key's lock as an error."""

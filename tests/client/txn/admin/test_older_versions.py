@@ -109,6 +109,7 @@ def test_an_old_store_that_gets_no_requests_stops_counting(play: Any, change: st
     play(scenario)
 
 
+@pytest.mark.long(after=2)
 @pytest.mark.tikv(*OLD)
 @pytest.mark.parametrize("cas_delete", [False, True])
 def test_a_deletion_by_compare_and_swap_is_refused(url: str, cas_delete: bool) -> None:

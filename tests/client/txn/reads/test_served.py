@@ -582,6 +582,7 @@ def test_for_gc(db: Db) -> None:
     assert db.client.snapshot().batch_get(KEYS) == {**OLD, b"p": b"new", b"z": b"new"}
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 def test_barriers_and_safe_points(db: Db, tikv_has: Any) -> None:
     backend, deadline = db.backend, db.backend.rt.now() + 10
     first, second, third = db.now(ago_ms=9000), db.now(ago_ms=8000), db.now(ago_ms=7000)
@@ -614,6 +615,7 @@ def test_scattering(db: Db) -> None:
     db.run(body())
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 def test_below_the_safe_point(db: Db) -> None:
     db.put_long_ago(OLD)
     deadline = db.backend.rt.now() + 10

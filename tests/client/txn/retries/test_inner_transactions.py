@@ -137,6 +137,7 @@ def test_a_transaction_that_meets_its_inner_one_ends_at_once(
     play(script, places[kind], twin, way, strict=strict)
 
 
+@pytest.mark.long(after=4, on_tikv=True)
 @each_pair(TASKS, WAYS, STORES, MODES, INNER_MODES, STRICTNESS)
 def test_a_task_that_the_block_awaits_is_part_of_the_block(places, helper, way, kind, pessimistic, inner_locks, strict):
     script = (waited_for_by if pessimistic else overtaken_by)(helper, inner_locks)
@@ -478,6 +479,7 @@ async def beside(work):
     return task.result()
 
 
+@pytest.mark.long(after=2, on_tikv=True)
 @each_pair(WAYS, STORES, STRICTNESS)
 def test_conflicts_with_a_task_from_before_the_block_are_retried(places, way, kind, strict):
     async def script(program):

@@ -30,6 +30,7 @@ def in_a_loop(db, work):
             work(txn)
 
 
+@pytest.mark.long(after=6, on_tikv=True)
 @pytest.mark.parametrize("read", READS)
 @pytest.mark.parametrize("rolls_back", [False, True])
 @pytest.mark.parametrize("start", [lambda db, work: db.run(work, **OPTIONS), in_a_loop], ids=["run", "attempts"])

@@ -108,6 +108,7 @@ def test_without_heartbeats_others_take_the_locks(store: Store, name: str) -> No
     store.run(run(), node)
 
 
+@pytest.mark.long
 def test_heartbeats_end_after_an_hour(store: Store) -> None:
     node = store.node()
 

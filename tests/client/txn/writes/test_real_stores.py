@@ -235,6 +235,7 @@ def test_a_lost_lock_is_not_taken_again(place: Place, fair: bool, key: bytes) ->
     assert db.snapshot().get(key) == b"other"
 
 
+@pytest.mark.long(after=2, on_tikv=True)
 @only("place", MEMORY, "server v2")
 def test_a_lock_is_handed_over_between_threads(place: Place) -> None:
     db = place.client()

@@ -95,6 +95,7 @@ def test_secondaries_are_committed_without_another_thread(
     del background.start  # type: ignore[method-assign]
 
 
+@pytest.mark.long(after=1)
 @pytest.mark.parametrize("kind", KINDS)
 def test_a_region_that_has_changed(server: Server, db: pytikv.TransactionClient, kind: str) -> None:
     """The store refuses the requests, so the background repeats them."""
@@ -105,6 +106,7 @@ def test_a_region_that_has_changed(server: Server, db: pytikv.TransactionClient,
     until(lambda: db.snapshot().get(b"z") is not None and not server.locks)
 
 
+@pytest.mark.long(after=1)
 @pytest.mark.parametrize("kind", KINDS)
 def test_an_idle_client_repeats_a_refused_request(server: Server, monkeypatch: pytest.MonkeyPatch, kind: str) -> None:
     monkeypatch.setattr("pytikv.rt.housekeeper.PARK_AFTER_S", 3600.0)

@@ -36,6 +36,7 @@ def test_descriptions_show_each_change_of_a_reference():
     ]
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 def test_nothing_is_due_for_tables_that_began_with_their_reference(db):
     tables = release("cascade")
     assert plan(db, tables) == []
@@ -99,6 +100,7 @@ def test_an_orphan_outside_the_sample_leaves_the_reference_unchecked(db, jobs):
     assert states(db, posts) == {"author": True}
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 def test_a_check_of_a_reference_does_not_outlast_a_restore(db, monkeypatch):
     posts = filled(db, *release())[1]
     finish = Linking.finish
@@ -124,6 +126,7 @@ def test_a_reference_is_checked_again_with_a_changed_index(db):
     assert (states(db, new[1]), plan(db, new)) == ({"author": True}, [])
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 def test_a_reference_that_its_parent_has_lost_is_announced_again(db):
     users, posts = filled(db, *release("restrict"))
     row = dataclasses.replace(catalog(db, users), children=set())
@@ -158,6 +161,7 @@ def test_an_expired_row_is_no_orphan(db):
     assert posts.check(db).is_sound
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 def test_plan_reports_a_parent_that_is_unknown_or_expires(db):
     @dataclasses.dataclass
     class Expiring(User):

@@ -54,6 +54,7 @@ def test_a_parent_is_not_deleted_before_the_index_is_built(db):
     assert (users.delete(db, 1), posts.get(db, 1)) == (True, None)
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 def test_the_first_transaction_can_write_and_delete_in_both_tables(db):
     release()[0].put_many(db, [User(1), User(2)])
     users, posts = release("cascade")
