@@ -45,7 +45,7 @@ def application(environ, start_response):
     start_response("200 OK", [])
     return [json.dumps(found).encode()]
 """
-# This makes likely what is otherwise rare: the background thread has the GIL when the master forks.
+# This code keeps the background thread busy, so that the thread often holds the GIL when the master forks.
 BACKGROUND_WORK = """
 import pathlib, sys, time
 

@@ -1,12 +1,12 @@
-"""Lets the housekeeper rest between the calls of a uWSGI master, which forks its workers without regard for the GIL.
+"""Pauses the housekeeper thread between the calls of a uWSGI master, so that the master can fork safely.
 
 A worker hangs if a thread of the master had the GIL, or was waiting for it, at the time of the fork. A resting thread
 waits for a lock instead.
 
 * A master without threads keeps the GIL for ever once it has loaded the application, so the rest lasts until the next
-  call. That is the default of uWSGI before 2.0.27.
-* A master with threads may have lasting work, such as a `Sweeper`, so the rest ends after a few seconds. This keeps the
-  work that the application's last call left behind away from the forks that follow the load.
+  call. Before version 2.0.27, uWSGI runs without threads by default.
+* A master with threads may run background tasks, such as a `Sweeper`, so the rest ends after a few seconds. That
+  covers the most dangerous time: the master forks its first workers just after it has loaded the application.
 """
 
 from __future__ import annotations

@@ -48,7 +48,7 @@ class KeyEncoding:
         self._records = records
         paths = [(None, schema.key), *((name, index.parts) for name, index in schema.indexes.items())]
         self._descending = {name for name, parts in paths if any(part.is_descending for part in parts)}
-        """The names of the indexes that have a descending part. The set contains None if the table's key has one."""
+        """The names of the indexes that have a descending part, plus None if the table's key has such a part."""
 
     def parts_of(self, index: IndexSchema | None) -> tuple[Part, ...]:
         """Return the parts of an index, or of the key (None)."""
