@@ -13,7 +13,7 @@ from pytikv.client.pages import Pages, Paging, Pair, ScanSpec
 from pytikv.client.txn import engine
 from pytikv.client.txn.operations.reads import QueryView
 from pytikv.client.txn.serializable.parts import Part
-from pytikv.client.txn.serializable.read_log import Unused
+from pytikv.client.txn.serializable.read_log import IsVoid, Unused
 from pytikv.client.txn.snapshot import AsyncSnapshot
 from pytikv.client.txn.transaction import AsyncTransaction
 
@@ -30,11 +30,11 @@ class ParallelReads:
         self.own = own
         """The transaction's writes before the query. None for a snapshot."""
 
-    def apart(self, unused: Callable[[], Unused]) -> ParallelReads:
+    def apart(self, unused: Callable[[], Unused], is_void: IsVoid | None) -> ParallelReads:
         """Return reads of a serializable transaction that see the same, and of which `unused` may take some back."""
         assert isinstance(self._txn, AsyncTransaction)
         assert self.own is not None
-        return ParallelReads(self._txn, self._txn._reads().apart(self.own, unused))
+        return ParallelReads(self._txn, self._txn._reads().apart(self.own, unused, is_void))
 
     def for_part(self, part: Part) -> ParallelReads:
         """Return reads of a serializable transaction that see the same, and use only a part of each value."""

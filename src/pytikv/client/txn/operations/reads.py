@@ -20,7 +20,7 @@ from pytikv.client.txn.options import TxnOptions
 from pytikv.client.txn.reads.merged_scan import MergedScan
 from pytikv.client.txn.serializable.logged_scan import LoggedScan
 from pytikv.client.txn.serializable.parts import Part
-from pytikv.client.txn.serializable.read_log import Reads, Unused
+from pytikv.client.txn.serializable.read_log import IsVoid, Reads, Unused
 from pytikv.client.txn.state.buffer import BufferView, FrozenWrites, WriteBuffer
 from pytikv.errors import InvalidArgument
 
@@ -150,10 +150,10 @@ class TransactionReads:
         moment = 0 if self._writes.tracker is None else self._writes.tracker.moment()
         return QueryView(self._writes.buffer.freeze(), moment, None if log is None else log.direct)
 
-    def apart(self, view: QueryView, unused: Callable[[], Unused]) -> QueryView:
+    def apart(self, view: QueryView, unused: Callable[[], Unused], is_void: IsVoid | None) -> QueryView:
         """Return a copy of a view, whose reads are noted separately."""
         assert self._writes.log is not None
-        return view.noted_as(self._writes.log.new_query(unused), view.part)
+        return view.noted_as(self._writes.log.new_query(unused, is_void), view.part)
 
     async def batch_get_in(self, view: QueryView, keys: Sequence[bytes]) -> dict[bytes, bytes]:
         """Return the pairs that exist, in any order. The keys are distinct."""

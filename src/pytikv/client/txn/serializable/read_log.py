@@ -9,6 +9,8 @@ A read may use only a `Part` of each value. A key that was read in several ways 
 
 The log keeps up to `KEPT_BYTES` of values and as much of the newest pages, so that a conflict can name its key. The
 rest is kept as digests. So a scan of any length takes little memory, while each single key that was read takes some.
+
+A page leaves out a range that another page has covered only if that other page is certain to be checked.
 """
 
 from __future__ import annotations
@@ -99,7 +101,7 @@ class SeenPage:
     `pairs` are in the order of the scan, with the transaction's own.
     """
 
-    __slots__ = ("_bounds", "_kind", "_own", "_pairs", "_reverse", "folded", "number", "progress", "scan", "size")
+    __slots__ = ("_bounds", "_folded", "_kind", "_own", "_pairs", "_reverse", "number", "progress", "scan", "size")
 
     def __init__(self, kind: Kind, bounds: Range, pairs: list[Pair], own: OwnKeys, *, reverse: bool) -> None:
         self._kind = kind
@@ -109,8 +111,8 @@ class SeenPage:
         self._reverse = reverse
         self.number = own.last_page
         self.size = size_of_pairs(pairs)
-        self.folded: list[Stretch] | None = None
-        """What the page adds to the check, after its pairs were replaced by digests."""
+        self._folded: list[Stretch] | None = None
+        """What the page still adds to the check after it has given up its pairs. These stretches omit own keys."""
         self.progress: Progress | None = None
         """Set while the caller may not have taken all pairs."""
         self.scan: weakref.ref[object] | None = None
@@ -118,8 +120,8 @@ class SeenPage:
 
     def stretches(self, covers: _Covers, unused: Sequence[Range] = ()) -> list[Stretch]:
         """Return what the caller has read of the page so far, without `unused` and what earlier pages have covered."""
-        if self.folded is not None:
-            return self.folded
+        if self._folded is not None:
+            return [one._replace(own=self._own.within(self.number, (one.start, one.end))) for one in self._folded]
         bounds = self._used_bounds()
         if bounds is None:
             return []
@@ -142,13 +144,20 @@ class SeenPage:
         stored = [pair for pair in pairs if pair[0] not in own] if own else pairs
         return Stretch(self._kind, start, end, stored, len(stored), own)
 
-    def fold(self, covers: _Covers) -> None:
-        """Replace the pairs by digests. A query cannot take these back as unused, since later pages rely on them."""
+    def fold(self, covers: _Covers) -> list[Stretch]:
+        """Give up the pairs, and return digests of what `covers` lacked. The page then adds nothing to the check."""
         # A digest cannot grow, so a page that may still be iterated counts as a whole.
         if self.scan is not None and self.scan() is not None:
             self.progress = None
-        self.folded = [stretch.folded() for stretch in self.stretches(covers)]
-        self._pairs, self.progress = [], None
+        digests = [stretch.folded() for stretch in self.stretches(covers)]
+        self._pairs, self._folded, self.progress = [], [], None
+        return digests
+
+    def fold_alone(self) -> None:
+        """Replace the pairs by digests that stay with this page, and on which no other page relies."""
+        digests = self.fold(collections.defaultdict(Cover))
+        # Many such pages may span the same own keys, so each looks them up again when it is checked.
+        self._folded = [stretch._replace(own=frozenset()) for stretch in digests]
 
 
 class Unused(NamedTuple):
@@ -156,16 +165,19 @@ class Unused(NamedTuple):
 
     ranges: Iterable[Range] = ()
     keys: Collection[bytes] = ()
-    is_all: bool = False
-    """Whether all reads are unused, as those of a path that has lost a race."""
+
+
+IsVoid = Callable[[], bool]
+"""Tells whether the program depends on none of some reads so far, as with a path that a query has only tried."""
 
 
 class Reads:
     """Some reads at the transaction's timestamp. `unused` returns those of them that do not count."""
 
-    __slots__ = ("_room", "_twice", "keys", "pages", "unused")
+    __slots__ = ("_is_void", "_room", "_twice", "keys", "pages", "unused")
 
-    def __init__(self, room: _Room, unused: Callable[[], Unused] | None = None) -> None:
+    def __init__(self, room: _Room, unused: Callable[[], Unused] | None = None, is_void: IsVoid | None = None) -> None:
+        self._is_void = is_void
         self._room = room
         self._twice: set[bytes] = set()
         """A query may have used the first read of these keys, and name only the second one as unused."""
@@ -218,16 +230,16 @@ class Reads:
         """Note a page of a scan. `own`: the keys in its range that the transaction had written, in ascending order."""
         page = SeenPage(kind, bounds, pairs, self._room.keep_own(bounds, own), reverse=reverse)
         self.pages.append(page)
-        self._room.keep_page(page)
+        self._room.keep_page(page, self._is_void)
         return page
 
     def used(self) -> tuple[Mapping[bytes, Seen], list[SeenPage], list[Range]]:
         """Return the keys and the pages that count, and the sorted ranges within these pages that do not count."""
         if self.unused is None:
             return self.keys, self.pages, []
-        unused = self.unused()
-        if unused.is_all:
+        if self._is_void is not None and self._is_void():
             return {}, [], []
+        unused = self.unused()
         ranges = sorted(unused.ranges)
         keys = {
             key: seen
@@ -250,14 +262,16 @@ def _with_part(kept: bytes | Digest, value: bytes, lazy: Mapping[Part, None]) ->
 class _Room:
     """Limits the memory of one log."""
 
-    __slots__ = ("_folded", "_own", "_page_bytes", "_pages", "_value_bytes", "has_parts")
+    __slots__ = ("_folded", "_own", "_page_bytes", "_pages", "_value_bytes", "digests", "has_parts")
 
     def __init__(self) -> None:
         self.has_parts = False
         """Whether some key was noted with a part."""
+        self.digests: list[Stretch] = []
+        """The folded pages on which later pages rely. They are checked even if their query takes them back."""
         self._value_bytes = 0
         self._page_bytes = 0
-        self._pages: collections.deque[SeenPage] = collections.deque()
+        self._pages: collections.deque[tuple[SeenPage, IsVoid | None]] = collections.deque()
         self._own = OwnKeys()
         self._folded: _Covers = collections.defaultdict(Cover)
 
@@ -285,16 +299,22 @@ class _Room:
             self._own = OwnKeys()
         return self._own
 
-    def keep_page(self, page: SeenPage) -> None:
+    def keep_page(self, page: SeenPage, is_void: IsVoid | None) -> None:
         """Make room for a page by folding the oldest ones."""
         if not page.size:
             return
         self._page_bytes += page.size
         while self._page_bytes > KEPT_BYTES and self._pages:
-            oldest = self._pages.popleft()
-            self._page_bytes -= oldest.size
-            oldest.fold(self._folded)
-        self._pages.append(page)
+            self._fold_oldest()
+        self._pages.append((page, is_void))
+
+    def _fold_oldest(self) -> None:
+        page, is_void = self._pages.popleft()
+        self._page_bytes -= page.size
+        if is_void is not None and is_void():
+            page.fold_alone()
+        else:
+            self.digests += page.fold(self._folded)
 
 
 class ReadLog:
@@ -326,9 +346,9 @@ class ReadLog:
         self.has_later_reads = False
         """Whether the program has learned something at a later timestamp that the transaction's locks keep true."""
 
-    def new_query(self, unused: Callable[[], Unused]) -> Reads:
+    def new_query(self, unused: Callable[[], Unused], is_void: IsVoid | None = None) -> Reads:
         """Return the place for the reads of a query."""
-        self._queries.append(Reads(self._room, unused))
+        self._queries.append(Reads(self._room, unused, is_void))
         return self._queries[-1]
 
     @property
@@ -360,11 +380,13 @@ class ReadLog:
                 more_keys = {key: both(keys[key], seen) if key in keys else seen for key, seen in more_keys.items()}
             keys.update(more_keys)
             pages += [(page, unused) for page in more_pages]
-        return [*keys.items(), *sorted(self.presences)], _stretches_of(pages) if pages else []
+        digests = self._room.digests
+        stretches = joined(digests + _stretches_of(pages)) if pages or digests else []
+        return [*keys.items(), *sorted(self.presences)], stretches
 
 
 def _stretches_of(pages: list[tuple[SeenPage, list[Range]]]) -> list[Stretch]:
     """Return what some pages add to the check. Each comes with the ranges that do not count."""
     pages.sort(key=lambda one: one[0].number)
     covers: _Covers = collections.defaultdict(Cover)
-    return joined([stretch for page, unused in pages for stretch in page.stretches(covers, unused)])
+    return [stretch for page, unused in pages for stretch in page.stretches(covers, unused)]

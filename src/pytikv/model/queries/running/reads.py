@@ -78,10 +78,9 @@ class Reads:
 
     def apart(self, unused: Callable[[], Unused]) -> Reads:
         """Return reads that a serializable transaction notes separately, and of which `unused` may take some back."""
-        if self.stake is not None:
-            unused = functools.partial(_unless_void, self.stake, unused)
+        is_void = None if self.stake is None else self.stake.is_void
         other = self._copy()
-        other.parallel = self.parallel.apart(unused)
+        other.parallel = self.parallel.apart(unused, is_void)
         if self._bind is not None:
             other.read = self._bind(other.parallel)
         return other
@@ -114,10 +113,6 @@ class Reads:
         if stake is not None and self.own is not None and self.own.reads is not None:
             return other.apart(Unused)
         return other
-
-
-def _unless_void(stake: Stake, unused: Callable[[], Unused]) -> Unused:
-    return Unused(is_all=True) if stake.is_void() else unused()
 
 
 def _direct_read(txn: Reader, parallel: ParallelReads) -> Read:

@@ -1,0 +1,42 @@
+"""The read log checks every range that counts, whichever pages it has folded and whichever reads turn out void."""
+
+import random
+
+import pytest
+
+from pytikv.client.txn.serializable import read_log
+from pytikv.client.txn.serializable.read_log import ReadLog, Unused
+from pytikv.client.txn.serializable.stretches import Kind
+
+KEYS = [bytes([number]) for number in range(1, 14)]
+WHOLE = Kind(keys_only=False, hides_records=False)
+
+
+def checked_keys(log):
+    _, stretches = log.used()
+    return {key for one in stretches for key in KEYS if one.start <= key < one.end and key not in one.own}
+
+
+@pytest.mark.parametrize("kept_bytes", [0, 1000, read_log.KEPT_BYTES])
+@pytest.mark.parametrize("seed", range(20))
+def test_a_range_that_counts_is_checked_whatever_becomes_of_other_reads(monkeypatch, kept_bytes, seed):
+    monkeypatch.setattr(read_log, "KEPT_BYTES", kept_bytes)
+    luck, log = random.Random(seed), ReadLog(1)
+    void, written = {1, 2, 3}, set()
+    readers = [log.direct, *(log.new_query(Unused, lambda at=at: at in void) for at in (1, 2, 3))]
+    read = [set() for _ in readers]
+    ever_counted = {0}
+    for _ in range(8):
+        at = luck.randrange(len(readers))
+        low, high = sorted(luck.sample(range(len(KEYS)), 2))
+        keys = KEYS[low:high]
+        own = sorted(written.intersection(keys))
+        readers[at].note_page(WHOLE, (KEYS[low], KEYS[high]), [(key, b"v") for key in keys], own, reverse=False)
+        read[at].update(set(keys) - written)
+        written.update(luck.sample(KEYS, luck.randrange(2)))
+        void.symmetric_difference_update({luck.choice([1, 2])})
+        counting = {0, 1, 2, 3} - void
+        ever_counted |= counting
+
+        assert checked_keys(log) >= {key for at in counting for key in read[at]}
+        assert checked_keys(log) <= {key for at in ever_counted for key in read[at]}
