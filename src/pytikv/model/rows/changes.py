@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import contextlib
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from typing import Any, Final, Generic, TypeVar
 
+from pytikv.errors import TransactionTooLarge
 from pytikv.model.catalog.duties import Duty
 from pytikv.model.errors import RowError, RowExists, shown
 from pytikv.model.rows.new_rows import Encoder, NewRow
@@ -172,9 +174,13 @@ Stamp = Callable[[Write[Any], Any], Any]
 Rule = Callable[[Write[Any]], None]
 
 
-def apply_updates(write: Write[R]) -> None:
-    """Make the new rows of an update from the old ones, and leave out those that `compute` does not change."""
+def apply_updates(write: Write[R], limit_bytes: int | None = None) -> None:
+    """Make the new rows of an update from the old ones, and leave out those that `compute` does not change.
+
+    Raises TransactionTooLarge as soon as the rows exceed `limit_bytes`, since all of them may not fit into memory.
+    """
     encoder, changed = write.encoder, []
+    size_bytes = 0
     for row in write.rows:
         assert row.old is not None
         changes, compute = write.fields, write.compute
@@ -190,7 +196,28 @@ def apply_updates(write: Write[R]) -> None:
             row.old, write.seen, changes, write.version, write.stamped, write.is_strict, write.refreshed
         )
         changed.append(row)
+        if limit_bytes is not None and len(write.rows) > 1:
+            size_bytes += _written_bytes(write, row.old, row.new)
+            if size_bytes > limit_bytes:
+                raise TransactionTooLarge(
+                    f"{len(changed)} of the {len(write.rows)} updated rows of table {encoder.schema.name!r} already "
+                    f"take more than the option max_txn_bytes={limit_bytes}, so none was written: update fewer rows "
+                    "at once, or raise the option"
+                )
     write.rows = changed
+
+
+def _written_bytes(write: Write[R], old: StoredRow, new: NewRow[R]) -> int:
+    """Return at least how many bytes the update of a row writes. An entry that the row keeps is not written."""
+    values = [new.puts[place] for place in write.encoder.stored.places(new.encoded_key)]
+    size_bytes = sum(map(len, values if write.trim is None else map(write.trim, values)))
+    # Only an index over elements can take far more than the values, so only then are the old entries worth computing.
+    if len(new.entries) > len(write.encoder.schema.indexes) and old.record is not None:
+        with contextlib.suppress(RowError):
+            kept = {entry.key for entry in write.encoder.layout.entries(old.record, new.encoded_key, new.key)}
+            added = [entry for entry in new.entries if entry.key not in kept]
+            size_bytes += sum(len(entry.key) + len(entry.value) for entry in added)
+    return size_bytes
 
 
 def revise(write: Write[R], rules: Iterable[Rule]) -> list[NewRow[R]]:

@@ -11,7 +11,7 @@ from collections.abc import Iterable
 from typing import Any, TypeVar
 
 from pytikv.client.txn.backend.interface import TxnBackend
-from pytikv.client.txn.for_tables.access import backend_of, has_written, is_serializable, snapshot_at
+from pytikv.client.txn.for_tables.access import backend_of, has_written, is_serializable, snapshot_at, write_limit_bytes
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import KeyExists
 from pytikv.model.catalog.duties import Duty
@@ -138,7 +138,7 @@ class Way:
         if write.kind == UPDATE:
             if self._catalog.admission.has_doubts:
                 self._check_old_rows(write, backend_of(pending.txn))
-            apply_updates(write)
+            apply_updates(write, write_limit_bytes(pending.txn))
             for row in write.rows:
                 assert row.old is not None
                 self._others.note(pending.txn, row.row_key, row.old.values[0])

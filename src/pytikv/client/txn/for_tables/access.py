@@ -283,6 +283,11 @@ def max_txn_bytes(txn: AsyncTransaction) -> int:
     return txn._options.max_txn_bytes
 
 
+def write_limit_bytes(txn: AsyncTransaction) -> int | None:
+    """Return how much a transaction may write in all. A pipelined one has no limit."""
+    return None if txn._options.pipelined else txn._options.max_txn_bytes
+
+
 def in_order(
     txn: AsyncTransaction, call: Callable[..., Awaitable[T]], *args: object, intent: Intent = READS
 ) -> Coroutine[Any, Any, T]:
