@@ -124,7 +124,7 @@ class Stepping(_Work):
         steps = self._steps = self._steps or Steps(turn.db, self._pace.batch, small=self._small)
         size = self._size(turn)
         while not turn.is_over:
-            turn.advance(*await steps.run(functools.partial(self._attempt, turn), size))
+            turn.advance(*await steps.run(functools.partial(self._attempt, turn), size, self._pace.isolation))
 
     async def _attempt(self, turn: Turn, txn: AsyncTransaction, size: int) -> tuple[Part, int]:
         part = turn.part if turn.slot is None else await turn.slot.read(txn)

@@ -17,6 +17,7 @@ from pytikv.client.arguments import check_count
 from pytikv.client.txn.batches.step_size import STEP_BYTES, StepTooLarge, check_step
 from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.client.txn.for_tables.access import Reader, scan_all
+from pytikv.client.txn.options import TxnIsolation
 from pytikv.client.txn.snapshot import AsyncSnapshot
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import CommitUndetermined, TransactionAborted, TransactionTooLarge, WriteConflict
@@ -50,6 +51,8 @@ class Pace:
     jobs: int = 1
     rate: float | None = None
     executor: Executor | None = None
+    isolation: TxnIsolation = "SI"
+    """That of the steps. It is `serializable` if they rely on rows that they cannot lock."""
 
     def __post_init__(self) -> None:
         check_count("batch", self.batch, low=1, high=10_240)
@@ -116,13 +119,20 @@ class Steps:
         self._fitting = batch
         """How many rows like the last ones fit into a step."""
 
-    async def run(self, work: Callable[[AsyncTransaction, int], Awaitable[T]], most: int | None = None) -> T:
+    async def run(
+        self,
+        work: Callable[[AsyncTransaction, int], Awaitable[T]],
+        most: int | None = None,
+        isolation: TxnIsolation = "SI",
+    ) -> T:
         """Commit `work(txn, size)`, which processes up to `size` rows and may be repeated. `most`: the rows left."""
         size = min(self._fitting, self._batch, most or self._batch)
         while True:
             options = {"attempts": _ATTEMPTS, "pessimistic": True} if size == 1 else {"attempts": 2}
             try:
-                return await repeatable(self._db, self._attempt, work, size, causal=self._causal, **options)
+                return await repeatable(
+                    self._db, self._attempt, work, size, causal=self._causal, isolation=isolation, **options
+                )
             except StepTooLarge as error:
                 size = self._fitting = self._scaled(size, error.size_bytes)
             except TransactionTooLarge:
@@ -162,7 +172,8 @@ async def repeatable(
 ) -> T:
     """Like `db.run`, but also retry if the commit is undetermined. For work that can safely be repeated."""
     # A step locks what it relies on. A check of its scan would make it conflict with the traffic on its table.
-    return await until_determined(lambda: db.run(work, *args, isolation="SI", **options))
+    options.setdefault("isolation", "SI")
+    return await until_determined(lambda: db.run(work, *args, **options))
 
 
 async def until_determined(run: Callable[[], Awaitable[T]]) -> T:

@@ -84,6 +84,8 @@ class InQuery(Leaf):
     """The further fields, if the condition follows a reference with several."""
     can_read: bool = True
     can_ask: bool = False
+    is_relation: bool = False
+    """Whether it stands for a `Has`."""
 
     @property
     def kinds(self) -> tuple[ValueType, ...]:
@@ -120,7 +122,7 @@ def in_query(
             f"subqueries can be nested at most {MAX_LEVELS} deep: read the values of the inner one, and pass them as a "
             f"list: {AS_LIST}"
         )
-    condition = InQuery(kinds[0].subject, kinds[0], source, levels, tuple(kinds[1:]))
+    condition = InQuery(kinds[0].subject, kinds[0], source, levels, tuple(kinds[1:]), is_relation=may_only_ask)
     can_ask = not is_nested and levels <= _MAX_ASKED_LEVELS and _can_ask(condition)
     try:
         source._check_plan(query)

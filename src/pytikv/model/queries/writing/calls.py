@@ -16,6 +16,7 @@ from pytikv.model.queries.language.subqueries import AS_LIST, subqueries_of
 from pytikv.model.queries.per_table import Queries
 from pytikv.model.queries.planning.plans import Plan
 from pytikv.model.queries.writing.atomic import AtomicChange
+from pytikv.model.queries.writing.related_steps import all_subqueries, candidates, changed_relative
 from pytikv.model.storage.dispatch import Work, on_whole_table, writing
 from pytikv.model.storage.walk import OnProgress, Pace
 
@@ -106,25 +107,15 @@ class Writes:
             )
         if self._query.is_sliced:
             raise InvalidArgument(f"{name} changes all rows that match: leave out limit() and offset()")
-        if subqueries_of(self._query.conditions):
-            # Reading it once would change rows that no longer match, and reading it in each step takes quadratic time.
-            ending = "delete(db)" if function is None else "update(db, ...)"
-            # The steps ignore an order, but a limit would have to follow it.
-            is_sorted = bool(self._given.order) or self._given.max_sorted is not None
-            call = "Leave out order_by() and allow_sort(), and call" if is_sorted else "Call"
-            raise InvalidArgument(
-                f"{name} cannot take a subquery, whose result may change between the steps. "
-                f"{call} limit(1000).{ending} "
-                "in a loop until it returns 0, with conditions that exclude finished rows. If the result cannot "
-                f"change, pass it as a list: {AS_LIST}"
-            )
+        self._check_subqueries(name, deletes=function is None)
         if report is not None and not callable(report):
             raise WrongType(f"on_progress must be a function, not {type(report).__name__}")
         # The import is here because it loads the engine of jobs.
         from pytikv.model.queries.writing.stepwise import StepwiseChange
 
         check_name(job)
-        if job is not None and self._query.where is not None:
+        queries = [self._query, *(use.query() for use in all_subqueries(self._query))]
+        if job is not None and any(query.where is not None for query in queries):
             ending = (
                 "leave out the name" if function is None else "let the backfill's function return None for other rows"
             )
@@ -137,8 +128,36 @@ class Writes:
                 f"is walked along one index by {name}, which cannot search | across fields: call {name} once for each "
                 "term, or call allow_scan() to read the whole table"
             )
-        change = StepwiseChange(self._rows, self._planner.plan(self._query), self._query, function)
+        change = StepwiseChange(self._rows, self._planner.plan(candidates(self._query)), self._query, function)
         return on_whole_table(self._rows.schema, name, db, change.run, pace, report, job)
+
+    def _check_subqueries(self, name: str, *, deletes: bool) -> None:
+        """Raise InvalidArgument unless each step of a job can judge its own rows by the subqueries."""
+        subqueries = subqueries_of(self._query.conditions)
+        if not subqueries:
+            return
+        if not deletes or not all(use.condition.is_relation for use in subqueries):
+            # Reading it once would change rows that no longer match, and reading it in each step takes quadratic time.
+            raise self._subquery_refused(name, deletes)
+        if changed := changed_relative(self._rows.catalog.declaration, self._query):
+            raise InvalidArgument(
+                f"{name} cannot take a subquery or Has over table {changed.name!r}, because the job changes that "
+                "table, and one step could change which rows the next one selects. Call delete(db), which works in one "
+                "transaction, or read the keys with iter(db) and delete them in batches"
+            )
+
+    def _subquery_refused(self, name: str, deletes: bool) -> InvalidArgument:
+        text = f"{name} cannot take a subquery, whose result may change between the steps. "
+        if deletes:
+            text += "It takes Has, if a reference connects the tables. "
+        ending = "delete(db)" if deletes else "update(db, ...)"
+        # The steps ignore an order, but a limit would have to follow it.
+        is_sorted = bool(self._given.order) or self._given.max_sorted is not None
+        call = "Leave out order_by() and allow_sort(), and call" if is_sorted else "Call"
+        return InvalidArgument(
+            f"{text}{call} limit(1000).{ending} in a loop until it returns 0, with conditions that exclude finished "
+            f"rows. If the result cannot change, pass it as a list: {AS_LIST}"
+        )
 
     def _require_condition(self, name: str) -> None:
         query, schema = self._query, self._rows.schema

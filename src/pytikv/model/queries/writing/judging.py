@@ -14,7 +14,7 @@ import itertools
 from collections.abc import Sequence
 from typing import Generic, TypeVar
 
-from pytikv.client.txn.for_tables.access import is_strict, reads_newest
+from pytikv.client.txn.for_tables.access import Reader, is_strict, reads_newest
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import WriteConflict
 from pytikv.model.queries.language.conditions import Condition
@@ -36,9 +36,7 @@ class Judge(Generic[R]):
     A subquery that the plan has not read yet is asked about the records, unless `results` has its values.
     """
 
-    def __init__(
-        self, rows: Rows[R], plan: Plan, query: Query, txn: AsyncTransaction, results: Results | None = None
-    ) -> None:
+    def __init__(self, rows: Rows[R], plan: Plan, query: Query, txn: Reader, results: Results | None = None) -> None:
         self._rows = rows
         self._plan = plan
         conditions = plan.conditions if plan.pending is None else query.conditions

@@ -36,6 +36,7 @@ from pytikv.model.queries.running.ranges import StoredPages
 from pytikv.model.queries.running.reads import Reads
 from pytikv.model.queries.running.settling import settled
 from pytikv.model.queries.writing.judging import Judge
+from pytikv.model.queries.writing.related_steps import all_subqueries, candidates, fewer_candidates
 from pytikv.model.records.column_marks import has_mark
 from pytikv.model.records.contents import Contents
 from pytikv.model.rows.by_key import Rows
@@ -68,6 +69,9 @@ class StepwiseChange(Generic[R]):
         self._walked = plan
         """The plan whose ranges are walked to find the rows."""
         self._query = query
+        self._candidates = candidates(query)
+        """The query that the plans are made for. It has no `Has`."""
+        self._has_relations = bool(all_subqueries(query))
         self._function = function
         self._listed_at: int | None = None
         self._has_changed = False
@@ -79,8 +83,8 @@ class StepwiseChange(Generic[R]):
     def __setstate__(self, state: dict[str, Any]) -> None:
         vars(self).update(state)
         planner, path = Queries(self._rows, b"").planner, state["_plan"]
-        plans = (plan for plan in _choices(planner.plan(self._query)) if plan.index_name == path)
-        self._plan = next(plans, None) or planner.plan(self._query._replace(named=path))
+        plans = (plan for plan in _choices(planner.plan(self._candidates)) if plan.index_name == path)
+        self._plan = next(plans, None) or planner.plan(self._candidates._replace(named=path))
         self._walked = self._plan if state["_walked"] == path else self._all_rows()
 
     def _all_rows(self) -> Plan:
@@ -90,9 +94,14 @@ class StepwiseChange(Generic[R]):
         self, db: AsyncTransactionClient, pace: Pace, on_progress: OnProgress | None, name: str | None
     ) -> Progress:
         """Change all rows. With a `name`, the job is stored, and continues an interrupted job of that name."""
+        if self._has_relations:
+            pace = dataclasses.replace(pace, isolation="serializable")
         walk = Walk(db, pace, on_progress, read=self._read)
         if name is not None:
             return await self._run_named(db, walk, name)
+        if self._has_relations:
+            self._candidates = await fewer_candidates(await db.snapshot(), self._query)
+            self._plan = Queries(self._rows, b"").planner.plan(self._candidates)
         self._plan = self._walked = await settled(await db.snapshot(), self._rows, self._plan, is_resumed=False)
         if self._plan.index is None or self._function is None:
             return await walk.run(self._spans(), self._step)
@@ -120,6 +129,9 @@ class StepwiseChange(Generic[R]):
 
     def _lister(self, txn: AsyncTransaction) -> Reader:
         """Return what the entries or keys are read from."""
+        if self._has_relations:
+            # A serializable step would otherwise conflict with every write to the range that it has listed.
+            return snapshot_at(backend_of(txn), txn.start_ts)
         return txn if self._listed_at is None else snapshot_at(backend_of(txn), self._listed_at)
 
     async def _read(self, txn: AsyncTransaction, spans: StepSpans, size: int) -> tuple[list[Found], bytes | None]:
@@ -144,6 +156,8 @@ class StepwiseChange(Generic[R]):
         rows = self._rows
         # The index may have been dropped since the last step.
         await settled(txn, rows, self._walked, is_resumed=True)
+        if self._has_relations:
+            return await self._delete_by_relations(txn, pairs)
         if self._walked.index is None:
             await note_scanned(txn, dict(pairs))
         judge = Judge(rows, self._plan, self._query, txn)
@@ -160,6 +174,16 @@ class StepwiseChange(Generic[R]):
             count = len(await rows.writer.update_rows(txn, keys, {}, compute=compute, skips_expired=True))
         self._has_changed |= count > 0
         return count
+
+    async def _delete_by_relations(self, txn: AsyncTransaction, pairs: Sequence[Found]) -> int:
+        """Judge rows on a snapshot, and the accepted ones again in `txn`. Rows that stay then cause no conflicts."""
+        rows, snapshot = self._rows, self._lister(txn)
+        plan = dataclasses.replace(self._plan, conditions=self._query.conditions, asks_subqueries=True)
+        keys = await self._due(snapshot, pairs)
+        records = await rows.load(snapshot, keys, snapshot.batch_get)
+        verdicts = await Judge(rows, plan, self._query, snapshot).verdicts(records)
+        accepted = await Judge(rows, plan, self._query, txn).accepted(txn, list(itertools.compress(keys, verdicts)))
+        return await rows.writer.delete_at(txn, rows.layout.row_keys(accepted))
 
     async def _change_plainly(
         self, txn: AsyncTransaction, keys: Sequence[bytes], compute: Callable[[R], Mapping[str, object]]
