@@ -25,7 +25,7 @@ from pytikv.model.bulk import load
 from pytikv.model.export import export
 from pytikv.model.files import bookmarks
 from pytikv.model.loading import export_steps, parallel_load
-from pytikv.model.queries.running import page_sizes
+from pytikv.model.queries.running import index_scan
 from pytikv.transfer import csv_rows
 from tests.backup.running import command
 from tests.jobs.counting import call, stored_jobs
@@ -322,7 +322,7 @@ def write_export(db):
     fill(db)
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(export_steps, "PIECE_ROWS", 4)
-        patch.setattr(page_sizes, "FIRST_PAGE", 4)
+        patch.setattr(index_scan, "FIRST_PAGE", 4)
         interrupt(export_items, db, after=8)
 
 

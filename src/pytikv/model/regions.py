@@ -27,7 +27,7 @@ from pytikv.model.arrow.rows import ArrowRows, AsyncArrowRows, arrow_rows
 from pytikv.model.queries.language.arguments import checked_fields, checked_function
 from pytikv.model.queries.language.query import Query
 from pytikv.model.queries.planning.plans import Plan
-from pytikv.model.queries.running.pages import RowPages
+from pytikv.model.queries.running.executor import RowPages
 from pytikv.model.storage.dispatch import in_client, iterate_async, iterate_blocking
 from pytikv.model.storage.layout import Span
 from pytikv.model.table import Table

@@ -36,8 +36,16 @@ from pytikv.model.queries.language.query import Query
 from pytikv.model.queries.language.spelling import pieces_of_query
 from pytikv.model.queries.language.subqueries import Row, Subquery
 from pytikv.model.queries.per_table import Page, Queries
-from pytikv.model.queries.related import Relative, Source, with_relatives
-from pytikv.model.queries.relating import Via, check_relative, children_of, parent_of, spelled_call
+from pytikv.model.queries.related import (
+    Relative,
+    Source,
+    Via,
+    check_relative,
+    children_of,
+    parent_of,
+    spelled_call,
+    with_relatives,
+)
 from pytikv.model.queries.running.reads import Reads
 from pytikv.model.queries.writing.returning import Returning
 from pytikv.model.records.values import ValueType
@@ -371,7 +379,7 @@ class Select(Subquery, Generic[T]):
         self, snapshot: AsyncSnapshot | AsyncTransactionClient, *, types: Mapping[str, object] | None = None
     ) -> AsyncArrowRows: ...
     def arrow(self, snapshot: object, *, types: Mapping[str, object] | None = None) -> object:
-        """Return the rows as an Arrow stream, for pandas, Polars or DuckDB. Needs the extra `arrow`.
+        """Return the rows as an Arrow stream, for pandas, Polars or DuckDB. Projection the extra `arrow`.
 
         A transaction is refused, because it may change between two readings. `types` gives some fields other Arrow
         types, as in `Table.arrow`.

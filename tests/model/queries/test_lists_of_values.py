@@ -77,7 +77,7 @@ def test_every_way_to_read_gives_the_same_rows(db, items, monkeypatch, is_small)
     if is_small:
         for name in ("FIRST_PAGE", "_FIRST_KEYS", "_MAX_KEYS", "_MAX_SCANS", "_EARLY_PAIRS"):
             monkeypatch.setattr(ranges, name, 3)
-        monkeypatch.setattr("pytikv.model.queries.running.page_sizes.FIRST_PAGE", 2)
+        monkeypatch.setattr("pytikv.model.queries.running.index_scan.FIRST_PAGE", 2)
     rng, txn = random.Random(is_small), db.begin()
     added = Item(3, 5, 150, 7)
     items.insert(txn, added)

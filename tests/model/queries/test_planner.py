@@ -7,7 +7,7 @@ import re
 import pytest
 
 from pytikv.model import Desc, Index, Not, Prefix, RowError, SchemaError, Table
-from pytikv.model.queries.planning import making
+from pytikv.model.queries.planning import key_ranges
 
 
 @dataclasses.dataclass
@@ -85,7 +85,7 @@ def test_an_error_has_the_advice_that_helps():
 
 def test_the_limits_of_a_plan_are_inclusive(monkeypatch):
     for name, limit in {"MAX_RANGES": 4, "MAX_COMBINATIONS": 6, "MAX_SHARDS": 6}.items():
-        monkeypatch.setattr(making, name, limit)
+        monkeypatch.setattr(key_ranges, name, limit)
     table = table_of(index=["name"], unique=[("a", "b")], shards=2)
     assert table.explain(name=list("abcd"), scan=True).startswith("8 ranges")
     assert table.explain(name=list("abcde"), scan=True).endswith("filtered by name")

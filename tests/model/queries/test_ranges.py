@@ -7,7 +7,7 @@ import pytest
 from pytikv.client.txn.for_tables.access import ParallelReads
 from pytikv.model import Table
 from pytikv.model.queries.running import ranges
-from pytikv.model.queries.running.pages import RowPages
+from pytikv.model.queries.running.executor import RowPages
 from pytikv.model.storage.dispatch import in_transaction
 
 Row = dataclasses.make_dataclass("Row", [("id", int), ("kind", int)])
@@ -84,7 +84,7 @@ def test_first_pages_are_shared_with_room_for_an_uneven_spread(db, table, monkey
 )
 def test_later_ranges_fetch_along_until_they_hold_enough(db, table, monkeypatch, bounds, together):
     """Each of the three ranges has 50 entries, and a first page of 32."""
-    monkeypatch.setattr("pytikv.model.queries.running.page_sizes.FIRST_PAGE", 16)
+    monkeypatch.setattr("pytikv.model.queries.running.index_scan.FIRST_PAGE", 16)
     for name, value in bounds.items():
         monkeypatch.setattr(ranges, name, value)
     requests = sizes_of(monkeypatch, "run")

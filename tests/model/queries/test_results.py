@@ -131,7 +131,7 @@ def test_a_row_comes_at_its_first_element_in_either_direction(db, cells, monkeyp
     assert list(table.query(db, tags=[2, 3], reverse=True)) == CELLS[::-1]
     assert ids(table.query(db, table.c.tags.contains(3), table.c.tags.contains(1))) == [1, 5]
     monkeypatch.setattr("pytikv.model.queries.running.loading._MAX_FIRSTS", 0)
-    monkeypatch.setattr("pytikv.model.queries.running.path_run.MAX_FETCHED", 2)
+    monkeypatch.setattr("pytikv.model.queries.running.index_scan.MAX_FETCHED", 2)
     assert table.count(db, tags=(0, 4)) == len(CELLS)
 
 

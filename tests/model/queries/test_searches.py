@@ -8,8 +8,8 @@ from typing import Any
 import pytest
 
 from pytikv.model import Index, Not, Prefix, RowError, Table
+from pytikv.model.queries.planning.projection import Projection, may_drop_rows, needed_groups, projection_of
 from pytikv.model.queries.planning.searches import searches_of
-from pytikv.model.queries.planning.shortcuts import Needs, may_drop_rows, needed_groups, needs_of
 
 
 @dataclasses.dataclass
@@ -102,23 +102,23 @@ def test_what_a_query_reads_of_each_row():
         ({"fields": ["age"], "twice": 2}, (None, False, False)),
         ({"fields": ["age"], "index": "name"}, (None, False, False)),
     ]:
-        assert needs_of(*planned(table, **query)) == needs, query
-    assert needs_of(*planned(table, fields=[], age=1), trusts_entries=False) == Needs(("age",))
+        assert projection_of(*planned(table, **query)) == needs, query
+    assert projection_of(*planned(table, fields=[], age=1), trusts_entries=False) == Projection(("age",))
     queries = [{}, {"age": 1}, {"tags": [1, 2]}, {"where": bool}, {"age": 1, "code": 1}]
     assert [may_drop_rows(*planned(table, **query)) for query in queries] == [False, False, True, True, True]
 
 
 def test_with_an_expiry_entries_must_also_have_the_time():
     table = Table("row", Row, key="id", index=["name", Index("age", covering=["until"])], expires="until")
-    assert needs_of(*planned(table, fields=[], age=1)) == Needs(("until",), from_entries=True)
-    assert needs_of(*planned(table, fields=[], name="a")) == Needs(("name",))
+    assert projection_of(*planned(table, fields=[], age=1)) == Projection(("until",), from_entries=True)
+    assert projection_of(*planned(table, fields=[], name="a")) == Projection(("name",))
     assert table.explain(where=bool) == "1 range of the key, filtered by a function, without expired rows"
 
 
 def test_only_the_groups_of_the_needed_fields_are_read():
     table = Table("row", Row, key="id", groups={"one": ["name"], "two": ["tags"]})
     for fields, groups in [(None, ["one", "two"]), (("id",), []), (("id", "tags"), ["two"])]:
-        assert needed_groups(table.rows, Needs(fields)) == groups
+        assert needed_groups(table.rows, Projection(fields)) == groups
 
 
 def test_only_calls_that_return_rows_keep_an_order():

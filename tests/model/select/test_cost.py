@@ -185,8 +185,10 @@ def test_ten_times_the_rows_take_ten_times_the_work(embedded, new_prefix):
 @pytest.mark.long
 def test_more_rows_need_no_more_memory(embedded, new_prefix, monkeypatch):
     # With smaller pages, even the smaller table has several.
-    monkeypatch.setattr("pytikv.model.queries.running.path_run.MAX_FETCHED", 20)
-    monkeypatch.setattr("pytikv.model.queries.running.path_run.paging_for", lambda *_, **__: (Paging(20, most=20), 20))
+    monkeypatch.setattr("pytikv.model.queries.running.index_scan.MAX_FETCHED", 20)
+    monkeypatch.setattr(
+        "pytikv.model.queries.running.index_scan.paging_for", lambda *_, **__: (Paging(20, most=20), 20)
+    )
 
     def memory(rows):
         db, posts = embedded, filled(embedded, new_prefix(), rows, "x" * 2000)

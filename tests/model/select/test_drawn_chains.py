@@ -186,8 +186,8 @@ class Scene:
 @pytest.mark.usefixtures("short_races")
 def test_no_key_or_index_changes_the_answer(new_place, new_prefix, monkeypatch, kind, seeds):
     monkeypatch.setattr("pytikv.model.queries.running.ties._LONG_RUN", 4)
-    monkeypatch.setattr("pytikv.model.queries.running.page_sizes.FIRST_PAGE", 2)
-    monkeypatch.setattr("pytikv.model.queries.running.path_run.MAX_FETCHED", 5)
+    monkeypatch.setattr("pytikv.model.queries.running.index_scan.FIRST_PAGE", 2)
+    monkeypatch.setattr("pytikv.model.queries.running.index_scan.MAX_FETCHED", 5)
     with new_place(kind).connect() as db:
         for seed in seeds:
             scene = Scene(random.Random(seed), new_prefix())

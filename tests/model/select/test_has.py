@@ -161,8 +161,8 @@ def test_what_has_refuses(db, new_prefix):
 
 
 def test_the_number_of_values_never_makes_a_query_fail(db, new_prefix, monkeypatch):
-    monkeypatch.setattr("pytikv.model.queries.planning.making.MAX_RANGES", 2)
-    monkeypatch.setattr("pytikv.model.queries.planning.making.MAX_COMBINATIONS", 2)
+    monkeypatch.setattr("pytikv.model.queries.planning.key_ranges.MAX_RANGES", 2)
+    monkeypatch.setattr("pytikv.model.queries.planning.key_ranges.MAX_COMBINATIONS", 2)
     customers, orders = shop_tables(new_prefix())
     customers.put_many(db, [Customer(0, id, 1) for id in range(10)])
     orders.put_many(db, [Order(0, id, 2 * id, "paid") for id in range(5)])

@@ -150,7 +150,7 @@ def copy_in_sqlite(table, sales):
 @pytest.mark.parametrize("seed", range(8))
 def test_totals_agree_with_sqlite(db, new_prefix, monkeypatch, seed):
     # With small pages, each group has rows in several.
-    monkeypatch.setattr("pytikv.model.queries.running.path_run.MAX_FETCHED", 16)
+    monkeypatch.setattr("pytikv.model.queries.running.index_scan.MAX_FETCHED", 16)
     rng = random.Random(seed)
     options = {"shards": 3 if seed & 1 else 0, "expires": "until" if seed & 2 else None}
     table = Table("sale", Sale, key="id", index=rng.sample(INDEXES, 5), prefix=new_prefix(), **options)

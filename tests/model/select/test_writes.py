@@ -90,7 +90,7 @@ def test_a_refused_row_leaves_all_rows_and_the_transaction_as_they_were(db, item
 
 def test_rows_can_take_each_others_unique_values_across_pages(db, items, monkeypatch):
     monkeypatch.setattr("pytikv.model.queries.writing.atomic.MAX_FETCHED", 2)
-    monkeypatch.setattr("pytikv.model.queries.running.path_run.MAX_FETCHED", 3)
+    monkeypatch.setattr("pytikv.model.queries.running.index_scan.MAX_FETCHED", 3)
     assert items.select(items.c.place >= 0).update(db, place=items.c.place + 1) == 6
     assert [item.place for item in items.get_many(db, range(6))] == [1, 2, 3, 4, 5, 6]
 
@@ -114,7 +114,7 @@ def test_too_many_rows_change_nothing_and_name_the_call_that_works_in_steps(db, 
 
 
 def test_the_size_is_refused_before_all_rows_are_read(db, items, monkeypatch):
-    monkeypatch.setattr("pytikv.model.queries.running.path_run.MAX_FETCHED", 2)
+    monkeypatch.setattr("pytikv.model.queries.running.index_scan.MAX_FETCHED", 2)
     seen = set()
     with db.begin(max_txn_bytes=100) as txn, pytest.raises(pytikv.TransactionTooLarge):
         items.select(lambda item: seen.add(item.id) is None).allow_scan().delete(txn)

@@ -10,8 +10,8 @@ from pytikv.model.arrow.columns import Columns
 from pytikv.model.arrow.json_pages import json_pages
 from pytikv.model.queries.language.query import Query
 from pytikv.model.queries.planning.plans import Plan
+from pytikv.model.queries.running.executor import RowPages
 from pytikv.model.queries.running.observing import page_source
-from pytikv.model.queries.running.pages import RowPages
 from pytikv.model.rows.by_key import Reader, Rows
 from pytikv.model.rows.expiry import time_of
 from pytikv.model.storage.walk import Found

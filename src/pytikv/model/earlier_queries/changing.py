@@ -25,9 +25,9 @@ from pytikv.jobs.parts import Label, Part
 from pytikv.jobs.turns import Turn
 from pytikv.model.queries.language.query import Query
 from pytikv.model.queries.planning.plans import Plan
-from pytikv.model.queries.planning.shortcuts import may_drop_rows
+from pytikv.model.queries.planning.projection import may_drop_rows
+from pytikv.model.queries.running.executor import RowPages
 from pytikv.model.queries.running.loading import keys_of_rows
-from pytikv.model.queries.running.pages import RowPages
 from pytikv.model.queries.writing.judging import Judge, entries_in
 from pytikv.model.rows.by_key import NewRow, Rows
 from pytikv.model.storage.walk import OnProgress, Progress, Steps

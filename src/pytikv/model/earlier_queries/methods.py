@@ -258,7 +258,7 @@ class EarlierQueries(Generic[R]):
     ) -> AsyncArrowRows: ...
     @_options(types=None)
     def arrow(self, snapshot: object, *conditions: Condition, **keywords: object) -> object:
-        """Return the rows of a query as an Arrow stream, for pandas, Polars or DuckDB. Needs the extra `arrow`.
+        """Return the rows of a query as an Arrow stream, for pandas, Polars or DuckDB. Projection the extra `arrow`.
 
         This is an earlier call. New programs should use `select(...).arrow(db)`.
 

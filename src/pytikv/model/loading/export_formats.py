@@ -15,7 +15,7 @@ from pytikv.model.files.read_back import ReadBack
 from pytikv.model.files.text_rows import TextRows
 from pytikv.model.files.written import Written
 from pytikv.model.queries.planning.plans import Plan
-from pytikv.model.queries.running.pages import RowPages
+from pytikv.model.queries.running.executor import RowPages
 from pytikv.model.rows.by_key import Reader, Rows
 from pytikv.transfer.csv_rows import QuotedText
 from pytikv.transfer.csv_writer import CsvWriter

@@ -6,10 +6,9 @@ from typing import TypeVar
 
 from pytikv.client.txn.for_tables.access import Reader
 from pytikv.model.queries.language.query import Query
-from pytikv.model.queries.planning.plans import Plan
-from pytikv.model.queries.planning.shortcuts import Needs, needs_of
-from pytikv.model.queries.planning.trees import described
-from pytikv.model.queries.running.pages import RowPages
+from pytikv.model.queries.planning.plans import Plan, described
+from pytikv.model.queries.planning.projection import Projection, projection_of
+from pytikv.model.queries.running.executor import RowPages
 from pytikv.model.rows.by_key import Rows
 
 R = TypeVar("R")
@@ -35,7 +34,7 @@ def explain_plan(rows: Rows[R], plan: Plan, query: Query) -> Explanation:
     tree = plan.choices and plan.choices(frozenset())
     node = plan if tree is None else tree.root
     if isinstance(node, Plan):
-        return _explanation(_path_text(rows, node, query, needs_of(rows, node, query)), rows, node)
+        return _explanation(_path_text(rows, node, query, projection_of(rows, node, query)), rows, node)
     return _explanation(described(node) + _further_filters(rows, query), rows, plan)
 
 
@@ -46,7 +45,7 @@ async def explain_run(txn: Reader, rows: Rows[R], plan: Plan, query: Query) -> E
         pass
 
     used = [run for run in pages.runs if run.is_used]
-    texts = [_path_text(rows, run.plan, query, run.needs) for run in used]
+    texts = [_path_text(rows, run.plan, query, run.projection) for run in used]
     # With a limit of 0 the query never begins.
     text = " and ".join(texts) or explain_plan(rows, pages.plan, query)
     others = [f"{run.plan.describe()} (read {run.rows_read})" for run in pages.runs if not run.is_used]
@@ -60,10 +59,10 @@ async def explain_run(txn: Reader, rows: Rows[R], plan: Plan, query: Query) -> E
     return found
 
 
-def _path_text(rows: Rows[R], plan: Plan, query: Query, needs: Needs) -> str:
+def _path_text(rows: Rows[R], plan: Plan, query: Query, projection: Projection) -> str:
     text = plan.describe() + _further_filters(rows, query)
     if plan.index is not None:
-        text += f"; {'entries alone' if needs.from_entries else 'rows'} are read"
+        text += f"; {'entries alone' if projection.from_entries else 'rows'} are read"
     return text
 
 

@@ -12,13 +12,13 @@ from pytikv.model.errors import CursorError, RowMissing, shown
 from pytikv.model.queries.explaining import explain_plan, explain_run
 from pytikv.model.queries.language.columns import Columns, FieldTypes
 from pytikv.model.queries.language.query import Query
-from pytikv.model.queries.planning.choices import Chooser
+from pytikv.model.queries.planning.optimizer import Optimizer
 from pytikv.model.queries.planning.planner import Planner
 from pytikv.model.queries.planning.plans import Plan
+from pytikv.model.queries.running.executor import RowPages
 from pytikv.model.queries.running.observing import noted, page_source
-from pytikv.model.queries.running.pages import RowPages
+from pytikv.model.queries.running.preparing import with_subqueries, with_subqueries_read
 from pytikv.model.queries.running.reads import Reads
-from pytikv.model.queries.running.settling import with_subqueries, with_subqueries_read
 from pytikv.model.rows.by_key import Rows
 from pytikv.model.storage.dispatch import iterate_async, iterate_blocking, reader_of, reading, recorded
 
@@ -53,7 +53,7 @@ class Queries(Generic[R]):
         self.types = FieldTypes(rows.schema, rows.records)
         self.columns = Columns(self.types.column, rows.records.fields)
         self.planner = Planner(rows.layout, self.types)
-        self.chooser = Chooser(self.planner, rows.schema.key_fields)
+        self.optimizer = Optimizer(self.planner, rows.schema.key_fields)
         self.rows = rows
         self._secret = secret
 
@@ -70,7 +70,7 @@ class Queries(Generic[R]):
         # The import is here because many programs ask for no totals.
         from pytikv.model.queries.running.grouping import Grouping
 
-        return Grouping(self.rows, self.types, self.chooser)
+        return Grouping(self.rows, self.types, self.optimizer)
 
     # --- for a client, snapshot or transaction of either kind ---------------------------------------------------------
 
@@ -113,7 +113,7 @@ class Queries(Generic[R]):
         """Return the plan by which a query reads its rows. Raises RowError if it cannot run."""
         if query.is_distinct:
             return self.grouping.plan_of_distinct(query)
-        return self.chooser.plan(query)
+        return self.optimizer.plan(query)
 
     def explain(self, txn: object, query: Query) -> object:
         """Describe a query, and run it unless `txn` is None."""
@@ -128,7 +128,7 @@ class Queries(Generic[R]):
         """Return all results."""
         if query.is_distinct:
             return list(await finish(Reads(txn), await self.grouping.distinct(txn, query)))
-        pages = RowPages(txn, self.rows, self.chooser.plan(query), query, reads_all=True)
+        pages = RowPages(txn, self.rows, self.optimizer.plan(query), query, reads_all=True)
         rows = await noted(pages, pages.rest())
         return rows and list(await finish(pages.reads, rows))
 
@@ -137,7 +137,7 @@ class Queries(Generic[R]):
         if query.is_distinct and query.is_sliced:
             return await self.grouping.distinct(reads.txn, query)
         query = query._replace(max_distinct=None)
-        pages = RowPages(reads.txn, self.rows, self.chooser.plan(query), query, reads_all=True, reads=reads)
+        pages = RowPages(reads.txn, self.rows, self.optimizer.plan(query), query, reads_all=True, reads=reads)
         return await noted(pages, pages.rest())
 
     async def first(self, txn: Reader, query: Query, finish: Finish = as_they_are) -> object:
@@ -159,7 +159,7 @@ class Queries(Generic[R]):
         """Return the number of rows."""
         if query.is_distinct:
             return len(await self.grouping.distinct(txn, query))
-        pages = RowPages(txn, self.rows, self.chooser.plan(query), query._replace(fields=()))
+        pages = RowPages(txn, self.rows, self.optimizer.plan(query), query._replace(fields=()))
         return await noted(pages, pages.count())
 
     async def exists(self, txn: Reader, query: Query) -> bool:
@@ -173,7 +173,7 @@ class Queries(Generic[R]):
         self, txn: Reader, query: Query, limit: int, cursor: str | None, finish: Finish = as_they_are
     ) -> Page[object]:
         """Return the page that follows a cursor."""
-        plan, after = await with_subqueries(txn, self.chooser.plan(query)), None
+        plan, after = await with_subqueries(txn, self.optimizer.plan(query)), None
         # A form or a URL has an empty text where there is no cursor yet.
         if cursor is not None and cursor != "":
             plan, after = await self._opened(txn, query, plan, cursor)
@@ -191,4 +191,4 @@ class Queries(Generic[R]):
                 raise
         # Earlier versions always read the subqueries first, and their results can lead to another plan.
         query = await with_subqueries_read(Reads(txn), query)
-        return self._cursors.open(self.planner.plans_for_cursor(query, self.chooser.plan(query)), cursor)
+        return self._cursors.open(self.planner.plans_for_cursor(query, self.optimizer.plan(query)), cursor)

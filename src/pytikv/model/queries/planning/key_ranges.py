@@ -1,21 +1,201 @@
-"""Turn a condition on one field into ranges of stored keys. No I/O.
+"""Turn the searches of a query into the key ranges of one access path, and leave the rest as filters. No I/O.
 
-`&`, `|` and `~` become the intersection, union and complement of ranges. All lists of ranges here are sorted, and their
-ranges are half-open, not empty and disjoint.
+On one field, `&`, `|` and `~` become the intersection, union and complement of ranges. Those lists of ranges are
+sorted, and their ranges are half-open, not empty and disjoint.
 """
 
 from __future__ import annotations
 
 import dataclasses
-from collections.abc import Iterable, Sequence
+import itertools
+import math
+import operator
+from collections.abc import Iterable, Mapping, Sequence
+from typing import Final, Generic, NamedTuple, TypeVar
 
+from pytikv.model.errors import RowError
+from pytikv.model.queries.language.columns import FieldTypes
 from pytikv.model.queries.language.conditions import AllOf, AnyOf, Condition, Negation
 from pytikv.model.queries.language.leaves import Between, OneOf, StartsWith
+from pytikv.model.queries.language.query import Query, QueryWarning
 from pytikv.model.queries.language.values import equal_numbers, wider_bounds
+from pytikv.model.queries.planning.access_paths import AccessPath
+from pytikv.model.queries.planning.plans import IndexFacts, Plan
+from pytikv.model.queries.planning.searches import Search
+from pytikv.model.records.fields import has_records
+from pytikv.model.records.scalars import SCALARS
 from pytikv.model.records.values import ValueType
 from pytikv.model.storage.key_encoding import Range
 from pytikv.model.storage.layout import Layout
-from pytikv.model.storage.table_schema import IndexSchema
+from pytikv.model.storage.table_schema import MAX_SHARDS, IndexSchema
+from pytikv.settings.strictness import Hazard, report
+
+R = TypeVar("R")
+
+MAX_RANGES: Final = 1024
+"""If a path needs more ranges than this, a field becomes a filter if possible. Single keys do not count."""
+MAX_COMBINATIONS: Final = 65_536
+"""The most keys or ranges that several lists of values may give together. One list may have any length."""
+KEPT_BY_KEYS: Final = frozenset({type(None), *(scalar.cls for scalar in SCALARS if scalar.is_kept_by_keys)})
+_NO_POINTS: Final = frozenset[bytes]()
+_values_of: Final = operator.attrgetter("values")
+
+_Ranges = dict[Range, tuple[object, ...]]
+"""Ranges, each with the values that all its keys begin with."""
+
+
+class TooManyRanges(RowError):
+    """A path needs too many ranges. `field` is the last field that the path searches."""
+
+
+class Request(NamedTuple):
+    """A query that is being planned. `is_wide`: it has no plan with few ranges, so it may have many."""
+
+    query: Query
+    searches: Mapping[str, Search]
+    asks_subqueries: bool = False
+    left_out: frozenset[str] = frozenset()
+    is_wide: bool = False
+
+
+class PlanBuilder(Generic[R]):
+    """Makes the plans of one table. Without `has_points`, single keys are ranges too."""
+
+    def __init__(self, layout: Layout, types: FieldTypes[R], *, has_points: bool) -> None:
+        self._has_points = has_points
+        self._layout = layout
+        self._types = types
+        self._records = types.records
+        self._is_text = layout.schema.is_text
+        self.facts: dict[str | None, IndexFacts] = {None: IndexFacts()}
+        for name, one in layout.schema.indexes.items():
+            self.facts[name] = IndexFacts(self._held_by(one), repr((one.name, one.parts, one.is_unique, one.each)))
+
+    def _held_by(self, index: IndexSchema) -> frozenset[str]:
+        """Return the fields whose values the entries of an index have exactly as the row has them."""
+        keyed = [self._types.of(field) for field in (*index.fields, *self._layout.schema.key_fields)]
+        kept = [one for one in keyed if KEPT_BY_KEYS.issuperset(one.classes or (object,)) and not one.is_rounded]
+        # A release with another nested class writes entries without the members that its update keeps in the row.
+        fields = self._records.fields
+        covered = [name for name in index.covering if name in fields and not has_records(fields[name].hint)]
+        return frozenset({*covered, *(one.subject.field for one in kept)}).difference([index.each])
+
+    def along(self, request: Request, path: AccessPath) -> Plan:
+        """Return the plan that reads a path. Raises TooManyRanges, and RowError for a value that no key can have."""
+        query = request.query
+        name = None if path.index is None else path.index.name
+        served: list[Search] = []
+        filters = dict.fromkeys(query.conditions)
+        for part in path.parts[: path.served]:
+            served.append(search := request.searches[part.field])
+            for condition in search.replaces:
+                filters.pop(condition, None)
+
+        ranges, points = self._ranges(request, path, served)
+        is_reversed = query.reverse != path.is_backward
+        spans = self._layout.groups_of(name, sorted(ranges, reverse=is_reversed), points)
+        plan = Plan(
+            self._layout, path.index, spans, list(filters), is_reversed, self.facts[name], {}, query.conditions, points
+        )
+        plan.merged, plan.ties, plan.has_alternatives = path.merged, path.ties, path.has_alternatives
+        plan.searches, plan.asks_subqueries = request.searches, request.asks_subqueries
+        plan.has_subqueries = query.has_results or request.asks_subqueries
+        plan.has_repeats = _has_repeats(path, served)
+        if path.merged and ranges:
+            self._merge(request, path, plan, ranges)
+        if len(ranges) > 1 and self._may_coalesce(path) and not is_reversed:
+            plan.density = path.density
+        if path.needs_sort:
+            plan.sort, plan.max_sorted = query.order, query.max_sorted
+        if len(ranges) <= MAX_RANGES:
+            plan.point_shards = self._layout.schema.shards or 1
+        return plan
+
+    def _may_coalesce(self, path: AccessPath) -> bool:
+        has_small_entries = path.index is not None and not path.index.covering
+        return has_small_entries and not (path.ends_in_range or path.merged or self._layout.schema.shards)
+
+    def _merge(self, request: Request, path: AccessPath, plan: Plan, ranges: _Ranges) -> None:
+        """Make one group of the ranges of a plan."""
+        # With a subquery, a cursor may stand in another range even if only one is left.
+        if len(ranges) == 1 and not plan.has_subqueries:
+            return
+        is_limited = not request.is_wide and not request.query.rules.tries_paths
+        if is_limited and len(plan.points) < len(ranges) and sum(map(len, plan.spans)) > MAX_SHARDS:
+            raise self._too_many(path, f"would merge more than {MAX_SHARDS} ranges of shards for order_by")
+        plan.spans = [list(itertools.chain(*plan.spans))]
+        ascending = sorted(ranges)
+        merged = self._layout.encoding.equal_ranges(path.index, [ranges[one][: path.merged] for one in ascending])
+        plan.ignored = {start: len(ignored) for (start, _), (ignored, _) in zip(ascending, merged, strict=True)}
+
+    def _ranges(self, request: Request, path: AccessPath, served: list[Search]) -> tuple[_Ranges, frozenset[bytes]]:
+        """Return the ranges of some searches, and `Plan.points`."""
+        lists = list(map(_values_of, served[:-1] if path.ends_in_range else served))
+        most = _most_ranges(request, lists)
+        has_points = self._has_points and path.finds_single_keys
+        if has_points and len(lists) > 1:
+            self._limit_combinations(path, lists)
+        if self._is_text:
+            # None has no text, so no key has it.
+            lists = [[value for value in values if value is not None] for values in lists]
+        if not has_points:
+            self._limit_ranges(path, math.prod(map(len, lists)), most)
+
+        combinations = list(itertools.product(*lists))
+        if path.ends_in_range:
+            ranges: _Ranges = {}
+            for values in combinations:
+                ranges |= dict.fromkeys(self._last_ranges(request.query, path, values, served[-1]), values)
+                self._limit_ranges(path, len(ranges), most)
+            return ranges, _NO_POINTS
+        ranges = dict(zip(self._layout.encoding.equal_ranges(path.index, combinations), combinations, strict=True))
+        if not has_points:
+            return ranges, _NO_POINTS
+        # Any number of rows may have None in a unique index.
+        is_key = path.index is None
+        points = frozenset([start for (start, _), values in ranges.items() if is_key or None not in values])
+        self._limit_ranges(path, len(ranges) - len(points), most)
+        return ranges, points
+
+    def _limit_ranges(self, path: AccessPath, count: int, most: int) -> None:
+        if count > most:
+            raise self._too_many(path, f"would need more than {most} ranges for this query")
+
+    def _limit_combinations(self, path: AccessPath, lists: Sequence[Sequence[object]]) -> None:
+        sizes = list(map(len, lists))
+        if math.prod(sizes) > max(MAX_COMBINATIONS, *sizes):
+            raise self._too_many(path, f"would need more than {MAX_COMBINATIONS} keys for these lists of values")
+
+    def _too_many(self, path: AccessPath, text: str) -> TooManyRanges:
+        error = self._records.error(text)
+        return TooManyRanges(str(error), table=error.table, field=path.parts[path.served - 1].field)
+
+    def _last_ranges(self, query: Query, path: AccessPath, before: tuple[object, ...], search: Search) -> list[Range]:
+        assert search.within is not None
+        loose = self._types.searched(path.parts[len(before)].field) if search.is_loose else None
+        # The range has no entries of other classes, so no row would show that a bound has the wrong class.
+        if loose is not None and loose.subject.is_untyped and search.kind == "range":
+            text = "is a property without a return type: add one, so that the bounds of a range can be checked"
+            strict = query.rules.is_strict or query.is_strict
+            report(Hazard.UNTYPED_RANGE, loose.subject.error(text), strict=strict, category=QueryWarning)
+        return PartRanges(self._layout, path.index, before, loose).of(search.within)
+
+
+def _most_ranges(request: Request, lists: Sequence[Sequence[object]]) -> int:
+    longest = max(map(len, lists), default=0)
+    if request.is_wide:
+        return max(MAX_COMBINATIONS, longest)
+    if request.query.rules.tries_paths:
+        return max(MAX_RANGES, longest)
+    # The earlier calls prefer a filter even for one long list, which keeps their order and their cursors.
+    return MAX_RANGES
+
+
+def _has_repeats(path: AccessPath, served: Sequence[Search]) -> bool:
+    if path.index is None or path.index.each is None:
+        return False
+    at = path.index.fields.index(path.index.each)
+    return at >= len(served) or served[at].kind != "value"
 
 
 def _union(ranges: Iterable[Range]) -> list[Range]:

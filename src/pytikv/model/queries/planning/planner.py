@@ -1,4 +1,4 @@
-"""Turn a query into a plan: what to search (`searches`), by which key or index (`paths`), in which ranges (`making`).
+"""Turn a query into a plan: what to search (`searches`), by which path (`path_choice`), and where (`key_ranges`).
 
 There is no I/O here. An index that is not built is left out (`Plan.fallback`), so queries go on as before when a
 release declares a better one.
@@ -20,12 +20,11 @@ from pytikv.model.queries.language.binding import with_results
 from pytikv.model.queries.language.columns import FieldTypes
 from pytikv.model.queries.language.query import Query
 from pytikv.model.queries.language.subqueries import Results, subqueries_in
-from pytikv.model.queries.planning.making import PlanMaker, Request, TooManyRanges
-from pytikv.model.queries.planning.paths import PathChoice
+from pytikv.model.queries.planning.access_paths import AccessPath, Shape
+from pytikv.model.queries.planning.key_ranges import PlanBuilder, Request, TooManyRanges
+from pytikv.model.queries.planning.path_choice import PathChoice, candidate_paths
 from pytikv.model.queries.planning.plans import FIRST_KEYS, Pending, Plan
-from pytikv.model.queries.planning.rivals import rivals_of
 from pytikv.model.queries.planning.searches import FILTER, SINGLE, Kind, Search, searches_of
-from pytikv.model.queries.planning.shapes import AccessPath, Shape
 from pytikv.model.storage.layout import Layout
 
 R = TypeVar("R")
@@ -44,9 +43,9 @@ class Planner(Generic[R]):
         self._types = types
         self._records = types.records
         self._is_text = layout.schema.is_text
-        self._maker = PlanMaker(layout, types, has_points=has_points)
+        self._builder = PlanBuilder(layout, types, has_points=has_points)
         self._paths: dict[Shape, AccessPath] = {}
-        self._rivals: dict[Shape, list[AccessPath]] = {}
+        self._candidates: dict[Shape, list[AccessPath]] = {}
 
     def plan(self, query: Query, left_out: frozenset[str] = _NOTHING) -> Plan:
         """Return the plan for the path that looks best. Raises RowError: no suitable index, or too many ranges."""
@@ -58,7 +57,7 @@ class Planner(Generic[R]):
 
         def plan_of(query: Query, asks_subqueries: bool) -> Plan:
             request = self._request(query, asks_subqueries)
-            plan = self._maker.along(request, path)
+            plan = self._builder.along(request, path)
             plan.shape = self._shape(request)
             return plan
 
@@ -88,7 +87,7 @@ class Planner(Generic[R]):
         searches = searches_of(query.conditions, self._types, trusts_types=self._is_text)
         return Request(query, searches, asks_subqueries, left_out)
 
-    def rivals(self, query: Query, left_out: frozenset[str], one_of: frozenset[str] = _NOTHING) -> list[Plan]:
+    def candidates(self, query: Query, left_out: frozenset[str], one_of: frozenset[str] = _NOTHING) -> list[Plan]:
         """Return a plan for each path that may be the cheapest. The plans ask all remaining subqueries.
 
         With `one_of`, each path must search one of these fields.
@@ -97,7 +96,7 @@ class Planner(Generic[R]):
         while True:
             shape = self._shape(request)._replace(one_of=one_of)
             try:
-                return [self._maker.along(request, path) for path in self._rivals_of(shape)]
+                return [self._builder.along(request, path) for path in self._candidate_paths(shape)]
             except TooManyRanges as error:
                 request = request._replace(searches={**request.searches, error.field: FILTER})
 
@@ -159,7 +158,7 @@ class Planner(Generic[R]):
             query = Query(tuple(plan.conditions), plan.shape.order, is_select=True, has_results=plan.has_subqueries)
             if path is not None:
                 with contextlib.suppress(RowError):
-                    yield self._maker.along(Request(query, plan.searches), path)
+                    yield self._builder.along(Request(query, plan.searches), path)
 
     def _shape(self, request: Request) -> Shape:
         query, searches, rules = request.query, request.searches, request.query.rules
@@ -196,7 +195,7 @@ class Planner(Generic[R]):
 
     def _plan(self, request: Request, shape: Shape) -> Plan:
         path = self._paths.get(shape) or self._choose(shape)
-        plan = self._maker.along(request, path)
+        plan = self._builder.along(request, path)
         if shape.named is None and path.index is not None:
             plan.fallback = functools.partial(self._without, request, shape, path.index.name)
         plan.shape = shape
@@ -207,20 +206,20 @@ class Planner(Generic[R]):
             self._paths.clear()
         choice = PathChoice(self._layout, self._records, shape)
         path = choice.best(prefers_keys=self._has_points)
-        if shape.rules.tries_paths and rivals_of(choice, shape, self._maker.facts, path) != [path]:
-            path = dataclasses.replace(path, has_rivals=True)
+        if shape.rules.tries_paths and candidate_paths(choice, shape, self._builder.facts, path) != [path]:
+            path = dataclasses.replace(path, has_alternatives=True)
         self._paths[shape] = path
         return path
 
-    def _rivals_of(self, shape: Shape) -> list[AccessPath]:
-        found = self._rivals.get(shape)
+    def _candidate_paths(self, shape: Shape) -> list[AccessPath]:
+        found = self._candidates.get(shape)
         if found is None:
-            if len(self._rivals) >= MAX_SHAPES:
-                self._rivals.clear()
+            if len(self._candidates) >= MAX_SHAPES:
+                self._candidates.clear()
             choice, fixed = PathChoice(self._layout, self._records, shape), None
             with contextlib.suppress(RowError):
                 fixed = choice.best(prefers_keys=True)
-            found = self._rivals[shape] = rivals_of(choice, shape, self._maker.facts, fixed)
+            found = self._candidates[shape] = candidate_paths(choice, shape, self._builder.facts, fixed)
         return found
 
     def _without(self, request: Request, shape: Shape, name: str) -> Plan | None:

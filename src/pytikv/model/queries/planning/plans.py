@@ -1,4 +1,14 @@
-"""A plan: the ranges that a query reads, and the conditions that it checks for each row. No I/O."""
+"""Plans, and the trees that combine them. No I/O.
+
+A `Plan` has the ranges of one access path, and the conditions to check for each row. If a query has several ways to its
+rows, these form a tree whose leaves are plans:
+
+    CheapestOf                  select((c.owner == 7) | (c.editor == 7), status="open")
+      Plan  index 'status'
+      UnionOf
+        Plan  index 'owner'
+        Plan  index 'editor', without the rows of owner 7
+"""
 
 from __future__ import annotations
 
@@ -6,19 +16,16 @@ import bisect
 import dataclasses
 import operator
 from collections.abc import Callable, Mapping, Sequence
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import Final, NamedTuple, TypeAlias
 
 from pytikv.model.queries.language.conditions import Condition
 from pytikv.model.queries.language.subqueries import Results, Use
+from pytikv.model.queries.planning.access_paths import Shape, Ties
 from pytikv.model.queries.planning.density import Density
 from pytikv.model.queries.planning.searches import Search
-from pytikv.model.queries.planning.shapes import Shape, Ties
 from pytikv.model.storage.key_encoding import Range, path_name
 from pytikv.model.storage.layout import Layout, Span
 from pytikv.model.storage.table_schema import IndexSchema, Part
-
-if TYPE_CHECKING:
-    from pytikv.model.queries.planning.trees import Tree
 
 FIRST_KEYS: Final = 100
 """The size of each path's first page in a trial. A path with no more rows than this is *narrow*, and wins at once."""
@@ -75,7 +82,7 @@ class Plan:
     """Whether the ranges may hold several entries of one row."""
     has_subqueries: bool = False
     density: Density | None = dataclasses.field(default=None, compare=False)
-    """Set if the ranges are those of single values with small entries, which `bridges` may read together."""
+    """Set if the ranges are those of single values with small entries, which one scan may read together."""
     pending: Pending | None = None
     """If this is set, the plan only shows the path. Its ranges and filters lack the values of the subqueries."""
     fallback: Callable[[], Plan | None] = dataclasses.field(default=lambda: None, compare=False)
@@ -84,7 +91,7 @@ class Plan:
     searches: Mapping[str, Search] = dataclasses.field(default_factory=dict[str, Search], compare=False)
     asks_subqueries: bool = False
     """Whether some filters have subqueries, which are asked about each row."""
-    has_rivals: bool = False
+    has_alternatives: bool = False
     """Whether another path may be cheaper."""
     choices: Callable[[frozenset[str]], Tree | None] | None = dataclasses.field(default=None, compare=False)
     """If this is set, the plan itself does not run. The function gets the indexes to avoid, and returns the `Tree`."""
@@ -241,3 +248,74 @@ class Plan:
         if self.reverse:
             return Span(span.head, span.start, min(span.end, own + used + (b"\0" if own < ignored else b"")))
         return Span(span.head, max(span.start, own + used + (b"" if own > ignored else b"\0")), span.end)
+
+
+class CheapestOf(NamedTuple):
+    """Each option gives all rows, and the cheapest one is found by running them."""
+
+    options: Sequence[Node]
+
+
+class UnionOf(NamedTuple):
+    """Each row is in exactly one arm."""
+
+    arms: Sequence[Node]
+
+
+class AfterSubqueries(NamedTuple):
+    """Read some subqueries whole, and plan the rest with their results."""
+
+    subqueries: Sequence[Use]
+    node_with: Callable[[Results], Node]
+    preview: Node
+    """The result of `node_with` for empty results. It shows the paths before the subqueries are read."""
+    is_complete: bool
+    """Whether `subqueries` has all that can be read. Once they are read, no other option can be cheaper."""
+
+
+Node: TypeAlias = Plan | CheapestOf | UnionOf | AfterSubqueries
+
+
+class Tree(NamedTuple):
+    """A node, and the order in which all of its parts return their rows."""
+
+    root: Node
+    order: tuple[Part, ...] | None
+    """The fields to order by, before the table's key breaks ties. None: any order."""
+    constants: Mapping[str, object]
+    """The fields for which the query allows a single value, and these values."""
+
+
+def cheapest_of(options: Sequence[Node]) -> Node:
+    """Return a trial of some options, or the only one."""
+    return options[0] if len(options) == 1 else CheapestOf(options)
+
+
+def gives_order(node: Node) -> bool:
+    """Tell whether a node can give the query's order without sorting."""
+    match node:
+        case CheapestOf():
+            return any(map(gives_order, node.options))
+        case UnionOf():
+            return all(map(gives_order, node.arms))
+        case AfterSubqueries():
+            return gives_order(node.preview)
+        case Plan():
+            return node.sort is None
+
+
+def described(node: Node, *, is_pending: bool = False) -> str:
+    """Describe what a node reads, for people."""
+    match node:
+        case CheapestOf():
+            return "the cheapest of " + _listed(node.options, is_pending)
+        case UnionOf():
+            return "the union of " + _listed(node.arms, is_pending)
+        case AfterSubqueries():
+            return described(node.preview, is_pending=True)
+        case Plan():
+            return node.describe(is_pending=is_pending)
+
+
+def _listed(nodes: Sequence[Node], is_pending: bool) -> str:
+    return " and ".join(f"({described(node, is_pending=is_pending)})" for node in nodes)

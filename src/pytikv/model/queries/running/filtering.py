@@ -12,8 +12,8 @@ from pytikv.model.queries.language.misfits import watched
 from pytikv.model.queries.language.query import Query
 from pytikv.model.queries.language.subqueries import subqueries_of
 from pytikv.model.queries.planning.plans import Plan
-from pytikv.model.queries.running.loading import Loaded
-from pytikv.model.queries.running.lookups import Lookups
+from pytikv.model.queries.running.loading import RowBatch
+from pytikv.model.queries.running.semi_join import SemiJoin
 from pytikv.model.records.classes import Records
 
 
@@ -32,17 +32,17 @@ class Filter:
         self._plan = plan
         self._read = read
 
-    def matching(self, page: Loaded) -> Loaded:
+    def matching(self, page: RowBatch) -> RowBatch:
         """Return the rows that meet the filters that come before any subquery is asked."""
         return self._meeting(page, self._filters)
 
-    async def confirmed(self, page: Loaded, lookups: Lookups) -> Loaded:
+    async def confirmed(self, page: RowBatch, semi_join: SemiJoin) -> RowBatch:
         """Return the rows that meet the other filters."""
         for condition in self._asking:
-            page = self._meeting(page, await lookups.bound_for([condition], page.rows, self._read))
+            page = self._meeting(page, await semi_join.bound_for([condition], page.rows, self._read))
         return page
 
-    def _meeting(self, page: Loaded, filters: Sequence[Condition]) -> Loaded:
+    def _meeting(self, page: RowBatch, filters: Sequence[Condition]) -> RowBatch:
         read = self._read
         if self._plan.has_many_terms():
             # A row's values are prepared once for all conditions, since there may be thousands of both.

@@ -1,7 +1,7 @@
 """Read the rows of a query into an `Accumulation`, for `aggregate`, `group_by`, `distinct` and `count_by`.
 
-`sources` chooses what to read. All reads go through `RowPages`, so a serializable transaction depends on the ranges and
-fields that were used, as it does for any query.
+`AggregatePlanner` chooses what to read. All reads go through `RowPages`, so a serializable transaction depends on the
+ranges and fields that were used, as it does for any query.
 """
 
 from __future__ import annotations
@@ -15,14 +15,14 @@ from pytikv.model.errors import SchemaError
 from pytikv.model.queries.language.aggregates import refuse_collection
 from pytikv.model.queries.language.columns import FieldTypes, has_elements
 from pytikv.model.queries.language.query import Query
-from pytikv.model.queries.planning.choices import Chooser
+from pytikv.model.queries.planning.aggregate_planner import AggregatePlanner
+from pytikv.model.queries.planning.optimizer import Optimizer
 from pytikv.model.queries.planning.plans import Plan
-from pytikv.model.queries.planning.sources import Sources
 from pytikv.model.queries.running.accumulation import Accumulation, ColumnPage, Totals, elements_of, elements_or_values
+from pytikv.model.queries.running.executor import RowPages
+from pytikv.model.queries.running.index_scan import trusts_entries
 from pytikv.model.queries.running.observing import noted
-from pytikv.model.queries.running.pages import RowPages
-from pytikv.model.queries.running.path_run import trusts_entries
-from pytikv.model.queries.running.settling import settled, with_subqueries
+from pytikv.model.queries.running.preparing import prepared, with_subqueries
 from pytikv.model.queries.running.steps import reader_of_fields
 from pytikv.model.records.fields import Field
 from pytikv.model.records.hints import arms_but_none, is_a
@@ -36,18 +36,18 @@ R = TypeVar("R")
 class Grouping(Generic[R]):
     """Runs the queries of one table whose results are computed from many rows."""
 
-    def __init__(self, rows: Rows[R], types: FieldTypes[R], planner: Chooser[R]) -> None:
+    def __init__(self, rows: Rows[R], types: FieldTypes[R], optimizer: Optimizer[R]) -> None:
         self._rows = rows
         self._types = types
-        self._planner = planner
+        self._optimizer = optimizer
 
     async def aggregate(self, txn: Reader, query: Query, totals: Totals) -> dict[str, Any]:
         """Return the aggregates of all rows."""
-        plan = await with_subqueries(txn, self._planner.plan(query))
-        sources = self._sources(plan, query, totals)
-        ends = await self._settled_ends(txn, sources, totals)
+        plan = await with_subqueries(txn, self._optimizer.plan(query))
+        planner = self._planner(plan, query, totals)
+        ends = await self._prepared_ends(txn, planner, totals)
         if ends is None:
-            return (await self._accumulated(txn, plan, sources, totals)).result()[0]
+            return (await self._accumulated(txn, plan, planner, totals)).result()[0]
         found: dict[str, Any] = {}
         for (name, aggregate), end in zip(totals.aggregates.items(), ends, strict=True):
             single = totals._replace(aggregates={name: aggregate})
@@ -56,8 +56,8 @@ class Grouping(Generic[R]):
 
     async def groups(self, txn: Reader, query: Query, totals: Totals) -> list[dict[str, Any]]:
         """Return the fields and aggregates of each group."""
-        plan = await with_subqueries(txn, self._planner.plan(query))
-        return (await self._accumulated(txn, plan, self._sources(plan, query, totals), totals)).result()
+        plan = await with_subqueries(txn, self._optimizer.plan(query))
+        return (await self._accumulated(txn, plan, self._planner(plan, query, totals), totals)).result()
 
     async def distinct(self, txn: Reader, query: Query) -> list[dict[str, Any]]:
         """Return the rows of a query with `distinct`. They are groups without aggregates."""
@@ -68,10 +68,10 @@ class Grouping(Generic[R]):
     def plan_of_distinct(self, query: Query) -> Plan:
         """Return the plan by which `distinct` reads. Raises the errors that do not depend on the rows."""
         totals, query = self._totals_of_distinct(query), query.before_distinct()
-        plan = self._planner.plan(query)
+        plan = self._optimizer.plan(query)
         if plan.pending is not None:
             return plan
-        return self._sources(plan, query, totals).best()
+        return self._planner(plan, query, totals).best()
 
     def _totals_of_distinct(self, query: Query) -> Totals:
         fields = query.fields or ()
@@ -93,34 +93,36 @@ class Grouping(Generic[R]):
             totals, each = totals._replace(keys_of=elements_of), field
         elif kind.classes is None:
             totals = totals._replace(keys_of=elements_or_values)
-        plan = await with_subqueries(txn, self._planner.plan(query))
-        return dict((await self._accumulated(txn, plan, self._sources(plan, query, totals, each), totals)).sizes)
+        plan = await with_subqueries(txn, self._optimizer.plan(query))
+        return dict((await self._accumulated(txn, plan, self._planner(plan, query, totals, each), totals)).sizes)
 
     # --- reading ------------------------------------------------------------------------------------------------------
 
-    def _sources(self, plan: Plan, query: Query, totals: Totals, each: str | None = None) -> Sources[R]:
-        return Sources(self._rows, self._types, self._planner, plan, query, totals.fields(), each)
+    def _planner(self, plan: Plan, query: Query, totals: Totals, each: str | None = None) -> AggregatePlanner[R]:
+        return AggregatePlanner(self._rows, self._types, self._optimizer, plan, query, totals.fields(), each)
 
-    async def _settled_ends(self, txn: Reader, sources: Sources[R], totals: Totals) -> list[tuple[Plan, Query]] | None:
-        """Like `Sources.ends`, but None if an index that they need is not built."""
-        ends = sources.ends(list(totals.aggregates.values()))
+    async def _prepared_ends(
+        self, txn: Reader, planner: AggregatePlanner[R], totals: Totals
+    ) -> list[tuple[Plan, Query]] | None:
+        """Like `AggregatePlanner.ends`, but None if an index that they need is not built."""
+        ends = planner.ends(list(totals.aggregates.values()))
         if ends is None:
             return None
         try:
-            ends = [(await settled(txn, self._rows, plan, is_resumed=False), query) for plan, query in ends]
+            ends = [(await prepared(txn, self._rows, plan, is_resumed=False), query) for plan, query in ends]
         except SchemaError:
             return None
-        return ends if all(sources.is_as_narrow(plan) for plan, _ in ends) else None
+        return ends if all(planner.is_as_narrow(plan) for plan, _ in ends) else None
 
-    async def _accumulated(self, txn: Reader, plan: Plan, sources: Sources[R], totals: Totals) -> Accumulation:
+    async def _accumulated(self, txn: Reader, plan: Plan, planner: AggregatePlanner[R], totals: Totals) -> Accumulation:
         """Read all rows of a query, whose own plan is `plan`."""
         if plan.choices is not None:
-            plan = sources.best()
-        elif totals.fields() and not sources.query.is_sliced and trusts_entries(txn):
-            plan = await settled(txn, self._rows, sources.best(), is_resumed=False)
-            if sources.is_direct(plan):
-                return await self._of_entries(txn, plan, sources, totals)
-        return await self._of_rows(txn, plan, sources.query, totals)
+            plan = planner.best()
+        elif totals.fields() and not planner.query.is_sliced and trusts_entries(txn):
+            plan = await prepared(txn, self._rows, planner.best(), is_resumed=False)
+            if planner.is_direct(plan):
+                return await self._of_entries(txn, plan, planner, totals)
+        return await self._of_rows(txn, plan, planner.query, totals)
 
     async def _of_rows(self, txn: Reader, plan: Plan, query: Query, totals: Totals) -> Accumulation:
         pages = RowPages(txn, self._rows, plan, query, reads_all=True)
@@ -137,8 +139,8 @@ class Grouping(Generic[R]):
             step.add(ColumnPage(await noted(pages, pages.count()), {}))
         return step
 
-    async def _of_entries(self, txn: Reader, plan: Plan, sources: Sources[R], totals: Totals) -> Accumulation:
-        pages = RowPages(txn, self._rows, plan, sources.query._replace(fields=()), reads_all=True)
+    async def _of_entries(self, txn: Reader, plan: Plan, planner: AggregatePlanner[R], totals: Totals) -> Accumulation:
+        pages = RowPages(txn, self._rows, plan, planner.query._replace(fields=()), reads_all=True)
         index = plan.index
         assert index is not None
         # An entry has a single element already.
@@ -149,17 +151,19 @@ class Grouping(Generic[R]):
         async def read() -> None:
             while pairs := await pages.next_stored():
                 entries = EntryPage(self._rows.layout, index, pairs, plan.head_size)
-                step.add(ColumnPage(len(pairs), self._columns(entries, sources, totals.fields())))
+                step.add(ColumnPage(len(pairs), self._columns(entries, planner, totals.fields())))
                 pages.accept(len(pairs))
 
         await noted(pages, read())
         return step
 
-    def _columns(self, entries: EntryPage, sources: Sources[R], fields: Sequence[str]) -> dict[str, Sequence[Any]]:
-        keyed = tuple(field for field in fields if sources.is_in_key(entries.index, field))
+    def _columns(
+        self, entries: EntryPage, planner: AggregatePlanner[R], fields: Sequence[str]
+    ) -> dict[str, Sequence[Any]]:
+        keyed = tuple(field for field in fields if planner.is_in_key(entries.index, field))
         columns: dict[str, Sequence[Any]] = dict(entries.columns(keyed))
         for field in keyed:
-            kind = sources.kind_of(field)
+            kind = planner.kind_of(field)
             # Keys hold the values of an enum's members.
             if not kind.exact.issuperset(map(type, columns[field])):
                 typed = {value: kind.typed(value) for value in set(columns[field])}

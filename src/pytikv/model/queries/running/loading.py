@@ -20,7 +20,7 @@ from typing import Any, Final, Generic, TypeVar, cast
 from pytikv.client.txn.for_tables.access import Reader, reads_newest
 from pytikv.model.errors import RowError
 from pytikv.model.queries.planning.plans import Plan
-from pytikv.model.queries.planning.shortcuts import Needs, needed_groups
+from pytikv.model.queries.planning.projection import Projection, needed_groups
 from pytikv.model.queries.running.reads import Reads
 from pytikv.model.queries.running.usage import Usage
 from pytikv.model.rows.by_key import Rows
@@ -35,7 +35,7 @@ _MAX_FIRSTS: Final = 100_000
 
 
 @dataclasses.dataclass(slots=True)
-class Loaded:
+class RowBatch:
     """A page of rows, and at the same places the stored pairs by which they were found.
 
     The rows of a single path have its `plan` and `usage`. Rows that were sorted or merged have `keys` and `ranks`.
@@ -54,36 +54,36 @@ class Loaded:
             self.keys = keys_of_rows(self.plan, self.pairs)
         return self.keys or ()
 
-    def only(self, wanted: Iterable[object]) -> Loaded:
+    def only(self, wanted: Iterable[object]) -> RowBatch:
         """Return the rows at the places where `wanted` is true."""
         wanted = list(wanted)
         if all(wanted):
             return self
         return self._with(lambda column: list(itertools.compress(column, wanted)))
 
-    def between(self, start: int, end: int | None) -> Loaded:
+    def between(self, start: int, end: int | None) -> RowBatch:
         """Return a slice of the rows."""
         return self._with(operator.itemgetter(slice(start, end)))
 
-    def _with(self, choose: Callable[[Sequence[Any]], Sequence[Any]]) -> Loaded:
+    def _with(self, choose: Callable[[Sequence[Any]], Sequence[Any]]) -> RowBatch:
         keys, ranks = self.keys and choose(self.keys), self.ranks and choose(self.ranks)
-        return Loaded(choose(self.pairs), choose(self.rows), self.plan, self.usage, keys, ranks)
+        return RowBatch(choose(self.pairs), choose(self.rows), self.plan, self.usage, keys, ranks)
 
 
-END: Final = Loaded((), ())
+END: Final = RowBatch((), ())
 
 
-def _existing(pairs: Sequence[Found], rows: Sequence[object]) -> Loaded:
-    return Loaded(pairs, rows).only(_are_present(rows))
+def _existing(pairs: Sequence[Found], rows: Sequence[object]) -> RowBatch:
+    return RowBatch(pairs, rows).only(_are_present(rows))
 
 
 def _are_present(rows: Iterable[object]) -> Iterator[bool]:
     return map(operator.is_not, rows, itertools.repeat(None))
 
 
-def rereads_rows(txn: Reader, rows: Rows[R], needs: Needs) -> bool:
+def rereads_rows(txn: Reader, rows: Rows[R], projection: Projection) -> bool:
     """Tell whether main values must be read again with their groups, which would otherwise have a later timestamp."""
-    return bool(rows.schema.groups) and reads_newest(txn) and bool(needed_groups(rows, needs))
+    return bool(rows.schema.groups) and reads_newest(txn) and bool(needed_groups(rows, projection))
 
 
 def keys_of_rows(plan: Plan, pairs: Sequence[Found]) -> Sequence[bytes]:
@@ -98,49 +98,49 @@ class Loader(Generic[R]):
 
     __slots__ = ("_at_hand", "_firsts", "_needs", "_own", "_plan", "_read", "_rows", "_txn")
 
-    def __init__(self, txn: Reader, rows: Rows[R], plan: Plan, needs: Needs, reads: Reads) -> None:
+    def __init__(self, txn: Reader, rows: Rows[R], plan: Plan, projection: Projection, reads: Reads) -> None:
         self._at_hand = reads.along
         """The groups that were read together with their main values."""
         self._txn = txn
         self._rows = rows
         self._plan = plan
-        self._needs = needs
+        self._projection = projection
         self._own = reads.own
         self._read = reads.read
         self._firsts: dict[bytes, bytes] = {}
         """For an index over elements: the first entry of each row that has several, by the row's encoded key."""
 
-    async def load(self, pairs: Sequence[Found]) -> Loaded:
+    async def load(self, pairs: Sequence[Found]) -> RowBatch:
         """Return the rows of some pairs, without those that are missing or expired."""
-        index, fields = self._plan.index, self._needs.fields
+        index, fields = self._plan.index, self._projection.fields
         if index is None:
-            if rereads_rows(self._txn, self._rows, self._needs):
+            if rereads_rows(self._txn, self._rows, self._projection):
                 return _existing(pairs, await self._fetched(list(map(self._encoded_key, pairs))))
             if fields is None:
                 return await self._records(pairs)
             return await self._fields(pairs, fields)
         entries = EntryPage(self._rows.layout, index, pairs, self._plan.head_size)
-        if index.each is not None and not self._needs.from_entries:
+        if index.each is not None and not self._projection.from_entries:
             return await self._rows_of_elements(entries)
-        if fields is None or not self._needs.from_entries:
+        if fields is None or not self._projection.from_entries:
             return await self._rows_of_entries(entries)
 
         dicts = self._rows.fields_of_entries(entries, fields)
         expires = self._rows.schema.expires
         if expires is None:
-            return Loaded(pairs, dicts)
+            return RowBatch(pairs, dicts)
         now = await time_of(self._txn)
-        return Loaded(pairs, dicts).only(not is_expired(row[expires], now) for row in dicts)
+        return RowBatch(pairs, dicts).only(not is_expired(row[expires], now) for row in dicts)
 
     # --- by the key ---------------------------------------------------------------------------------------------------
 
     async def _fetched(self, encoded_keys: Sequence[bytes]) -> Sequence[Any]:
         """Return the records or the needed fields of rows, from one read. None for missing rows."""
-        if self._needs.fields is None:
+        if self._projection.fields is None:
             return await self._rows.load(self._txn, encoded_keys, self._read)
-        return await self._rows.load_fields(self._txn, self._read, encoded_keys, self._needs.fields)
+        return await self._rows.load_fields(self._txn, self._read, encoded_keys, self._projection.fields)
 
-    async def _fields(self, pairs: Sequence[Found], fields: Sequence[str]) -> Loaded:
+    async def _fields(self, pairs: Sequence[Found], fields: Sequence[str]) -> RowBatch:
         """Decode some fields, and read only the groups that have them."""
         values = await self._with_groups(pairs)
         dicts = await self._rows.fields_of(
@@ -148,10 +148,10 @@ class Loader(Generic[R]):
         )
         return _existing(pairs, dicts)
 
-    async def _records(self, pairs: Sequence[Found]) -> Loaded:
+    async def _records(self, pairs: Sequence[Found]) -> RowBatch:
         expires = self._rows.schema.expires
         if expires is None:
-            return Loaded(pairs, await self._decoded(pairs))
+            return RowBatch(pairs, await self._decoded(pairs))
         now = await time_of(self._txn)
         try:
             records = await self._decoded(pairs)
@@ -162,7 +162,7 @@ class Loader(Generic[R]):
             pairs = [pair for pair in pairs if pair[0] not in gone]
             records = await self._decoded(pairs)
         get = self._rows.records.get
-        return Loaded(pairs, records).only([not is_expired(get(record, expires), now) for record in records])
+        return RowBatch(pairs, records).only([not is_expired(get(record, expires), now) for record in records])
 
     async def _decoded(self, pairs: Sequence[Found]) -> list[R]:
         txn, rows = self._txn, self._rows
@@ -173,7 +173,7 @@ class Loader(Generic[R]):
 
     async def _with_groups(self, pairs: Sequence[Found]) -> list[list[bytes]]:
         """Return the values of each row: the main one, which was read already, and those of the needed groups."""
-        groups = needed_groups(self._rows, self._needs)
+        groups = needed_groups(self._rows, self._projection)
         if not groups or not pairs:
             return [[value] for _, value in pairs]
         group_key = self._rows.layout.group_key
@@ -190,18 +190,18 @@ class Loader(Generic[R]):
 
     # --- by an index --------------------------------------------------------------------------------------------------
 
-    async def _rows_of_entries(self, entries: EntryPage) -> Loaded:
+    async def _rows_of_entries(self, entries: EntryPage) -> RowBatch:
         """Fetch the rows of some entries, and check them: a program that ignores the catalog leaves stale entries."""
         loaded = records = await self._fetched(entries.encoded_keys)
-        if self._needs.fields is not None:
+        if self._projection.fields is not None:
             # The layout takes the values of an index from attributes.
             records = [None if row is None else types.SimpleNamespace(**row) for row in loaded]
 
         # Nearly always all entries are right, and one comparison of the whole page shows that.
         if all(_are_present(records)) and entries.belong_to(records):
-            return Loaded(entries.pairs, loaded)
+            return RowBatch(entries.pairs, loaded)
         counts = [record is not None and await self._counts(entries, at, record) for at, record in enumerate(records)]
-        return Loaded(entries.pairs, loaded).only(counts)
+        return RowBatch(entries.pairs, loaded).only(counts)
 
     async def _counts(self, entries: EntryPage, at: int, record: object) -> bool:
         """Tell whether the entry at a place of its page stands for a row of the query."""
@@ -246,7 +246,7 @@ class Loader(Generic[R]):
 
     # --- by an index over elements ------------------------------------------------------------------------------------
 
-    async def _rows_of_elements(self, entries: EntryPage) -> Loaded:
+    async def _rows_of_elements(self, entries: EntryPage) -> RowBatch:
         """Return each row at the first of its entries that the query finds.
 
         That entry is computed from the record, so a row appears once even if several processes read the pages.
@@ -267,7 +267,7 @@ class Loader(Generic[R]):
             first = firsts.get(keys[at]) or await self._first_entry(entries, at, record)
             if first == entry_key:
                 kept.append(at)
-        return Loaded([pairs[at] for at in kept], [records[keys[at]] for at in kept])
+        return RowBatch([pairs[at] for at in kept], [records[keys[at]] for at in kept])
 
     async def _first_entry(self, entries: EntryPage, at: int, record: object) -> bytes | None:
         """Return the key of the first entry of a row in the order of the query, and remember it if there are more."""

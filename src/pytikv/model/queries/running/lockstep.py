@@ -6,7 +6,7 @@ batch get has the keys of all. Twenty queries by an index thus take two trips: t
 The queries are coroutines that one task resumes in turn. Tasks of their own would not do, because a transaction runs
 one operation at a time.
 
-`in_lockstep` runs queries to their ends. `SideBySide` is for the steps of one query, which go on page by page.
+`in_lockstep` runs queries to their ends. `PausedCall` is for the steps of one query, which go on page by page.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ import types
 from collections.abc import Callable, Coroutine, Generator, Mapping, Sequence
 from typing import Any, Generic, NamedTuple, TypeVar
 
-from pytikv.model.queries.running.reads import Job, Reads, Stake
+from pytikv.model.queries.running.reads import Job, Meter, Reads
 
 T = TypeVar("T")
 
@@ -65,12 +65,12 @@ async def _next_answers(reads: Reads, stops: Sequence[_Stop]) -> Mapping[int, ob
     return {at: {key: found[key] for key in keys if key in found} for at, keys in asking.items()}
 
 
-def paused_reads(reads: Reads, stake: Stake | None) -> Reads:
-    """Return the reads for a step that `SideBySide` will run."""
-    return reads.as_jobs(_run, stake)
+def paused_reads(reads: Reads, meter: Meter | None) -> Reads:
+    """Return the reads for a step that `PausedCall` will run."""
+    return reads.as_jobs(_run, meter)
 
 
-class SideBySide(Generic[T]):
+class PausedCall(Generic[T]):
     """Calls a function again and again, and pauses it at each request. It must read through `paused_reads`."""
 
     def __init__(self, function: Callable[[], Coroutine[Any, Any, T]]) -> None:
@@ -122,7 +122,7 @@ class SideBySide(Generic[T]):
             self._call.close()
 
 
-async def send_together(reads: Reads, calls: Sequence[SideBySide[T]]) -> None:
+async def send_together(reads: Reads, calls: Sequence[PausedCall[T]]) -> None:
     """Send the requests for which some calls have paused."""
     waiting = {call: call.jobs for call in calls if call.jobs is not None}
     if waiting:

@@ -1,29 +1,96 @@
-"""Tell metrics, traces and the slow log which index a query used, and how many rows it read and returned."""
+"""Report what queries read.
+
+Metrics, traces and the slow log learn the index and the numbers of rows. A `Select` that reads far more rows than it
+returns is logged, once for each form of query.
+"""
 
 from __future__ import annotations
 
 import functools
+import logging
+import weakref
 from collections.abc import Callable, Coroutine
-from typing import TypeVar
+from typing import Any, Final, Protocol, TypeVar
 
-from pytikv.client.txn.for_tables.access import is_observed
-from pytikv.model.queries.running.pages import RowPages
+from pytikv.client.txn.for_tables.access import Reader, is_observed
+from pytikv.model.queries.planning.access_paths import Shape
+from pytikv.model.queries.planning.path_choice import PathChoice
+from pytikv.model.queries.planning.plans import Plan
+from pytikv.model.rows.by_key import Rows
 from pytikv.model.storage.dispatch import recorded
+from pytikv.model.storage.table_schema import TableSchema
 from pytikv.observe.tables import table_of
 from pytikv.observe.telemetry import current_record
 
-R = TypeVar("R")
 T = TypeVar("T")
 _Work = Coroutine[object, None, T]
 _Source = Callable[[], _Work[T]]
 
 
-def noted(pages: RowPages[R], work: _Work[T]) -> _Work[T]:
+logger: Final = logging.getLogger("pytikv")
+
+MIN_WASTE: Final = 1000
+"""A query that has read fewer rows is never logged."""
+_RATIO: Final = 100
+_MAX_FORMS: Final = 1000
+"""After so many forms of queries on one table, no further one is logged."""
+
+_logged: Final[weakref.WeakKeyDictionary[Rows[Any], set[tuple[object, ...]]]] = weakref.WeakKeyDictionary()
+
+
+def report_waste(rows: Rows[Any], plan: Plan, read: int, returned: int) -> None:
+    """Log a warning if a path has read a hundred times the rows that the query has returned."""
+    shape = plan.shape
+    if shape is None or read < max(MIN_WASTE, _RATIO * returned):
+        return
+    logged = _logged.setdefault(rows, set())
+    form = (frozenset(shape.kinds), shape.order)
+    if form in logged or len(logged) >= _MAX_FORMS:
+        return
+    logged.add(form)
+
+    index = PathChoice(rows.layout, rows.records, shape).advice()
+    advice = f"declare {index}" if index else "no index can search its other conditions, so add one that an index can"
+    text = "%s of table %r has read %d rows to return %d: %s. This is logged once"
+    logger.warning(text, _named(shape), rows.schema.name, read, returned, advice)
+
+
+def _named(shape: Shape) -> str:
+    """Describe a query without its values, which do not belong into a log."""
+    fields = " and ".join(field for field, _ in shape.kinds)
+    order = ", ".join(part.field for part in shape.order)
+    return "a query" + (fields and f" by {fields}") + (order and f" in the order of {order}")
+
+
+class RunningQuery(Protocol):
+    """What is reported of a query; see `RowPages`."""
+
+    txn: Reader
+    schema: TableSchema
+    rows_returned: int
+
+    @property
+    def rows_read(self) -> int:
+        """The number of stored rows or index entries that were looked at."""
+        ...
+
+    @property
+    def main_plan(self) -> Plan:
+        """The plan that has given the most rows."""
+        ...
+
+    @property
+    def is_done(self) -> bool:
+        """Whether no row is left."""
+        ...
+
+
+def noted(pages: RunningQuery, work: _Work[T]) -> _Work[T]:
     """Return `work`, which reads from `pages`. If it is observed, its rows are noted in the current table operation."""
     return _noted(pages, work) if is_observed(pages.txn) else work
 
 
-async def _noted(pages: RowPages[R], work: _Work[T]) -> T:
+async def _noted(pages: RunningQuery, work: _Work[T]) -> T:
     read, returned = pages.rows_read, pages.rows_returned
     try:
         return await work
@@ -33,7 +100,7 @@ async def _noted(pages: RowPages[R], work: _Work[T]) -> T:
             record.note(index=index, rows_read=pages.rows_read - read, rows_returned=pages.rows_returned - returned)
 
 
-def page_source(pages: RowPages[R], operation: str, next_page: _Source[T]) -> _Source[T]:
+def page_source(pages: RunningQuery, operation: str, next_page: _Source[T]) -> _Source[T]:
     """Return `next_page`, which reads from `pages`. If it is observed, each page is an operation."""
     if not is_observed(pages.txn):
         return next_page
@@ -41,7 +108,7 @@ def page_source(pages: RowPages[R], operation: str, next_page: _Source[T]) -> _S
     return lambda: next_page() if pages.is_done else run()
 
 
-async def _page(_: object, pages: RowPages[R], shared: dict[str, object], next_page: _Source[T]) -> T:
+async def _page(_: object, pages: RunningQuery, shared: dict[str, object], next_page: _Source[T]) -> T:
     page = await _noted(pages, next_page())
     if (record := current_record()) is not None and table_of(record) is not None:
         record.note(query=shared, is_end=not page or pages.is_done)

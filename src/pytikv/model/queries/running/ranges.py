@@ -16,8 +16,7 @@ from pytikv.client.pages import LARGE_PAGE_BYTES, Paging
 from pytikv.client.txn.for_tables.access import ParallelReads
 from pytikv.model.queries.planning.density import MAX_ENTRIES, Density
 from pytikv.model.queries.planning.plans import Plan
-from pytikv.model.queries.running.bridges import Bridge
-from pytikv.model.queries.running.merging import OpenGroup, OpenRange
+from pytikv.model.queries.running.merging import CoalescedScan, OpenGroup, OpenRange
 from pytikv.model.queries.running.reads import RESPONSE_BYTES, Reads
 from pytikv.model.storage.layout import Span
 from pytikv.model.storage.walk import Found
@@ -65,7 +64,7 @@ class StoredPages:
     ) -> None:
         self._reads = reads.parallel
         self._run = reads.run
-        self._stake = reads.stake
+        self._meter = reads.meter
         self._read_along = reads.along
         self._plan = plan
         self._paging = paging
@@ -74,8 +73,8 @@ class StoredPages:
         self._points = plan.points if reads.has_points else frozenset[bytes]()
         self._waiting = plan.following(after)[::-1]
         self._open: collections.deque[OpenGroup] = collections.deque()
-        self._density = plan.density if reads.own is None and reads.stake is None else None
-        self._bridges: dict[OpenGroup, Bridge] = {}
+        self._density = plan.density if reads.own is None and reads.meter is None else None
+        self._coalesced: dict[OpenGroup, CoalescedScan] = {}
         """The open groups whose scans may leave a rest."""
 
         first = paging.first
@@ -87,7 +86,7 @@ class StoredPages:
     @property
     def is_done(self) -> bool:
         """Whether it is known without a request that no pair is left."""
-        return not self._waiting and not self._bridges and all(group.is_done for group in self._open)
+        return not self._waiting and not self._coalesced and all(group.is_done for group in self._open)
 
     async def next_page(self, most: int | None) -> Sequence[Found]:
         """Return up to `most` pairs (None: all that are there). There are none only at the end."""
@@ -106,7 +105,7 @@ class StoredPages:
 
     def _take(self, most: int | None) -> Sequence[Found]:
         """Remove and return up to `most` pairs that need no request."""
-        if self._bridges:
+        if self._coalesced:
             self._open_rests()
         parts = []
         while self._open and most != 0:
@@ -186,25 +185,27 @@ class StoredPages:
                 continue
             start, end = run[0].head + run[0].start, run[-1].head + run[-1].end
             paging = Paging(density.page_size(run), reads_ahead=False)
-            bridge = Bridge(self._reads.scan(start, end, reverse=False, keys_only=self._keys_only, paging=paging), run)
-            self._open.append(OpenGroup([OpenRange(bridge)]))
-            self._bridges[self._open[-1]] = bridge
+            scan = CoalescedScan(
+                self._reads.scan(start, end, reverse=False, keys_only=self._keys_only, paging=paging), run
+            )
+            self._open.append(OpenGroup([OpenRange(scan)]))
+            self._coalesced[self._open[-1]] = scan
 
     def _entries_per_value(self) -> float:
         """Return what the first pages of a wave show. If one is not complete, nothing is known."""
-        found = [bridge.entries for bridge in self._bridges.values()]
-        ranges = [group.ranges[0] for group in self._open if group not in self._bridges]
+        found = [scan.entries for scan in self._coalesced.values()]
+        ranges = [group.ranges[0] for group in self._open if group not in self._coalesced]
         if any(one.can_fetch for one in ranges):
             return MAX_ENTRIES
         return max([*found, sum([one.held for one in ranges]) / max(1, len(ranges))])
 
     def _open_rests(self) -> None:
-        """Open the ranges that a finished bridge has not reached, directly behind it."""
-        for group, bridge in list(self._bridges.items()):
-            if bridge.is_done:
-                del self._bridges[group]
-                for at, span in enumerate(bridge.rest, self._open.index(group) + 1):
-                    self._open.insert(at, self._scans([span], len(bridge.rest), is_first=False))
+        """Open the ranges that a finished scan has not reached, directly behind it."""
+        for group, scan in list(self._coalesced.items()):
+            if scan.is_done:
+                del self._coalesced[group]
+                for at, span in enumerate(scan.rest, self._open.index(group) + 1):
+                    self._open.insert(at, self._scans([span], len(scan.rest), is_first=False))
 
     # --- further pages ------------------------------------------------------------------------------------------------
 
@@ -216,13 +217,13 @@ class StoredPages:
         await self._fetch(due)
 
     async def _fetch(self, ranges: Sequence[OpenRange]) -> None:
-        stake = self._stake
-        if stake is not None:
+        meter = self._meter
+        if meter is not None:
             # The responses count before they are requested, so a path with very many ranges waits for the others.
-            stake.spend(len(ranges) * RESPONSE_BYTES)
+            meter.spend(len(ranges) * RESPONSE_BYTES)
         await self._run([one.fetch for one in ranges])
-        if stake is not None:
-            stake.spend(sum([one.fetched_bytes() for one in ranges]))
+        if meter is not None:
+            meter.spend(sum([one.fetched_bytes() for one in ranges]))
 
     def _early(self, pairs: int) -> list[OpenRange]:
         """Return the ranges of later groups that fetch a page now, as far as the next `pairs` pairs may reach."""

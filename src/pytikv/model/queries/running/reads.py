@@ -22,7 +22,7 @@ RESPONSE_BYTES: Final = 64
 
 
 class Stake:
-    """The bytes that one option of a race has received (`spent`), and whether the result depends on it (`counts`).
+    """The bytes that one option of a trial has received (`spent`), and whether the result depends on it (`counts`).
 
     `outer` is the stake of the enclosing option, if the race is nested in another race.
     """
@@ -60,7 +60,7 @@ class Reads:
         # Such a snapshot has no fixed moment, so it refuses the scans of a query, whatever their ranges are.
         self.has_points = not reads_single_keys(txn)
         self.stake: Stake | None = None
-        """Set within a race."""
+        """Set within a trial."""
         self.run: Run = self.parallel.run
         """Runs jobs that use `parallel`."""
         self._bind: Callable[[ParallelReads], Read] | None = functools.partial(_direct_read, txn)

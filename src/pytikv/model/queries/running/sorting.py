@@ -1,26 +1,67 @@
-"""The step that sorts rows in memory.
+"""The steps that order rows: `Sort` sorts them in memory, and `Union` merges the rows of several steps.
 
-A row's *rank* is the key that its entry would have in an index with the query's order. So the rows come in the same
-order as with that index, and a cursor can hold the rank.
+Both compare *ranks*. A row's rank is the key that its entry would have in an index with the query's order. So the rows
+come in the same order as with that index, and a cursor can hold the rank; see `planning.positions`.
 """
 
 from __future__ import annotations
 
+import bisect
 import operator
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from typing import Any, Final, NamedTuple
 
 from pytikv._dates import datetime
 from pytikv.errors import InvalidArgument
 from pytikv.model.errors import shown
-from pytikv.model.queries.running.loading import END, Loaded
-from pytikv.model.queries.running.ranks import RankedRow, page_of
-from pytikv.model.queries.running.steps import Fields, Outlook, Step, in_form, reader_of_fields
+from pytikv.model.queries.planning.positions import rank_of
+from pytikv.model.queries.running.loading import END, RowBatch
+from pytikv.model.queries.running.lockstep import PausedCall, paused_reads, send_together
+from pytikv.model.queries.running.reads import Reads
+from pytikv.model.queries.running.steps import Estimate, Fields, Step, in_form, reader_of_fields
 from pytikv.model.records.classes import Records
 from pytikv.model.storage.table_schema import Part
 from pytikv.model.storage.tuples import Desc, encode
+from pytikv.model.storage.walk import Found
 
 _rank: Final = operator.itemgetter(0)
+
+
+class RankedRow(NamedTuple):
+    """A row with its rank, its encoded key, and the stored pair by which it was found."""
+
+    rank: bytes
+    key: bytes
+    pair: Found
+    row: object
+
+
+def ranks_of(page: RowBatch, order: Sequence[Part]) -> Sequence[bytes]:
+    """Return the ranks of a page whose rows are in an order."""
+    if page.ranks is not None:
+        return page.ranks
+    if not order or not page.rows:
+        return page.encoded_keys()
+    plan = page.plan
+    assert plan is not None
+    layout, fields = plan.layout, [part.field for part in order]
+    marks = [layout.encoding.values_in(plan.index, stored[plan.head_size :], fields) for stored, _ in page.pairs]
+    if len(marks[0]) < len(fields):
+        # A unique entry has the row's key in its value.
+        keys = [layout.encoding.values_in(None, key, fields) for key in page.encoded_keys()]
+        marks = [mark | key for mark, key in zip(marks, keys, strict=True)]
+    return [rank_of(layout, order, mark, key) for mark, key in zip(marks, page.encoded_keys(), strict=True)]
+
+
+def ranked_rows(page: RowBatch, order: Sequence[Part]) -> list[RankedRow]:
+    """Return the rows of a page that is in an order."""
+    return list(map(RankedRow, ranks_of(page, order), page.encoded_keys(), page.pairs, page.rows))
+
+
+def page_of(rows: Sequence[RankedRow]) -> RowBatch:
+    """Return some rows as a page."""
+    ranks, keys, pairs, values = zip(*rows, strict=True) if rows else ((), (), (), ())
+    return RowBatch(pairs, values, keys=keys, ranks=ranks)
 
 
 class Sorting(NamedTuple):
@@ -56,11 +97,11 @@ class Sort:
         self._kept: list[RankedRow] = []
         self.is_done = False
 
-    def outlook(self) -> Outlook:
+    def estimate(self) -> Estimate:
         """See `Step`."""
-        return self._inner.outlook()._replace(rows_held=len(self._kept))
+        return self._inner.estimate()._replace(rows_held=len(self._kept))
 
-    async def next_page(self) -> Loaded:
+    async def next_page(self) -> RowBatch:
         """See `Step`. Raises RowError if there are too many rows, or a value has no order."""
         if self.is_done:
             return END
@@ -71,7 +112,7 @@ class Sort:
         self.is_done = True
         return page
 
-    def _add(self, page: Loaded) -> None:
+    def _add(self, page: RowBatch) -> None:
         order, _, after, wanted, most = self._sorting
         self._seen += len(page.rows)
         if most is not None and self._seen > most:
@@ -102,3 +143,72 @@ class Sort:
             return encode((Desc(value) if part.is_descending else value,))
         except InvalidArgument as error:
             raise self._records.error(f"has the value {shown(value)}, which cannot be sorted", part.field) from error
+
+
+class _Arm:
+    """One arm, and in a merge the rows that wait for their turn."""
+
+    def __init__(self, step: Step) -> None:
+        self.step = step
+        self.run = PausedCall(step.next_page)
+        self.waiting: list[RankedRow] = []
+        self.has_ended = False
+
+    def take(self) -> RowBatch:
+        page = self.run.take()
+        self.has_ended = not page.rows
+        return page
+
+
+class Union:
+    """The rows of some arms, which have no row in common and send their requests together.
+
+    All arms give their rows in `order`, which is kept, or in any order if that is None.
+    """
+
+    def __init__(self, reads: Reads, arms: Sequence[Callable[[Reads], Step]], order: Sequence[Part] | None) -> None:
+        self._reads = reads
+        self._order = order
+        self._arms = [_Arm(make(paused_reads(reads, reads.meter))) for make in arms]
+
+    @property
+    def is_done(self) -> bool:
+        """See `Step`."""
+        return all(not arm.waiting and arm.run.is_idle and (arm.has_ended or arm.step.is_done) for arm in self._arms)
+
+    def estimate(self) -> Estimate:
+        """See `Step`."""
+        left, at_least, held = zip(*[arm.step.estimate() for arm in self._arms], strict=True)
+        return Estimate(None if None in left else sum(left), sum(at_least), sum(held))
+
+    async def next_page(self) -> RowBatch:
+        """See `Step`."""
+        if self._order is None:
+            return await self._next_of_any_arm()
+        return await self._next_merged(self._order)
+
+    async def _next_of_any_arm(self) -> RowBatch:
+        while arms := [arm for arm in self._arms if not arm.has_ended]:
+            for arm in arms:
+                await arm.run.advance()
+                if arm.run.has_result and (page := arm.take()).rows:
+                    return page
+            await send_together(self._reads, [arm.run for arm in arms if not arm.has_ended])
+        return END
+
+    async def _next_merged(self, order: Sequence[Part]) -> RowBatch:
+        while empty := [arm for arm in self._arms if not arm.waiting and not arm.has_ended]:
+            for arm in empty:
+                await arm.run.advance()
+                if arm.run.has_result:
+                    arm.waiting = ranked_rows(arm.take(), order)
+            await send_together(self._reads, [arm.run for arm in empty])
+
+        # The next page of an arm may have any rank after its last one.
+        open_ends = [arm.waiting[-1].rank for arm in self._arms if arm.waiting and not arm.step.is_done]
+        rows: list[RankedRow] = []
+        for arm in self._arms:
+            count = bisect.bisect_right(arm.waiting, min(open_ends), key=_rank) if open_ends else len(arm.waiting)
+            rows += arm.waiting[:count]
+            del arm.waiting[:count]
+        return page_of(sorted(rows, key=_rank))

@@ -5,8 +5,8 @@ A step returns its rows in pages, and gets them from the steps below it:
     RowPages            the offset and the limit
       Sort              if no path gives the order
         Matching        the functions among the conditions
-          Race          if several options may be the cheapest
-            PathRun     the ranges of one plan, their rows, and the filters
+          Trial          if several options may be the cheapest
+            IndexScan     the ranges of one plan, their rows, and the filters
             Union       the terms of `a | b`, each by its own path
 
 Every step works on a whole page, because a Python call for each row would cost more than decoding the row.
@@ -17,7 +17,7 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable, Coroutine, Sequence
 from typing import Any, Final, NamedTuple, Protocol
 
-from pytikv.model.queries.running.loading import END, Loaded
+from pytikv.model.queries.running.loading import END, RowBatch
 from pytikv.model.records.classes import Records
 
 MAX_HELD: Final = 100_000
@@ -27,7 +27,7 @@ Fields = tuple[str, ...] | None
 """The form of rows: dicts of these fields, or records."""
 
 
-class Outlook(NamedTuple):
+class Estimate(NamedTuple):
     """What a step knows about the work that it has left."""
 
     rows_left: int | None = None
@@ -46,11 +46,11 @@ class Step(Protocol):
         """Whether it is known without a request that no row is left."""
         ...
 
-    def next_page(self) -> Coroutine[Any, Any, Loaded]:
+    def next_page(self) -> Coroutine[Any, Any, RowBatch]:
         """Return the next rows. There are none only at the end."""
         ...
 
-    def outlook(self) -> Outlook:
+    def estimate(self) -> Estimate:
         """Return what is known about the remaining work."""
         ...
 
@@ -69,7 +69,7 @@ class Matching:
         """See `Step`."""
         return self._inner.is_done
 
-    async def next_page(self) -> Loaded:
+    async def next_page(self) -> RowBatch:
         """See `Step`."""
         while (page := await self._inner.next_page()).rows:
             page = page.only(map(self._function, page.rows))
@@ -78,9 +78,9 @@ class Matching:
                 return page
         return END
 
-    def outlook(self) -> Outlook:
+    def estimate(self) -> Estimate:
         """See `Step`."""
-        return self._inner.outlook()
+        return self._inner.estimate()
 
 
 class Deferred:
@@ -96,17 +96,17 @@ class Deferred:
         """See `Step`."""
         return self._inner is not None and self._inner.is_done
 
-    async def next_page(self) -> Loaded:
+    async def next_page(self) -> RowBatch:
         """See `Step`."""
         if self._inner is None:
             self._inner = await self._make()
         return await self._inner.next_page()
 
-    def outlook(self) -> Outlook:
+    def estimate(self) -> Estimate:
         """See `Step`."""
         if self._inner is None:
-            return Outlook()
-        return Outlook(rows_left=0) if self._is_sure else self._inner.outlook()
+            return Estimate()
+        return Estimate(rows_left=0) if self._is_sure else self._inner.estimate()
 
 
 def reader_of_fields(records: Records[Any], fields: Fields) -> Callable[[Any, str], object]:

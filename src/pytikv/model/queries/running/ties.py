@@ -15,8 +15,8 @@ from collections.abc import Callable, Sequence
 from typing import Final
 
 from pytikv.client.pages import Paging
+from pytikv.model.queries.planning.access_paths import Ties
 from pytikv.model.queries.planning.plans import Plan
-from pytikv.model.queries.planning.shapes import Ties
 from pytikv.model.queries.running.ranges import FIRST_PAGE, StoredPages
 from pytikv.model.storage.key_encoding import Range
 from pytikv.model.storage.layout import Span

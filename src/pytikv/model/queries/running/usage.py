@@ -15,7 +15,7 @@ from typing import Any, TypeVar
 
 from pytikv.client.txn.for_tables.access import CountedPage, Progress, Unused, existence
 from pytikv.model.queries.planning.plans import Plan
-from pytikv.model.queries.planning.shortcuts import Needs
+from pytikv.model.queries.planning.projection import Projection
 from pytikv.model.queries.running.reads import Reads
 from pytikv.model.queries.running.ties import following_with_ties
 from pytikv.model.rows.by_key import Rows
@@ -34,11 +34,11 @@ def followed(reads: Reads, plan: Plan) -> tuple[Reads, Usage | None]:
     return reads.apart(usage.unused), usage
 
 
-def for_needs(reads: Reads, rows: Rows[Any], plan: Plan, needs: Needs, *, counts_keys: bool) -> Reads:
+def for_projection(reads: Reads, rows: Rows[Any], plan: Plan, projection: Projection, *, counts_keys: bool) -> Reads:
     """Return `Reads` of which a serializable transaction checks only the needed fields."""
-    if needs.fields is None or needs.from_entries or reads.own is None or reads.own.reads is None:
+    if projection.fields is None or projection.from_entries or reads.own is None or reads.own.reads is None:
         return reads
-    part = existence if counts_keys else rows.part_with(needs.fields)
+    part = existence if counts_keys else rows.part_with(projection.fields)
     return reads if part is None else reads.for_part(part, scans_rows=plan.index is None)
 
 

@@ -15,10 +15,10 @@ from pytikv.errors import TransactionTooLarge
 from pytikv.model.queries.language.formulas import Assignments
 from pytikv.model.queries.language.query import Query
 from pytikv.model.queries.planning.plans import Plan
+from pytikv.model.queries.running.executor import RowPages
+from pytikv.model.queries.running.index_scan import MAX_FETCHED
 from pytikv.model.queries.running.observing import noted
-from pytikv.model.queries.running.page_sizes import MAX_FETCHED
-from pytikv.model.queries.running.pages import RowPages
-from pytikv.model.queries.running.settling import with_subqueries
+from pytikv.model.queries.running.preparing import with_subqueries
 from pytikv.model.queries.writing.judging import Judge
 from pytikv.model.rows.by_key import Rows
 from pytikv.model.rows.pending import Pending

@@ -31,7 +31,7 @@ class Writes:
             raise read_only(queries.rows.schema.name)
         self._rows = queries.rows
         self._planner = queries.planner
-        self._chooser = queries.chooser
+        self._optimizer = queries.optimizer
         self._given = query._replace(changes_rows=True)
         self._query = self._given.in_any_order()
 
@@ -70,12 +70,12 @@ class Writes:
     def _planned(self, query: Query) -> tuple[Plan, Query]:
         """Return a plan and its query. A limit without an order takes any rows if no path has the key's order."""
         try:
-            return self._chooser.plan(query._replace(fields=())), query
+            return self._optimizer.plan(query._replace(fields=())), query
         except RowError:
             if query.limit is None or query.order or query.offset:
                 raise
         query = query._replace(takes_any_rows=True)
-        return self._chooser.plan(query._replace(fields=())), query
+        return self._optimizer.plan(query._replace(fields=())), query
 
     def backfill(
         self, db: object, function: Callable[[Any], object], pace: Pace, report: OnProgress | None, job: str | None
@@ -123,7 +123,7 @@ class Writes:
                 f"{name} with a name cannot have a function as a condition, because pytikv cannot tell whether the "
                 f"call that continues the job selects the same rows. Write the condition with columns, or {ending}"
             )
-        if self._chooser.plan(self._query).is_stand_in:
+        if self._optimizer.plan(self._query).is_stand_in:
             raise self._rows.records.error(
                 f"is walked along one index by {name}, which cannot search | across fields: call {name} once for each "
                 "term, or call allow_scan() to read the whole table"

@@ -22,9 +22,9 @@ from pytikv.model.queries.language.misfits import watched
 from pytikv.model.queries.language.query import Query
 from pytikv.model.queries.language.subqueries import Results
 from pytikv.model.queries.planning.plans import Plan
-from pytikv.model.queries.planning.shortcuts import may_drop_rows
-from pytikv.model.queries.running.lookups import Lookups
+from pytikv.model.queries.planning.projection import may_drop_rows
 from pytikv.model.queries.running.reads import Reads
+from pytikv.model.queries.running.semi_join import SemiJoin
 from pytikv.model.rows.by_key import NewRow, Rows
 
 R = TypeVar("R")
@@ -43,7 +43,7 @@ class Judge(Generic[R]):
         self._conditions = watched(conditions, rows.records, query, strict=is_strict(txn))
         self._where = query.where
         asks = plan.pending is not None or plan.asks_subqueries
-        self._lookups = Lookups(Reads(txn), query, results) if asks else None
+        self._semi_join = SemiJoin(Reads(txn), query, results) if asks else None
         # If the ranges of the key alone decide, even a row that cannot be read is changed.
         self._needs_records = asks or plan.index is not None or may_drop_rows(rows, plan, query)
 
@@ -54,9 +54,9 @@ class Judge(Generic[R]):
     async def verdicts(self, records: Sequence[R | None]) -> list[bool]:
         """Tell for each record whether it exists and meets all conditions."""
         conditions = self._conditions
-        if self._lookups is not None:
+        if self._semi_join is not None:
             existing = [record for record in records if record is not None]
-            conditions = await self._lookups.bound_for(conditions, existing, self._rows.records.get)
+            conditions = await self._semi_join.bound_for(conditions, existing, self._rows.records.get)
         return [record is not None and self._meets(conditions, record) for record in records]
 
     def _meets(self, conditions: Sequence[Condition], record: R) -> bool:

@@ -32,9 +32,9 @@ from pytikv.model.queries.language.query import Query
 from pytikv.model.queries.per_table import Queries
 from pytikv.model.queries.planning.plans import Plan
 from pytikv.model.queries.running.loading import keys_of_rows
+from pytikv.model.queries.running.preparing import prepared
 from pytikv.model.queries.running.ranges import StoredPages
 from pytikv.model.queries.running.reads import Reads
-from pytikv.model.queries.running.settling import settled
 from pytikv.model.queries.writing.judging import Judge
 from pytikv.model.queries.writing.related_steps import all_subqueries, candidates, fewer_candidates
 from pytikv.model.records.column_marks import has_mark
@@ -102,13 +102,13 @@ class StepwiseChange(Generic[R]):
         if self._has_relations:
             self._candidates = await fewer_candidates(await db.snapshot(), self._query)
             self._plan = Queries(self._rows, b"").planner.plan(self._candidates)
-        self._plan = self._walked = await settled(await db.snapshot(), self._rows, self._plan, is_resumed=False)
+        self._plan = self._walked = await prepared(await db.snapshot(), self._rows, self._plan, is_resumed=False)
         if self._plan.index is None or self._function is None:
             return await walk.run(self._spans(), self._step)
         async with AsyncHeldBarrier(db, "backfill") as ts:
             self._listed_at = int(ts)
             # The index must have been complete at that timestamp.
-            await settled(db.snapshot(ts), self._rows, self._plan, is_resumed=True)
+            await prepared(db.snapshot(ts), self._rows, self._plan, is_resumed=True)
             return await walk.run(self._spans(), self._step)
 
     async def _run_named(self, db: AsyncTransactionClient, walk: Walk, name: str) -> Progress:
@@ -155,7 +155,7 @@ class StepwiseChange(Generic[R]):
     async def _step(self, txn: AsyncTransaction, pairs: Sequence[Found], _: bytes | None) -> int:
         rows = self._rows
         # The index may have been dropped since the last step.
-        await settled(txn, rows, self._walked, is_resumed=True)
+        await prepared(txn, rows, self._walked, is_resumed=True)
         if self._has_relations:
             return await self._delete_by_relations(txn, pairs)
         if self._walked.index is None:

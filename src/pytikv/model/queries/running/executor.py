@@ -6,27 +6,26 @@ offset and the limit.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+import functools
+from collections.abc import Collection, Sequence
 from typing import Final, Generic, TypeVar, cast
 
 from pytikv.client.txn.for_tables.access import Reader
 from pytikv.model.queries.language.query import Query
-from pytikv.model.queries.language.subqueries import Results
-from pytikv.model.queries.planning.plans import Plan
-from pytikv.model.queries.planning.positions import mark_at, mark_of_rank, position_of
-from pytikv.model.queries.planning.shortcuts import needs_of
-from pytikv.model.queries.planning.trees import Tree
-from pytikv.model.queries.running.building import Builder
-from pytikv.model.queries.running.loading import END, Loaded
-from pytikv.model.queries.running.page_sizes import Demand
-from pytikv.model.queries.running.path_run import PathRun, trusts_entries
-from pytikv.model.queries.running.ranks import ranks_of
+from pytikv.model.queries.language.subqueries import Results, Row, Use, innermost_first
+from pytikv.model.queries.planning.plans import AfterSubqueries, CheapestOf, Node, Plan, Tree, UnionOf
+from pytikv.model.queries.planning.positions import Mark, mark_at, mark_of_rank, position_of, rank_of
+from pytikv.model.queries.planning.projection import projection_of
+from pytikv.model.queries.running.index_scan import Demand, IndexScan, trusts_entries
+from pytikv.model.queries.running.loading import END, RowBatch
+from pytikv.model.queries.running.observing import MIN_WASTE, report_waste
+from pytikv.model.queries.running.preparing import prepared, tree_of
 from pytikv.model.queries.running.reads import Reads
-from pytikv.model.queries.running.settling import settled, tree_of
-from pytikv.model.queries.running.sorting import Sort, Sorting
-from pytikv.model.queries.running.steps import Fields, Matching, Step
+from pytikv.model.queries.running.semi_join import check_with_none, read_whole
+from pytikv.model.queries.running.sorting import Sort, Sorting, Union, ranks_of
+from pytikv.model.queries.running.steps import Deferred, Fields, Matching, Step
+from pytikv.model.queries.running.trial import Trial
 from pytikv.model.queries.running.usage import Usage
-from pytikv.model.queries.running.waste import MIN_WASTE, report_waste
 from pytikv.model.rows.by_key import Rows
 from pytikv.model.storage.walk import Found
 
@@ -63,7 +62,7 @@ class RowPages(Generic[R]):
         self.schema = rows.schema
         self.plan = plan
         """After the first read, this is another plan if the given one has subqueries or an unbuilt index."""
-        self.runs: Sequence[PathRun[R]] = ()
+        self.runs: Sequence[IndexScan[R]] = ()
         """The paths that were read. There are several if the plan has choices."""
         self.results: Results = {}
         """If the plan still waits for subqueries: those that were read whole."""
@@ -150,7 +149,7 @@ class RowPages(Generic[R]):
         self.rows_returned = len(rows)
         return pairs, rows, position
 
-    def _position_after(self, page: Loaded) -> bytes | None:
+    def _position_after(self, page: RowBatch) -> bytes | None:
         """Return the position that the last row of a page has in the fixed plan."""
         plan, tree = self.plan, self._tree
         if tree is None or tree.order is None:
@@ -162,7 +161,7 @@ class RowPages(Generic[R]):
         """Return the number of rows. The query must have `fields=()`."""
         self._reads_all = True
         step = await self._begin(counts=True)
-        if isinstance(step, PathRun) and step.needs.keys_only:
+        if isinstance(step, IndexScan) and step.projection.keys_only:
             while pairs := await self.next_stored():
                 self.accept(len(pairs))
         else:
@@ -203,7 +202,7 @@ class RowPages(Generic[R]):
 
     # --- the offset and the limit -------------------------------------------------------------------------------------
 
-    async def _next_rows(self) -> Loaded:
+    async def _next_rows(self) -> RowBatch:
         if self._left == 0:
             return END
         step = self._step or await self._begin()
@@ -219,7 +218,7 @@ class RowPages(Generic[R]):
             self._report_waste()
         return page
 
-    def _within_slice(self, page: Loaded) -> Loaded:
+    def _within_slice(self, page: RowBatch) -> RowBatch:
         """Count a page against the offset and the limit, and return its rows between them."""
         start, end = min(self._to_skip, len(page.rows)), len(page.rows)
         self._to_skip -= start
@@ -229,7 +228,7 @@ class RowPages(Generic[R]):
         return page if end - start == len(page.rows) else page.between(start, end)
 
     def _report_waste(self) -> None:
-        """Log a finished query if it has read far too many rows. The reads of a race's losers do not count."""
+        """Log a finished query if it has read far too many rows. The reads of a trial's losers do not count."""
         if self._query.rules.tries_paths and self.rows_read >= MIN_WASTE:
             read = sum([run.rows_read for run in self.runs if run.is_used])
             report_waste(self._rows, self.plan, read, self.rows_returned + self._query.offset)
@@ -239,7 +238,7 @@ class RowPages(Generic[R]):
     async def _begin(self, *, counts: bool = False) -> Step:
         """Settle on a plan, and make its steps."""
         rows, query, after = self._rows, self._query, self._after
-        plan = self.plan = await settled(self.txn, rows, self.plan, is_resumed=after is not None, reads=self.reads)
+        plan = self.plan = await prepared(self.txn, rows, self.plan, is_resumed=after is not None, reads=self.reads)
         tree = self._tree = plan.choices and await tree_of(self.txn, rows, plan)
         wanted = None if self._left is None else self._to_skip + self._left
 
@@ -251,7 +250,7 @@ class RowPages(Generic[R]):
 
         demand = Demand(wanted, self._reads_all or self._to_skip > 0, counts and tree is None, query.where is not None)
         step = self._finder(query.fields, demand, after)
-        if self._to_skip and isinstance(step, PathRun) and _pairs_are_rows(self.txn, rows, step.plan, query):
+        if self._to_skip and isinstance(step, IndexScan) and _pairs_are_rows(self.txn, rows, step.plan, query):
             self._to_skip -= await step.skip(self._to_skip)
         self._step = step
         return step
@@ -266,15 +265,70 @@ class RowPages(Generic[R]):
 
         step: Step
         if tree is None:
-            step = run = PathRun(self.reads, self._rows, self.plan, query, demand, after)
+            step = run = IndexScan(self.reads, self._rows, self.plan, query, demand, after)
             self.runs = (run,)
         else:
             mark = None if after is None else mark_at(self.plan, after, tree.order or ())
-            builder = Builder(self._rows, tree, query, demand, mark)
+            builder = _StepBuilder(self._rows, tree, query, demand, mark)
             step, self.runs, self.results = builder.step(tree.root, self.reads), builder.runs, builder.results
         return step if function is None else Matching(step, function, self._rows.records, fields)
 
 
 def _pairs_are_rows(txn: Reader, rows: Rows[R], plan: Plan, query: Query) -> bool:
     """Tell whether it is known without reading the rows that each stored pair of a plan is one of the result."""
-    return needs_of(rows, plan, query._replace(fields=()), trusts_entries=trusts_entries(txn)).keys_only
+    return projection_of(rows, plan, query._replace(fields=()), trusts_entries=trusts_entries(txn)).keys_only
+
+
+class _StepBuilder(Generic[R]):
+    """Makes steps that return the rows of a tree in the form `query.fields`, from the row after `mark` on."""
+
+    def __init__(self, rows: Rows[R], tree: Tree, query: Query, demand: Demand, mark: Mark | None) -> None:
+        self.runs: list[IndexScan[R]] = []
+        """The steps of all plans so far."""
+        self.results: dict[Use, Collection[Row]] = {}
+        """The subqueries that were read whole."""
+        self._rows = rows
+        self._order = tree.order
+        self._query = query
+        self._demand = demand
+        self._mark = None if mark is None else {**tree.constants, **mark}
+
+    def step(self, node: Node, reads: Reads) -> Step:
+        """Return the step for a node."""
+        match node:
+            case CheapestOf():
+                return Trial(reads, [functools.partial(self.step, one) for one in node.options], self._order)
+            case UnionOf():
+                return Union(reads, [functools.partial(self.step, one) for one in node.arms], self._order)
+            case AfterSubqueries():
+                # Check now, because a trial would ignore this error whenever another option wins.
+                for use in innermost_first(node.subqueries):
+                    check_with_none(use)
+                return Deferred(functools.partial(self._after_subqueries, node, reads), is_sure=node.is_complete)
+            case Plan():
+                return self._path(node, reads)
+
+    async def _after_subqueries(self, node: AfterSubqueries, reads: Reads) -> Step:
+        results = await read_whole(reads, node.subqueries, self._query.changes_rows)
+        self.results.update(results)
+        return self.step(node.node_with(results), reads)
+
+    def _path(self, plan: Plan, reads: Reads) -> Step:
+        order, mark = self._order, self._mark
+        if order is None:
+            return self._run(plan, reads, self._query, self._demand, None)
+        # A plan for a single row has no order from which a rank could be taken.
+        if plan.sort is None and not plan.has_one_row():
+            after = None if mark is None else position_of(plan, mark, order)
+            if mark is None or after is not None:
+                return self._run(plan, reads, self._query, self._demand, after)
+
+        after = None if mark is None else rank_of(plan.layout, order, mark)
+        wanted = None if self._demand.drops_rows else self._demand.rows
+        sorting = Sorting(order, self._query.fields, after, wanted)
+        query = self._query._replace(fields=sorting.fields_needed(self._rows.records))
+        return Sort(self._run(plan, reads, query, Demand(), None), self._rows.records, sorting)
+
+    def _run(self, plan: Plan, reads: Reads, query: Query, demand: Demand, after: bytes | None) -> Step:
+        self.runs.append(IndexScan(reads, self._rows, plan, query, demand, after))
+        return self.runs[-1]

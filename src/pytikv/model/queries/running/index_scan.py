@@ -1,8 +1,8 @@
 """The step that runs one plan. Each of its pages is made in three stages:
 
 1. `ranges` reads the next stored pairs: rows, or entries of an index.
-2. `loading` turns them into rows, and reads only what `shortcuts` asks for.
-3. `filtering` drops the rows that the ranges could not exclude, and `lookups` those that a subquery excludes.
+2. `loading` turns them into rows, and reads only what `projection` asks for.
+3. `filtering` drops the rows that the ranges could not exclude, and `semi_join` those that a subquery excludes.
 
 If each pair is known to be a row of the result, an offset and a count need only the first stage.
 """
@@ -11,29 +11,80 @@ from __future__ import annotations
 
 import functools
 from collections.abc import Sequence
-from typing import Generic, TypeVar
+from typing import Final, Generic, NamedTuple, TypeVar
 
+from pytikv.client.pages import Paging
 from pytikv.client.txn.for_tables.access import Reader, has_writes, reads_newest
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.model.queries.language.query import Query
 from pytikv.model.queries.planning.plans import FIRST_KEYS, Plan
-from pytikv.model.queries.planning.shortcuts import may_drop_rows, needed_groups, needs_of
+from pytikv.model.queries.planning.projection import may_drop_rows, needed_groups, projection_of
 from pytikv.model.queries.running.filtering import Filter
-from pytikv.model.queries.running.loading import END, Loaded, Loader, rereads_rows
-from pytikv.model.queries.running.lookups import Lookups
-from pytikv.model.queries.running.page_sizes import MAX_FETCHED, Demand, paging_for
+from pytikv.model.queries.running.loading import END, Loader, RowBatch, rereads_rows
 from pytikv.model.queries.running.ranges import FIRST_PAGE, KeysAlong, StoredPages
 from pytikv.model.queries.running.reads import Reads
-from pytikv.model.queries.running.steps import MAX_HELD, Outlook, in_form, reader_of_fields
+from pytikv.model.queries.running.semi_join import SemiJoin
+from pytikv.model.queries.running.steps import MAX_HELD, Estimate, in_form, reader_of_fields
 from pytikv.model.queries.running.ties import TiesByKey
-from pytikv.model.queries.running.usage import followed, for_needs
+from pytikv.model.queries.running.usage import followed, for_projection
 from pytikv.model.rows.by_key import Rows
 from pytikv.model.storage.walk import Found
 
 R = TypeVar("R")
 
+MAX_FETCHED: Final = 512
+"""The most rows that are fetched by key or decoded at once. Their size is not known before."""
+_FIRST_KEYS: Final = 4096
+"""The largest first page of pairs that are little more than their keys."""
+_TRIAL_GROWTH: Final = 128
 
-class PathRun(Generic[R]):
+
+class Demand(NamedTuple):
+    """What the caller of a step will take. The defaults are those of a sort."""
+
+    rows: int | None = None
+    """The rows that it needs. None: all."""
+    reads_all: bool = True
+    """Whether it takes all of these. An iterator may stop before."""
+    counts: bool = False
+    """Whether it wants only their number."""
+    drops_rows: bool = False
+    """Whether it may drop some rows, and then needs more."""
+
+    @property
+    def takes_all(self) -> bool:
+        """Whether every row of the ranges will be needed."""
+        return self.rows is None and self.reads_all
+
+
+def paging_for(plan: Plan, demand: Demand, *, keys_only: bool, in_trial: bool) -> tuple[Paging, int]:
+    """Return the paging of a plan's scans, and the number of pairs to work on first.
+
+    A caller that iterates may stop early, so its pages begin small and then double. A caller that takes every row
+    gets large pages at once. With a limit, the first request asks for no more than the query needs. In a trial, every
+    path begins with a small page and doubles.
+    """
+    wanted = demand.rows
+    are_small = keys_only or (plan.index is not None and not plan.index.covering)
+    if not demand.reads_all:
+        # Each range has a first page, and the rows of all these are fetched together.
+        ranges = len(plan.ignored or plan.spans) or 1
+        first = min(FIRST_PAGE * ranges, MAX_FETCHED)
+    else:
+        first = _FIRST_KEYS if are_small else MAX_FETCHED
+    if wanted is not None:
+        first = max(1, min(first, wanted))
+
+    if in_trial:
+        # One more pair shows that a narrow path ends. Rows are larger than entries, so their first page is shorter.
+        page = FIRST_KEYS + 1 if plan.index is not None else min(first, FIRST_PAGE)
+        return Paging(page, growth=_TRIAL_GROWTH, long_after=None), min(first, FIRST_KEYS)
+    if wanted is None:
+        return Paging(first), min(first, MAX_FETCHED)
+    return Paging(first, growth=max(1, MAX_FETCHED // first), wanted=wanted), min(first, MAX_FETCHED)
+
+
+class IndexScan(Generic[R]):
     """The rows of a plan that follow the position `after`, in the order of its path and in the form `query.fields`."""
 
     def __init__(
@@ -46,26 +97,26 @@ class PathRun(Generic[R]):
         self.last_key: bytes | None = None
         """The stored key of the last pair that `next_stored` has returned."""
         self.rows_found = 0
-        self.needs = needs_of(rows, plan, query, trusts_entries=trusts_entries(txn))
+        self.projection = projection_of(rows, plan, query, trusts_entries=trusts_entries(txn))
         self._rows = rows
         self._query = query
         self._demand = demand
         self._after = after
-        self._keys_only = demand.counts and self.needs.keys_only
-        self._stake = reads.stake
+        self._keys_only = demand.counts and self.projection.keys_only
+        self._meter = reads.meter
         self._may_drop_rows = may_drop_rows(rows, plan, query)
         self._wanted = demand.rows
 
-        self._lookups = Lookups(reads, query) if plan.asks_subqueries else None
+        self._semi_join = SemiJoin(reads, query) if plan.asks_subqueries else None
         reads, self.usage = followed(reads, plan)
-        self._reads = for_needs(reads, rows, plan, self.needs, counts_keys=self._keys_only)
-        self._loader = Loader(txn, rows, plan, self.needs, self._reads)
-        self._filter = Filter(rows.records, plan, query, reader_of_fields(rows.records, self.needs.fields), txn)
+        self._reads = for_projection(reads, rows, plan, self.projection, counts_keys=self._keys_only)
+        self._loader = Loader(txn, rows, plan, self.projection, self._reads)
+        self._filter = Filter(rows.records, plan, query, reader_of_fields(rows.records, self.projection.fields), txn)
 
         self._stored: StoredPages | TiesByKey | None = None
         self._size = 0
         self._ahead: list[Found] = []
-        """In a race: the pairs that were read before their turn, to learn where the ranges end."""
+        """In a trial: the pairs that were read before their turn, to learn where the ranges end."""
         self._in_work = 0
 
     @property
@@ -78,10 +129,10 @@ class PathRun(Generic[R]):
 
     @property
     def is_used(self) -> bool:
-        """Whether the result depends on what this path has read. In a race, that is true only of some options."""
-        return self._stake is None or not self._stake.is_void()
+        """Whether the result depends on what this path has read. In a trial, that is true only of some options."""
+        return self._meter is None or not self._meter.is_void()
 
-    async def next_page(self) -> Loaded:
+    async def next_page(self) -> RowBatch:
         """See `Step`."""
         # The filters may drop a whole page, but an empty result means the end.
         while pairs := list(await self.next_stored(MAX_FETCHED)):
@@ -102,21 +153,21 @@ class PathRun(Generic[R]):
         if self._wanted is not None:
             self._wanted -= count
 
-    def outlook(self) -> Outlook:
+    def estimate(self) -> Estimate:
         """See `Step`."""
-        if self._stored is None or self._lookups is not None:
-            return Outlook()
+        if self._stored is None or self._semi_join is not None:
+            return Estimate()
         left = self._in_work + len(self._ahead) if self._fetches_rows() else 0
-        return Outlook(left if self._stored.is_done else None, left if self._demand.takes_all else 0)
+        return Estimate(left if self._stored.is_done else None, left if self._demand.takes_all else 0)
 
-    async def decoded(self, pairs: Sequence[Found]) -> Loaded:
+    async def decoded(self, pairs: Sequence[Found]) -> RowBatch:
         """Return the rows of some pairs of `next_stored` that meet all conditions."""
         page = await self._loader.load(pairs)
         if self._may_drop_rows:
             page = self._filter.matching(page)
-        if self._lookups is not None and page.rows:
-            page = await self._filter.confirmed(page, self._lookups)
-        page.rows = in_form(self._rows.records, page.rows, self.needs.fields, self._query.fields)
+        if self._semi_join is not None and page.rows:
+            page = await self._filter.confirmed(page, self._semi_join)
+        page.rows = in_form(self._rows.records, page.rows, self.projection.fields, self._query.fields)
         page.plan, page.usage = self.plan, self.usage
         return page
 
@@ -127,8 +178,8 @@ class PathRun(Generic[R]):
         if self._stored is None:
             self._stored = self._open(self._after, self._demand, keys_only=self._keys_only)
         most = self._pairs_wanted() or most
-        if self._stake is not None:
-            pairs = await self._next_in_race(self._stored, most)
+        if self._meter is not None:
+            pairs = await self._next_in_trial(self._stored, most)
         else:
             pairs = await self._stored.next_page(most)
             self.rows_read += len(pairs)
@@ -143,9 +194,9 @@ class PathRun(Generic[R]):
             self.usage.took(pairs)
         return pairs
 
-    async def _next_in_race(self, stored: StoredPages | TiesByKey, most: int | None) -> Sequence[Found]:
+    async def _next_in_trial(self, stored: StoredPages | TiesByKey, most: int | None) -> Sequence[Found]:
         """Read ahead of the rows. If all are needed, the cheap keys alone can show which path has fewer."""
-        ahead = MAX_HELD if self._demand.takes_all and self._fetches_rows() and not self._lookups else 1
+        ahead = MAX_HELD if self._demand.takes_all and self._fetches_rows() and not self._semi_join else 1
         if not self._ahead:
             while len(self._ahead) < ahead and not stored.is_done:
                 pairs = await stored.next_page(self.rows_read + FIRST_KEYS + 1)
@@ -156,7 +207,7 @@ class PathRun(Generic[R]):
         return taken
 
     def _fetches_rows(self) -> bool:
-        return self.plan.index is not None and not self.needs.from_entries
+        return self.plan.index is not None and not self.projection.from_entries
 
     def _pairs_wanted(self) -> int | None:
         """Return how many stored pairs to work on next. None: all that the scan has."""
@@ -164,10 +215,10 @@ class PathRun(Generic[R]):
             # Without filters, each pair is a row, so the limit says how many are needed.
             is_exact = self._wanted > 0 and not (self._may_drop_rows or self._demand.drops_rows)
             return min(self._wanted, MAX_FETCHED) if is_exact else self._size
-        if self.needs.keys_only or self.needs.from_entries:
+        if self.projection.keys_only or self.projection.from_entries:
             return None
         # Fetching rows or groups takes a request, which is wasted if the caller stops early.
-        fetches = self.plan.index is not None or bool(self._rows.schema.groups) or self._lookups is not None
+        fetches = self.plan.index is not None or bool(self._rows.schema.groups) or self._semi_join is not None
         return self._size if fetches else None
 
     async def skip(self, count: int) -> int:
@@ -187,7 +238,7 @@ class PathRun(Generic[R]):
 
     def _open(self, after: bytes | None, demand: Demand, *, keys_only: bool) -> StoredPages | TiesByKey:
         plan = self.plan
-        paging, self._size = paging_for(plan, demand, keys_only=keys_only, is_racing=self._stake is not None)
+        paging, self._size = paging_for(plan, demand, keys_only=keys_only, in_trial=self._meter is not None)
         along = None if keys_only else self._groups_along()
         open_pages = functools.partial(StoredPages, self._reads, keys_only=keys_only, along=along)
         if plan.ties is None:
@@ -197,9 +248,9 @@ class PathRun(Generic[R]):
     def _groups_along(self) -> KeysAlong | None:
         """Return the function that gives the keys of the groups that are needed with a row's main value, if any."""
         rows = self._rows
-        if self.plan.index is not None or not rows.schema.groups or rereads_rows(self._txn, rows, self.needs):
+        if self.plan.index is not None or not rows.schema.groups or rereads_rows(self._txn, rows, self.projection):
             return None
-        layout, groups = rows.layout, needed_groups(rows, self.needs)
+        layout, groups = rows.layout, needed_groups(rows, self.projection)
         return lambda row_key: [layout.group_key(layout.encoded_of_row(row_key), group) for group in groups]
 
 

@@ -7,7 +7,7 @@ most 2k times the bytes of the best one, plus their first pages.
 Rows are returned as soon as any option finds them, each row once. An option wins early if it has at most `FIRST_KEYS`
 rows left to fetch. An option drops out early if it must fetch at least as many rows as another option has left.
 
-A serializable transaction checks only the reads of those options on which the result depends; see `Stake`.
+A serializable transaction checks only the reads of those options on which the result depends; see `Meter`.
 """
 
 from __future__ import annotations
@@ -17,11 +17,11 @@ from typing import Final
 
 from pytikv.model.errors import RowError
 from pytikv.model.queries.planning.plans import FIRST_KEYS
-from pytikv.model.queries.running.loading import Loaded
-from pytikv.model.queries.running.lockstep import SideBySide, paused_reads, send_together
-from pytikv.model.queries.running.ranks import ranks_of
-from pytikv.model.queries.running.reads import RESPONSE_BYTES, Reads, Stake
-from pytikv.model.queries.running.steps import MAX_HELD, Outlook, Step
+from pytikv.model.queries.running.loading import RowBatch
+from pytikv.model.queries.running.lockstep import PausedCall, paused_reads, send_together
+from pytikv.model.queries.running.reads import RESPONSE_BYTES, Meter, Reads
+from pytikv.model.queries.running.sorting import ranks_of
+from pytikv.model.queries.running.steps import MAX_HELD, Estimate, Step
 from pytikv.model.storage.table_schema import Part
 
 _FIRST_REQUESTS: Final = 100
@@ -29,23 +29,23 @@ _FIRST_REQUESTS: Final = 100
 
 
 class _Runner:
-    """One option of a race: its step, the paused call of that step, and the bytes and rows that it has got."""
+    """One option of a trial: its step, the paused call of that step, and the bytes and rows that it has got."""
 
     def __init__(self, reads: Reads, make: Callable[[Reads], Step]) -> None:
-        self.stake = Stake(reads.stake)
-        self.step = make(paused_reads(reads, self.stake))
-        self.run = SideBySide(self.step.next_page)
+        self.meter = Meter(reads.meter)
+        self.step = make(paused_reads(reads, self.meter))
+        self.run = PausedCall(self.step.next_page)
         self.rows_found = 0
 
 
-class Race:
+class Trial:
     """The rows of some options. All give them in `order`, or in any order if that is None."""
 
     def __init__(self, reads: Reads, options: Sequence[Callable[[Reads], Step]], order: Sequence[Part] | None) -> None:
         self._reads = reads
         self._order = order
         self._runners = [_Runner(reads, make) for make in options]
-        self._stakes = [runner.stake for runner in self._runners]
+        self._stakes = [runner.meter for runner in self._runners]
         self._lead = lead_allowed(len(options))
         self._is_first_trip = True
         self._rows_given = 0
@@ -61,13 +61,13 @@ class Race:
         self._rely_on_only(winner)
         return True
 
-    def outlook(self) -> Outlook:
+    def estimate(self) -> Estimate:
         """See `Step`."""
         outlooks = self._outlooks()
         left = min([one.rows_left for one in outlooks if one.rows_left is not None], default=None)
-        return Outlook(left, min(one.rows_at_least for one in outlooks), min(one.rows_held for one in outlooks))
+        return Estimate(left, min(one.rows_at_least for one in outlooks), min(one.rows_held for one in outlooks))
 
-    async def next_page(self) -> Loaded:
+    async def next_page(self) -> RowBatch:
         """See `Step`."""
         while True:
             await self._advance()
@@ -87,8 +87,8 @@ class Race:
             if (page := self._new_rows(runner, page)).rows:
                 return page
 
-    def _outlooks(self) -> list[Outlook]:
-        return [runner.step.outlook() for runner in self._runners]
+    def _outlooks(self) -> list[Estimate]:
+        return [runner.step.estimate() for runner in self._runners]
 
     async def _advance(self) -> None:
         """Let each option work until it needs the store or has rows."""
@@ -103,10 +103,10 @@ class Race:
 
     async def _send(self) -> None:
         """Send the requests of the options that are not ahead of the others."""
-        most = self._lead * min(runner.stake.spent for runner in self._runners)
+        most = self._lead * min(runner.meter.spent for runner in self._runners)
         if self._is_first_trip:
             most, self._is_first_trip = max(most, _FIRST_REQUESTS * RESPONSE_BYTES), False
-        await send_together(self._reads, [runner.run for runner in self._runners if runner.stake.spent <= most])
+        await send_together(self._reads, [runner.run for runner in self._runners if runner.meter.spent <= most])
 
     def _keep(self, runners: list[_Runner]) -> None:
         for runner in self._runners:
@@ -114,30 +114,30 @@ class Race:
                 runner.run.close()
         self._runners = runners
         if len(runners) == 1:
-            runners[0].stake.counts = True
+            runners[0].meter.counts = True
 
     def _rely_on_only(self, runner: _Runner) -> None:
-        for stake in self._stakes:
-            stake.counts = stake is runner.stake
+        for meter in self._stakes:
+            meter.counts = meter is runner.meter
 
     # --- each row once ------------------------------------------------------------------------------------------------
 
-    def _new_rows(self, runner: _Runner, page: Loaded) -> Loaded:
+    def _new_rows(self, runner: _Runner, page: RowBatch) -> RowBatch:
         """Return the rows of a page that no option has given before."""
         runner.rows_found += len(page.rows)
         page = self._not_among_keys(page) if self._order is None else self._after_last_rank(page, self._order)
         if not page.rows:
             return page
-        runner.stake.counts = True
+        runner.meter.counts = True
         if self._order is not None:
             # This option has found all earlier rows too.
             self._rely_on_only(runner)
         self._rows_given += len(page.rows)
         if self._rows_given > MAX_HELD:
-            self._keep([max(self._runners, key=lambda one: one.rows_found / (1 + one.stake.spent))])
+            self._keep([max(self._runners, key=lambda one: one.rows_found / (1 + one.meter.spent))])
         return page
 
-    def _not_among_keys(self, page: Loaded) -> Loaded:
+    def _not_among_keys(self, page: RowBatch) -> RowBatch:
         given = self._keys_given
         if given:
             page = page.only([key not in given for key in page.encoded_keys()])
@@ -145,7 +145,7 @@ class Race:
             given.update(page.encoded_keys())
         return page
 
-    def _after_last_rank(self, page: Loaded, order: Sequence[Part]) -> Loaded:
+    def _after_last_rank(self, page: RowBatch, order: Sequence[Part]) -> RowBatch:
         last = self._last_rank
         if last is not None:
             page = page.only([rank > last for rank in ranks_of(page, order)])
@@ -163,7 +163,7 @@ def lead_allowed(options: int) -> float:
     return (2 * options - 1) / (2 * options - 2)
 
 
-def still_running(outlooks: Sequence[Outlook]) -> list[int]:
+def still_running(outlooks: Sequence[Estimate]) -> list[int]:
     """Return the indexes in `outlooks` of the options that may still be the cheapest."""
     ended = {at: one.rows_left for at, one in enumerate(outlooks) if one.rows_left is not None}
     places = list(range(len(outlooks)))

@@ -16,10 +16,10 @@ from pytikv.model.errors import RowError
 from pytikv.model.queries.language.aggregates import Aggregate, Max, Min, field_of
 from pytikv.model.queries.language.columns import FieldTypes
 from pytikv.model.queries.language.query import Query
-from pytikv.model.queries.planning.choices import Chooser
-from pytikv.model.queries.planning.making import KEPT_BY_KEYS
+from pytikv.model.queries.planning.key_ranges import KEPT_BY_KEYS
+from pytikv.model.queries.planning.optimizer import Optimizer
 from pytikv.model.queries.planning.plans import Plan
-from pytikv.model.queries.planning.shortcuts import needs_of
+from pytikv.model.queries.planning.projection import projection_of
 from pytikv.model.records.values import ValueType
 from pytikv.model.rows.by_key import Rows
 from pytikv.model.storage.table_schema import IndexSchema, Part
@@ -27,7 +27,7 @@ from pytikv.model.storage.table_schema import IndexSchema, Part
 R = TypeVar("R")
 
 
-class Sources(Generic[R]):
+class AggregatePlanner(Generic[R]):
     """The ways to read some fields of the rows of a query.
 
     Args:
@@ -44,7 +44,7 @@ class Sources(Generic[R]):
         self,
         rows: Rows[R],
         types: FieldTypes[R],
-        planner: Chooser[R],
+        planner: Optimizer[R],
         plan: Plan,
         query: Query,
         fields: tuple[str, ...],
@@ -129,7 +129,7 @@ class Sources(Generic[R]):
         return self._each not in {subject.field for condition in query.conditions for subject in condition.subjects()}
 
     def _is_covered(self, plan: Plan) -> bool:
-        return needs_of(self._rows, plan, self.query).from_entries
+        return projection_of(self._rows, plan, self.query).from_entries
 
     def is_direct(self, plan: Plan) -> bool:
         """Tell whether each entry in the ranges of a plan counts once, and has all fields."""
@@ -140,7 +140,7 @@ class Sources(Generic[R]):
             return False
         if not all(self.is_in_key(index, field) or self._is_held(plan, field) for field in self._fields):
             return False
-        return needs_of(self._rows, plan, self.query._replace(fields=())).keys_only
+        return projection_of(self._rows, plan, self.query._replace(fields=())).keys_only
 
     def _is_held(self, plan: Plan, field: str) -> bool:
         return field != self._each and field in plan.facts.held and field in self._rows.records.fields

@@ -1,6 +1,6 @@
 """Plan a `Select`: find all ways to its rows that may be the cheapest. No I/O.
 
-The ways are the paths of `rivals`, a union for each condition with `|`, and for each subquery the choice between
+The ways are the `candidate_paths`, a union for each condition with `|`, and for each subquery the choice between
 reading it whole and asking it about the rows that another path finds. Whether a query can run depends on its form
 alone, and never on the data.
 
@@ -20,8 +20,16 @@ from pytikv.model.queries.language.conditions import AllOf, AnyOf, Condition, No
 from pytikv.model.queries.language.query import Query
 from pytikv.model.queries.language.subqueries import Results, Use, readable_in, subqueries_of
 from pytikv.model.queries.planning.planner import Planner
-from pytikv.model.queries.planning.plans import FIRST_KEYS, Plan
-from pytikv.model.queries.planning.trees import AfterSubqueries, Node, Tree, Union, gives_order, trial_of
+from pytikv.model.queries.planning.plans import (
+    FIRST_KEYS,
+    AfterSubqueries,
+    Node,
+    Plan,
+    Tree,
+    UnionOf,
+    cheapest_of,
+    gives_order,
+)
 from pytikv.model.storage.table_schema import Part
 
 R = TypeVar("R")
@@ -42,7 +50,7 @@ class _Task(NamedTuple):
     left_out: frozenset[str]
 
 
-class Chooser(Generic[R]):
+class Optimizer(Generic[R]):
     """Plans the queries of one table with all their choices. Threads may share it."""
 
     def __init__(self, planner: Planner[R], key_fields: Sequence[str]) -> None:
@@ -88,7 +96,7 @@ class Chooser(Generic[R]):
             return False
         if query.has_results and with_lists_joined(query).conditions != query.conditions:
             return True
-        return plan.has_rivals or any(map(_may_divide, query.conditions))
+        return plan.has_alternatives or any(map(_may_divide, query.conditions))
 
     # --- trees --------------------------------------------------------------------------------------------------------
 
@@ -104,7 +112,7 @@ class Chooser(Generic[R]):
         options = list(self._options(_Task(query, left_out)))
         if not options or not (is_allowed or self._may_replace_plan(query, options, left_out)):
             return None
-        root = trial_of(options)
+        root = cheapest_of(options)
         if not query.needs_order or (sorts and not gives_order(root)):
             return Tree(root, None, {})
         constants = self._planner.constants(query)
@@ -140,7 +148,7 @@ class Chooser(Generic[R]):
             preview = self._after_results(task, dict.fromkeys(read, ()))
             if preview:
                 node_with = functools.partial(self._node_with, task)
-                yield AfterSubqueries(read, node_with, trial_of(preview), len(read) == len(readable))
+                yield AfterSubqueries(read, node_with, cheapest_of(preview), len(read) == len(readable))
 
     def _after_results(self, task: _Task, results: Results) -> list[Node]:
         return self._without_subqueries(task._replace(query=with_results(task.query, results)))
@@ -148,14 +156,14 @@ class Chooser(Generic[R]):
     def _node_with(self, task: _Task, results: Results) -> Node:
         options = self._after_results(task, results)
         if options:
-            return trial_of(options)
+            return cheapest_of(options)
         return _whatever_the_values(self._planner.plan, with_results(task.query, results), task.left_out)
 
     def _without_subqueries(self, task: _Task) -> list[Node]:
         """Return the options that read no subquery whole."""
         if task.query.has_results:
             task = task._replace(query=with_lists_joined(task.query))
-        return self._with_unions(task, self._planner.rivals(task.query, task.left_out), task.query.conditions)
+        return self._with_unions(task, self._planner.candidates(task.query, task.left_out), task.query.conditions)
 
     def _with_unions(self, task: _Task, plans: Sequence[Plan], conditions: Sequence[Condition]) -> list[Node]:
         """Return `plans`, and a union for each of the `conditions` that can be searched as a union."""
@@ -165,17 +173,17 @@ class Chooser(Generic[R]):
         unions = [self._union(task, one) for one in conditions if _may_divide(one)]
         return [*plans, *filter(None, unions)]
 
-    def _union(self, task: _Task, divided: Condition) -> Union | None:
+    def _union(self, task: _Task, divided: Condition) -> UnionOf | None:
         """Return a union with an arm for each term of `a | b`, or None if a term has no path."""
         arms = []
         for term, query in _terms(task.query, divided):
             fields = frozenset(subject.field for subject in term.subjects())
-            plans = self._planner.rivals(query, task.left_out, one_of=fields)
+            plans = self._planner.candidates(query, task.left_out, one_of=fields)
             options = self._with_unions(task._replace(query=query), plans, _parts_of(term))
             if not options:
                 return None
-            arms.append(trial_of(options))
-        return Union(arms)
+            arms.append(cheapest_of(options))
+        return UnionOf(arms)
 
     def _refuse_order_of_terms(self, query: Query, left_out: frozenset[str]) -> None:
         """Raise the error of a term if a union could find the rows, but not in the query's order."""
@@ -237,11 +245,11 @@ def _is_allowed_union(query: Query, option: Node) -> bool:
     nodes = [option]
     if isinstance(option, AfterSubqueries):
         nodes = getattr(option.preview, "options", [option.preview])
-    unions = [node for node in nodes if isinstance(node, Union)]
+    unions = [node for node in nodes if isinstance(node, UnionOf)]
     return any(query.max_sorted is not None or _sorts_few(union) for union in unions)
 
 
-def _sorts_few(union: Union) -> bool:
+def _sorts_few(union: UnionOf) -> bool:
     return all(gives_order(arm) or (isinstance(arm, Plan) and 0 < len(arm.points) <= FIRST_KEYS) for arm in union.arms)
 
 

@@ -9,10 +9,9 @@ from pytikv.model.errors import SchemaError
 from pytikv.model.queries.language.binding import with_results
 from pytikv.model.queries.language.query import Query
 from pytikv.model.queries.language.subqueries import readable_in
-from pytikv.model.queries.planning.plans import Plan
-from pytikv.model.queries.planning.trees import Tree
-from pytikv.model.queries.running.lookups import read_whole
+from pytikv.model.queries.planning.plans import Plan, Tree
 from pytikv.model.queries.running.reads import Reads
+from pytikv.model.queries.running.semi_join import read_whole
 from pytikv.model.rows.by_key import Rows
 
 R = TypeVar("R")
@@ -32,7 +31,7 @@ async def with_subqueries_read(reads: Reads, query: Query) -> Query:
     return with_results(query, await read_whole(reads, uses, query.changes_rows)) if uses else query
 
 
-async def settled(txn: Reader, rows: Rows[R], plan: Plan, *, is_resumed: bool, reads: Reads | None = None) -> Plan:
+async def prepared(txn: Reader, rows: Rows[R], plan: Plan, *, is_resumed: bool, reads: Reads | None = None) -> Plan:
     """Return the plan to run. `is_resumed`: the query begins at a position. Raises SchemaError."""
     if plan.pending is not None:
         plan = await with_subqueries(txn, plan, reads)
@@ -75,7 +74,7 @@ async def _usable(txn: Reader, rows: Rows[R], plan: Plan, *, asks_again: bool) -
 
 
 async def tree_of(txn: Reader, rows: Rows[R], plan: Plan) -> Tree | None:
-    """Return the choices of a settled plan that need only built indexes. None if the plan itself must run.
+    """Return the choices of a prepared plan that need only built indexes. None if the plan itself must run.
 
     Raises SchemaError if a union needs an index that is not built.
     """

@@ -15,7 +15,7 @@ from pytikv.model.rows.by_key import Rows
 R = TypeVar("R")
 
 
-class Needs(NamedTuple):
+class Projection(NamedTuple):
     """What a query reads of each row."""
 
     fields: tuple[str, ...] | None
@@ -26,17 +26,17 @@ class Needs(NamedTuple):
     """Whether each stored key is a row of the result, and nothing else is wanted of it."""
 
 
-_RECORDS: Final = Needs(None)
+_RECORDS: Final = Projection(None)
 
 
-def needs_of(rows: Rows[R], plan: Plan, query: Query, *, trusts_entries: bool = True) -> Needs:
+def projection_of(rows: Rows[R], plan: Plan, query: Query, *, trusts_entries: bool = True) -> Projection:
     """Return what a query must read. `trusts_entries` is false if the reader may see entries that no row has."""
     if query.fields is None:
         return _RECORDS
     index, declared = plan.index, rows.records.fields.keys()
     wants_nothing = not query.fields and plan.sort is None and not may_drop_rows(rows, plan, query)
     if index is None and wants_nothing:
-        return Needs((), keys_only=True)
+        return Projection((), keys_only=True)
 
     # A validator may change any field, and a function or a property may read any.
     filtered = plan.filtered_fields() if plan.filters else []
@@ -45,19 +45,19 @@ def needs_of(rows: Rows[R], plan: Plan, query: Query, *, trusts_entries: bool = 
     if query.where is not None or not declared >= set(filtered) or not _are_exact(rows, plan, fields):
         return _RECORDS
     if index is None:
-        return Needs(_unique(fields))
+        return Projection(_unique(fields))
 
     # Only the record tells which of its entries in an index over elements is the first.
     if plan.has_repeats:
         return _RECORDS
     with_expiry = fields if rows.schema.expires is None else (*fields, rows.schema.expires)
     if trusts_entries and plan.facts.held.issuperset(with_expiry):
-        return Needs(_unique(with_expiry), from_entries=True, keys_only=wants_nothing)
+        return Projection(_unique(with_expiry), from_entries=True, keys_only=wants_nothing)
 
     # Checking a row against its entry takes the fields of the index, and for a property or condition any field.
     if index.where is not None or index.each is not None or rows.layout.is_computed(index):
         return _RECORDS
-    return Needs(_unique(fields + index.fields))
+    return Projection(_unique(fields + index.fields))
 
 
 def _are_exact(rows: Rows[R], plan: Plan, fields: tuple[str, ...]) -> bool:
@@ -70,11 +70,11 @@ def _are_exact(rows: Rows[R], plan: Plan, fields: tuple[str, ...]) -> bool:
     return rows.inexact_fields.isdisjoint([*fields, *(index.fields if index else ()), schema.expires])
 
 
-def needed_groups(rows: Rows[R], needs: Needs) -> list[str]:
+def needed_groups(rows: Rows[R], projection: Projection) -> list[str]:
     """Return the groups that have the needed fields."""
-    if needs.fields is None:
+    if projection.fields is None:
         return list(rows.schema.groups)
-    return [group for group in rows.groups_of(needs.fields) if group is not None]
+    return [group for group in rows.groups_of(projection.fields) if group is not None]
 
 
 def may_drop_rows(rows: Rows[R], plan: Plan, query: Query) -> bool:

@@ -35,7 +35,7 @@ def check_with_none(use: Use) -> None:
         use.check(with_results(use.query(), results))
 
 
-class Lookups:
+class SemiJoin:
     """Asks the subqueries of one query about values. `known` has those that were read whole."""
 
     def __init__(self, reads: Reads, query: Query, known: Results | None = None) -> None:
