@@ -21,15 +21,15 @@ RESPONSE_BYTES: Final = 64
 """About what a response takes without its pairs. An option that finds nothing must still use up its budget."""
 
 
-class Stake:
+class Meter:
     """The bytes that one option of a trial has received (`spent`), and whether the result depends on it (`counts`).
 
-    `outer` is the stake of the enclosing option, if the race is nested in another race.
+    `outer` is the meter of the enclosing option, if the race is nested in another race.
     """
 
     __slots__ = ("_outer", "counts", "spent")
 
-    def __init__(self, outer: Stake | None) -> None:
+    def __init__(self, outer: Meter | None) -> None:
         self._outer = outer
         self.spent = 0
         self.counts = False
@@ -48,7 +48,7 @@ class Stake:
 class Reads:
     """What all reads of one query share."""
 
-    __slots__ = ("_bind", "along", "has_points", "own", "parallel", "read", "run", "stake", "txn")
+    __slots__ = ("_bind", "along", "has_points", "own", "parallel", "read", "run", "meter", "txn")
 
     def __init__(self, txn: Reader) -> None:
         self.txn = txn
@@ -59,7 +59,7 @@ class Reads:
         """What the last wave has read for its `KeysAlong`. None: the key does not exist."""
         # Such a snapshot has no fixed moment, so it refuses the scans of a query, whatever their ranges are.
         self.has_points = not reads_single_keys(txn)
-        self.stake: Stake | None = None
+        self.meter: Meter | None = None
         """Set within a trial."""
         self.run: Run = self.parallel.run
         """Runs jobs that use `parallel`."""
@@ -71,14 +71,14 @@ class Reads:
     def _copy(self) -> Reads:
         # `copy.copy` takes ten times as long for a class with slots.
         other = object.__new__(Reads)
-        other.txn, other.own, other.has_points, other.stake = self.txn, self.own, self.has_points, self.stake
+        other.txn, other.own, other.has_points, other.meter = self.txn, self.own, self.has_points, self.meter
         other.parallel, other.along, other.run, other.read = self.parallel, self.along, self.run, self.read
         other._bind = self._bind  # noqa: SLF001 (it is a copy of this one)
         return other
 
     def apart(self, unused: Callable[[], Unused]) -> Reads:
         """Return reads that a serializable transaction notes separately, and of which `unused` may take some back."""
-        is_void = None if self.stake is None else self.stake.is_void
+        is_void = None if self.meter is None else self.meter.is_void
         other = self._copy()
         other.parallel = self.parallel.apart(unused, is_void)
         if self._bind is not None:
@@ -105,12 +105,12 @@ class Reads:
         other.run, other.read, other.along, other._bind = run, read, {}, None  # noqa: SLF001 (it is a copy of this one)
         return other
 
-    def as_jobs(self, run: Run, stake: Stake | None) -> Reads:
+    def as_jobs(self, run: Run, meter: Meter | None) -> Reads:
         """Like `through`, but keys are read by jobs too, so each read is known to belong to its own step."""
-        bind = functools.partial(_read_by_job, run, stake)
+        bind = functools.partial(_read_by_job, run, meter)
         other = self.through(run, bind(self.parallel))
-        other.stake, other._bind = stake, bind  # noqa: SLF001 (it is a copy of this one)
-        if stake is not None and self.own is not None and self.own.reads is not None:
+        other.meter, other._bind = meter, bind  # noqa: SLF001 (it is a copy of this one)
+        if meter is not None and self.own is not None and self.own.reads is not None:
             return other.apart(Unused)
         return other
 
@@ -121,7 +121,7 @@ def _direct_read(txn: Reader, parallel: ParallelReads) -> Read:
     return txn.batch_get
 
 
-def _read_by_job(run: Run, stake: Stake | None, parallel: ParallelReads) -> Read:
+def _read_by_job(run: Run, meter: Meter | None, parallel: ParallelReads) -> Read:
     async def read(keys: Sequence[bytes]) -> dict[bytes, bytes]:
         found: dict[bytes, bytes] = {}
 
@@ -130,8 +130,8 @@ def _read_by_job(run: Run, stake: Stake | None, parallel: ParallelReads) -> Read
 
         if keys:
             await run([job])
-        if stake is not None:
-            stake.spend(RESPONSE_BYTES + _size_of(found))
+        if meter is not None:
+            meter.spend(RESPONSE_BYTES + _size_of(found))
         return found
 
     return read
