@@ -96,7 +96,7 @@ def keys_of_rows(plan: Plan, pairs: Sequence[Found]) -> Sequence[bytes]:
 class Loader(Generic[R]):
     """Loads the rows of one query."""
 
-    __slots__ = ("_at_hand", "_firsts", "_needs", "_own", "_plan", "_read", "_rows", "_txn")
+    __slots__ = ("_at_hand", "_firsts", "_own", "_plan", "_projection", "_read", "_rows", "_txn")
 
     def __init__(self, txn: Reader, rows: Rows[R], plan: Plan, projection: Projection, reads: Reads) -> None:
         self._at_hand = reads.along

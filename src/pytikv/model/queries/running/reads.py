@@ -48,7 +48,7 @@ class Meter:
 class Reads:
     """What all reads of one query share."""
 
-    __slots__ = ("_bind", "along", "has_points", "own", "parallel", "read", "run", "meter", "txn")
+    __slots__ = ("_bind", "along", "has_points", "meter", "own", "parallel", "read", "run", "txn")
 
     def __init__(self, txn: Reader) -> None:
         self.txn = txn
