@@ -31,4 +31,4 @@ def test_other_clients_warn_and_store_it(new_place):
             with pytest.warns(UserWarning, match="in an f-string"):
                 update(db.with_options(strict=False))
             assert users.get(db, 1).name == "c.name!"
-        assert users.update(db, 1, name="c.name").name == "c.name"
+        assert users.update(db, 1, name="eric.name, c.id").name == "eric.name, c.id"

@@ -4,8 +4,9 @@ A hazard is a situation in which a call could go on, but may give or store wrong
 makes the error and calls `report`, which alone decides what follows. A strict client raises the error. Any other client
 goes on, after the `Signal` of the hazard.
 
-Programs of earlier releases must keep working. So a new check of a released call is a hazard if it cannot tell a right
-program from a wrong one. Conflicts, lost leases and gaps in logs are facts, and raise for every client.
+Programs of earlier releases must keep working, also with a strict client. So a new check of a released call that cannot
+tell a right program from a wrong one is no hazard: it only warns. Conflicts, lost leases and gaps in logs are facts,
+and raise for every client.
 
 A table is declared without a client, and several clients may use it. So a hazard of a declaration is reported at the
 first use, and code that has no client is told by an argument `strict`.
@@ -52,7 +53,7 @@ class Hazard(enum.Enum):
     DOUBTFUL_VALUE = "a condition has a value that its field cannot have, or the name of a column", Signal.WARNING
     PAIR_AS_RANGE = "a call that changes rows takes a pair of integers as a range", Signal.NONE
     UNTYPED_RANGE = "the bounds of a range cannot be checked, because a property has no type", Signal.WARNING
-    MISFIT_VALUE = "a row has a value for which Python cannot evaluate a condition", Signal.WARNING
+    TYPE_MISMATCH = "a write meets a value for which Python cannot evaluate its condition", Signal.WARNING
     READ_BESIDE_TRANSACTION = "a table is given the client for a read inside a transaction's block", Signal.NONE
 
     # --- writes ---
@@ -60,7 +61,6 @@ class Hazard(enum.Enum):
     SURPLUS_KEY = "a change has a nested key that the class ignores", Signal.WARNING
     IMPOSSIBLE_CHANGE = "an update that finds no row has a value that its field cannot have", Signal.WARNING
     COLUMN_AS_TEXT = "an update stores the name of a column in place of its value", Signal.WARNING
-    UNRETURNED_CHANGE = "the function of a backfill changes its record, and does not return that", Signal.WARNING
     SUBCLASS = "a record of a subclass would be read back as the table's class", Signal.NONE
     UNCHECKED_UNIQUE = "a unique index is not built, so it cannot check a write", Signal.NONE
     WRITE_BESIDE_TRANSACTION = "a table is given the client for a write inside a transaction's block", Signal.NONE

@@ -9,7 +9,6 @@ import pydantic
 import pytest
 from google.protobuf import descriptor_pb2
 
-from pytikv.errors import WrongType
 from pytikv.model import RowError, Table
 
 
@@ -83,10 +82,10 @@ def test_backfill_stores_or_reports_it(db, new_prefix, cls):
         table.put(db, record(cls))
         before = stored(db, table)
         for result in (None, {}, {"note": "x"}):
-            with pytest.raises(WrongType, match=f"{field!r} in its record or changed it in place"):
-                every.backfill(strict, returning(result, change))
-            with pytest.warns(UserWarning, match=f"{field!r} in its record or changed it in place"):
-                assert every.backfill(db, returning(result, change)).changed == bool(result)
+            for client in (strict, db):
+                table.update(db, 1, note="")
+                with pytest.warns(UserWarning, match=f"{field!r} in its record or changed it in place"):
+                    assert every.backfill(client, returning(result, change)).changed == bool(result)
         assert stored(db, table) == before
         every.backfill(strict, lambda row, field=field, change=change: change(row) or {field: getattr(row, field)})
         assert stored(db, table) != before
@@ -108,8 +107,8 @@ def test_backfill_notices_it_in_extra_fields_and_messages(db, new_prefix):
         (files, "options", lambda row: setattr(row.options, "go_package", "b")),
     ]:
         assert table.select().backfill(strict, lambda row: None).changed == 0
-        with pytest.raises(WrongType, match=f"has set {field!r}"):
-            table.select().backfill(strict, change)
+        with pytest.warns(UserWarning, match=f"has set {field!r}"):
+            table.select().backfill(strict, returning({}, change))
 
 
 @pytest.mark.long(after=1, on_tikv=True)

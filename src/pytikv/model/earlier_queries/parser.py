@@ -22,7 +22,7 @@ from pytikv.model.errors import RowError, shown
 from pytikv.model.queries.language.arguments import checked_conditions, checked_fields, checked_function, checked_order
 from pytikv.model.queries.language.columns import Column, FieldTypes
 from pytikv.model.queries.language.conditions import Condition
-from pytikv.model.queries.language.doubts import Doubt, about_name, doubt_in
+from pytikv.model.queries.language.constant_checks import SuspectConstant, about_name, suspect_constant
 from pytikv.model.queries.language.hidden_names import hidden_name
 from pytikv.model.queries.language.query import Query, QueryWarning
 from pytikv.model.storage.table_schema import Part, TableSchema
@@ -96,8 +96,8 @@ class Parser(Generic[R]):
         conditions: list[Condition] = []
         for given in expressions:
             conditions += self._expression(given)
-            if doubt := doubt_in(self._types, cast("Condition", given).resolved()):
-                self._report(name, _of_doubt(doubt), strict)
+            if suspect := suspect_constant(self._types, cast("Condition", given).resolved()):
+                self._report(name, _of_constant(suspect), strict)
         for field, given in by_field.items():
             keyword = keyword_condition(self._types, field, given, strict)
             conditions.append(keyword)
@@ -169,8 +169,8 @@ class Parser(Generic[R]):
             return _Finding(Hazard.UNCLEAR_KEYWORD, field, text, is_refused)
         if method.changes_rows and is_pair_of_integers(given):
             return _Finding(Hazard.PAIR_AS_RANGE, field, pair_advice(field, given))
-        if doubt := doubt_in(self._types, keyword.meaning):
-            return _of_doubt(doubt)
+        if suspect := suspect_constant(self._types, keyword.meaning):
+            return _of_constant(suspect)
         return None
 
     def _doubts(
@@ -245,8 +245,8 @@ class Parser(Generic[R]):
         return checked_order(self._types, _listed(order_by))
 
 
-def _of_doubt(doubt: Doubt) -> _Finding:
-    return _Finding(Hazard.DOUBTFUL_VALUE, doubt.field, doubt.text, is_refused=doubt.excludes_nothing)
+def _of_constant(suspect: SuspectConstant) -> _Finding:
+    return _Finding(Hazard.DOUBTFUL_VALUE, suspect.field, suspect.text, is_refused=suspect.excludes_nothing)
 
 
 def _may_be_mistyped(option: str, given: object) -> bool:

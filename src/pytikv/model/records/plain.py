@@ -22,7 +22,6 @@ from typing import Any, Final
 import msgspec
 
 from pytikv._dates import datetime, unfrozen
-from pytikv.model.records.column_marks import ColumnText
 from pytikv.model.records.hints import (
     class_of,
     is_a,
@@ -68,8 +67,6 @@ def to_plain(value: Any) -> Any:
         return datetime.timedelta.__pos__(value)
     if hasattr(value, "get_secret_value"):
         return value.get_secret_value()  # pydantic's serializer writes stars
-    if isinstance(value, ColumnText):
-        return value.plain
     if isinstance(value, str):
         return str.__str__(value)  # a subclass, whose own `__str__` may return another text
     if "pydantic_core" in sys.modules and not isinstance(value, Iterator):

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import functools
+import inspect
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Any, ClassVar, Final, TypeVar
 
@@ -12,13 +13,13 @@ from pytikv.model.errors import RowError, shown
 from pytikv.model.queries.language.binding import related_to
 from pytikv.model.queries.language.columns import Column, FieldTypes, has_elements, name_of
 from pytikv.model.queries.language.conditions import AllOf, Condition
-from pytikv.model.queries.language.doubts import doubt_in
-from pytikv.model.queries.language.formulas import check_subjects, refuse_hidden
+from pytikv.model.queries.language.constant_checks import suspect_constant
+from pytikv.model.queries.language.formulas import check_subjects, refuse_hidden, subjects_of
 from pytikv.model.queries.language.query import Query
 from pytikv.model.queries.language.subqueries import Subquery
 from pytikv.model.records.classes import Records
 from pytikv.model.records.sql_expressions import sql_advice
-from pytikv.model.records.values import ValueType
+from pytikv.model.records.values import Subject, ValueType
 from pytikv.model.storage.table_schema import Part, verdict
 from pytikv.model.storage.tuples import Desc
 
@@ -52,7 +53,7 @@ def with_conditions(
         if isinstance(given, Condition):
             condition = related_to(outer, given.resolved())
             found += checked_conditions(types.records, condition)
-            _refuse_doubt(types, condition)
+            _check_constants(types, condition)
         elif callable(given):
             refuse_hidden(given)
             where = Functions((*functions_of(where), given))
@@ -68,10 +69,10 @@ def with_conditions(
     return query._replace(conditions=tuple(found), where=where)
 
 
-def _refuse_doubt(types: FieldTypes[R], condition: Condition) -> None:
+def _check_constants(types: FieldTypes[R], condition: Condition) -> None:
     """Raise RowError for a doubtful value. A `Select` is built without a client, and has the strict rules for all."""
-    if doubt := doubt_in(types, condition):
-        raise types.records.error(doubt.text, doubt.field)
+    if suspect := suspect_constant(types, condition):
+        raise types.records.error(suspect.text, suspect.field)
 
 
 class Functions:
@@ -104,7 +105,7 @@ def equality(types: FieldTypes[R], field: str, value: object) -> Condition:
         raise kind.subject.error(f"cannot be a query. A keyword means ==: write c.{field}.in_(query)")
     try:
         condition = types.column(field) == value
-        _refuse_doubt(types, condition)
+        _check_constants(types, condition)
     except RowError as error:
         if advice := _instead_of_keyword(kind, value):
             raise RowError(f"{error}. A keyword means ==: {advice}", table=error.table, field=field) from None
@@ -170,12 +171,18 @@ def check_choice(records: Records[R], method: str, fields: Iterable[object], *, 
 def _refuse_foreign(records: Records[R], method: str, column: Column) -> None:
     """Raise RowError for a column that only shares its name with a field of this table.
 
-    A column of another release of the table, or of another table with the same class, is accepted, because it can only
-    mean this field.
+    A column of another release of the table, or of a class that shares the field by inheritance, is accepted, because
+    it can only mean this field.
     """
-    subjects = column._subjects()  # noqa: SLF001 (it is hidden only from users)
-    foreign = [one for one in subjects if one.table != records.table and one.cls is not records.cls]
+    foreign = [one for one in subjects_of(column) if one.table != records.table and not _shares_field(records.cls, one)]
     check_subjects(records, foreign, f"{method} with")
+
+
+def _shares_field(cls: type, subject: Subject) -> bool:
+    if subject.cls in cls.__mro__:
+        return True
+    common = set(cls.__mro__).intersection(subject.cls.__mro__)
+    return any(subject.field in vars(base) or subject.field in inspect.get_annotations(base) for base in common)
 
 
 def checked_function(where: object) -> Callable[[object], object] | None:

@@ -136,7 +136,7 @@ class Column(Operand):
 
     def _members(self, kind: ValueType, values: Sequence[object]) -> Sequence[object]:
         """Like `converted`, for values that the field or an element is to equal."""
-        # Right programs of version 0.2 have the other impossible values, so `doubts` leaves those to the query.
+        # Right programs of version 0.2 have the other impossible values, so those are left to `constant_checks`.
         is_judged_at_once = kind.choices is not None or bool(self._path.members)
         if not is_judged_at_once and (SIMPLE & kind.exact).issuperset(map(type, values)):
             return values

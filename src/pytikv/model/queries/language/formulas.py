@@ -16,15 +16,18 @@ from typing import Any, Final, Generic, NoReturn, TypeVar
 from pytikv.errors import InvalidArgument, WrongType
 from pytikv.model.errors import RowError, shown
 from pytikv.model.queries.language.conditions import MAX_DEPTH, Condition, Read
+from pytikv.model.queries.language.formatted_columns import has_formatted_column, note_formatted
 from pytikv.model.queries.language.hidden_names import hidden_name
 from pytikv.model.records.classes import Records
-from pytikv.model.records.column_marks import ColumnText, has_mark, unmarked
 from pytikv.model.records.values import Subject
 from pytikv.settings.strictness import Hazard, report
 
 R = TypeVar("R")
 
-_ONLY_ITS_NAME: Final = "is only its name: join texts with +, or call backfill. If you mean the name, use its repr"
+_ONLY_ITS_NAME: Final = (
+    "is only its name: join texts with +, or call backfill. If you mean this text, store it with put, or format the "
+    "column only with !r"
+)
 
 _OPERATORS: Final[Mapping[str, Callable[[Any, Any], object]]] = {
     "+": operator.add,
@@ -54,7 +57,8 @@ class Operand:
         return f"call it, as in {self!r}.{name}(...)"
 
     def __format__(self, spec: str) -> str:
-        return ColumnText(format(repr(self), spec))
+        note_formatted(self._subjects())
+        return format(repr(self), spec)
 
     def __str__(self) -> str:
         return format(self)
@@ -219,7 +223,6 @@ class Assignments(Generic[R]):
                 self._refuse_text(name, value)
             except RowError as error:
                 report(Hazard.COLUMN_AS_TEXT, error, strict=strict or bool(self.formulas))
-                self.given[name] = unmarked(value)
         if self.formulas:
             records.refuse_unknown(self.formulas)
             for name, formula in self.formulas.items():
@@ -227,10 +230,8 @@ class Assignments(Generic[R]):
                     self._refuse_text(name, value)
 
     def _refuse_text(self, name: str, value: object) -> None:
-        if has_mark(value):
-            raise self._records.error(
-                f"is given {shown(unmarked(value))}, but a column in an f-string {_ONLY_ITS_NAME}", name
-            )
+        if has_formatted_column(self._records.table, value):
+            raise self._records.error(f"is given {shown(value)}, but a column in an f-string {_ONLY_ITS_NAME}", name)
 
     @property
     def compute(self) -> Callable[[R], Mapping[str, object]] | None:

@@ -50,10 +50,10 @@ class Leaf(Condition):
 
 @dataclasses.dataclass(frozen=True, slots=True, eq=False, repr=False)
 class Partial(Leaf):
-    """A condition that Python can evaluate only for some classes of values. It accepts no others; see `misfits`."""
+    """A condition that Python can evaluate only for some classes of values. For others, see `type_mismatches`."""
 
     @abstractmethod
-    def is_misfit(self, value: object) -> bool:
+    def is_mismatch(self, value: object) -> bool:
         """Tell whether a value other than None was not accepted because of its class."""
 
 
@@ -156,7 +156,7 @@ class Between(Partial):
         if type(value) is type(bound) or (self.subject.is_untyped and not _are_texts_or_numbers(value, bound)):
             raise self.subject.error(text) from error
 
-    def is_misfit(self, value: object) -> bool:
+    def is_mismatch(self, value: object) -> bool:
         """See `Partial`. A text beside a number is none, because the rules of conditions give that a result."""
         bound = self._bound()
         if _are_texts_or_numbers(value, bound):
@@ -220,7 +220,7 @@ class StartsWith(Partial):
             return isinstance(value, str) and value.startswith(self.text)
         return isinstance(value, bytes) and value.startswith(self.text)
 
-    def is_misfit(self, value: object) -> bool:
+    def is_mismatch(self, value: object) -> bool:
         """See `Partial`."""
         return not _is_text_like(value, self.text)
 
@@ -240,7 +240,7 @@ class EndsWith(Partial):
             return isinstance(value, str) and value.endswith(self.text)
         return isinstance(value, bytes) and value.endswith(self.text)
 
-    def is_misfit(self, value: object) -> bool:
+    def is_mismatch(self, value: object) -> bool:
         """See `Partial`."""
         return not _is_text_like(value, self.text)
 
@@ -258,7 +258,7 @@ class FoldedStartsWith(Partial):
         """See `Leaf`."""
         return isinstance(value, str) and value.casefold().startswith(self.text)
 
-    def is_misfit(self, value: object) -> bool:
+    def is_mismatch(self, value: object) -> bool:
         """See `Partial`."""
         return not isinstance(value, str)
 
@@ -276,7 +276,7 @@ class FoldedContains(Partial):
         """See `Leaf`."""
         return isinstance(value, str) and self.text in value.casefold()
 
-    def is_misfit(self, value: object) -> bool:
+    def is_mismatch(self, value: object) -> bool:
         """See `Partial`."""
         return not isinstance(value, str)
 

@@ -8,9 +8,9 @@ from typing import Any
 
 from pytikv.client.txn.for_tables.access import Reader, is_strict
 from pytikv.model.queries.language.conditions import AllOf, Condition, RowValues
-from pytikv.model.queries.language.misfits import watched
 from pytikv.model.queries.language.query import Query
 from pytikv.model.queries.language.subqueries import subqueries_of
+from pytikv.model.queries.language.type_mismatches import watched
 from pytikv.model.queries.planning.plans import Plan
 from pytikv.model.queries.running.loading import RowBatch
 from pytikv.model.queries.running.semi_join import SemiJoin

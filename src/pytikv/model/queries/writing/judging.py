@@ -18,9 +18,9 @@ from pytikv.client.txn.for_tables.access import Reader, is_strict, reads_newest
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import WriteConflict
 from pytikv.model.queries.language.conditions import Condition
-from pytikv.model.queries.language.misfits import watched
 from pytikv.model.queries.language.query import Query
 from pytikv.model.queries.language.subqueries import Results
+from pytikv.model.queries.language.type_mismatches import watched
 from pytikv.model.queries.planning.plans import Plan
 from pytikv.model.queries.planning.projection import may_drop_rows
 from pytikv.model.queries.running.reads import Reads

@@ -15,12 +15,13 @@ import functools
 import hashlib
 import inspect
 import itertools
+import warnings
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import Any, Final, Generic, TypeVar, cast
 
 from pytikv.client.pages import Paging
 from pytikv.client.txn.client import AsyncTransactionClient
-from pytikv.client.txn.for_tables.access import Reader, backend_of, is_strict, note_scanned, snapshot_at
+from pytikv.client.txn.for_tables.access import Reader, backend_of, note_scanned, snapshot_at
 from pytikv.client.txn.for_tables.barrier import AsyncHeldBarrier
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import WrongType
@@ -37,7 +38,6 @@ from pytikv.model.queries.running.ranges import StoredPages
 from pytikv.model.queries.running.reads import Reads
 from pytikv.model.queries.writing.judging import Judge
 from pytikv.model.queries.writing.related_steps import all_subqueries, candidates, fewer_candidates
-from pytikv.model.records.column_marks import has_mark
 from pytikv.model.records.contents import Contents
 from pytikv.model.rows.by_key import Rows
 from pytikv.model.rows.plain_updates import PlainUpdates
@@ -45,7 +45,6 @@ from pytikv.model.storage.jobs import Walk, stored_ledger, table_label
 from pytikv.model.storage.layout import EncodedKey, Span
 from pytikv.model.storage.passes import Pass
 from pytikv.model.storage.walk import Found, OnProgress, Pace, Progress, Spans, StepSpans
-from pytikv.settings.strictness import Hazard, report
 
 R = TypeVar("R")
 
@@ -167,7 +166,7 @@ class StepwiseChange(Generic[R]):
         if self._function is None:
             return await rows.writer.delete_at(txn, rows.layout.row_keys(await judge.accepted(txn, keys)))
 
-        compute = functools.partial(self._changes, judge, self._function, is_strict(txn))
+        compute = functools.partial(self._changes, judge, self._function)
         # Taking a duty may change the catalog, so a job does that only after the writer has found a row to change.
         count = await self._change_plainly(txn, keys, compute) if self._has_changed else None
         if count is None:
@@ -236,9 +235,7 @@ class StepwiseChange(Generic[R]):
             for row, of_row in zip(found, held, strict=True)
         }
 
-    def _changes(
-        self, judge: Judge[R], function: Callable[[R], object], strict: bool, record: R
-    ) -> Mapping[str, object]:
+    def _changes(self, judge: Judge[R], function: Callable[[R], object], record: R) -> Mapping[str, object]:
         if not judge.accepts(record):
             return {}
         before = Contents(self._rows.records, record)
@@ -250,7 +247,7 @@ class StepwiseChange(Generic[R]):
         if changes is None:
             for field in before.changed():
                 # A function that sets a field and returns None can only expect that field to be stored.
-                _report_unreturned(field, raises=strict or before.was_assigned(field))
+                _report_unreturned(field, raises=before.was_assigned(field))
             return {}
         if type(changes) is not dict and not isinstance(changes, Mapping):
             if inspect.iscoroutine(changes):
@@ -259,7 +256,7 @@ class StepwiseChange(Generic[R]):
             raise WrongType(f"the function of backfill must return a dict of changes or None, not {shown(changes)}")
         for field in before.changed():
             if field not in changes:
-                _report_unreturned(field, raises=strict)
+                _report_unreturned(field, raises=False)
         returned = cast("Mapping[str, object]", changes)
         if all(map(_is_constant, returned.values())):
             return returned
@@ -270,7 +267,7 @@ class StepwiseChange(Generic[R]):
 def _is_constant(value: object) -> bool:
     """Tell quickly whether a value is surely no column, formula or iterator, and has none inside."""
     if type(value) is str:
-        return not has_mark(value) and hidden_name(value) is None
+        return "c." not in value and hidden_name(value) is None
     return type(value) in _CONSTANTS
 
 
@@ -279,4 +276,7 @@ def _report_unreturned(field: str, *, raises: bool) -> None:
         f"the function of backfill has set {field!r} in its record or changed it in place, which is not stored: return "
         f"the changes, as in {{{field!r}: value}}, or work on a copy"
     )
-    report(Hazard.UNRETURNED_CHANGE, error, strict=raises)
+    if raises:
+        raise error
+    # The function may have used its record as scratch space, for example to sort a list.
+    warnings.warn(str(error), stacklevel=1)

@@ -17,7 +17,7 @@ from pytikv.model.queries.language.nested import Nested
 from pytikv.model.records.values import ValueType
 
 
-class Doubt(NamedTuple):
+class SuspectConstant(NamedTuple):
     """What may be wrong with a condition on a field."""
 
     field: str
@@ -35,20 +35,20 @@ class _Use(NamedTuple):
     is_nested: bool = False
 
 
-def doubt_in(types: FieldTypes[Any], condition: Condition) -> Doubt | None:
-    """Return the gravest doubt about a resolved condition on the table of `types`, or None."""
-    if not _may_be_doubtful(types, condition):
+def suspect_constant(types: FieldTypes[Any], condition: Condition) -> SuspectConstant | None:
+    """Return the most suspect constant of a resolved condition on the table of `types`, or None."""
+    if not _may_be_suspect(types, condition):
         return None
     uses = list(_uses(condition, is_negated=False, is_on_element=False))
     found = None
     for use in uses:
         field = use.leaf.subject.field
         if text := _about_names(use.leaf):
-            found = found or Doubt(field, text)
+            found = found or SuspectConstant(field, text)
         if text := _about_values(types, use):
             if use.is_negated and not _negates_possible_value(types, uses, field):
-                return Doubt(field, text, excludes_nothing=True)
-            found = found or Doubt(field, text)
+                return SuspectConstant(field, text, excludes_nothing=True)
+            found = found or SuspectConstant(field, text)
     return found
 
 
@@ -61,7 +61,7 @@ def about_name(table: str, value: object) -> str:
     return f"is compared with the text {name.text!r}. {name.advice}"
 
 
-def _may_be_doubtful(types: FieldTypes[Any], condition: Condition) -> bool:
+def _may_be_suspect(types: FieldTypes[Any], condition: Condition) -> bool:
     """Spare most queries the search: their fields have plain types, and their tables no ambiguous names."""
     if has_hidden_names(types.records.table):
         return True

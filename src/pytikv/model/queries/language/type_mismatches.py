@@ -1,8 +1,8 @@
 """Notice the rows for which Python could not evaluate a condition, such as `c.value.startswith("a")` for 5. No I/O.
 
-Only a field that may hold several classes has such *misfits*. A misfit does not meet the condition, just as an index
-does not find it. That may be what the program means, so only a strict client raises, and others get a warning. But
-under a negation the row is selected, and no call changes or deletes a row for that reason.
+Only a field that may hold several classes has such a type mismatch. The row does not meet the condition, just as an
+index does not find it. That may be what the program means, so a read only warns. A write raises if the client is
+strict, or if the condition is negated, because it would then change or delete the row.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ from pytikv.settings.strictness import Hazard, report
 
 
 def watched(conditions: Sequence[Condition], records: Records[Any], query: Query, *, strict: bool) -> list[Condition]:
-    """Return conditions with the same results, which report their misfits. They serve for one run of a query."""
+    """Return conditions with the same results, which report type mismatches. They serve for one run of a query."""
     rules = _Rules(records, strict, query.changes_rows)
     return [_watched(condition, rules, query.is_negated, is_nested=False) for condition in conditions]
 
@@ -36,7 +36,7 @@ class _Rules(NamedTuple):
 def _watched(condition: Condition, rules: _Rules, is_negated: bool, is_nested: bool) -> Condition:
     if isinstance(condition, Leaf):
         if isinstance(condition, Partial) and (is_nested or rules.records.type_of(condition.subject.field).is_loose):
-            return _Watched(condition, raises=rules.strict or (rules.changes_rows and is_negated))
+            return _Watched(condition, raises=rules.changes_rows and (rules.strict or is_negated))
     elif isinstance(condition, (AllOf, AnyOf)):
         parts = [_watched(part, rules, is_negated, is_nested) for part in condition.parts]
         return type(condition)(tuple(parts), condition.depth)
@@ -48,7 +48,7 @@ def _watched(condition: Condition, rules: _Rules, is_negated: bool, is_nested: b
 
 
 class _Watched(Condition):
-    """A condition on one value, which raises RowError for a misfit, or warns of the first one."""
+    """A condition on one value, which raises RowError for a type mismatch, or warns of the first one."""
 
     __slots__ = ("_has_warned", "_leaf", "_raises")
 
@@ -62,7 +62,7 @@ class _Watched(Condition):
         value = comparable(read(leaf.subject.field))
         if leaf.accepts(value):
             return True
-        if value is not None and not self._has_warned and leaf.is_misfit(value):
+        if value is not None and not self._has_warned and leaf.is_mismatch(value):
             self._report(value)
         return False
 
@@ -71,7 +71,7 @@ class _Watched(Condition):
             f"has a value of class {type(value).__name__}, for which Python cannot evaluate {shown(self._leaf)}: put a "
             "condition that excludes such rows before it, or pass a function of the record instead"
         )
-        report(Hazard.MISFIT_VALUE, error, strict=self._raises, category=QueryWarning)
+        report(Hazard.TYPE_MISMATCH, error, strict=self._raises, category=QueryWarning)
         self._has_warned = True
 
     def subjects(self) -> Iterable[Subject]:

@@ -1,0 +1,48 @@
+"""Notice the text of a column in the values of an update, as in `f"old-{c.email}"`. No I/O.
+
+Programs also format columns for labels and logs, so that gives a plain text. Users' texts may contain "c.email" too.
+So it counts only as a whole word, and only if this process has formatted that column of the updated table.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable, Iterator
+from typing import Any, Final
+
+from pytikv.model.records.values import Subject
+
+_FIELD_OF_COLUMN: Final = re.compile(r"\bc\.(?=(\w+))")
+_CONTAINERS: Final = (dict, list, tuple, set, frozenset)
+
+_formatted: Final[dict[str, set[str]]] = {}
+"""The fields whose columns have been formatted, by the name of their table."""
+
+
+def note_formatted(subjects: Iterable[Subject]) -> None:
+    """Remember that the program has made a text of the columns of these fields."""
+    for subject in subjects:
+        _formatted.setdefault(subject.table, set()).add(subject.field)
+
+
+def has_formatted_column(table: str, value: object) -> bool:
+    """Tell whether a value has the text of a formatted column of a table, at any depth."""
+    fields = _formatted.get(table)
+    if fields is None:
+        return False
+    return any(field in fields for text in _texts_in(value) for field in _FIELD_OF_COLUMN.findall(text))
+
+
+def _texts_in(value: object) -> Iterator[str]:
+    waiting: list[Any] = [value]
+    # A list may contain itself, which the codec reports.
+    seen: set[int] = set()
+    while waiting:
+        one = waiting.pop()
+        if isinstance(one, str):
+            yield one
+        elif isinstance(one, _CONTAINERS) and id(one) not in seen:
+            seen.add(id(one))
+            waiting.extend(one)
+            if isinstance(one, dict):
+                waiting.extend(one.values())
