@@ -12,7 +12,6 @@ import pytest
 
 import pytikv
 from pytikv.backup import backup, list_backups, restore, verify
-from pytikv.backup.format import manifests
 from pytikv.backup.job import Amount, time_left
 from pytikv.client.txn.gc.visibility import Visibility
 from tests.backup.running import command, cron_job_commands, interrupted_backup
@@ -147,16 +146,6 @@ def test_finish_the_restore_first_and_choose_another_moment(shop, tmp_path):
         assert "choose an earlier or a later moment" in shop.refusal("--at", during)
         shop.backup("--at", db.current_timestamp())
     assert verify(shop.folder, shop.url).pairs == 82
-
-
-@only("v2")
-def test_back_up_smaller_ranges(shop, tmp_path, monkeypatch):
-    shop.backup(folder=tmp_path / "measure")
-    monkeypatch.setattr(manifests, "MAX_MANIFEST_BYTES", (tmp_path / "measure" / "manifest.json").stat().st_size - 50)
-    assert "back up smaller ranges" in shop.refusal()
-    for name, words in (("low", ["--end", "key_0040"]), ("high", ["--start", "key_0040"])):
-        shop.backup(*words, folder=tmp_path / name)
-    assert sum(verify(tmp_path / name, shop.url).pairs for name in ("low", "high")) == 82
 
 
 def test_compare_as_of_the_timestamp(shop):

@@ -17,6 +17,7 @@ from typing import Any, Final, NamedTuple, TypeVar
 from pytikv._pickles import loads_older_pickles
 from pytikv.backup.format.manifests import File
 from pytikv.backup.format.parts import Part
+from pytikv.backup.plan.waves import waves
 from pytikv.backup.spans import Kind, Span
 from pytikv.client.arguments import check_count
 from pytikv.errors import InvalidArgument, WrongType
@@ -131,21 +132,27 @@ def time_left(seconds: float, done: Amount, least: Amount, most: Amount) -> floa
     return None
 
 
-def _amount(parts: Sequence[Part]) -> Amount:
-    return Amount(sum(part.pairs for part in parts), sum(part.payload for part in parts))
+def _added(amount: Amount, parts: Sequence[Part]) -> Amount:
+    return Amount(amount.pairs + sum(part.pairs for part in parts), amount.size + sum(part.payload for part in parts))
+
+
+Fetched = dict[str, bytes]
+"""The contents of the files that a piece has read from its folder, by name."""
 
 
 class Piece(NamedTuple):
     """One unit of work for a pass.
 
     `span` is the key range that is left of the piece `number`, and `detail` is whatever else the pass needs. `steps`
-    counts the earlier steps of this piece that had a `rest`.
+    counts the earlier steps of this piece that had a `rest`. With an executor, `fetched` travels with the piece from
+    worker to worker, so that the folder is not read again for each turn.
     """
 
     number: int
     span: Span
     detail: Any = None
     steps: int = 0
+    fetched: Fetched | None = None
 
 
 class Step(NamedTuple):
@@ -201,12 +208,20 @@ class Job:
 
     def expect(self, tasks: Iterable[tuple[Part, Span]]) -> None:
         """Say which spans of which parts are about to be worked on, so that reports can tell the time left."""
-        parts: dict[Part, bool] = {part: span == part.span and not part.expiring for part, span in tasks}
-        self._expected = _amount([part for part, is_whole in parts.items() if is_whole]), _amount(list(parts))
+        least = most = Amount()
+        for wave in waves(tasks):
+            parts = {part: span == part.span and not part.expiring for part, span in wave}
+            least = _added(least, [part for part, is_whole in parts.items() if is_whole])
+            most = _added(most, list(parts))
+        self._expected = least, most
         self._expected_at = monotonic()
 
-    def run(self, work: Callable[[T], None], tasks: Sequence[T]) -> None:
+    def run(self, work: Callable[[T], None], tasks: Iterable[T]) -> None:
         """Call `work` with each task. The first error stops the others and is raised."""
+        for wave in waves(tasks):
+            self._run_wave(work, wave)
+
+    def _run_wave(self, work: Callable[[T], None], tasks: Sequence[T]) -> None:
         waiting = iter(tasks)
 
         def work_on() -> None:

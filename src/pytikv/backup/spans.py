@@ -17,7 +17,7 @@ KINDS: Final[tuple[Kind, ...]] = ("txn", "raw")
 KIND_NAMES: Final = {"txn": "transactional", "raw": "raw"}
 
 
-class Span(msgspec.Struct, frozen=True, order=True):
+class Span(msgspec.Struct, frozen=True, order=True, gc=False):
     """The keys of one kind in `[start, end)`."""
 
     kind: Kind

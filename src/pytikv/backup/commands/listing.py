@@ -10,13 +10,15 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 from typing import Any, Final, NamedTuple
 
 from pytikv.backup.errors import BackupDamaged, BackupError
-from pytikv.backup.folder.claims import VOLUME_FILES, is_backup_file
+from pytikv.backup.folder.claims import VOLUME_FILES, is_backup_file, remove_volumes
 from pytikv.backup.folder.documents import lost_manifest, read_manifest, read_outline, read_plan, size_problem
 from pytikv.backup.folder.folders import Entry, Folder
 from pytikv.backup.folder.log_reader import Log
+from pytikv.backup.folder.volumes import FileSizes, files_in_volumes
 from pytikv.backup.format import manifests
 from pytikv.backup.format.logs import has_log
 from pytikv.backup.format.manifests import MANIFEST, PLAN, Label, Outline, Plan
+from pytikv.backup.format.parts import VOLUME_NAME
 from pytikv.backup.listing import BackupInfo, State
 from pytikv.backup.plan import retention
 from pytikv.backup.plan.requests import Location
@@ -98,6 +100,7 @@ def _age_order(found: _Found) -> tuple[datetime.datetime, int, str, str]:
 def _walk(folder: Folder, entries: dict[str, Entry], depth: int) -> Iterator[_Found]:
     if PLAN in entries or (MANIFEST in entries and _is_a_manifest(folder, entries)):
         yield _examine(folder, entries)
+        entries = _without_volumes(entries)
     for name, entry in entries.items():
         if depth and entry.is_folder and name and name not in VOLUME_FILES:
             child = folder.child(name)
@@ -107,6 +110,10 @@ def _walk(folder: Folder, entries: dict[str, Entry], depth: int) -> Iterator[_Fo
                 yield _Found(BackupInfo(child.name, "unreadable", problem=str(error)), child, {})
             else:
                 yield from _walk(child, inside, depth - 1)
+
+
+def _without_volumes(entries: dict[str, Entry]) -> dict[str, Entry]:
+    return {name: entry for name, entry in entries.items() if not VOLUME_NAME.fullmatch(name)}
 
 
 def _is_a_manifest(folder: Folder, names: Iterable[str]) -> bool:
@@ -124,6 +131,8 @@ def _examine(folder: Folder, entries: dict[str, Entry]) -> _Found:
     sizes = {name: entry.size for name, entry in entries.items() if is_backup_file(name) and not entry.is_folder}
     info = BackupInfo(folder.name, "unfinished", stored_bytes=sum(sizes.values()))
     try:
+        in_volumes = sum(size for _, size in files_in_volumes(folder, entries))
+        info = dataclasses.replace(info, stored_bytes=info.stored_bytes + in_volumes)
         if MANIFEST not in entries:
             plan = read_plan(folder)
             label = manifests.label(plan, []) if isinstance(plan, Plan) else plan
@@ -181,8 +190,14 @@ def _labelled(info: BackupInfo, label: Label) -> BackupInfo:
 
 
 def _judged(info: BackupInfo, outline: Outline, folder: Folder, sizes: Mapping[str, int]) -> BackupInfo:
-    problem = next(filter(None, (size_problem(folder, sizes, file) for file in outline.files)), None)
-    pairs = sum(file.pairs for file in outline.files)
+    found = FileSizes(folder, sizes)
+    pairs, problem = 0, None
+    try:
+        for file in outline.files:
+            pairs += file.pairs
+            problem = problem or size_problem(folder, found, file)
+    except BackupDamaged as error:
+        problem = str(error)
     state: State = "complete" if pairs else "empty"
     return _with_problem(dataclasses.replace(info, state=state, pairs=pairs), problem)
 
@@ -194,7 +209,9 @@ def _expired(found: list[_Found], keep: int) -> list[_Found]:
 
 
 def _changed(found: _Found) -> float:
-    return max((math.inf if entry.changed is None else entry.changed for entry in found.entries.values()), default=0)
+    # Object stores have no time for a subfolder, but a running backup keeps changing its ledger.
+    entries = _without_volumes(found.entries).values()
+    return max((math.inf if entry.changed is None else entry.changed for entry in entries), default=0)
 
 
 def _delete(found: _Found) -> bool:
@@ -202,6 +219,7 @@ def _delete(found: _Found) -> bool:
     if found.folder.entries() != found.entries:
         return False
     names = [name for name, entry in found.entries.items() if is_backup_file(name) and not entry.is_folder]
+    remove_volumes(found.folder, found.entries)
     # What describes the backup goes last, so that the next run finds the rest of an interrupted deletion.
     for name in sorted(names, key=lambda name: (name == MANIFEST, name == PLAN, name.endswith(".json"))):
         found.folder.remove(name)

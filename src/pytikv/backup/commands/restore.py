@@ -20,6 +20,7 @@ from pytikv.backup.plan.restore_plan import BackupFacts, RestorePlan, Selection
 from pytikv.backup.plan.routes import Route, Task
 from pytikv.backup.plan.table_search import label, lost_sequences, refuse_cut_tables, table_at, tables_in
 from pytikv.backup.plan.tables import find_table, lost_indexes, places_in
+from pytikv.backup.plan.waves import waves
 from pytikv.backup.spans import Kind, joined
 from pytikv.backup.store.blocks import BlockWriter
 from pytikv.backup.store.marking import unfinished
@@ -211,7 +212,7 @@ def _check(plan: RestorePlan, source: Source, store: Store, writer: Writer, job:
     if plan.has_large_values:
         job.jobs = min(job.jobs, LARGE_AT_ONCE)
     step = job.step("reading the backup")
-    pieces = [(task.span, task) for task in plan.checks]
+    pieces = ((task.span, task) for task in plan.checks)
     run_pass(
         step, [store], partial(_check_steps, source), pieces, source.skipped.update, opened=[source, source.folder]
     )
@@ -257,9 +258,9 @@ def _write(plan: RestorePlan, source: Source, writer: Writer, references: Refere
     # The parts do not tell how much a log adds.
     if not has_log:
         job.expect((task.part, task.source) for task in plan.tasks)
-    tasks = restore_plan.spread(plan.tasks, job.jobs if job.executor is None else _STRIPES)
-    pieces = [(task.span, task) for task in tasks]
-    size = sum(part.payload for part in {task.part for task in tasks})
+    stripes = job.jobs if job.executor is None else _STRIPES
+    pieces = ((task.span, task) for wave in waves(plan.tasks) for task in restore_plan.spread(wave, stripes))
+    size = sum(part.payload for wave in waves(plan.tasks) for part in {task.part for task in wave})
     steps = partial(_write_steps, source)
     writer.write(steps, pieces, source.skipped.update, opened=[source, source.folder], size=size)
     for task in _skipped_writes(plan, source):
@@ -271,14 +272,17 @@ def _write(plan: RestorePlan, source: Source, writer: Writer, references: Refere
 
 def _write_steps(source: Source, blocks: BlockWriter, stores: Sequence[Store], piece: Piece) -> Steps:
     task: Task = piece.detail._replace(span=piece.span)
-    yield from blocks.steps(stores[0], piece, source.read_task(task))
+    yield from blocks.steps(stores[0], piece, source.read_task(task, piece.fetched))
     if (skipped := _skipped(source, task)) is not None:
         yield Step(task.span.kind, 0, 0, result=skipped)
 
 
 def _skipped_writes(plan: RestorePlan, source: Source) -> list[Task]:
     """Return the skipped tasks of the plan. If a worker found the damage half-way, return only the rest of its task."""
-    ends = {(task.part, task.route, task.span.end) for task in plan.tasks}
+    damaged = {task.part for task in source.skipped}
+    if not damaged:
+        return []
+    ends = {(task.part, task.route, task.span.end) for task in plan.tasks if task.part in damaged}
     skipped = [task for task in source.skipped if (task.part, task.route, task.span.end) in ends]
     return sorted(skipped, key=lambda task: task.span)
 

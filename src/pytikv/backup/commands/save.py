@@ -16,25 +16,25 @@ from concurrent.futures import Executor
 from functools import partial
 from typing import Any, Literal
 
-from msgspec.structs import replace
-
 from pytikv._version import __version__
 from pytikv.backup.errors import BackupError
-from pytikv.backup.folder.chains import Chains, Link, Rest, found_by_region, parts_ahead
+from pytikv.backup.folder.chains import Chains, Found, Link, Rest, found_by_region, parts_ahead
 from pytikv.backup.folder.claims import Claim
 from pytikv.backup.folder.documents import read_outline
 from pytikv.backup.folder.encryption import Recipients
 from pytikv.backup.folder.folders import Folder
 from pytikv.backup.folder.ledger import FolderLedger
+from pytikv.backup.folder.manifest_pages import ManifestWriter
+from pytikv.backup.folder.volumes import Volume, volumes_of
 from pytikv.backup.follow.following import Follower
 from pytikv.backup.follow.log_writer import LogWriter
 from pytikv.backup.follow_options import Follow, follow_options
 from pytikv.backup.format import logs, manifests
-from pytikv.backup.format.manifests import MANIFEST, PLAN, Manifest, Plan
+from pytikv.backup.format.manifests import MANIFEST, PLAN, File, Plan
 from pytikv.backup.format.parts import Part
 from pytikv.backup.job import Job, OnProgress, Piece, Report, logger, warn
 from pytikv.backup.moments import Moment, to_timestamp
-from pytikv.backup.plan.backup_plan import log_start, plan_to_continue
+from pytikv.backup.plan.backup_plan import fitting_regions, log_start, plan_to_continue
 from pytikv.backup.plan.requests import JOBS, Location, Scope
 from pytikv.backup.plan.table_search import lost_sequences, refuse_cut_tables
 from pytikv.backup.spans import Kind, Span
@@ -123,12 +123,11 @@ def _save(run: _Run, at: Timestamp | None, *, start_over: bool) -> None:
     """Make the full backup, and warn of what it lacks."""
     try_workers(run.job, [run.source], [run.folder])
     _warn_of_cut_tables(run.source, run.spans)
-    parts = run.save(at, start_over=start_over)
+    run.save(at, start_over=start_over)
     if not run.job.report.pairs:
         problem = f"{run.source} had no data among {' and '.join(map(str, run.spans))}"
         warn(f"THE BACKUP IN {run.folder} IS EMPTY: {problem}. Check the URL, the keyspace and the range")
-    catalogs = [key for part in parts for key in part.catalogs]
-    warn(*lost_sequences(run.source.scan, catalogs, run.spans))
+    warn(*lost_sequences(run.source.scan, run.catalogs, run.spans))
 
 
 def _follow(
@@ -205,9 +204,10 @@ class _Run:
 
     def __post_init__(self) -> None:
         self._claim = Claim(self.folder)
+        self.catalogs: list[bytes] = []
 
-    def save(self, at: Timestamp | None, *, start_over: bool) -> list[Part]:
-        """Complete the backup, and return its parts."""
+    def save(self, at: Timestamp | None, *, start_over: bool) -> None:
+        """Complete the backup."""
         plan = self._to_continue(at) if self._claim.is_used and not start_over else None
         self.job.report.continued = plan is not None
         try:
@@ -217,26 +217,46 @@ class _Run:
                 else:
                     self._resume(plan)
                 ledger = FolderLedger(self.folder, plan, is_secret=self.recipients is not None)
-                parts = self._complete(plan, ledger)
+                manifest, parts = self._complete(plan, ledger)
                 if self.follower is not None:
                     self.follower.note.hold(plan.ts or 0)
         except SnapshotTooOld as error:
             if at is None:
                 raise
             raise clocks.collected(self.source, at, has_begun=self._claim.is_used or plan is not None) from error
-        if self.job.executor is not None:
-            self._claim.remove_drafts(parts)
         try:
-            self._claim.finish(self._encode(Manifest(plan, parts, _now("microseconds"))), parts)
+            self._claim.finish(manifest, parts)
         finally:
             # If the folder is not as this run has written it, the next run must check every file.
             ledger.remove()
         self.job.describe(plan.ts, parts)
+
+    def _complete(self, plan: Plan, ledger: FolderLedger) -> tuple[bytes, Sequence[Part | File]]:
+        """Write what the folder does not hold yet. Return the manifest's file, and all parts in order."""
+        if self.job.report.continued:
+            ledger.take_over()
+        manifest = ManifestWriter(self.folder, plan, self.recipients)
+        *volumes, last = volumes_of(len(plan.regions))
+        for volume in volumes:
+            manifest.add(self._complete_volume(plan, ledger, volume))
+            ledger.close_volume(volume)
+        return manifest.finish(self._complete_volume(plan, ledger, last), _now("microseconds"))
+
+    def _complete_volume(self, plan: Plan, ledger: FolderLedger, volume: Volume) -> list[Part]:
+        entries = {}
+        if volume.number:
+            volume.within(self.folder).create()
+            entries = volume.entries(self.folder)
+        ledger.open_volume(volume, entries)
+        # Version 0.4.0 wrote the parts of all regions into the backup's own folder.
+        self._write_chains(plan, ledger, volume, found_by_region([*self._claim.parts, *entries]))
+        parts = [part for chain in ledger.chains.values() for part in chain]
+        if self.job.executor is not None or entries:
+            self._claim.remove_drafts(volume, parts)
+        self.catalogs += [key for part in parts for key in part.catalogs]
         return parts
 
-    def _complete(self, plan: Plan, ledger: FolderLedger) -> list[Part]:
-        """Write what the folder does not hold yet. Return all parts in order."""
-
+    def _write_chains(self, plan: Plan, ledger: FolderLedger, volume: Volume, found: Mapping[int, Found]) -> None:
         def count(part: Part) -> None:
             job.report.add(part.span.kind, part.pairs, part.payload)
 
@@ -245,20 +265,17 @@ class _Run:
             if not link.is_new:
                 count(link.part)
 
-        job, found = self.job, found_by_region(self._claim.parts)
-        if job.report.continued:
-            ledger.take_over()
+        job = self.job
         pieces = []
-        for region, chain in enumerate(ledger.chains):
+        for region, chain in ledger.chains.items():
             for part in chain:
                 count(part)
             if (rest := ledger.rest(region)) is not None:
                 pieces.append((rest, Rest(region, len(chain), found.get(region, {}))))
         encrypt = self.recipients.encrypt if self.recipients else None
         ahead = parts_ahead(job.jobs, len(pieces)) if job.executor is None else 0
-        steps = partial(_save_steps, Chains(self.folder, plan.id, encrypt, ahead), plan.ts, job)
+        steps = partial(_save_steps, Chains(self.folder, plan.id, encrypt, ahead, volume.prefix), plan.ts, job)
         run_pass(job, [self.source], steps, pieces, add, opened=[self.folder], ledger=ledger)
-        return [part for chain in ledger.chains for part in chain]
 
     def _to_continue(self, at: Timestamp | None) -> Plan | None:
         """Return the plan of the unfinished backup, or None if it must begin again. Raises BackupError."""
@@ -270,7 +287,7 @@ class _Run:
         return plan
 
     def _begin(self, ts: int | None) -> Plan:
-        origin, regions = self.source.origin, self.source.regions(self.spans)
+        origin, regions = self.source.origin, fitting_regions(self.source.regions(self.spans))
         plan = Plan(uuid.uuid4().hex, __version__, _now("seconds"), origin, ts and int(ts), self.spans, regions)
         if self.follower is not None:
             if self._claim.is_used:
@@ -289,9 +306,3 @@ class _Run:
                 "discard it with --start-over"
             )
         self._claim.resume(plan)
-
-    def _encode(self, manifest: Manifest) -> bytes:
-        if self.recipients is None:
-            return manifests.encode(manifest)
-        sealed = self.recipients.encrypt(manifests.encode(manifest))
-        return manifests.encode(replace(manifests.outline(manifest, self.recipients.texts), sealed=sealed))

@@ -13,14 +13,16 @@ from pytikv.backup.folder.archives import Archive
 from pytikv.backup.folder.documents import find_manifest
 from pytikv.backup.folder.folders import Folder, names_store
 from pytikv.backup.folder.log_reader import Log, OnSegment
+from pytikv.backup.folder.manifest_pages import outline_of
 from pytikv.backup.format.logs import has_log
-from pytikv.backup.format.manifests import File, Outline
+from pytikv.backup.format.manifests import File, Outline, is_encrypted
 from pytikv.backup.format.parts import Block
 from pytikv.backup.job import Job, OnProgress, Report, warn
 from pytikv.backup.moments import LogMoment, Moment, check_log_moment
 from pytikv.backup.plan.moment_plan import moment_in
 from pytikv.backup.plan.requests import JOBS, Location, Scope
 from pytikv.backup.plan.restore_plan import selected
+from pytikv.backup.plan.waves import reiterable
 from pytikv.backup.spans import KIND_NAMES, Kind, Span
 from pytikv.backup.store.comparing import both_sides, compare
 from pytikv.backup.store.marking import Markers
@@ -80,8 +82,8 @@ def verify(
         needs_contents = any(given is not None for given in (identity, against, to, kind))
         if not needs_contents and scope.keys == EVERYTHING:
             sizes = folder.files()
-            if isinstance(found := find_manifest(folder, sizes), Outline):
-                return _verify_hashes(folder, sizes, found, check)
+            if is_encrypted(found := find_manifest(folder, sizes)):
+                return _verify_hashes(folder, sizes, outline_of(folder, found), check)
         with contextlib.closing(Archive(folder, identity, job)) as archive:
             _verify_contents(archive, scope, against, to, check, same_ts=same_ts)
     return check.conclude()
@@ -118,7 +120,9 @@ def _verify_contents(
 
 def _examine_parts(archive: Archive, spans: list[Span], check: _Check) -> None:
     check.job.describe(archive.ts, archive.parts)
-    tasks = [(part, inside) for part in archive.parts for span in spans if (inside := span.overlap(part.span))]
+    tasks = reiterable(
+        lambda: ((part, inside) for part in archive.parts for span in spans if (inside := span.overlap(part.span)))
+    )
     if archive.overlay is None:
         check.job.expect(tasks)
     check.job.run(lambda task: check.examine(task[1], archive.read(*task)), tasks)
@@ -179,7 +183,7 @@ class _Check:
                 raise BackupDamaged(f"{folder.path(file.file)} is damaged: its SHA-256 is wrong")
         except BackupDamaged as error:
             self.note([str(error)])
-        self.job.advance("txn" if file.file.startswith("txn") else "raw", file.pairs, file.payload)
+        self.job.advance("txn" if "txn-" in file.file else "raw", file.pairs, file.payload)
 
     def examine(self, span: Span, blocks: Iterable[Block]) -> None:
         try:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import functools
+import itertools
 from collections.abc import Iterator
 from typing import Any
 
@@ -14,13 +15,15 @@ from pytikv.backup.folder.documents import find_manifest, size_problem
 from pytikv.backup.folder.encryption import Identity
 from pytikv.backup.folder.folders import Folder
 from pytikv.backup.folder.log_reader import Log
+from pytikv.backup.folder.manifest_pages import Paged, read_page
 from pytikv.backup.folder.overlays import Overlay
 from pytikv.backup.folder.salvage import salvage
+from pytikv.backup.folder.volumes import FileSizes, files_in_volumes
 from pytikv.backup.format import logs, manifests
 from pytikv.backup.format.logs import Extent
-from pytikv.backup.format.manifests import MANIFEST, Manifest, NewerFormat, Outline
+from pytikv.backup.format.manifests import MANIFEST, Manifest, NewerFormat, Outline, Page, PageList, is_encrypted
 from pytikv.backup.format.parts import Block, Cipher, Part, as_damage, unpack
-from pytikv.backup.job import Job, logger
+from pytikv.backup.job import Fetched, Job, logger
 from pytikv.backup.moments import show
 from pytikv.backup.plan.moment_plan import LogFacts
 from pytikv.backup.plan.requests import JOBS, Location
@@ -36,10 +39,19 @@ class Archive:
     `move_to`, the pairs are those of a later moment, and the archive must be closed.
 
     With `skip_damaged`, it does without a damaged manifest, head or segment. `problems` then names the files, and
-    `unknown` says what the result may lack.
+    `unknown` says what the result may lack. With `is_checked`, another process has read all pages of the manifest, so
+    they are read only as needed, and `catalogs` stays empty.
     """
 
-    def __init__(self, folder: Folder, identity: Location | None, job: Job, *, skip_damaged: bool = False) -> None:
+    def __init__(
+        self,
+        folder: Folder,
+        identity: Location | None,
+        job: Job,
+        *,
+        skip_damaged: bool = False,
+        is_checked: bool = False,
+    ) -> None:
         secret = None if identity is None else Identity(identity)
         self.folder = folder
         self.skip_damaged = skip_damaged
@@ -49,15 +61,18 @@ class Archive:
         self._sizes = folder.files()
         self._lost: dict[Part, str] = {}
         self._decrypt: Cipher | None = None
+        self._part_sizes = FileSizes(folder, self._sizes)
+        self._paged: Paged[Part] | None = None
         try:
             self.manifest = self._read_manifest(secret)
+            self.catalogs = [] if is_checked else _catalogs_in(self.manifest)
         except (BackupDamaged, NewerFormat) as error:
             if not skip_damaged:
                 raise
             self.manifest = self._salvage(error, secret)
+            self.catalogs = _catalogs_in(self.manifest)
         self.plan = self.manifest.plan
         self.parts = self.manifest.parts
-        self.catalogs = [key for part in self.parts for key in part.catalogs]
         self.ts: int | None = self.plan.ts
         """The timestamp of the transactional pairs."""
         self.overlay: Overlay | None = None
@@ -122,33 +137,27 @@ class Archive:
     # --- the manifest -------------------------------------------------------------------------------------------------
 
     def _read_manifest(self, secret: Identity | None) -> Manifest:
-        outline = find_manifest(self.folder, self._sizes)
-        if not isinstance(outline, Outline):
-            return outline
-        recipients, where = outline.label.recipients, self.folder.path(MANIFEST)
-        advice = (
-            f"the backup in {self.folder} is encrypted to {' and '.join(recipients)}: "
-            "give the file with the matching secret key as --identity"
-        )
-        if secret is None:
-            raise BackupError(advice)
-        self._decrypt = secret.decrypt
-        try:
-            plain = secret.decrypt(outline.sealed)
-        except ValueError:
-            raise BackupError(f"the identity does not fit; {advice}") from None
-        manifest = manifests.decode_manifest(plain, where)
-        if isinstance(manifest, Outline) or manifests.outline(manifest, recipients) != replace(outline, sealed=b""):
-            raise BackupDamaged(f"{where} is damaged: its readable half does not match its encrypted half")
-        return manifest
+        folder, found = self.folder, find_manifest(self.folder, self._sizes)
+        if secret is not None and is_encrypted(found):
+            self._decrypt = secret.decrypt
+        if not isinstance(found, PageList):
+            return _unsealed(folder, MANIFEST, found, secret)
+
+        def read(page: Page) -> Manifest:
+            return _unsealed(folder, page.file, read_page(folder, found, page), secret)
+
+        self._paged = Paged(found.pages, lambda page: read(page).parts)
+        return Manifest(read(found.pages[0]).plan, self._paged, found.finished)
 
     def _salvage(self, error: BackupError, secret: Identity | None) -> Manifest:
         if any(name.endswith(".age") for name in self._sizes):
             if secret is None:
                 raise BackupError(f"{error}, and the parts are encrypted: give the file with the key as --identity")
             self._decrypt = secret.decrypt
+        names = [*self._sizes, *dict(files_in_volumes(self.folder, self._sizes))]
+        known = () if self._paged is None else self._paged.sound()
         try:
-            manifest, self._lost, self.unknown = salvage(self.folder, self._sizes, self._decrypt, self._job)
+            manifest, self._lost, self.unknown = salvage(self.folder, names, self._decrypt, self._job, known)
         except BackupDamaged as further:
             raise BackupDamaged(f"{error}, and {further}") from None
         logger.warning("%s; the list of parts was rebuilt from the parts themselves", error)
@@ -165,29 +174,36 @@ class Archive:
 
     def damage(self, part: Part) -> str | None:
         """Return what the listing shows to be wrong with a part. The part is not read."""
-        return self._lost.get(part) or size_problem(self.folder, self._sizes, part)
+        return self._lost.get(part) or size_problem(self.folder, self._part_sizes, part)
 
     def has_data(self, span: Span) -> bool:
         """Return whether there are pairs in `span`. A damaged part counts as having some."""
-        parts = [part for part in self.parts if part.pairs and part.span.overlaps(span)]
+        parts = list(itertools.islice((part for part in self.parts if part.pairs and part.span.overlaps(span)), 3))
         try:
             # Only the first and the last part can reach beyond the span.
             return len(parts) > 2 or any(block.keys for part in parts for block in self.read(part, span))
         except BackupDamaged:
             return True
 
-    def read(self, part: Part, span: Span) -> Iterator[Block]:
+    def read(self, part: Part, span: Span, fetched: Fetched | None = None) -> Iterator[Block]:
         """Check a whole part, then iterate over its blocks, cut to `span`. Raises BackupDamaged."""
-        saved = self._read_saved(part, span)
+        saved = self._read_saved(part, span, fetched)
         return saved if self.overlay is None else self.overlay.blocks(span, saved)
 
-    def _read_saved(self, part: Part, span: Span) -> Iterator[Block]:
+    def _fetch(self, part: Part, fetched: Fetched | None) -> bytes:
+        if fetched is None:
+            return self.folder.read(part.file, part.size)
+        if part.file not in fetched:
+            fetched[part.file] = self.folder.read(part.file, part.size)
+        return fetched[part.file]
+
+    def _read_saved(self, part: Part, span: Span, fetched: Fetched | None = None) -> Iterator[Block]:
         """Like `read`, without the changes of the log."""
         if part in self._lost:
             raise BackupDamaged(self._lost[part])
         with as_damage(self.folder.path(part.file)):
             found, blocks = unpack(
-                part.file, self.folder.read(part.file, part.size), self.plan.id, self._decrypt, lists_catalogs=False
+                part.file, self._fetch(part, fetched), self.plan.id, self._decrypt, lists_catalogs=False
             )
             if replace(found, catalogs=part.catalogs) != part:
                 raise ValueError("it is not what the manifest describes")
@@ -199,11 +215,38 @@ class Archive:
                     return
 
 
+def _catalogs_in(manifest: Manifest) -> list[bytes]:
+    return [key for part in manifest.parts for key in part.catalogs]
+
+
+def _unsealed(folder: Folder, name: str, outline: Manifest | Outline, secret: Identity | None) -> Manifest:
+    """Return the manifest that the file `name` has, decrypted if necessary. Raises BackupError."""
+    if not isinstance(outline, Outline):
+        return outline
+    recipients, where = outline.label.recipients, folder.path(name)
+    advice = (
+        f"the backup in {folder} is encrypted to {' and '.join(recipients)}: "
+        "give the file with the matching secret key as --identity"
+    )
+    if secret is None:
+        raise BackupError(advice)
+    try:
+        plain = secret.decrypt(outline.sealed)
+    except ValueError:
+        raise BackupError(f"the identity does not fit; {advice}") from None
+    manifest = manifests.decode_manifest(plain, where)
+    if isinstance(manifest, Outline) or manifests.outline(manifest, recipients) != replace(outline, sealed=b""):
+        raise BackupDamaged(f"{where} is damaged: its readable half does not match its encrypted half")
+    return manifest
+
+
 class Source(Archive):
     """A backup that is being restored. `skipped` maps each task that was skipped as damaged to the reason."""
 
-    def __init__(self, folder: Folder, identity: Location | None, job: Job, *, skip_damaged: bool) -> None:
-        super().__init__(folder, identity, job, skip_damaged=skip_damaged)
+    def __init__(
+        self, folder: Folder, identity: Location | None, job: Job, *, skip_damaged: bool, is_checked: bool = False
+    ) -> None:
+        super().__init__(folder, identity, job, skip_damaged=skip_damaged, is_checked=is_checked)
         self._identity = identity
         self.skipped: dict[Task, str] = {}
         self._index = PartIndex(self.parts)
@@ -213,10 +256,10 @@ class Source(Archive):
         moment = None if self.overlay is None else self.ts
         return _open_again, (self.folder, self._identity, self.skip_damaged, self.plan.id, moment)
 
-    def read_task(self, task: Task) -> Iterator[Block]:
+    def read_task(self, task: Task, fetched: Fetched | None = None) -> Iterator[Block]:
         """Iterate over the blocks of a task. Raises BackupDamaged before the first one."""
         try:
-            yield from map(task.route.moved, self.read(task.part, task.source))
+            yield from map(task.route.moved, self.read(task.part, task.source, fetched))
         except BackupDamaged as error:
             if not self.skip_damaged:
                 raise
@@ -251,9 +294,9 @@ class Source(Archive):
 
     def all_catalogs(self) -> Iterator[bytes]:
         """Iterate over the keys of all catalog rows, also those that the manifest does not list. Raises BackupError."""
-        parts = [part for part in self.parts if part.span.kind == "txn"]
+        parts = (part for part in self.parts if part.span.kind == "txn")
         # Manifests of earlier releases list no catalogs.
-        has_lists = any(part.catalogs for part in parts)
+        has_lists = any(part.catalogs for part in self.parts)
         saved: list[bytes] = []
         try:
             for part in parts:
@@ -283,7 +326,7 @@ def _open_again(
     """Open the backup of a restore in a worker, which reads the log up to `ts` for itself."""
     with contextlib.ExitStack() as undo:
         undo.callback(folder.close)
-        source = Source(folder, identity, Job(JOBS, None, None), skip_damaged=skip_damaged)
+        source = Source(folder, identity, Job(JOBS, None, None), skip_damaged=skip_damaged, is_checked=not skip_damaged)
         undo.callback(source.close)
         if source.plan.id != backup_id or (ts is not None and (source.log is None or source.log.end < ts)):
             raise BackupError(f"{folder} does not hold the backup that is being restored")

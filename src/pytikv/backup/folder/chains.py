@@ -15,7 +15,7 @@ from typing import Any, Final, NamedTuple
 from pytikv.backup.errors import BackupDamaged, BackupError
 from pytikv.backup.folder.folders import Folder
 from pytikv.backup.format.manifests import PLAN
-from pytikv.backup.format.parts import MAX_PART_BYTES, Block, Cipher, Part, PartBuilder, stem_of, unpack
+from pytikv.backup.format.parts import MAX_PART_BYTES, PART_NAME, Block, Cipher, Part, PartBuilder, stem_of, unpack
 from pytikv.backup.job import Piece, Step
 from pytikv.backup.spans import Kind, Span
 
@@ -47,9 +47,9 @@ def found_by_region(names: Iterable[str]) -> dict[int, Found]:
     """Group the file names of parts by the number of their region in the plan."""
     found: dict[int, dict[str, list[str]]] = {}
     for name in sorted(names):
-        region = name.split("-")[1]
-        if name.endswith(".zst") and region.isdecimal():
-            found.setdefault(int(region), {}).setdefault(stem_of(name), []).append(name)
+        if name.endswith(".zst") and PART_NAME.match(name):
+            stem = stem_of(name.rpartition("/")[2])
+            found.setdefault(int(stem.split("-")[1]), {}).setdefault(stem, []).append(name)
     return dict(found)
 
 
@@ -65,6 +65,8 @@ class Chains(NamedTuple):
     backup_id: str
     encrypt: Cipher | None = None
     ahead: int = 0
+    prefix: str = ""
+    """That of the volume."""
 
     def __reduce__(self) -> tuple[Any, ...]:
         return _in_worker, tuple(self)
@@ -115,19 +117,19 @@ class Chains(NamedTuple):
             yield stored(future.result())
 
     def _store(self, stem: str, builder: PartBuilder) -> Part:
-        part, data = builder.finish(stem, self.encrypt)
+        part, data = builder.finish(self.prefix + stem, self.encrypt)
         self.folder.write(part.file, data)
         return part
 
 
-def _in_worker(folder: Folder, backup_id: str, encrypt: Cipher | None, ahead: int) -> Chains:
+def _in_worker(folder: Folder, backup_id: str, encrypt: Cipher | None, ahead: int, prefix: str) -> Chains:
     """Unpickle `Chains`. Raises BackupError if the worker sees another folder at that path, as on its own disk."""
     with contextlib.ExitStack() as undo:
         undo.callback(folder.close)
         if not folder.has(PLAN):
             raise BackupError(f"a worker does not find the backup that was begun in {folder}: use a shared folder")
         undo.pop_all()
-    return Chains(folder, backup_id, encrypt, ahead)
+    return Chains(folder, backup_id, encrypt, ahead, prefix)
 
 
 def _stem(kind: Kind, region: int, number: int) -> str:

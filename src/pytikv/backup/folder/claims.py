@@ -9,15 +9,28 @@ and fails, even on a server that ignores the request to be exclusive.
 from __future__ import annotations
 
 import contextlib
+import itertools
 from collections.abc import Iterable, Sequence
 
 from pytikv.backup.errors import BackupDamaged, BackupError
 from pytikv.backup.folder.documents import lost_manifest, read_outline
 from pytikv.backup.folder.folders import TEMPORARY, Folder, Unreadable, final_name
+from pytikv.backup.folder.volumes import FileSizes, Volume
 from pytikv.backup.format import manifests
 from pytikv.backup.format.logs import is_log_file
-from pytikv.backup.format.manifests import LEDGER, MANIFEST, MAX_MANIFEST_BYTES, ORDERS, PLAN, Label, Plan
-from pytikv.backup.format.parts import PART_NAME, Part, stem_of
+from pytikv.backup.format.manifests import (
+    LEDGER,
+    MANIFEST,
+    MAX_MANIFEST_BYTES,
+    ORDERS,
+    PAGE_NAME,
+    PLAN,
+    VOLUME_LEDGER,
+    File,
+    Label,
+    Plan,
+)
+from pytikv.backup.format.parts import PART_NAME, VOLUME_NAME, Part, stem_of
 
 VOLUME_FILES = frozenset({"lost+found"})
 
@@ -25,7 +38,17 @@ VOLUME_FILES = frozenset({"lost+found"})
 def is_backup_file(name: str) -> bool:
     """Return whether a backup writes files with this name."""
     name = final_name(name)
-    return name in (PLAN, MANIFEST, LEDGER, ORDERS) or PART_NAME.match(name) is not None or is_log_file(name)
+    if any(pattern.fullmatch(name) for pattern in (PART_NAME, PAGE_NAME, VOLUME_LEDGER)):
+        return True
+    return name in (PLAN, MANIFEST, LEDGER, ORDERS) or is_log_file(name)
+
+
+def remove_volumes(folder: Folder, names: Iterable[str]) -> None:
+    """Delete those of a folder's entries `names` that are volumes. Files of other programs stay."""
+    for volume in map(folder.child, filter(VOLUME_NAME.fullmatch, names)):
+        for name in filter(is_backup_file, volume.files()):
+            volume.remove(name)
+        volume.remove_if_empty()
 
 
 class Claim:
@@ -46,7 +69,8 @@ class Claim:
                 f"{problem}: put it back, or use a new folder. `restore --skip-damaged` still reads this one"
             )
         self._temporary = {name for name in names if TEMPORARY.fullmatch(name) and is_backup_file(name)}
-        names -= self._temporary
+        self._volumes = {name for name in names if PLAN in names and VOLUME_NAME.fullmatch(name)}
+        names -= self._temporary | self._volumes
         if foreign := sorted(name for name in names if PLAN not in names or not is_backup_file(name)):
             raise BackupError(f"{folder} holds other files, such as {foreign[0]!r}: use a new or empty folder")
         self.is_used = PLAN in names
@@ -76,15 +100,17 @@ class Claim:
         if MANIFEST in self._folder.files():
             raise self._complete()
         self._remove([*self._temporary, *self.parts])
+        remove_volumes(self._folder, self._volumes)
         self.parts = set()
 
-    def remove_drafts(self, parts: Sequence[Part]) -> None:
-        """Delete the temporary files that killed workers have left of these parts."""
-        stems = {stem_of(part.file) for part in parts}
-        names = filter(TEMPORARY.fullmatch, self._folder.files())
-        self._remove([name for name in names if stem_of(final_name(name)) in stems])
+    def remove_drafts(self, volume: Volume, parts: Sequence[Part]) -> None:
+        """Delete the temporary files that killed workers or runs have left of these parts."""
+        stems, folder = {stem_of(part.file) for part in parts}, volume.within(self._folder)
+        for name in filter(TEMPORARY.fullmatch, folder.files()):
+            if volume.prefix + stem_of(final_name(name)) in stems:
+                folder.remove(name)
 
-    def finish(self, manifest: bytes, parts: Sequence[Part]) -> None:
+    def finish(self, manifest: bytes, parts: Sequence[Part | File]) -> None:
         """Write the manifest. Return only if a restore would find it, and all of `parts`."""
         if refusal := self._examine(parts, None):
             raise refusal
@@ -96,24 +122,30 @@ class Claim:
                     self._folder.remove(MANIFEST)
             raise refusal
 
-    def _examine(self, parts: Sequence[Part], manifest: bytes | None) -> BackupError | None:
+    def _examine(self, parts: Sequence[Part | File], manifest: bytes | None) -> BackupError | None:
         """Return the reason why this run cannot succeed, if there is one."""
         sizes = self._folder.files()
         if PLAN in sizes and not self._holds(PLAN, self._plan):
             self._withdraw(parts, has_manifest=MANIFEST in sizes)
             return self._taken()
-        expected = {PLAN: len(self._plan)} | {part.file: part.size for part in parts}
+        expected = {PLAN: len(self._plan)}
         if manifest is not None:
             expected[MANIFEST] = len(manifest)
             if MANIFEST in sizes and not self._holds(MANIFEST, manifest):
                 return self._complete()
-        for name, size in expected.items():
-            if sizes.get(name) != size:
-                advice = "run the backup again" if PLAN in sizes else "use a new folder"
-                return BackupError(f"{self._folder.path(name)} was written, but is now missing or changed: {advice}")
+        advice = "run the backup again" if PLAN in sizes else "use a new folder"
+        found = FileSizes(self._folder, sizes)
+        try:
+            for name, size in itertools.chain(expected.items(), ((part.file, part.size) for part in parts)):
+                if found.get(name) != size:
+                    path = self._folder.path(name)
+                    return BackupError(f"{path} was written, but is now missing or changed: {advice}")
+        except BackupDamaged as error:
+            # The parts of a large backup are read back from the pages of its manifest.
+            return BackupError(f"{error}: {advice}")
         return None
 
-    def _withdraw(self, parts: Sequence[Part], *, has_manifest: bool) -> None:
+    def _withdraw(self, parts: Sequence[Part | File], *, has_manifest: bool) -> None:
         """Take this run's parts out of another run's folder, unless a complete backup needs them."""
         with contextlib.suppress(BackupError):
             if not has_manifest or read_outline(self._folder).label.id != self._id:

@@ -3,12 +3,15 @@
 The file `LEDGER` has a part of `pytikv.jobs` for each region, with the descriptions of the region's finished files. It
 only saves work: the next run reads whichever files it does not list, and all of them if it is lost or damaged.
 
+It covers the volume that is being written. Each finished volume has a copy of its last ledger under another name.
+
 Other programs limit or cancel the run in the file `ORDERS`. So each file has one writer, and the folder needs no lock.
 """
 
 from __future__ import annotations
 
 import contextlib
+import functools
 import itertools
 import time
 from collections.abc import Mapping, Sequence
@@ -19,6 +22,7 @@ import msgspec
 from pytikv.backup.errors import BackupError
 from pytikv.backup.folder.chains import Link
 from pytikv.backup.folder.folders import Entry, Folder
+from pytikv.backup.folder.volumes import Volume
 from pytikv.backup.format import manifests
 from pytikv.backup.format.manifests import LEDGER, MANIFEST, MAX_MANIFEST_BYTES, ORDERS, Plan
 from pytikv.backup.format.parts import Part as File
@@ -70,32 +74,59 @@ def _with_orders(folder: Folder, record: Record) -> Record:
 
 
 class FolderLedger(MemoryLedger):
-    """The ledger of the backup with a plan. `chains` has the finished files of each region, in order.
+    """The ledger of the backup with a plan. `chains` has the finished files of each region of one volume.
 
     With `is_secret`, as for an encrypted backup, only counts are stored.
     """
 
     def __init__(self, folder: Folder, plan: Plan, *, is_secret: bool) -> None:
         super().__init__(Label("backup", "backup", f"of {plan.origin.url}", "bytes"), plan.id)
-        self.chains: list[list[File]] = [[] for _ in plan.regions]
+        self.chains: dict[int, list[File]] = {}
         self._folder = folder
         self._regions = plan.regions
         self._is_secret = is_secret
         self._record = Record(self.label, self.identity, run=_now_ts(), ts=plan.ts)
         self._files = self._unlisted = 0
         self._saved_at = monotonic()
+        self._earlier_bytes = 0
+        self._copies: list[str] = []
+        self._entries: Mapping[str, Entry] = {}
+        self._inherited: list[Part] = []
 
     def take_over(self) -> None:
-        """Fill `chains` with the files that an earlier run has listed, as far as the folder shows them unchanged."""
-        entries = self._folder.entries()
-        state = _read(self._folder, LEDGER)
-        if state is None or state.record.identity != self.identity or LEDGER not in entries:
-            return
+        """Read the ledger of an earlier run, before this run replaces it."""
+        self._entries = self._folder.entries()
+        self._inherited = self._parts_in(LEDGER)
+
+    def _parts_in(self, name: str) -> list[Part]:
+        state = _read(self._folder, name) if name in self._entries else None
+        if state is None or state.record.identity != self.identity:
+            return []
         self._record = self._record._replace(run=state.record.run)
-        for chain, part in zip(self.chains, state.parts, strict=False):
-            files = msgspec.convert(part.notes.get("files", []), list[File])
-            chain += itertools.takewhile(lambda file: _is_unchanged(file, entries), files)
-            self._files += len(chain)
+        return state.parts
+
+    def open_volume(self, volume: Volume, entries: Mapping[str, Entry]) -> None:
+        """Fill `chains` with the files that an earlier run has listed, as far as the folder shows them unchanged."""
+        self.chains = {region: [] for region in volume.regions}
+        entries = {**self._entries, **entries}
+        copy = _copy_name(volume)
+        for name, parts in ((copy, self._parts_in(copy)), (LEDGER, self._inherited)):
+            for part in parts:
+                if part.number in self.chains:
+                    files = msgspec.convert(part.notes.get("files", []), list[File])
+                    sound = list(itertools.takewhile(functools.partial(_is_unchanged, entries, name), files))
+                    self.chains[part.number] = max(self.chains[part.number], sound, key=len)
+        self._files = sum(map(len, self.chains.values()))
+
+        # Inherited files must not count for the speed of this call.
+        resumed = self._record.resumed_units + sum(map(_payload, self.chains.values()))
+        self._record = self._record._replace(resumed_units=resumed)
+
+    def close_volume(self, volume: Volume) -> None:
+        """Keep the ledger of a finished volume that is not the last."""
+        self._copies.append(_copy_name(volume))
+        self._save(_copy_name(volume))
+        self._earlier_bytes += sum(map(_payload, self.chains.values()))
 
     def rest(self, region: int) -> Span | None:
         """Return what is left of a region after its chain, or None if the chain is complete."""
@@ -112,8 +143,10 @@ class FolderLedger(MemoryLedger):
 
     async def begin(self, state: State, found: State | None) -> State:
         """See `Ledger.begin`."""
-        done = sum(map(_payload, self.chains))
-        self._record = self._record._replace(rate=state.record.rate, resumed_ts=_now_ts(), resumed_units=done)
+        if self._record.resumed_ts:
+            # An order for this call also applies to its later volumes.
+            return State(await self.poll(state.record), state.parts)
+        self._record = self._record._replace(rate=state.record.rate, resumed_ts=_now_ts())
         self._save()
         return state
 
@@ -126,12 +159,13 @@ class FolderLedger(MemoryLedger):
             self._save()
         return record._replace(rate=self._record.rate)
 
-    def _save(self) -> None:
+    def _save(self, name: str = LEDGER) -> None:
         now_ts = _now_ts()
-        parts = [self._part(region)._replace(updated_ts=now_ts) for region in range(len(self._regions))]
+        parts = [self._part(region)._replace(updated_ts=now_ts) for region in self.chains]
+        notes = {"regions": len(self._regions), "earlier_bytes": self._earlier_bytes}
         # A folder that takes no files fails the run at its next part.
         with contextlib.suppress(BackupError):
-            _write(self._folder, LEDGER, State(self._record, parts))
+            _write(self._folder, name, State(self._record._replace(notes=notes), parts))
         self._unlisted, self._saved_at = 0, monotonic()
 
     def _part(self, region: int) -> Part:
@@ -146,7 +180,7 @@ class FolderLedger(MemoryLedger):
     def remove(self) -> None:
         """Delete the ledger's files. A complete backup is sound with them too."""
         with contextlib.suppress(BackupError):
-            for name in (LEDGER, ORDERS):
+            for name in (LEDGER, ORDERS, *self._copies):
                 self._folder.remove(name)
 
 
@@ -154,9 +188,23 @@ def _payload(chain: Sequence[File]) -> int:
     return sum(file.payload for file in chain)
 
 
-def _is_unchanged(file: File, entries: Mapping[str, Entry]) -> bool:
+def _copy_name(volume: Volume) -> str:
+    return f"backup-job-{volume.number:06}.json"
+
+
+def _of_all_volumes(state: State) -> list[Part]:
+    """Return the parts of a ledger, with stand-ins for the regions of the earlier and the later volumes."""
+    notes, parts = state.record.notes, state.parts
+    if parts and (earlier := parts[0].number):
+        each, rest = divmod(notes.get("earlier_bytes", 0), earlier)
+        done = Part(0, is_done=True, counts={"bytes": each})
+        parts = [done._replace(counts={"bytes": each + rest}), *[done] * (earlier - 1), *parts]
+    return parts + [Part(0)] * (int(notes.get("regions", 0)) - len(parts))
+
+
+def _is_unchanged(entries: Mapping[str, Entry], ledger: str, file: File) -> bool:
     """Return whether a file has its size, and is older than the ledger by the folder's own clock."""
-    entry, listed_at = entries.get(file.file), entries[LEDGER].changed
+    entry, listed_at = entries.get(file.file), entries[ledger].changed
     if entry is None or entry.changed is None or listed_at is None:
         return False
     return entry.size == file.size and entry.changed < listed_at
@@ -187,7 +235,7 @@ class FolderJobs:
         if state is None:
             return None
         record = _with_orders(self._folder, state.record)
-        return None if record.is_cancelled else State(record, state.parts)
+        return None if record.is_cancelled else State(record, _of_all_volumes(state))
 
     def _order(self, name: str, **changes: Any) -> None:
         state = self._unfinished()

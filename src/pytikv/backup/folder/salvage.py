@@ -19,17 +19,21 @@ _Owners = dict[Part, str]
 
 
 def salvage(
-    folder: Folder, names: Iterable[str], decrypt: Cipher | None, job: Job
+    folder: Folder, names: Iterable[str], decrypt: Cipher | None, job: Job, known: Iterable[Part] = ()
 ) -> tuple[Manifest, dict[Part, str], list[str]]:
     """Read all parts of a folder. Raises BackupDamaged if none is sound, and BackupError for a newer format.
 
+    The `known` parts, from the sound pages of the manifest, are not read.
     Return a rebuilt manifest, its placeholders for ranges without a sound file, and its doubts.
     """
     try:
         plan: Plan | Label | None = read_plan(folder)
     except BackupDamaged:
         plan = None
-    sound, problems = _read_parts(folder, sorted(filter(PART_NAME.match, names)), decrypt, job)
+    trusted: _Owners = dict.fromkeys(known, plan.id) if plan else {}
+    unread = set(filter(PART_NAME.match, names)) - {part.file for part in trusted}
+    sound, problems = _read_parts(folder, sorted(unread), decrypt, job)
+    sound |= trusted
     if not sound:
         raise BackupDamaged("; ".join([f"{folder} has no sound part either", *problems[:1]]))
     backup_id = plan.id if plan else Counter(sound.values()).most_common(1)[0][0]

@@ -7,6 +7,8 @@ from __future__ import annotations
 
 import functools
 import hashlib
+import re
+from collections.abc import Sequence
 from typing import Annotated, Final, TypeVar
 
 import msgspec
@@ -20,19 +22,29 @@ ENCRYPTED_FORMAT: Final = 2
 """Only encrypted backups have it, so that all others stay readable for versions that know only format 1."""
 LOG_FORMAT: Final = 3
 """Only the heads of logs have it. Versions that would take merged segments for missing ones ask for an upgrade."""
+PAGED_FORMAT: Final = 4
+"""Only the manifests of large backups have it; see `folder/manifest_pages.py`."""
+PAGE_NAME: Final = re.compile(r"manifest-[0-9]{6,12}-[0-9a-f]{16}\.json\Z")
 PLAN: Final = "backup-plan.json"
 MANIFEST: Final = "manifest.json"
 LEDGER: Final = "backup-job.json"
 ORDERS: Final = "backup-orders.json"
-"""Only an unfinished backup needs these two; see `folder/ledger.py`."""
+VOLUME_LEDGER: Final = re.compile(r"backup-job-[0-9]{6}\.json")
+"""Only an unfinished backup needs these three; see `folder/ledger.py`."""
 MAX_MANIFEST_BYTES: Final = 256 << 20
-"""Enough for about three terabytes, or one with encryption."""
+"""The limit of each JSON file."""
 
 Ts = Annotated[int, msgspec.Meta(ge=1, le=(1 << 63) - 1)]
 
 
 class NewerFormat(BackupError):
     """A file has a format that this version does not know."""
+
+    code = "BackupError"
+
+
+class TooLarge(BackupError):
+    """A document does not fit into one file."""
 
     code = "BackupError"
 
@@ -73,7 +85,7 @@ class Manifest(msgspec.Struct, frozen=True):
     """A complete backup. The parts are in key order within each kind. No two runs have the same `finished`."""
 
     plan: Plan
-    parts: list[Part]
+    parts: Sequence[Part]
     finished: str = ""
 
     def gaps(self) -> list[str]:
@@ -113,9 +125,31 @@ class Outline(msgspec.Struct, frozen=True):
     """What a manifest says, without any key. In an encrypted backup, `sealed` is the manifest as an age file."""
 
     label: Label
-    files: list[File]
+    files: Sequence[File]
     finished: str
     sealed: bytes = b""
+
+
+class Page(msgspec.Struct, frozen=True):
+    """A file with the manifest of so many `parts`."""
+
+    file: Annotated[str, msgspec.Meta(pattern="^" + PAGE_NAME.pattern)]
+    size: Annotated[int, msgspec.Meta(ge=0, le=MAX_MANIFEST_BYTES)]
+    sha256: str
+    parts: Annotated[int, msgspec.Meta(ge=1, le=MAX_MANIFEST_BYTES)]
+
+
+class PageList(msgspec.Struct, frozen=True):
+    """What a large backup has in place of its manifest. It contains no key."""
+
+    label: Label
+    pages: Annotated[list[Page], msgspec.Meta(min_length=1)]
+    finished: str
+
+
+def is_encrypted(found: Manifest | Outline | PageList) -> bool:
+    """Tell whether the file `MANIFEST` is that of an encrypted backup."""
+    return bool(found.label.recipients) if isinstance(found, PageList) else isinstance(found, Outline)
 
 
 def label(plan: Plan, recipients: list[str]) -> Label:
@@ -165,13 +199,22 @@ def wrap(document: msgspec.Struct, version: int) -> bytes:
     content = msgspec.json.encode(document)
     data = msgspec.json.encode(_Envelope(version, hashlib.sha256(content).hexdigest(), msgspec.Raw(content)))
     if len(data) >= MAX_MANIFEST_BYTES:
-        raise BackupError("the backup has too many parts for one manifest: back up smaller ranges")
+        raise TooLarge(f"a file of the backup would list too many parts or regions for {MAX_MANIFEST_BYTES:,} bytes")
     return data + b"\n"
 
 
 def decode_manifest(data: bytes, where: str) -> Manifest | Outline:
     """Like `decode_plan`, for a manifest."""
     return _decode(data, Manifest, Outline, where)
+
+
+def decode_manifest_or_pages(data: bytes, where: str) -> Manifest | Outline | PageList:
+    """Like `decode_plan`, for the file `MANIFEST`."""
+    with as_damage(where):
+        version = msgspec.json.decode(data, type=_Version).format
+    if version < PAGED_FORMAT:
+        return decode_manifest(data, where)
+    return _decode(data, PageList, PageList, where, PAGED_FORMAT)
 
 
 def decode_plan(data: bytes, where: str) -> Plan | Label:

@@ -34,7 +34,8 @@ MAX_PART_BYTES: Final = 64 << 20
 """Readers refuse a larger part, compressed or not. The last block may hold a value of 32 MiB."""
 MAX_PAIR_BYTES: Final = 32 << 20
 MAX_BLOCK_PAIRS: Final = 1 << 16
-PART_NAME: Final = re.compile(r"(txn|raw)-[0-9]{6,12}-[0-9]{6,12}-[0-9a-f]{16}\.zst(\.age)?\Z")
+VOLUME_NAME: Final = re.compile(r"volume-[0-9]{6}")
+PART_NAME: Final = re.compile(r"(?:volume-[0-9]{6}/)?(txn|raw)-[0-9]{6,12}-[0-9]{6,12}-[0-9a-f]{16}\.zst(\.age)?\Z")
 
 CATALOG_START: Final = b'{"indexes"'
 _MAX_CATALOGS: Final = 100
@@ -120,7 +121,7 @@ def _as_one(blocks: list[Block], size: int) -> Block:
     return whole
 
 
-class Part(msgspec.Struct, frozen=True, omit_defaults=True):
+class Part(msgspec.Struct, frozen=True, omit_defaults=True, gc=False):
     """A part as the manifest describes it. `size` and `sha256` are those of the file, `payload` counts the pairs.
 
     `catalogs` has the keys of the first catalog rows, so that their tables can be named even if the file is lost.

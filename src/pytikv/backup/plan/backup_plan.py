@@ -5,11 +5,27 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Final
 
+import msgspec
+
 from pytikv.backup.errors import BackupError
 from pytikv.backup.format.manifests import Label, Origin, Plan, bounds_of
 from pytikv.backup.spans import Span
 
 _OR_DISCARD: Final = "use a new folder, or discard it with --start-over"
+
+MAX_REGIONS_BYTES: Final = 128 << 20
+
+
+def fitting_regions(regions: list[Span]) -> list[Span]:
+    """Return the regions for a plan. If they are too many for its file, neighbours count as one region."""
+    while len(regions) > 3 and len(msgspec.json.encode(regions)) > MAX_REGIONS_BYTES:
+        regions = [span for at in range(0, len(regions), 2) for span in _as_one(regions[at : at + 2])]
+    return regions
+
+
+def _as_one(neighbours: list[Span]) -> list[Span]:
+    first, last = neighbours[0], neighbours[-1]
+    return [Span(first.kind, first.start, last.end)] if first.kind == last.kind else neighbours
 
 
 def plan_to_continue(

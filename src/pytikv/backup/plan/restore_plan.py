@@ -6,7 +6,7 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Final, NamedTuple, TypeVar
 
 from pytikv.backup.errors import BackupDamaged, BackupError
@@ -18,6 +18,7 @@ from pytikv.backup.plan.moment_plan import Choice, LogFacts
 from pytikv.backup.plan.requests import RestoreRequest, Scope
 from pytikv.backup.plan.routes import PartIndex, Route, Task
 from pytikv.backup.plan.tables import Move, extras_of, plan_moves, table_clears
+from pytikv.backup.plan.waves import reiterable
 from pytikv.backup.spans import Span
 from pytikv.model.upkeep.footprint import Footprint
 
@@ -69,8 +70,8 @@ class RestorePlan(NamedTuple):
     entry: Entry
     ts: int | None
     moves: Sequence[Move]
-    checks: Sequence[Task]
-    tasks: Sequence[Task]
+    checks: Iterable[Task]
+    tasks: Iterable[Task]
     borders: Sequence[Span]
     has_large_values: bool
 
@@ -92,7 +93,7 @@ def select(request: RestoreRequest, backup: BackupFacts) -> Selection:
         selection = Selection([route for move in moves for route in move.routes], moves)
     else:
         selection = Selection([Route(span) for span in selected(backup.folder, manifest.plan, request.scope)])
-    if not request.skip_damaged:
+    if backup.damage and not request.skip_damaged:
         for task in PartIndex(manifest.parts).tasks(selection.routes):
             if task.part in backup.damage:
                 raise BackupDamaged(backup.damage[task.part])
@@ -117,18 +118,28 @@ def plan_restore(
         advice = "finish it first, or give --to a time instead of latest"
         raise BackupError(f"{target.name} holds {moment.begun}: {advice}")
     index = PartIndex(manifest.parts)
-    tasks = [task._replace(span=span) for task in index.tasks(selection.routes) for span in entry.left(task.span)]
-    # Data is deleted only for a backup that can take its place, and one with reserved keys is refused at once.
-    urgent = [task for task in tasks if entry.deletes_data or any(map(task.span.overlaps, RESERVED))]
+    tasks = reiterable(lambda: _tasks_left(index, selection, entry))
     return RestorePlan(
         entry=entry,
         ts=moment.ts or manifest.plan.ts,
         moves=selection.moves,
-        checks=[*index.tasks(extras_of(selection.moves)), *urgent],
+        checks=reiterable(lambda: _checks(index, selection, entry, tasks)),
         tasks=tasks,
         borders=_borders(tasks, manifest.plan.regions),
         has_large_values=any(part.payload > part.pairs * BLOCK_BYTES for part in manifest.parts),
     )
+
+
+def _tasks_left(index: PartIndex, selection: Selection, entry: Entry) -> Iterator[Task]:
+    for task in index.tasks(selection.routes):
+        for span in entry.left(task.span):
+            yield Task(task.part, task.route, span)
+
+
+def _checks(index: PartIndex, selection: Selection, entry: Entry, tasks: Iterable[Task]) -> Iterator[Task]:
+    yield from index.tasks(extras_of(selection.moves))
+    # Data is deleted only for a backup that can take its place, and one with reserved keys is refused at once.
+    yield from (task for task in tasks if entry.deletes_data or any(map(task.span.overlaps, RESERVED)))
 
 
 def _refuse_own_deletes(request: RestoreRequest, backup: BackupFacts, target: TargetFacts) -> None:
@@ -157,7 +168,7 @@ def _marker(request: RestoreRequest, backup: BackupFacts, selection: Selection) 
     return Unfinished("restore", source, selection.spans, identity, tables=names, is_latest=request.to == "latest")
 
 
-def _borders(tasks: Sequence[Task], regions: Sequence[Span]) -> list[Span]:
+def _borders(tasks: Iterable[Task], regions: Sequence[Span]) -> list[Span]:
     """Return the spans at which regions should begin: where the source's regions did, and after each full region."""
     starts = {(region.kind, region.start) for region in regions}
     found = []

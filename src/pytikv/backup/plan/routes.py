@@ -7,7 +7,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from typing import NamedTuple
 
 from pytikv.backup.format.parts import Block, Part
-from pytikv.backup.spans import KINDS, Span
+from pytikv.backup.spans import Span
 
 
 class Route(NamedTuple):
@@ -52,20 +52,28 @@ class PartIndex:
     """Finds the parts of a manifest by their ranges."""
 
     def __init__(self, parts: Sequence[Part]) -> None:
-        self._parts = {kind: [part for part in parts if part.span.kind == kind] for kind in KINDS}
+        # A manifest in one file may mix the kinds. One in pages has a kind after the other, and is not read here.
+        self._parts = sorted(parts, key=lambda part: part.span.kind) if isinstance(parts, list) else parts
 
-    def tasks(self, routes: Iterable[Route]) -> list[Task]:
+    def tasks(self, routes: Iterable[Route]) -> Iterator[Task]:
         """Divide routes by parts."""
-        return [
-            Task(part, route, route.forward(inside)) for route in routes for part, inside in self.parts_in(route.source)
-        ]
+        for route in routes:
+            for part, inside in self.parts_in(route.source):
+                yield Task(part, route, route.forward(inside))
 
     def parts_in(self, span: Span) -> Iterator[tuple[Part, Span]]:
         """Iterate over the parts that overlap `span`, each with the overlap."""
-        parts = self._parts[span.kind]
-        first = max(bisect_right(parts, span.start, key=lambda part: part.span.start) - 1, 0)
+        parts = self._parts
+        if not parts:
+            return
+
+        def place(one: Span) -> tuple[bool, bytes]:
+            return one.kind != parts[0].span.kind, one.start
+
+        first = max(bisect_right(parts, place(span), key=lambda part: place(part.span)) - 1, 0)
         for at in range(first, len(parts)):
-            if (inside := span.overlap(parts[at].span)) is not None:
-                yield parts[at], inside
+            part = parts[at]
+            if (inside := span.overlap(part.span)) is not None:
+                yield part, inside
             elif at > first:
                 return

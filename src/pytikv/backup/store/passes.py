@@ -12,13 +12,14 @@ import threading
 from collections.abc import Callable, Generator, Iterable, Sequence
 from typing import Any, Final, Protocol, Self
 
-from pytikv.backup.job import Job, Piece, Step
+from pytikv.backup.job import Fetched, Job, Piece, Step
+from pytikv.backup.plan.waves import waves
 from pytikv.backup.spans import Span
 from pytikv.backup.store.stores import Store
 from pytikv.jobs import engine
 from pytikv.jobs.crews import check_workers_blocking
-from pytikv.jobs.ledgers import Ledger, MemoryLedger
-from pytikv.jobs.parts import Label, Part
+from pytikv.jobs.ledgers import Ledger, MemoryLedger, State
+from pytikv.jobs.parts import Label, Part, Record
 from pytikv.jobs.turns import Turn
 
 Steps = Generator[Step, None, None]
@@ -26,6 +27,8 @@ Pass = Callable[[Sequence[Store], Piece], Steps]
 
 _THREAD_TURN_S: Final = 0.25
 """With a rate, shorter turns would begin one after the other, and only one thread would work."""
+_TURNS_FOR_A_FILE: Final = 5
+"""A worker that writes from files gets a turn this many times as long, so that it rarely has to hand a file on."""
 
 
 class Opened(Protocol):
@@ -63,11 +66,12 @@ class _Work:
     def __call__(self, turn: Turn) -> None:
         part = turn.part
         steps = self._paused.pop(part.number, None)
+        fetched = None if self._pauses else dict(part.notes.get("fetched") or {})
         if steps is None:
-            piece = Piece(part.number, part.notes["span"], part.notes["detail"], part.counts.get("steps", 0))
+            piece = Piece(part.number, part.notes["span"], part.notes["detail"], part.counts.get("steps", 0), fetched)
             steps = self._steps(self._connected(turn), piece)
         try:
-            self._take_steps(turn, steps)
+            self._take_steps(turn, steps, fetched)
         finally:
             if part.number not in self._paused:
                 steps.close()
@@ -77,11 +81,12 @@ class _Work:
             self._stores = self._stores or [Store(client, self._stack) for client in turn.clients]
         return self._stores
 
-    def _take_steps(self, turn: Turn, steps: Steps) -> None:
+    def _take_steps(self, turn: Turn, steps: Steps, fetched: Fetched | None) -> None:
         for step in steps:
             part = turn.part
             if step.rest is not None:
-                part = part.moved(step.rest.start, steps=1)._replace(notes={**part.notes, "span": step.rest})
+                notes = {**part.notes, "span": step.rest, "fetched": fetched}
+                part = part.moved(step.rest.start, steps=1)._replace(notes=notes)
             turn.advance(part, step.size, step)
             # The caller's threads keep a half-built file between turns, so they can report each block at once.
             if self._pauses and (turn.is_over or turn.allowance is None):
@@ -89,12 +94,26 @@ class _Work:
                 return
             if turn.is_over and step.rest is not None:
                 return
-        turn.advance(turn.part._replace(is_done=True), 0)
+        turn.advance(turn.part._replace(is_done=True, notes={}), 0)
 
     def drop_paused(self) -> None:
         """End the steps that an error has left between two turns."""
         while self._paused:
             self._paused.popitem()[1].close()
+
+
+class _LaterWave(MemoryLedger):
+    """Stands for a ledger that the first wave has begun, so that a changed rate or a cancellation stays in force."""
+
+    def __init__(self, begun: Ledger) -> None:
+        super().__init__(begun.label, begun.identity)
+        self._begun = begun
+
+    async def begin(self, state: State, found: State | None) -> State:
+        return State(await self.poll(state.record), state.parts)
+
+    async def poll(self, record: Record) -> Record:
+        return await self._begun.poll(record)
 
 
 def run_pass(
@@ -112,7 +131,27 @@ def run_pass(
 
     `job` counts each step, after `on_result` has got its result. `opened` lists what `steps` has open.
     """
+    first = ledger or MemoryLedger(Label("backup", "backup", unit="bytes"))
+    turn_s = engine.TURN_S
+    if job.executor is None:
+        turn_s = _THREAD_TURN_S
+    elif writes and opened:
+        turn_s *= _TURNS_FOR_A_FILE
+    for number, wave in enumerate(waves(pieces)):
+        work = _Work(steps, opened, stores, pauses=job.executor is None)
+        _run_wave(job, stores, work, wave, on_result, _LaterWave(first) if number else first, writes, turn_s)
 
+
+def _run_wave(
+    job: Job,
+    stores: Sequence[Store],
+    work: _Work,
+    pieces: Sequence[tuple[Span, Any]],
+    on_result: Callable[[Any], None] | None,
+    ledger: Ledger,
+    writes: bool,
+    turn_s: float,
+) -> None:
     async def plan() -> list[Part]:
         return parts
 
@@ -122,21 +161,17 @@ def run_pass(
         job.count(step.kind, step.pairs, step.size)
 
     parts = [Part(number, notes={"span": span, "detail": detail}) for number, (span, detail) in enumerate(pieces)]
-    if not parts:
-        return
-    is_local = job.executor is None
-    work = _Work(steps, opened, stores, pauses=is_local)
     try:
         engine.Job(
             [store.first for store in stores],
-            ledger or MemoryLedger(Label("backup", "backup", unit="bytes")),
+            ledger,
             work,
             plan,
             executor=job.executor,
             jobs=min(job.jobs, len(parts)),
             rate=job.rate,
             writes=writes,
-            turn_s=_THREAD_TURN_S if is_local else engine.TURN_S,
+            turn_s=turn_s,
             on_result=take,
         ).run_blocking()
     finally:
