@@ -104,6 +104,16 @@ def test_the_release_loads_our_results(made, tmp_path):
     assert output.startswith(b"0.2.0 {'load': LoadReport(rows=3")
 
 
+@pytest.mark.long
+def test_options_of_a_release_load(tmp_path):
+    options = "[p.TxnOptions(), p.TxnOptions(priority='low'), p.ReadOptions(task_id=3), p.ClientConfig(timeout=3)]"
+    program = f"import pickle, sys, pytikv as p; pickle.dump({options}, sys.stdout.buffer)"
+    pickled = subprocess.check_output([sys.executable, "-c", program], env=environment_of("f4ee9b90", tmp_path))
+    plain, low, read, config = pickle.loads(pickled)
+    assert (plain, low) == (pytikv.TxnOptions(), pytikv.TxnOptions(priority="low"))
+    assert (read, config) == (pytikv.ReadOptions(task_id=3), pytikv.ClientConfig(timeout=3))
+
+
 def test_a_result_without_changes_stays_false(made):
     assert not pickle.loads(pickle.dumps(made["update_where"]))
     assert not copy.deepcopy(made["update_where"])

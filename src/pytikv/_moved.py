@@ -48,7 +48,10 @@ MOVED: Final = {
 """Each former path, and the module that has its names now."""
 
 MOVED_NAMES: Final = {
-    "pytikv.client.txn.backend": {"GcState": "pytikv.client.txn.backend.interface"},
+    "pytikv.client.txn.backend": {
+        "GcState": "pytikv.client.txn.backend.interface",
+        "RequestContext": "pytikv.client.txn.backend.interface",
+    },
     "pytikv.client.txn.blocking": {
         "Snapshot": "pytikv.client.txn.blocking.snapshot",
         "Transaction": "pytikv.client.txn.blocking.transaction",

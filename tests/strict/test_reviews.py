@@ -321,6 +321,13 @@ def test_a_strict_plan_lists_a_declaration_that_no_review_can_help(db):
         accept(db, [one], ["t"])
 
 
+def test_accept_takes_a_change_that_needs_no_review(db):
+    assert accept(db, [second()], ["t.plan"]) == []
+    running(db, first())
+    assert accept(db, [second()], ["t.plan", "t"]) == []
+    assert second().get(db, 1).plan == "free"
+
+
 def test_accept_stores_nothing_if_a_name_is_wrong(db):
     aged(db, first())
     with pytest.raises(pytikv.InvalidArgument, match=r"about 't\.plna': the steps to review are t\.plan"):

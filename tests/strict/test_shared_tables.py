@@ -454,7 +454,7 @@ def test_only_the_default_of_a_later_release_lets_a_new_row_lack_a_field(db, tok
 
 @pytest.mark.long(after=1)
 @pytest.mark.parametrize("migrates", [True, False])
-def test_an_earlier_release_adds_no_row_without_a_field_that_has_become_required(db, migrates):
+def test_a_rollback_adds_rows_without_a_field_that_has_become_required_and_plan_reports_them(db, migrates, caplog):
     first = running(db, table())
     apply(db, [second := running(db, table(name=(str, "")), name="ann")])
     apply(db, [third := running(db, table(name=str), name="ann")])
@@ -463,11 +463,16 @@ def test_an_earlier_release_adds_no_row_without_a_field_that_has_become_required
     restart(db)
     running(db, second, name="bob")
     running(db, first)
+    script = table(age=(int, 0))
     with pytest.raises(SchemaError, match="without the field 'name'"):
-        first.put(db, first.cls(2))
-    assert third.select().all(db) == [third.cls(1, "bob")]
-    apply(db, [first])
+        script.put(db, script.cls(2))
     first.put(db, first.cls(2))
+    first.insert(db, first.cls(3))
+    assert sum("adds rows to table 't' without 'name'" in line for line in caplog.messages) == 1
+    assert refused(db, first) == []
+    for release, action in ((first, "note"), (third, "unsafe")):
+        assert (action, "name") in [(step.action, step.name) for step in plan(db, [release])]
+    assert [step.name for step in accept(db, [first], ["t.name"])] == ["name"]
 
 
 @pytest.mark.long(after=1)

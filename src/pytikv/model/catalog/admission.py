@@ -70,6 +70,8 @@ class Review(NamedTuple):
     """The `changes` that block only the writes which would break other programs; see `sharing`."""
     of_writers: tuple[Difference, ...] = ()
     """The `changes` that block all writes, but no read."""
+    omitted: tuple[Difference, ...] = ()
+    """After a rollback, the fields that new rows lack although the applied class needs them. They block nothing."""
 
     @property
     def refused(self) -> list[Difference]:
@@ -251,6 +253,8 @@ class Admission:
         harms = self._harms(releases, stored, row)
         if stored.digest == self._comparisons.digest:
             return review._replace(changes=harms, harms=harms)
+        if releases.is_replaced(self._release, stored):
+            review = review._replace(omitted=tuple(still_needed(stored.description, stored, row.facts, declared)))
         # An empty table is no exception: a queue is often empty, while the release before goes on writing it.
         changes = self._changes(releases, stored, row)
         hooks = tuple(one for one in changes if one.change is Change.READING_CHANGED)
@@ -297,18 +301,20 @@ class Admission:
         """Return the ways in which the release's writes could break other programs.
 
         For an applied release only other services count, because `apply` has checked the effects on its own service.
+        The same holds for a release that was applied earlier, because a rollback must work without a further step.
         """
         declared, services = self._comparisons.declared, row.facts.other_services(stored.description)
         lost = self._declaration.lost_indexes(row, stored.description, declared)
         revision = ignored_revision(stored.description, declared)
         is_applied = self._release.code == source_digest(stored.description)
-        if is_applied or self._release.digest in stored.earlier:
+        was_applied = is_applied or releases.is_replaced(self._release, stored)
+        if was_applied:
             lost = {name: why for name, why in lost.items() if any(name in one.indexes for one in services)}
             revision = []
         indexes = [abandoned_index(name, why) for name, why in lost.items() if row.index_states.get(name) == READY]
         if releases.predates_facts(self._release):
             return tuple(indexes)
-        applied = services if is_applied else [*services, stored.description]
+        applied = services if was_applied else [*services, stored.description]
         needed = [field for one in applied for field in still_needed(one, stored, row.facts, declared)]
         return *dict.fromkeys(needed), *revision, *indexes
 

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import logging
 from collections.abc import Mapping, Sequence
+from typing import Final
 
 from pytikv.client.txn.backend.interface import TxnBackend
 from pytikv.model.catalog.admission import Admission
@@ -15,6 +17,13 @@ from pytikv.model.catalog.transitions import Transitions
 from pytikv.model.description.changes import Change, Difference
 from pytikv.model.errors import SchemaError
 from pytikv.settings.strictness import Hazard, report
+
+logger: Final = logging.getLogger("pytikv")
+
+_ROLLED_BACK: Final = (
+    "an earlier release adds rows to table %r without %s, which a later release needs. Before that release runs again, "
+    "backfill these rows, and check them with pytikv table plan --sample 0"
+)
 
 
 class Sharing:
@@ -61,6 +70,8 @@ class Sharing:
         for one in review.refused:
             if (self._comparisons.digest, one.change, one.name) in wanted:
                 report(Hazard.STOPPING_WRITE, _stopping(self._declaration.schema.name, one), strict=True)
+        if fields := [one.name for one in review.omitted if one in harms]:
+            logger.warning(_ROLLED_BACK, self._declaration.schema.name, ", ".join(map(repr, fields)))
         # An index that is not ready needs no review, but it may become ready.
         allowed.update(one for one in wanted if one[1] is not Change.INDEX_ABANDONED)
 

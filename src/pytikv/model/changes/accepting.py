@@ -52,7 +52,7 @@ async def _store(backend: TxnBackend, table: Table[Any], doubt: Doubt | None, sh
 
 
 def _check(subject: str, plans: dict[Table[Any], Plan]) -> None:
-    """Raise InvalidArgument unless a step with this subject can be accepted, or has been."""
+    """Raise InvalidArgument unless a step with this subject can be accepted, or the subject needs no review."""
     open_steps: set[str] = set()
     earlier: set[str] = set()
     for table, planned in plans.items():
@@ -63,6 +63,13 @@ def _check(subject: str, plans: dict[Table[Any], Plan]) -> None:
                 raise InvalidArgument(f"nothing was accepted, because the stored rows do not fit: {step}")
         open_steps.update(step.subject for step in planned.warnings.values())
         earlier.update(f"{table.name}.{name}" if name else table.name for name in planned.review.accepted)
-    if subject not in open_steps | earlier:
+    # Whether a change needs a review depends on the rows, and one deployment script must serve for all stores.
+    if subject not in open_steps | earlier and not any(_is_declared(subject, table) for table in plans):
         others = f"the steps to review are {', '.join(sorted(open_steps))}" if open_steps else "plan lists the steps"
         raise InvalidArgument(f"nothing was accepted, because no unsafe step or note is about {subject!r}: {others}")
+
+
+def _is_declared(subject: str, table: Table[Any]) -> bool:
+    """Tell whether a subject names a table, one of its indexes or fields, or something within a field."""
+    names = [*table.description.fields, *table.schema.indexes]
+    return subject == table.name or any(f"{subject}.".startswith(f"{table.name}.{name}.") for name in names)

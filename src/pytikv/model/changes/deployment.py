@@ -120,9 +120,9 @@ def accept(db: Any, tables: Tables, names: Iterable[str], *, sample: int | None 
     """Store that some unsafe steps or notes of `plan` were reviewed, so that strict clients may use these declarations.
 
     `names` are the subjects of the steps, such as "user.status". The review holds only for exactly these declarations.
-    Returns the steps. Repeating the call does no harm, also after the deployment.
+    Returns the steps. It does no harm to repeat the call, or to name a field whose change needs no review.
 
-    Raises InvalidArgument and stores nothing if a name is not that of such a step, or of stored rows that do not fit.
+    Raises InvalidArgument and stores nothing for an unknown name, or for that of stored rows that do not fit.
     Raises SchemaError for a table that strict clients refuse in any case, such as one with `upgrade=`.
     """
     listed: list[Any] = take_all(names) if isinstance(names, Iterable) and not isinstance(names, str) else [None]

@@ -132,6 +132,7 @@ def _warnings(table: Table[Any], planned: Plan, is_used_strictly: bool) -> dict[
         missing = [one for kind, one in (doubted | risky).items() if kind not in listed]
         actions |= {_with_finding(one, rows_fit=not planned.misfits): "note" for one in missing}
         actions |= {one: one.change.verdict for one in planned.stopped}
+        actions |= {one: "note" for one in review.omitted if (one.change, one.name) not in listed}
 
     steps = {}
     for one, action in actions.items():

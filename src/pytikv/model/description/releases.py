@@ -224,6 +224,11 @@ class Releases(NamedTuple):
             return True
         return any(one.use for one in self.same_as(release))
 
+    def is_replaced(self, release: Release, stored: Stored) -> bool:
+        """Tell whether a release was once the applied one, and no longer is. If it runs again, that is a rollback."""
+        digests = {release.digest, release.first, *(one.digest for one in self.same_as(release))}
+        return stored.digest != release.digest and not digests.isdisjoint(stored.earlier)
+
     def comparable(self, before: Description, release: Release) -> Reduction:
         """Return the function that keeps those fingerprints of a description which a release can be compared with."""
         code = source_digest(before)

@@ -96,7 +96,7 @@ def accept(names: NamesArgument, sample: SampleOption = 10_000, flags: TableFlag
     for step in steps:
         _show(step, is_accepted=True, as_json=flags.as_json)
     for name in sorted(set(names) - {step.subject for step in steps}):
-        output.note(f"{name} was accepted before")
+        output.note(f"{name} was accepted before, or needs no review")
 
 
 @command("pytikv table apply --tables shop.tables")
