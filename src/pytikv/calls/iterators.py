@@ -1,12 +1,12 @@
 """The rule that a retry does not take a used-up iterator for an empty one.
 
 A generator from outside the retried function has given its items to the first attempt, whose writes are gone. Every
-call that takes an iterable reads it with `take_all`, or announces it with `note_use`. The retried transactions around
-the call remember how many items each iterator gave. A later attempt is refused if it gets none of them. It goes on if
-it gets as many, as from a cursor that it has executed again.
+call that takes an iterable reads it with `take_all`. The retried transactions around the call remember how many items
+each iterator gave. A later attempt is refused if it gets none of them. It goes on if it gets some, as from a cursor
+that it has executed again, or if a write beside the transaction has committed them (`note_committed`).
 
 An iterator that the program has wrapped or read itself cannot be recognized. If it is an argument of `run`, it is
-judged before the retry. Otherwise the log says when a retry gets an empty iterator and the attempt before got none.
+judged before the retry. Only a generator is refused then, because it shows that it was advanced and cannot be rewound.
 """
 
 from __future__ import annotations
@@ -15,12 +15,12 @@ import functools
 import inspect
 import io
 import logging
-import operator
-from collections.abc import AsyncIterator, Callable, Iterable, Iterator
+from collections.abc import AsyncIterator, Iterable, Iterator
 from typing import Final, NamedTuple, TypeVar
 
-from pytikv.calls.blocks import surrounding_transactions
+from pytikv.calls.blocks import current_block, surrounding_transactions
 from pytikv.errors import InvalidArgument
+from pytikv.settings.strictness import Hazard, report
 
 T = TypeVar("T")
 
@@ -42,17 +42,24 @@ class _Use(NamedTuple):
     """How many it gave. None: it is not known to have been read to its end."""
 
 
+class _Items(list[T]):
+    """The items of an iterator. A blocking call passes them on in its place."""
+
+    source: object
+
+
 class UsedIterators:
     """The iterators that the attempts of one call have used."""
 
-    __slots__ = ("_earlier", "_may_be_empty", "_present", "_report", "_was_warned")
+    __slots__ = ("_earlier", "_may_be_empty", "_present", "_strict", "_was_warned", "committed")
 
-    def __init__(self, report: Callable[..., None]) -> None:
-        """`report(error, text=...)` is called if items may be missing. It raises the error, or warns with the text."""
+    def __init__(self, *, strict: bool) -> None:
         # An iterator may have no hash, so the keys are ids.
         self._earlier: dict[int, _Use] = {}
         self._present: dict[int, _Use] = {}
-        self._report = report
+        self.committed: dict[int, object] = {}
+        """The iterators whose items stay stored if the attempt fails."""
+        self._strict = strict
         self._may_be_empty = False
         self._was_warned = False
 
@@ -72,7 +79,7 @@ class UsedIterators:
         if earlier is not None and earlier.items and not items:
             raise _used_up(iterator)
         if earlier is not None and earlier.items and items != earlier.items:
-            self._report_doubt(iterator)
+            self._report(iterator)
         self._present[id(iterator)] = _Use(iterator, items)
         if not items:
             self._note_empty(iterator)
@@ -89,44 +96,64 @@ class UsedIterators:
         if isinstance(fn, functools.partial):
             args = [*args, *fn.args, *fn.keywords.values()]
         for given in filter(_is_source, args):
-            use = self._earlier.get(id(given))
-            if _is_finished(given) and (use is None or use.items != 0):
-                raise _used_up(given)
-            # What a call has read is judged when the retry reads it again.
-            if use is None and not _is_untouched(given):
-                self._report_doubt(given)
+            if id(given) not in self.committed:
+                self._check_argument(given)
 
-    def _report_doubt(self, iterator: object) -> None:
-        if self._was_warned:
+    def _check_argument(self, given: object) -> None:
+        use = self._earlier.get(id(given))
+        if _is_finished_generator(given) and (use is None or use.items != 0):
+            raise _used_up(given)
+        # What a call has read is judged when the retry reads it again.
+        if use is not None or _is_new_generator(given):
+            return
+        is_generator = inspect.isgenerator(given) or inspect.isasyncgen(given)
+        self._report(given, raises=is_generator and self._strict)
+
+    def _report(self, iterator: object, *, raises: bool = False) -> None:
+        if self._was_warned and not raises:
             return
         retry = f"with the same {type(iterator).__name__}"
         harm = "The items that the failed attempt has taken from it may not come again"
         error = InvalidArgument(f"the transaction must be retried {retry}. {harm}. It has written nothing: {_REMEDY}")
-        self._report(error, text=f"a transaction is retried {retry}. {harm}: {_REMEDY}")
+        text = f"a transaction is retried {retry}. {harm}. If the retry needs them, {_REMEDY}"
+        report(Hazard.REUSED_ITERATOR, error, strict=raises, text=text)
         self._was_warned = True
 
 
 def take_all(values: Iterable[T]) -> list[T]:
     """Return the items of an argument. Raises InvalidArgument for an iterator that an earlier attempt has used up."""
     # Lists and tuples come first, because the check for an abstract class is slow.
-    if isinstance(values, (list, tuple)):
+    if isinstance(values, (list, tuple)) or not isinstance(values, Iterator):
         return list(values)
-    ledgers = note_use(values)
-    items = list(values)
+    ledgers = [ledger for ledger in _ledgers() if id(values) not in ledger.committed]
+    if not ledgers:
+        return list(values)
+    for ledger in ledgers:
+        ledger.begin_use(values)
+    items = _Items(values)
+    items.source = values
     for ledger in ledgers:
         ledger.end_use(values, len(items))
     return items
 
 
-def note_use(values: object) -> list[UsedIterators]:
-    """Announce that an argument will be read, and return who has noted that. A later attempt cannot read it again."""
-    if not isinstance(values, Iterator):
-        return []
+def iterator_of(values: object) -> object | None:
+    """Return the iterator that an argument is, or that `take_all` has read it from, or None."""
+    if isinstance(values, _Items):
+        return values.source
+    return values if isinstance(values, Iterator) else None
+
+
+def note_committed(values: object) -> None:
+    """Note that the items of an argument stay stored if a surrounding transaction fails, so its retry misses none."""
+    if current_block() and (iterator := iterator_of(values)) is not None:
+        for ledger in _ledgers():
+            ledger.committed[id(iterator)] = iterator
+
+
+def _ledgers() -> list[UsedIterators]:
     found = [txn._used_iterators() for txn in surrounding_transactions()]
-    ledgers = [ledger for ledger in found if ledger is not None]
-    for ledger in ledgers:
-        ledger.begin_use(values)
-    return ledgers
+    return [ledger for ledger in found if ledger is not None]
 
 
 def _is_source(given: object) -> bool:
@@ -136,17 +163,17 @@ def _is_source(given: object) -> bool:
     return isinstance(given, (Iterator, AsyncIterator))
 
 
-def _is_untouched(iterator: object) -> bool:
-    return inspect.isgenerator(iterator) and inspect.getgeneratorstate(iterator) == inspect.GEN_CREATED
+def _is_new_generator(iterator: object) -> bool:
+    if inspect.isgenerator(iterator):
+        return inspect.getgeneratorstate(iterator) == inspect.GEN_CREATED
+    # Python 3.11 does not tell whether an async generator has begun.
+    return inspect.isasyncgen(iterator) and not getattr(iterator, "ag_suspended", True)
 
 
-def _is_finished(iterator: object) -> bool:
-    """Tell whether an iterator is known to have no more items, and cannot be rewound."""
+def _is_finished_generator(iterator: object) -> bool:
     if inspect.isgenerator(iterator):
         return inspect.getgeneratorstate(iterator) == inspect.GEN_CLOSED
-    if inspect.isasyncgen(iterator):
-        return iterator.ag_frame is None
-    return type(iterator).__module__ == "builtins" and operator.length_hint(iterator, 1) == 0
+    return inspect.isasyncgen(iterator) and iterator.ag_frame is None
 
 
 def _used_up(iterator: object) -> InvalidArgument:

@@ -68,6 +68,7 @@ from pytikv.model.storage.dispatch import (
     locking,
     reading,
     writing,
+    writing_many,
 )
 from pytikv.model.storage.registry import register
 from pytikv.model.storage.stored_rows import StoredRows
@@ -394,7 +395,7 @@ class Table(EarlierQueries[R], TableUpdates[R], TableUpkeep[R], TakesFields):
 
         The rows can exchange their unique values.
         """
-        return writing(self.schema, "put_many", txn, self.rows.writer.put, listed("records", records), False)
+        return writing_many(self.schema, "put_many", txn, self.rows.writer.put, "records", records, False)
 
     @overload  # generated
     def insert(self, txn: Writable, record: R) -> R: ...
@@ -412,7 +413,7 @@ class Table(EarlierQueries[R], TableUpdates[R], TableUpkeep[R], TakesFields):
     def insert_many(self, txn: AsyncWritable, records: Iterable[R]) -> Coroutine[Any, Any, list[R]]: ...
     def insert_many(self, txn: object, records: Iterable[R]) -> object:
         """Write new rows like `insert`, with all reads in parallel."""
-        return writing(self.schema, "insert_many", txn, self.rows.writer.put, listed("records", records), True)
+        return writing_many(self.schema, "insert_many", txn, self.rows.writer.put, "records", records, True)
 
     @overload  # generated
     def update(self, txn: Writable, key: object, /, **changes: object) -> R | None: ...
@@ -460,7 +461,7 @@ class Table(EarlierQueries[R], TableUpdates[R], TableUpkeep[R], TakesFields):
     def delete_many(self, txn: AsyncWritable, keys: Iterable[object]) -> Coroutine[Any, Any, int]: ...
     def delete_many(self, txn: object, keys: Iterable[object]) -> object:
         """Delete rows. Return how many existed."""
-        return writing(self.schema, "delete_many", txn, self.rows.writer.delete, listed("keys", keys))
+        return writing_many(self.schema, "delete_many", txn, self.rows.writer.delete, "keys", keys)
 
 
 class _Origin(NamedTuple):

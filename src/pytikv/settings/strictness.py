@@ -90,7 +90,7 @@ class Hazard(enum.Enum):
 
     # --- the client ---
     SWALLOWED_FAILURE = "the program would go on after a failed transaction of `attempts`", Signal.NONE
-    REUSED_ITERATOR = "a retry gets an iterator from which the failed attempt may have taken items", Signal.WARNING
+    REUSED_ITERATOR = "a retry gets a generator that has already given some of its items", Signal.WARNING
     STALE_WRITE = "a task writes a key that another task of its transaction has changed since its read", Signal.WARNING
     LATE_WRITE = "a task writes after the savepoint in which it was started has failed", Signal.WARNING
     UNDONE_WRITE = "the rollback of a savepoint has undone a write from outside its block", Signal.WARNING

@@ -12,7 +12,7 @@ from collections.abc import Awaitable, Callable, Coroutine, Iterable, Mapping
 from functools import partial
 from typing import TYPE_CHECKING, Any, TypeVar, cast
 
-from pytikv.calls.iterators import take_all
+from pytikv.calls.iterators import note_committed, take_all
 from pytikv.calls.outcome import settle
 from pytikv.client.arguments import (
     check_bytes,
@@ -285,12 +285,14 @@ class AsyncRawClient(AsyncBase[RawBackend], AsyncScans):
         writes = check_pairs(pairs, ttl)
         if writes:
             _report("batch_put", len(writes), await self._backend.batch_put(writes))
+            note_committed(pairs)
 
     async def batch_delete(self, keys: Iterable[bytes]) -> None:
         """Delete keys. They need not exist. Raises BatchError like `batch_put`."""
         wanted = check_keys(keys)
         if wanted:
             _report("batch_delete", len(wanted), await self._backend.batch_delete(wanted))
+            note_committed(keys)
 
     # --- ranges -------------------------------------------------------------------------------------------------------
 

@@ -28,7 +28,7 @@ from typing import Any, Final, TypeVar
 
 from pytikv.calls.blocks import Block, current_block, set_block, surrounding_transactions
 from pytikv.calls.current import end_of_call
-from pytikv.calls.iterators import UsedIterators
+from pytikv.calls.iterators import UsedIterators, iterator_of, note_committed
 from pytikv.calls.outcome import count_writes
 from pytikv.client.arguments import (
     check_key,
@@ -51,7 +51,7 @@ from pytikv.client.txn.serializable.read_log import ReadLog
 from pytikv.client.txn.state.buffer import ASSERT_EXIST, ASSERT_NOT_EXIST, WriteBuffer
 from pytikv.client.txn.state.conditions import Condition
 from pytikv.client.txn.state.lifecycle import COMMITTED, FAILED, NEW, OPEN, ROLLED_BACK, Lifecycle, State
-from pytikv.client.txn.state.nesting import Clash, Nest, explain_clash, runner_of
+from pytikv.client.txn.state.nesting import Conflicts, Nest, explain_conflict, runner_of
 from pytikv.client.txn.state.savepoint import Savepoint
 from pytikv.client.txn.state.sharing.tracker import Tracker
 from pytikv.client.txn.state.task_order import wait_for_token
@@ -263,17 +263,21 @@ class AsyncTransaction(AsyncScans):
             self._writes.nest = Nest()
         return self._writes.nest
 
-    def _clash(self, error: BaseException) -> Clash | None:
-        """Return the write of an inner transaction that has caused a conflict of this one, or None."""
+    def _inner_conflicts(self, error: BaseException) -> Conflicts:
+        """Return the writes of inner transactions that explain the error of this one."""
         nest = self._writes.nest
         if nest is None:
-            return None
+            return Conflicts()
         # A pessimistic transaction meets a newer row in this form.
         if isinstance(error, KeyExists) and error.retryable:
-            return nest.clash(error, ())
+            return nest.conflicts(error, ())
         if not isinstance(error, WriteConflict) or error.start_ts not in (self._start_ts, self._id):
-            return None
-        return nest.clash(error, () if self._options.pessimistic else self._buffer.sorted_keys())
+            return Conflicts()
+        return nest.conflicts(error, () if self._options.pessimistic else self._buffer.sorted_keys())
+
+    def _note_source(self, values: object) -> None:
+        if self._writes.nest is not None and (iterator := iterator_of(values)) is not None:
+            self._writes.nest.sources.append(iterator)
 
     def _used_iterators(self) -> UsedIterators | None:
         retry = self._writes.retry
@@ -355,10 +359,12 @@ class AsyncTransaction(AsyncScans):
         if any(ttl for _, _, ttl in checked):
             raise InvalidArgument("the pairs of a transaction have no ttl: pass (key, value)")
         await self._write_all({key: value for key, value, _ in checked})
+        self._note_source(pairs)
 
     async def batch_delete(self, keys: Iterable[bytes]) -> None:
         """Delete keys. They need not exist. Otherwise like `batch_put`."""
         await self._write_all(dict.fromkeys(check_keys(keys)))
+        self._note_source(keys)
 
     async def _write_all(self, writes: Mapping[bytes, bytes | None]) -> None:
         """Write all pairs, or none if one is refused (too large, or locked by another transaction). None deletes."""
@@ -539,7 +545,10 @@ class AsyncTransaction(AsyncScans):
                 if self._commit_ts is not None or self._outcome is _UNDETERMINED:
                     count_writes()
                     if writes.nest is not None:
-                        writes.nest.note_commit(self._backend, self._buffer.sorted_keys())
+                        writes.nest.note_commit(self._backend, self._buffer)
+                if writes.nest is not None and state is COMMITTED:
+                    for iterator in writes.nest.sources:
+                        note_committed(iterator)
                 if writes.locks is not None:
                     # If the client is closed, the locks expire instead.
                     with contextlib.suppress(ClientClosed):
@@ -554,9 +563,8 @@ class AsyncTransaction(AsyncScans):
             await ending.commit(self._conditions.values() if self._conditions else ())
         except WriteConflict as error:
             # A call that retries judges its conflicts itself.
-            clash = self._clash(error) if self._writes.retry is None else None
-            if clash is not None and clash.is_certain:
-                explain_clash(error, clash, self._nest().applied)
+            if self._writes.retry is None and (keys := self._inner_conflicts(error).keys):
+                explain_conflict(error, min(keys), self._nest().applied)
             raise
         finally:
             self._outcome, self._commit_ts, self._id = ending.outcome, ending.commit_ts, ending.own_id

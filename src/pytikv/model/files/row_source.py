@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 from pytikv._dates import datetime
-from pytikv.calls.iterators import note_use
+from pytikv.calls.iterators import note_committed
 from pytikv.errors import InvalidArgument, WrongType
 from pytikv.model.files.arrow_input import is_frame, open_frame
 from pytikv.model.files.bookmarks import Bookmark
@@ -99,7 +99,8 @@ def row_source(release: Release, rows: Any, reading: Reading) -> RowStream:
     _note_zones(release, reading)
     if not isinstance(rows, Iterable):
         raise WrongType(f"rows must be an iterable, a data frame or the name of a file, not {type(rows).__name__}")
-    note_use(rows)
+    # A load commits by itself, and reports the rows that it could not write.
+    note_committed(rows)
     return RowStream("an iterable", functools.partial(_opened_iterable, rows, release))
 
 

@@ -17,11 +17,12 @@ from __future__ import annotations
 import itertools
 import sys
 import weakref
-from collections.abc import Callable, Container, Iterable
+from collections.abc import Callable, Container, Iterable, Sequence
 from typing import Final
 
+from pytikv.calls.blocks import surrounding_transactions
 from pytikv.client.txn.backend.interface import TxnBackend
-from pytikv.client.txn.for_tables.access import backend_of, conditions_of, has_given_start, shared_service
+from pytikv.client.txn.for_tables.access import backend_of, conditions_of, has_given_start, has_written, shared_service
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import InvalidArgument, WriteConflict
 from pytikv.model.storage.place import GUARDS, Place
@@ -65,17 +66,32 @@ class _Connection:
     def __init__(self, backend: TxnBackend) -> None:
         self._numbers = itertools.count(backend.rt.rng.randrange(MANY))
         self._holders: list[Callable[[], AsyncTransaction | None]] = [lambda: None] * FEW
+        self._slots: weakref.WeakKeyDictionary[AsyncTransaction, int] = weakref.WeakKeyDictionary()
         self.contended: set[bytes] = set()
         """The marks to write. Losing one only costs another conflict."""
 
-    def slot_for(self, txn: AsyncTransaction) -> int:
-        """Return the next slot. Skip those that an open transaction has among the few, unless all are taken."""
-        slot = next(self._numbers) % MANY
+    def slot_for(self, txn: AsyncTransaction, outer: Sequence[AsyncTransaction]) -> int:
+        """Return the slot of a transaction. It differs from those of the `outer` ones, in whose blocks it runs.
+
+        A conflict with one of those would repeat this transaction, and a wait for its lock would never end.
+        """
+        taken: set[int] = set()
+        # An outer transaction gets its slot now, because it may add its own child later.
+        for one in (*reversed(outer[: FEW - 1]), txn):
+            if one not in self._slots:
+                self._slots[one] = self._next_slot(one, taken)
+            taken.add(self._slots[one] % FEW)
+        return self._slots[txn]
+
+    def _next_slot(self, txn: AsyncTransaction, taken: Container[int]) -> int:
+        """Skip the slots that an open transaction has among the few, unless all are in use."""
+        slots = (number % MANY for number in self._numbers if number % FEW not in taken)
+        slot = next(slots)
         for _ in range(FEW):
             holder = self._holders[slot % FEW]()
             if holder is None or not holder.is_open:
                 break
-            slot = next(self._numbers) % MANY
+            slot = next(slots)
         self._holders[slot % FEW] = weakref.ref(txn)
         return slot
 
@@ -94,7 +110,8 @@ class Guards:
 
     def __init__(self, txn: AsyncTransaction) -> None:
         self._connection = shared_service(backend_of(txn), _Connection, _Connection)
-        self._slot = self._connection.slot_for(txn)
+        self._outer = [one for one in surrounding_transactions() if one is not txn]
+        self._slot = self._connection.slot_for(txn, self._outer)
         self.held: set[bytes] = set()
         """The marks of the rows that the transaction has guarded and found. Like locks, they outlast a savepoint."""
 
@@ -111,7 +128,7 @@ class Guards:
         if is_spread:
             self._connection.contended.discard(mark)
             return mark + _SLOTS[self._slot]
-        if mark in self._connection.contended:
+        if mark in self._connection.contended and not any(has_written(one, mark) for one in self._outer):
             return mark
         return self._among_few(mark)
 

@@ -30,6 +30,7 @@ from pytikv.client.txn.for_tables.access import (
     core_of,
     in_order,
     is_observed,
+    note_source,
     record_call,
     runtime_of,
     telemetry_of,
@@ -214,6 +215,20 @@ def writing(
 
     running = run(work) if first_try is None else _unless_key_exists(run, first_try, work)
     return runtime_of(txn).run(running) if isinstance(txn, TransactionClient) else running
+
+
+def writing_many(
+    table: TableSchema, operation: str, txn: object, work: Work[T], name: str, values: Iterable[object], *args: object
+) -> Any:
+    """Like `writing`, for `work` that writes the `values` of the parameter `name`, which may be an iterator."""
+    items = listed(name, values)
+
+    async def write(own: AsyncTransaction) -> T:
+        result = await work(own, items, *args)
+        note_source(own, values)
+        return result
+
+    return writing(table, operation, txn, write)
 
 
 async def _unless_key_exists(run: Work[T], first_try: Work[T], work: Work[T]) -> T:

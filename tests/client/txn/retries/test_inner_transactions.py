@@ -1,19 +1,22 @@
-"""A transaction never retries against, or waits for, one that its own block has opened. Others work as ever."""
+"""A retry never repeats an inner commit that made it fail, and no transaction waits forever for its own block."""
 
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import contextvars
 import dataclasses
 import threading
 import warnings
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
 import pytikv
 from pytikv import Outcome
-from pytikv.model import Table
+from pytikv.model import Ref, Table, UniqueViolation
 from pytikv.model.patterns import Adaptive, Counter, Lease, Sequence
+from pytikv.model.references import guards
 from tests.support.cases import each_pair, each_value
 from tests.support.every_call import done, inside
 from tests.support.retrying import LEVELS, MODES, STORES, STRICTNESS, TWINS, WAYS, places, play
@@ -108,7 +111,7 @@ def overtaken_by(helper, inner_locks=False, **options):
         with pytest.raises(pytikv.WriteConflict, match=CLASH) as caught:
             await program.retried(order, attempts=None, **options)
         assert (caught.value.retryable, caught.value.outcome) == (False, Outcome.UNDETERMINED)
-        assert (program.attempts, await program.number(b"balance")) == (1, 10)
+        assert (program.attempts, await program.number(b"balance")) == (2, 10)
 
     return script
 
@@ -130,7 +133,7 @@ def waited_for_by(helper, inner_locks=False, **options):
 
 @pytest.mark.long(after=5, on_tikv=True)
 @each_pair(HELPERS, TWINS, WAYS, STORES, MODES, INNER_MODES, LEVELS, STRICTNESS)
-def test_a_transaction_that_meets_its_inner_one_ends_at_once(
+def test_a_transaction_that_meets_its_inner_one_applies_it_at_most_once(
     places, helper, twin, way, kind, pessimistic, inner_locks, isolation, strict
 ):
     script = (waited_for_by if pessimistic else overtaken_by)(helper, inner_locks, isolation=isolation)
@@ -151,7 +154,7 @@ def test_a_transaction_that_runs_once_says_what_was_applied(places, twin, kind):
             async with inside(program.db.begin()) as txn:
                 await program.add(txn, b"balance", 1)
                 await by_run(program, b"balance")
-        assert not caught.value.retryable
+        assert caught.value.retryable
         assert (txn.outcome, await program.number(b"balance")) == (Outcome.NOT_APPLIED, 10)
 
     play(script, places[kind], twin)
@@ -186,6 +189,95 @@ def test_a_clash_on_the_second_level_is_not_retried_on_the_first(places, twin, w
     play(script, places[kind], twin, way)
 
 
+@pytest.mark.long(after=3, on_tikv=True)
+@each_pair(HELPERS, TWINS, WAYS, LEVELS, STRICTNESS)
+def test_an_inner_transaction_may_create_a_missing_key(places, helper, twin, way, isolation, strict):
+    async def script(program):
+        async def order(txn):
+            if not await program.number(b"balance"):
+                await helper(program, b"balance")
+            await program.add(txn, b"balance", 1)
+
+        await program.retried(order, isolation=isolation)
+        assert (program.attempts, await program.number(b"balance")) == (2, 11)
+
+    play(script, places["embedded"], twin, way, strict=strict)
+
+
+@TWINS
+def test_a_key_that_was_only_locked_or_did_not_conflict_is_not_blamed(places, twin):
+    async def script(program):
+        async def audit(inner):
+            await done(inner.lock_keys([program.prefix + b"guard"]))
+            await program.add(inner, b"audit", 1)
+
+        async def order(txn):
+            if program.attempts == 1:
+                await done(txn.lock_keys([program.prefix + b"guard"]))
+                await by_run(program, b"balance")
+            await program.add(txn, b"balance", 1)
+            await done(program.db.run(program.function(audit)))
+
+        with pytest.warns(UserWarning, match=REPEATED):
+            await program.retried(order)
+        assert (await program.number(b"balance"), await program.number(b"audit")) == (11, 2)
+
+    play(script, places["embedded"], twin, strict=True)
+
+
+@TWINS
+def test_a_repeated_insert_into_a_scanned_range_is_refused_also_with_a_new_key(places, twin):
+    async def script(program):
+        async def order(txn):
+            await done(txn.scan(program.prefix + b"log", program.prefix + b"loh"))
+            await by_run(program, b"log%d" % program.attempts)
+            await program.add(txn, b"orders", 1)
+
+        with pytest.raises(pytikv.WriteConflict, match=CLASH):
+            await program.retried(order)
+        assert (await program.number(b"log1"), await program.number(b"log2")) == (10, 0)
+
+    play(script, places["embedded"], twin, strict=True)
+
+
+@each_value(TWINS, pytest.mark.parametrize("wait", [0, 0.001]))
+def test_a_lock_wait_with_a_limit_stays_retryable(places, twin, wait):
+    async def script(program):
+        def lock(txn):
+            return txn.lock_keys([program.prefix], wait=wait)
+
+        async with inside(program.db.begin(pessimistic=True)) as txn:
+            await done(txn.lock_keys([program.prefix]))
+            with pytest.raises(pytikv.LockTimeout if wait else pytikv.KeyLocked, match="after 2 attempts") as caught:
+                await done(program.db.run(lock, pessimistic=True, attempts=2))
+        assert caught.value.retryable
+
+    play(script, places["embedded"], twin)
+
+
+@pytest.mark.long(after=1)
+@each_pair(TWINS, MODES, pytest.mark.parametrize("is_outer_first", [False, True]))
+def test_children_of_one_parent_do_not_meet_at_a_guard(places, twin, pessimistic, is_outer_first):
+    async def script(program):
+        parents = accounts_of(program)
+        children = Table(
+            "child", Account, key="id", index=["balance"], refs={"balance": Ref(parents)}, prefix=program.prefix
+        )
+        await done(parents.put(program.db, Account(1, 0)))
+
+        async def order(txn):
+            if is_outer_first:
+                await done(children.put(txn, Account(0, 1)))
+            for id in range(1, guards.FEW + 1):
+                await done(program.db.run(children.put, Account(id, 1)))
+            await done(children.put(txn, Account(0, 1)))
+
+        await program.retried(order, pessimistic=pessimistic)
+        assert (program.attempts, await done(children.count(program.db))) == (1, guards.FEW + 1)
+
+    play(script, places["embedded"], twin, strict=True)
+
+
 READS = {
     "get": lambda txn, key: txn.get(key),
     "batch_get": lambda txn, key: txn.batch_get([key, key + b"2"]),
@@ -195,7 +287,7 @@ READS = {
 
 
 @each_pair(pytest.mark.parametrize("read", READS), TWINS, WAYS, STORES, MODES)
-def test_a_serializable_transaction_ends_at_once_if_its_inner_one_changes_what_it_has_read(
+def test_a_serializable_transaction_ends_if_its_inner_one_changes_what_it_has_read(
     places, read, twin, way, kind, pessimistic
 ):
     async def script(program):
@@ -204,9 +296,9 @@ def test_a_serializable_transaction_ends_at_once_if_its_inner_one_changes_what_i
             await by_run(program, b"balance")
             await program.add(txn, b"orders", 1)
 
-        with pytest.raises(pytikv.ReadConflict, match=CLASH):
+        with pytest.raises(pytikv.WriteConflict, match=CLASH):
             await program.retried(order, isolation="serializable", pessimistic=pessimistic)
-        assert (program.attempts, await program.number(b"balance"), await program.number(b"orders")) == (1, 10, 0)
+        assert (program.attempts, await program.number(b"balance"), await program.number(b"orders")) == (2, 10, 0)
 
     play(script, places[kind], twin, way)
 
@@ -241,17 +333,19 @@ def test_a_call_that_is_given_the_client_is_an_inner_transaction(places, call, t
             await done(accounts.update(txn, 1, balance=1))
             await done(ONE_LINE_CALLS[call](accounts, program.db))
 
-        with pytest.raises(pytikv.TikvError, match=ENDLESS if pessimistic else CLASH):
+        ending = pytest.raises(pytikv.TikvError, match=ENDLESS if pessimistic else CLASH)
+        # The retry finds no row to delete, so it repeats nothing.
+        with contextlib.nullcontext() if call == "delete" and not pessimistic else ending:
             await program.retried(order, pessimistic=pessimistic, isolation=isolation)
         applied = None if call == "delete" else Account(1, 10)
         assert await done(accounts.get(program.db, 1)) == (Account(1, 0) if pessimistic else applied)
-        assert program.attempts == 1
+        assert program.attempts == (1 if pessimistic else 2)
 
     play(script, places[kind], twin, way)
 
 
 @each_pair(TWINS, MODES, LEVELS)
-def test_an_insert_of_what_the_inner_transaction_has_stored_is_not_retried(places, twin, pessimistic, isolation):
+def test_an_insert_of_what_the_inner_transaction_has_stored_fails(places, twin, pessimistic, isolation):
     async def script(program):
         accounts = accounts_of(program, unique=["balance"])
 
@@ -259,9 +353,9 @@ def test_an_insert_of_what_the_inner_transaction_has_stored_is_not_retried(place
             await done(accounts.put(program.db, Account(1, 7)))
             await done(accounts.insert(txn, Account(2, 7)))
 
-        with pytest.raises(pytikv.TikvError, match=CLASH):
+        with pytest.warns(UserWarning, match=REPEATED), pytest.raises(UniqueViolation):
             await program.retried(order, pessimistic=pessimistic, isolation=isolation)
-        assert (program.attempts, await done(accounts.count(program.db))) == (1, 1)
+        assert (program.attempts, await done(accounts.count(program.db))) == (2, 1)
 
     play(script, places["embedded"], twin)
 
@@ -470,6 +564,14 @@ def test_a_conflict_with_a_thread_is_retried(places, way, kind, inherits):
     play(script, places[kind], "blocking", way)
 
 
+def test_the_repeated_commit_of_a_thread_is_refused(places):
+    async def in_a_pool(program, name, **options):
+        with ThreadPoolExecutor(1) as pool:
+            pool.submit(contextvars.copy_context().run, program.function(by_begin), program, name).result()
+
+    play(overtaken_by(in_a_pool), places["embedded"])
+
+
 async def beside(work):
     """Let a task work without awaiting it, and return it when it is done."""
     has_ended = asyncio.Event()
@@ -502,8 +604,8 @@ def test_conflicts_with_a_task_from_before_the_block_are_retried(places, way, ki
     play(script, places[kind], "asyncio", way, strict=strict)
 
 
-@each_value(WAYS, STORES)
-def test_one_conflict_with_a_task_that_the_block_has_only_started_is_retried(places, way, kind):
+@each_value(WAYS, STORES, STRICTNESS)
+def test_one_conflict_with_a_task_that_the_block_has_only_started_is_retried(places, way, kind, strict):
     async def script(program):
         async def order(txn):
             await program.add(txn, b"balance", 1)
@@ -513,22 +615,19 @@ def test_one_conflict_with_a_task_that_the_block_has_only_started_is_retried(pla
         await program.retried(order)
         assert (program.attempts, await program.number(b"balance")) == (2, 11)
 
-    play(script, places[kind], "asyncio", way)
+    play(script, places[kind], "asyncio", way, strict=strict)
 
 
 @each_pair(WAYS, STORES, STRICTNESS)
-def test_conflicts_with_a_task_of_each_attempt_end_with_the_second_or_a_strict_first(places, way, kind, strict):
+def test_the_repeated_commit_of_a_task_is_refused(places, way, kind, strict):
     async def script(program):
         async def order(txn):
             await program.add(txn, b"balance", 1)
             await beside(by_begin(program, b"balance"))
 
-        ending = pytest.raises(pytikv.WriteConflict, match="begun inside its own block")
-        with warnings.catch_warnings(record=True, action="always") as caught, ending:
+        with pytest.raises(pytikv.WriteConflict, match=CLASH):
             await program.retried(order)
-        assert (program.attempts, await program.number(b"balance"), len(caught)) == (
-            (1, 10, 0) if strict else (2, 20, 1)
-        )
+        assert (program.attempts, await program.number(b"balance")) == (2, 10)
 
     play(script, places[kind], "asyncio", way, strict=strict)
 

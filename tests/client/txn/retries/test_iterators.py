@@ -6,6 +6,7 @@ import contextlib
 import dataclasses
 import functools
 import inspect
+import io
 import itertools
 import logging
 import pkgutil
@@ -93,13 +94,6 @@ async def deferred_name(s, names):
         raise caught.value
 
 
-async def refused_name(s, names):
-    with pytest.raises(pytikv.InvalidArgument) as caught:
-        await done(model.accept(s.db, [s.items], names))
-    if "item.tags" not in str(caught.value):
-        raise caught.value
-
-
 ROWS = [Item(1), Item(2)]
 CALLS = {
     "Transaction.batch_get keys": lambda s, given: s.txn.batch_get(given(s.keys)),
@@ -154,7 +148,7 @@ CALLS = {
     "load defer_fields": lambda s, given: deferred_name(s, given(["tags"])),
     "plan tables": lambda s, given: model.plan(s.db, given([s.items])),
     "apply tables": lambda s, given: model.apply(s.db, given([s.items])),
-    "accept names": lambda s, given: refused_name(s, given(["item.tags"])),
+    "accept names": lambda s, given: model.accept(s.db, [s.items], given(["item.tags"])),
     "accept tables": lambda s, given: model.accept(s.db, given([s.items]), []),
 }
 """By the names of a call and a parameter. `given(items)` returns the argument."""
@@ -214,7 +208,8 @@ def test_a_retry_refuses_a_used_up_generator_and_takes_a_fresh_one(places, call,
             await program.lose(txn)
 
         options = {"pessimistic": "for_update" in call}
-        with pytest.raises(pytikv.InvalidArgument, match=USED_UP):
+        commits = call in ("RawClient.batch_put pairs", "RawClient.batch_delete keys", "load rows")
+        with contextlib.nullcontext() if commits else pytest.raises(pytikv.InvalidArgument, match=USED_UP):
             await program.retried(work, made_once(), **options)
         program.attempts = 0
         repeats = pytest.warns(UserWarning, match="repeats") if call == "load rows" else contextlib.nullcontext()
@@ -343,6 +338,55 @@ def test_a_generator_that_was_empty_or_is_still_untouched_is_retried(places, twi
     play(script, places["embedded"], twin, way, strict=strict)
 
 
+async def in_an_inner_block(s, rows):
+    async with inside(s.db.begin()) as inner:
+        await done(inner.batch_put(rows))
+
+
+COMMITTING = {
+    "put_many": lambda s, rows: s.items.put_many(s.db, rows),
+    "run": lambda s, rows: s.db.run(s.items.insert_many, rows),
+    "load": lambda s, rows: load(s.db, s.items, rows),
+    "block": in_an_inner_block,
+}
+
+
+@TWINS
+@pytest.mark.parametrize("call", COMMITTING)
+def test_a_generator_whose_items_are_committed_is_retried(places, twin, call):
+    async def script(program):
+        scene = await scene_of(program)
+
+        async def work(txn, rows):
+            await done(COMMITTING[call](scene, rows))
+            await program.lose(txn, times=2)
+
+        await program.retried(work, generator(scene.pairs if call == "block" else ROWS))
+        assert program.attempts == 3
+        if call == "block":
+            assert await done(scene.db.snapshot().batch_get(scene.keys)) == dict(scene.pairs)
+        else:
+            assert await done(scene.items.get_many(scene.db, [1, 2])) == ROWS
+
+    play(script, places["embedded"], twin, strict=call in ("run", "block"))
+
+
+@TWINS
+def test_a_generator_whose_inner_transaction_has_failed_is_refused(places, twin):
+    async def script(program):
+        items, rows = (await scene_of(program)).items, generator(ROWS)
+
+        async def work(txn):
+            async with inside(program.db.begin()) as inner:
+                await done(items.put_many(inner, rows))
+                await program.lose(inner)
+
+        with pytest.raises(pytikv.InvalidArgument, match=USED_UP):
+            await program.retried(work)
+
+    play(script, places["embedded"], twin)
+
+
 class Inbox:
     """An iterator that gives each item once, and may get more."""
 
@@ -372,7 +416,7 @@ def test_an_iterator_that_gives_a_retry_other_items_is_reported(places, twin, wa
             inbox.items.append(b"c")
             await program.lose(txn)
 
-        with doubt(strict):
+        with pytest.warns(UserWarning, match=DOUBT):
             await program.retried(work)
 
     play(script, places["embedded"], twin, way, strict=strict)
@@ -397,7 +441,7 @@ async def async_generator(items):
 
 @pytest.mark.parametrize(
     ("twin", "source"),
-    [("blocking", generator), ("blocking", iter), ("asyncio", generator), ("asyncio", async_generator)],
+    [("blocking", generator), ("asyncio", generator), ("asyncio", async_generator)],
 )
 def test_run_does_not_retry_with_an_argument_that_is_used_up(places, twin, source):
     async def script(program):
@@ -418,13 +462,25 @@ def test_the_arguments_of_a_partial_function_count_too(places):
     play(script, places["embedded"])
 
 
-@TWINS
-@STRICTNESS
-def test_an_argument_that_may_be_used_up_is_reported_once(places, twin, strict):
+ARGUMENTS = {
+    "generator": lambda: generator("abcd"),
+    "count": itertools.count,
+    "file": lambda: io.BytesIO(b"a"),
+    "iter": lambda: iter("a"),
+}
+
+
+@each_pair(pytest.mark.parametrize("source", ARGUMENTS), TWINS, STRICTNESS)
+def test_an_advanced_argument_is_reported_once_and_only_a_generator_is_refused(places, source, twin, strict):
     async def script(program):
-        with doubt(strict) as caught:
-            await program.retried(putting_each(program), map(bytes, [b"a"]))
-        assert program.attempts == 1 if strict else len(caught) == 1
+        async def work(txn, given):
+            next(given, None)
+            await program.lose(txn, times=2)
+
+        raises = strict and source == "generator"
+        with doubt(raises) as caught:
+            await program.retried(work, ARGUMENTS[source]())
+        assert program.attempts == 1 if raises else (program.attempts, len(caught)) == (3, 1)
 
     play(script, places["embedded"], twin, strict=strict)
 

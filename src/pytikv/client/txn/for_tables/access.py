@@ -401,3 +401,8 @@ def record_call(
 def telemetry_of(db: AsyncTransactionClient) -> Telemetry | None:
     """Return what records the calls of a client, or None if nothing observes it."""
     return db._connection.telemetry
+
+
+def note_source(txn: AsyncTransaction, values: object) -> None:
+    """Note that a transaction has written all items of an argument; see `calls.iterators`."""
+    txn._note_source(values)

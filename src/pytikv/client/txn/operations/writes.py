@@ -22,7 +22,7 @@ from pytikv.client.txn.state.buffer import LOCKED, MUST_NOT_EXIST, WriteBuffer
 from pytikv.client.txn.state.nesting import Nest
 from pytikv.client.txn.state.savepoint import AllOrNone, Savepoint, Savepoints
 from pytikv.client.txn.state.sharing.tracker import Tracker
-from pytikv.errors import InvalidArgument, KeyExists, KeyLocked, LockTimeout, format_key
+from pytikv.errors import InvalidArgument, KeyExists, LockTimeout, format_key
 
 
 class Retry(Protocol):
@@ -177,9 +177,9 @@ class TransactionWrites:
             return {}
         if not keys:
             return {}
-        # A single try without a wait gets the store's own refusal.
-        if self.nest is not None and (wish.wait_s != 0 or self.retry is not None):
-            self.nest.refuse_wait(self.backend, keys, KeyLocked if wish.wait_s == 0 else LockTimeout, wish.is_shared)
+        # A wait with a limit ends by itself, and the program may expect its usual error.
+        if self.nest is not None and wish.wait_s is None:
+            self.nest.refuse_wait(self.backend, keys, LockTimeout, wish.is_shared)
         # The wait for locks is added to the time of a call.
         end = end_of_call(self.backend.rt.now(), self.backend.config, wish.wait_s or 0.0)
         if self.log is None:
@@ -224,6 +224,7 @@ class TransactionWrites:
         if self.nest is not None:
             if self.locks is None:
                 self.nest.refuse_commit(self.backend, self.buffer.sorted_keys())
+            self.nest.refuse_repetition(self.backend, self.buffer)
             self.nest.warn_of_repetition()
         return None if self.retry is None else self.retry.admit(self, stretches, start_ts)
 

@@ -16,13 +16,12 @@ from __future__ import annotations
 
 import math
 from collections.abc import Awaitable, Callable, Sequence
-from functools import partial
 from typing import Any, Final
 
 from pytikv.calls.blocks import surrounding_transactions
 from pytikv.calls.current import current_deadline, end_of_call
 from pytikv.calls.iterators import UsedIterators
-from pytikv.calls.outcome import may_retry
+from pytikv.calls.outcome import may_retry, settle
 from pytikv.client.txn.backend.interface import TxnBackend, shared_service
 from pytikv.client.txn.operations.writes import TransactionWrites
 from pytikv.client.txn.retries import wording
@@ -32,9 +31,8 @@ from pytikv.client.txn.retries.turns.place import Place, Turns
 from pytikv.client.txn.serializable.stretches import Stretch
 from pytikv.client.txn.state import nesting
 from pytikv.client.txn.transaction import AsyncTransaction
-from pytikv.errors import DeadlineExceeded, Outcome, ReadConflict, TikvError, TransactionError, WriteConflict
+from pytikv.errors import DeadlineExceeded, ReadConflict, TransactionError, WriteConflict
 from pytikv.observe.telemetry import gave_up
-from pytikv.settings.strictness import Hazard, report
 
 _FETCHED_AHEAD_BYTES: Final = 256 << 10
 
@@ -62,7 +60,7 @@ class Attempts:
     _advice = ""
     _inner_applied = 0
     _is_warned = False
-    _has_clashed = False
+    _inner_conflicts = nesting.Conflicts()
 
     def __init__(self, backend: TxnBackend, limit: int | None, is_own: bool = False) -> None:
         """`limit`: the number of attempts. None: retry for as long as a call may take.
@@ -82,8 +80,10 @@ class Attempts:
         # A call may turn pessimistic between attempts, and would then wait for its own fence.
         if self._place is not None and txn.is_pessimistic:
             self._place.drop_fence()
-        if self._inner_applied and not self._is_warned:
-            txn._nest().was_applied_before = True
+        if self._inner_applied:
+            nest = txn._nest()
+            nest.was_applied_before = not self._is_warned
+            nest.earlier_conflicts = self._inner_conflicts
 
     def end(self) -> None:
         """Note that no attempt follows. May be called again."""
@@ -95,7 +95,7 @@ class Attempts:
     def used_iterators(self) -> UsedIterators:
         """Return the iterators that the attempts have used."""
         if self._iterators is None:
-            self._iterators = UsedIterators(partial(report, Hazard.REUSED_ITERATOR, strict=self._backend.config.strict))
+            self._iterators = UsedIterators(strict=self._backend.config.strict)
         return self._iterators
 
     def _policy(self) -> Policy:
@@ -148,7 +148,7 @@ class Attempts:
             count, last_at, last = self._conflicts
             wording.say_conflicts(error, count, last_at - self._began, last, self._advice)
         if txn._writes.nest is not None:
-            self._judge_inner(error, txn, txn._writes.nest)
+            self._note_inner(error, txn, txn._writes.nest)
         if not may_retry(error, txn.outcome):
             return False
 
@@ -165,18 +165,15 @@ class Attempts:
         self._pause_s = policy.pause_s(self.made, now, self._backend.rt.rng.random()) if must_pause else 0.0
         return True
 
-    def _judge_inner(self, error: BaseException, txn: AsyncTransaction, nest: nesting.Nest) -> None:
-        """Make the error final if the attempt has conflicted with a transaction of its own block."""
+    def _note_inner(self, error: BaseException, txn: AsyncTransaction, nest: nesting.Nest) -> None:
+        """Remember what the transactions inside the attempt's block have written, and which writes made it fail."""
         self._is_warned |= bool(self._inner_applied) and not nest.was_applied_before
         self._inner_applied += nest.applied
-        clash = txn._clash(error)
-        if clash is None or not isinstance(error, TikvError):
-            return
-        # A task that the block does not wait for may have met the transaction by chance, but hardly twice.
-        if clash.is_certain or self._has_clashed or self._backend.config.strict:
-            nesting.explain_clash(error, clash, self._inner_applied)
-            error.outcome = Outcome.UNDETERMINED
-        self._has_clashed = True
+        self._inner_conflicts = self._inner_conflicts.union(txn._inner_conflicts(error))
+        # The refusal of a repeated inner commit ends the call, whose earlier attempt has left writes behind.
+        if nest.earlier_conflicts.keys and isinstance(error, WriteConflict) and not error.retryable:
+            wording.add_text(error, f". {nesting.applied_text(self._inner_applied)}")
+            settle(error, self._inner_applied)
 
     def _choose_turns(self, error: BaseException, writes: TransactionWrites) -> bool:
         """Decide which turns the next attempt waits for. Return whether it must pause."""

@@ -1,25 +1,25 @@
 """Transactions that begin inside the block of another one.
 
 Such an *inner* transaction is independent: it commits by itself, and stays if the outer one fails. That is right for an
-audit row. But if the two use the same key, no wait and no retry can help:
+audit row, and for a helper that creates a missing row. If the two use the same key:
 
-* A transaction never waits for a lock of the other one, because the code that would release the lock is waiting too.
-* An outer transaction that conflicts with its own inner one is not retried, because the retry would repeat both.
-
-A task or thread that has only inherited the block may be meant to run beside it. Its waits are left alone, and
-`retries.attempts` decides about its conflicts.
+* A transaction never waits without a limit for a lock of the other one, if the code that would release the lock is
+  waiting too. A task or thread that has only inherited the block may be meant to run beside it, so it waits as usual.
+* An outer transaction that conflicts with a write of its inner one is retried. If an inner transaction of the retry
+  repeats that write, its commit is refused, because each attempt would apply it again and fail again.
 """
 
 from __future__ import annotations
 
+import itertools
 import threading
 import warnings
 import weakref
-from collections.abc import Collection, Iterable, Sequence
+from collections.abc import Collection, Iterable, Iterator
 from typing import Any, Final, NamedTuple, Protocol
 
 from pytikv.client.txn.backend.interface import TxnBackend
-from pytikv.client.txn.state.buffer import LOCKED, LOCKED_SHARED, WriteBuffer
+from pytikv.client.txn.state.buffer import LOCKED, LOCKED_SHARED, UNCHANGED, UNWRITTEN, WriteBuffer
 from pytikv.client.txn.state.conditions import OWN_STORE
 from pytikv.errors import KeyExists, KeyLocked, LockTimeout, TikvError, WriteConflict, format_key
 from pytikv.introspection.tasks import is_waiting_for
@@ -59,11 +59,20 @@ class Member(Protocol):
     def _nest(self) -> Nest: ...
 
 
-class Clash(NamedTuple):
-    """A key that an inner transaction has written. `is_certain`: the block was waiting for that transaction."""
+class Conflicts(NamedTuple):
+    """Where writes of inner transactions have made an outer one fail."""
 
-    key: bytes
-    is_certain: bool
+    keys: frozenset[bytes] = frozenset()
+    ranges: frozenset[tuple[bytes, bytes]] = frozenset()
+    """The scans that they have changed. A repeated insert may have another key there."""
+
+    def union(self, other: Conflicts) -> Conflicts:
+        """Return the conflicts of both."""
+        return Conflicts(self.keys | other.keys, self.ranges | other.ranges)
+
+    def covers(self, key: bytes) -> bool:
+        """Tell whether a write of this key would repeat a conflict."""
+        return key in self.keys or any(_is_within(key, *bounds) for bounds in self.ranges)
 
 
 def runner_of(rt: Runtime) -> object:
@@ -95,13 +104,17 @@ def _have_same_data(one: TxnBackend, other: TxnBackend) -> bool:
 class Nest:
     """The relatives of one transaction. Most transactions have none, and so no such object."""
 
-    __slots__ = ("_inner", "_outer", "_written", "applied", "was_applied_before")
+    __slots__ = ("_inner", "_outer", "_written", "applied", "earlier_conflicts", "sources", "was_applied_before")
 
     def __init__(self) -> None:
-        self._outer: list[tuple[weakref.ref[Member], bool]] = []
+        self._outer: list[weakref.ref[Member]] = []
         self._inner: weakref.WeakSet[Member] = weakref.WeakSet()
-        self._written: dict[bytes, bool] = {}
-        """The keys that inner transactions have committed, each with `Clash.is_certain`."""
+        self._written: set[bytes] = set()
+        """The keys that inner transactions have changed."""
+        self.earlier_conflicts = Conflicts()
+        """Those of the attempts before this transaction."""
+        self.sources: list[object] = []
+        """The iterators whose items this transaction has written."""
         self.applied = 0
         """The number of inner transactions that have written something, or may have."""
         self.was_applied_before = False
@@ -110,21 +123,19 @@ class Nest:
     def begin_inside(self, own: Member, outer: Iterable[Member]) -> None:
         """Note the transactions in whose blocks this one begins."""
         for member in outer:
-            is_certain = is_waiting(member)
-            self._outer.append((weakref.ref(member), is_certain))
-            if is_certain and member._runner == own._runner:
+            self._outer.append(weakref.ref(member))
+            if member._runner == own._runner:
                 member._nest()._inner.add(own)
 
-    def _open_outer(self) -> list[tuple[Member, bool]]:
-        members = [(reference(), is_certain) for reference, is_certain in self._outer]
-        return [(member, is_certain) for member, is_certain in members if member is not None and member.is_open]
+    def _open_outer(self) -> list[Member]:
+        members = [reference() for reference in self._outer]
+        return [member for member in members if member is not None and member.is_open]
 
     # --- waits --------------------------------------------------------------------------------------------------------
 
     def refuse_wait(self, backend: TxnBackend, keys: Collection[bytes], kind: LockError, is_shared: bool) -> None:
         """Raise an error of this kind if a relative that waits for the present code has locked one of these keys."""
-        outer = [member for member, _ in self._open_outer()]
-        for member in (*outer, *self._inner):
+        for member in (*self._open_outer(), *self._inner):
             if not member.is_pessimistic or not _have_same_data(member._backend, backend):
                 continue
             key = _first_locked(member._buffer, keys, is_shared)
@@ -139,36 +150,55 @@ class Nest:
 
     # --- commits ------------------------------------------------------------------------------------------------------
 
+    def refuse_repetition(self, backend: TxnBackend, buffer: WriteBuffer) -> None:
+        """Raise WriteConflict if this transaction repeats a write that made an earlier attempt of an outer one fail."""
+        for member in self._open_outer():
+            conflicts = member._nest().earlier_conflicts
+            if not conflicts.keys or not _have_same_data(member._backend, backend):
+                continue
+            key = next(filter(conflicts.covers, _changed_keys(buffer)), None)
+            if key is not None:
+                raise _repeated_conflict(key)
+
     def warn_of_repetition(self) -> None:
         """Warn, once for each call, if the retry of an outer transaction is about to repeat this one."""
-        nests = [member._nest() for member, _ in self._open_outer()]
+        nests = [member._nest() for member in self._open_outer()]
         repeating = [nest for nest in nests if nest.was_applied_before]
         for nest in repeating:
             nest.was_applied_before = False
         if repeating:
             warnings.warn(_REPEATED, stacklevel=2)
 
-    def note_commit(self, backend: TxnBackend, keys: Sequence[bytes]) -> None:
-        """Tell the outer transactions that this one has written some keys, or may have."""
-        for member, is_certain in self._open_outer():
+    def note_commit(self, backend: TxnBackend, buffer: WriteBuffer) -> None:
+        """Tell the outer transactions that this one has committed, or may have."""
+        for member in self._open_outer():
             nest = member._nest()
             nest.applied += 1
             if _have_same_data(member._backend, backend):
-                for key in keys[: max(0, MAX_KEYS - len(nest._written))]:
-                    nest._written[key] = is_certain or nest._written.get(key, False)
+                room = max(0, MAX_KEYS - len(nest._written))
+                nest._written.update(itertools.islice(_changed_keys(buffer), room))
 
-    def clash(self, error: WriteConflict | KeyExists, prewritten: Collection[bytes]) -> Clash | None:
-        """Return the inner write that explains a conflict of this transaction, or None.
+    def conflicts(self, error: WriteConflict | KeyExists, prewritten: Collection[bytes]) -> Conflicts:
+        """Return the inner writes that explain a conflict of this transaction.
 
         `prewritten`: the keys of an optimistic transaction. An error names only one cause, but each of them is one.
         """
-        written = self._written.copy()
-        keys = [key for key in (error.key, *prewritten) if key is not None and key in written]
-        if (bounds := getattr(error, "key_range", None)) is not None:
-            start, end = bounds
-            keys += [key for key in written if start <= key and (not end or key < end)]
-        clashes = [Clash(key, written[key]) for key in keys]
-        return max(clashes, key=lambda clash: clash.is_certain, default=None)
+        # An inner transaction in another thread may commit meanwhile.
+        written = frozenset(self._written)
+        keys = written.intersection([error.key, *prewritten])
+        bounds = getattr(error, "key_range", None)
+        if bounds is not None and (scanned := {key for key in written if _is_within(key, *bounds)}):
+            return Conflicts(keys | scanned, frozenset([bounds]))
+        return Conflicts(keys)
+
+
+def _is_within(key: bytes, start: bytes, end: bytes) -> bool:
+    return start <= key and (not end or key < end)
+
+
+def _changed_keys(buffer: WriteBuffer) -> Iterator[bytes]:
+    """Leave out the keys that are only locked, such as the guards of references."""
+    return (key for key, _, flags in buffer.items() if not flags & (UNWRITTEN | UNCHANGED))
 
 
 def _first_locked(buffer: WriteBuffer, keys: Iterable[bytes], is_shared: bool) -> bytes | None:
@@ -200,12 +230,20 @@ def applied_text(count: int) -> str:
     return f"The writes of this transaction were not applied, but those of {inner} begun inside its block remain"
 
 
-def explain_clash(error: TikvError, clash: Clash, applied: int) -> None:
-    """Turn a conflict into the final error for a transaction that its own inner one has overtaken."""
-    error.retryable = False
-    text = (
-        f"the transaction conflicts with one that was begun inside its own block and has written key "
-        f"{format_key(clash.key)}. A retry would repeat that write and conflict again. {applied_text(applied)}: "
-        f"{_REMEDY}"
+def _conflict_text(key: bytes) -> str:
+    return f"conflicts with one that was begun inside its own block and has written key {format_key(key)}"
+
+
+def explain_conflict(error: WriteConflict, key: bytes, applied: int) -> None:
+    """Let a conflict say that an inner transaction has caused it."""
+    error.args = (f"the transaction {_conflict_text(key)}. {applied_text(applied)}: {_REMEDY}", *error.args[1:])
+
+
+def _repeated_conflict(key: bytes) -> WriteConflict:
+    error = WriteConflict(
+        f"a retried transaction {_conflict_text(key)}. Such a write of an earlier attempt is applied, and its "
+        f"repetition was refused: {_REMEDY}",
+        key=key,
     )
-    error.args = (text, *error.args[1:])
+    error.retryable = False
+    return error
