@@ -3,22 +3,35 @@
 
 from __future__ import annotations
 
+import copy
 from collections.abc import Coroutine, Sequence
 from typing import Any, overload
 
 from pytikv.client.arguments import check_count
-from pytikv.model.queries.language.aggregates import Aggregate, checked_aggregates, checked_groups
+from pytikv.model.queries.language.aggregates import (
+    Aggregate,
+    checked_aggregates,
+    checked_group_order,
+    checked_groups,
+    order_of_groups,
+)
+from pytikv.model.queries.language.columns import Column
 from pytikv.model.queries.language.query import Query
 from pytikv.model.queries.language.spelling import spelled_part
 from pytikv.model.queries.per_table import Queries
 from pytikv.model.queries.running.accumulation import Totals
 from pytikv.model.storage.dispatch import AsyncReadable, Readable, reading_long
+from pytikv.model.storage.table_schema import Part
+from pytikv.model.storage.tuples import Desc
 
 __all__ = ["Grouped"]
 
 
 class Grouped:
     """The rows of a query in groups. It is immutable, so threads and tasks may share it."""
+
+    _order: tuple[Part, ...] | None = None
+    _limit: int | None = None
 
     def __init__(self, select: Any, fields: Sequence[object], max_groups: int) -> None:
         """Use `Select.group_by` instead: this is for the library itself."""
@@ -32,7 +45,29 @@ class Grouped:
         return queries
 
     def __repr__(self) -> str:
-        return f"{self._select!r}.group_by({', '.join(map(spelled_part, self._groups))})"
+        text = f"{self._select!r}.group_by({', '.join(map(spelled_part, self._groups))})"
+        if self._order is not None:
+            text += f".order_by({', '.join(map(spelled_part, self._order))})"
+        if self._limit is not None:
+            text += f".limit({self._limit})"
+        return text
+
+    def order_by(self, *names: str | Column | Desc) -> Grouped:
+        """Sort the groups by their fields, or by keywords of `aggregate`: `order_by(Desc("total"))`.
+
+        None is below all values, and ties go by the fields of `group_by`.
+        """
+        changed = copy.copy(self)
+        changed._order = checked_group_order(self._queries.types, names)  # noqa: SLF001 (it is a copy of this one)
+        return changed
+
+    def limit(self, groups: int | None) -> Grouped:
+        """Return only the first groups. All rows are still read, and `max_groups` applies. None removes the limit."""
+        if groups is not None:
+            check_count("limit", groups, low=0)
+        changed = copy.copy(self)
+        changed._limit = groups  # noqa: SLF001 (as above)
+        return changed
 
     @overload  # generated
     def aggregate(self, txn: Readable, /, **aggregates: Aggregate) -> list[dict[str, Any]]: ...
@@ -48,7 +83,8 @@ class Grouped:
         queries = self._queries
         query: Query = self._select._query  # noqa: SLF001 (as above)
         checked = checked_aggregates(queries.types, aggregates, self._groups)
-        totals = Totals("group_by", checked, self._groups, self._max_groups)
+        order = order_of_groups(queries.types, query, self._groups, checked, self._order)
+        totals = Totals("group_by", checked, self._groups, self._max_groups, order=order, limit=self._limit)
         return reading_long(
             queries.rows.schema, "aggregate", txn, queries.grouping.groups, query.in_any_order(), totals
         )

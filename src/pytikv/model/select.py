@@ -195,8 +195,8 @@ class Select(Subquery, Generic[T]):
     def group_by(self, *fields: str | Column | Desc, max_groups: int = 100_000) -> Grouped:
         """Divide the rows by the values of some fields or properties, for `Grouped.aggregate`.
 
-        The groups are sorted by these fields, and `Desc(field)` sorts downward. The query's own order, offset and limit
-        choose rows, and not groups. More than `max_groups` groups raise RowError.
+        The groups are sorted by these fields, and `Desc(field)` sorts downward. The query's own order comes first,
+        unless it chooses the rows for an offset or a limit. More than `max_groups` groups raise RowError.
         """
         from pytikv.model.grouped import Grouped
 
@@ -368,7 +368,7 @@ class Select(Subquery, Generic[T]):
         Without an argument it reads nothing, assumes that all indexes are built, and lists the paths that it would try.
         With one it runs the query, and tells which path won and how many rows were read and returned.
         """
-        return self._queries.explain(txn, self._query)
+        return self._queries.explain(txn, self._query, self._finish)
 
     @overload  # generated
     def arrow(

@@ -1,25 +1,48 @@
 """A path that was only tried changes no answer, no error and no conflict."""
 
-from dataclasses import dataclass
+import dataclasses
+import itertools
+import random
 
 import pytest
 
 from pytikv import ReadConflict
 from pytikv.client.txn.serializable import read_log
-from pytikv.model import Table
+from pytikv.model import Has, Ref, RowError, SchemaError, Table
+from tests.model.select.chains import all_pages
 
 
-@dataclass
+@dataclasses.dataclass
+class Customer:
+    id: int
+    city: int = 0
+
+
+@dataclasses.dataclass
 class Order:
     id: int
     customer: int
     status: str
+    paid_on: int | None = None
+
+    @property
+    def delay(self) -> int:
+        return self.paid_on - 1
 
 
-orders = Table("order", Order, key="id", index=["customer", "status"])
+def orders_table(prefix, index=("customer", "status"), key="id", **options):
+    return Table("order", Order, key=key, index=list(index), prefix=prefix, **options)
 
 
-def test_a_range_that_a_losing_path_has_read_first_is_still_checked(db, monkeypatch):
+@pytest.fixture
+def orders(new_prefix):
+    return orders_table(new_prefix())
+
+
+# --- conflicts --------------------------------------------------------------------------------------------------------
+
+
+def test_a_range_that_a_losing_path_has_read_first_is_still_checked(db, orders, monkeypatch):
     monkeypatch.setattr(read_log, "KEPT_BYTES", 0)
     orders.put_many(db, [Order(2 * number, number, "paid") for number in range(20)])
     txn = db.begin(isolation="serializable")
@@ -30,3 +53,133 @@ def test_a_range_that_a_losing_path_has_read_first_is_still_checked(db, monkeypa
     txn.put(b"report", b"20")
     with pytest.raises(ReadConflict):
         txn.commit()
+
+
+@pytest.mark.parametrize("ending", ["exists", "all", "count"])
+@pytest.mark.parametrize(
+    ("key", "index"), [("id", ["customer", "status"]), ("id", ["status", "customer"]), (("customer", "id"), ["status"])]
+)
+def test_checkouts_depend_on_their_own_customers_and_not_on_a_short_busy_index(db, new_prefix, key, index, ending):
+    orders = orders_table(new_prefix(), index, key)
+    orders.put_many(db, [Order(id, id % 3, "done") for id in range(120)])
+    checkouts = [db.begin(isolation="serializable") for _ in range(4)]
+    for id, txn in enumerate(checkouts, 300):
+        assert not getattr(orders.select(customer=id % 3, status="pending"), ending)(txn)
+        orders.insert(txn, Order(id, id % 3, "pending"))
+    *unrelated, second_of_a_customer = checkouts
+    for txn in unrelated:
+        txn.commit()
+    with pytest.raises(ReadConflict):
+        second_of_a_customer.commit()
+
+
+def test_a_row_that_the_winner_has_filtered_out_is_checked(db, orders):
+    orders.put_many(db, [Order(id, id % 3, "done") for id in range(9)])
+    txn = db.begin(isolation="serializable")
+    assert not orders.select(customer=1, status="pending").exists(txn)
+    orders.update(db, 7, status="pending")
+    txn.put(b"report", b"none")
+    with pytest.raises(ReadConflict):
+        txn.commit()
+
+
+def test_a_has_about_one_row_does_not_depend_on_a_short_busy_subquery(db, new_prefix):
+    customers = Table("customer", Customer, key="id", prefix=new_prefix())
+    orders = orders_table(customers.schema.prefix, refs={"customer": Ref(customers)})
+    customers.put_many(db, [Customer(0), Customer(1)])
+    orders.put_many(db, [Order(id, id % 2, "done") for id in range(40)])
+    txn = db.begin(isolation="serializable")
+    assert not customers.select(Has(orders.select(status="pending")), id=1).exists(txn)
+    orders.insert(db, Order(99, 0, "pending"))
+    orders.insert(txn, Order(98, 1, "pending"))
+    txn.commit()
+    assert orders.select(status="pending").count(db) == 2
+
+
+# --- errors -----------------------------------------------------------------------------------------------------------
+
+
+def outcome(call, db):
+    try:
+        return call(db)
+    except (RowError, TypeError):
+        return "raises"
+
+
+@pytest.mark.long(after=1)
+@pytest.mark.usefixtures("short_races")
+@pytest.mark.parametrize("seed", range(5))
+def test_a_property_raises_exactly_if_the_result_depends_on_its_row(db, orders, seed):
+    luck, c = random.Random(seed), orders.c
+    rows = [
+        Order(id, luck.choice([0, 0, 0, 1, 2]), luck.choice("aab"), luck.choice([None, 1, 5, 5])) for id in range(24)
+    ]
+    orders.put_many(db, rows)
+    for customer, status in itertools.product(range(3), "ab"):
+        left = [row for row in rows if (row.customer, row.status) == (customer, status) and row.paid_on != 1]
+        matches = [row for row in left if row.paid_on]
+        # With a list, the index on the customer must sort its rows, or merge them.
+        others = [
+            c.customer.in_([customer, 9]) if seed % 2 else c.customer.between(customer, customer),
+            c.status == status,
+        ]
+        query = orders.select(*luck.sample([c.delay > 0, *others], 3)).allow_sort()
+        by_function = orders.select(*others, lambda order: order.delay > 0).allow_sort()
+        for way in (query, query.using("customer"), query.using("status")):
+            assert outcome(way.count, db) == (len(left) if left == matches else "raises")
+            assert outcome(way.exists, db) == (bool(matches) if matches or not left else "raises")
+        for way in (query, query.using("customer"), query.using("status"), by_function):
+            assert outcome(way.order_by("id").limit(2).all, db) == (left[:2] if left[:2] == matches[:2] else "raises")
+
+
+def test_the_function_of_a_subquery_raises_only_for_a_row_that_is_needed(db, orders):
+    customers = Table("customer", Customer, key="id", prefix=orders.schema.prefix)
+    customers.put_many(db, [Customer(1), Customer(2)])
+    orders.put_many(db, [Order(1, 1, "paid", 5), Order(2, 2, "paid")])
+    late = customers.c.id.in_(orders.select(lambda order: order.delay > 0, status="paid").values("customer"))
+    assert customers.select(late, id=1).exists(db)
+    with pytest.raises(TypeError, match="NoneType"):
+        customers.select(late, id=2).exists(db)
+
+
+def test_a_union_guards_a_property_wherever_it_stands(db, orders):
+    orders.put_many(db, [Order(0, 1, "open"), Order(1, 1, "paid", 5), Order(2, 2, "sent", 5), Order(3, 2, "open")])
+    c = orders.c
+    guard = ((c.paid_on != None) & (c.customer == 1)) | (c.status == "sent")  # noqa: E711 (it builds a condition)
+    assert orders.select(guard, c.delay > 0).count(db) == orders.select(c.delay > 0, guard).count(db) == 2
+    assert orders.select(c.delay > 0, guard, c.id.in_(range(4))).update(db, paid_on=6) == 2
+
+
+@pytest.mark.parametrize("index", [["customer", "status"], ["status", "customer"]])
+def test_another_path_takes_over_if_the_winner_meets_a_damaged_row(db, new_prefix, index, monkeypatch):
+    orders = orders_table(new_prefix(), index)
+    orders.put_many(db, [Order(id, id % 50, "open" if id == 57 else "paid") for id in range(150)])
+    layout = orders.rows.layout
+    db.run(lambda txn: txn.put(layout.row_key(layout.encoded(57)), b"damaged"))
+    query = orders.select(customer=7, status="paid").values("id")
+    assert sorted(query.all(db)) == query.limit(2).all(db) == [7, 107]
+    assert outcome(orders.select(customer=7, status="open").all, db) == "raises"
+    monkeypatch.setattr("pytikv.model.queries.running.trial._FALLBACK_BYTES", 100)
+    assert outcome(query.all, db) == "raises"
+
+
+@pytest.mark.parametrize("built", ["customer", "status"])
+def test_an_index_that_is_not_built_changes_no_subquery(db, new_prefix, built):
+    prefix = new_prefix()
+    customers = Table("customer", Customer, key="id", index=["city"], prefix=prefix)
+    refs = {"customer": Ref(customers)} if built == "customer" else {}
+    before = orders_table(prefix, [built], refs=refs)
+    customers.put_many(db, [Customer(id) for id in range(6)])
+    before.put_many(db, [Order(id, id % 4, "paid") for id in range(150)])
+    after = orders_table(prefix, refs=refs)
+
+    def paying(orders):
+        paid = orders.select(status="paid")
+        return customers.select(Has(paid) if refs else customers.c.id.in_(paid.values("customer")), city=0).values("id")
+
+    assert all_pages(paying(after).limit(3), db) == [0, 1, 2, 3]
+    assert paying(after).limit(3).page(db, paying(before).limit(3).page(db).cursor).rows == [3]
+    assert customers.select(customers.c.id.in_(paying(after)), id=2).count(db) == 1
+    assert paying(after).update(db, city=0) == 4
+    with pytest.raises(SchemaError):
+        after.select(**({"status": "paid"} if refs else {"customer": 1})).count(db)

@@ -8,7 +8,7 @@ from pytikv.client.txn.for_tables.access import Reader
 from pytikv.model.queries.language.query import Query
 from pytikv.model.queries.planning.plans import Plan, described
 from pytikv.model.queries.planning.projection import Projection, projection_of
-from pytikv.model.queries.running.executor import RowPages
+from pytikv.model.queries.running.executor import Finish, RowPages
 from pytikv.model.rows.by_key import Rows
 
 R = TypeVar("R")
@@ -24,7 +24,7 @@ class Explanation(str):
     tried: tuple[str | None, ...] = ()
     """All indexes that the query has read, and None for the key. Empty if it did not run."""
     rows_read: int | None = None
-    """The stored rows or index entries that the query looked at, on all paths. None if it did not run."""
+    """The rows or index entries that all paths, subqueries and `with_children` looked at. None if it did not run."""
     rows_returned: int | None = None
     """The rows that met all conditions. None if the query did not run."""
 
@@ -38,11 +38,25 @@ def explain_plan(rows: Rows[R], plan: Plan, query: Query) -> Explanation:
     return _explanation(described(node) + _further_filters(rows, query), rows, plan)
 
 
-async def explain_run(txn: Reader, rows: Rows[R], plan: Plan, query: Query) -> Explanation:
+async def explain_run(txn: Reader, rows: Rows[R], plan: Plan, query: Query, finish: Finish) -> Explanation:
     """Run a query, drop its rows, and describe what it did."""
     pages = RowPages(txn, rows, plan, query)
-    while await pages.next_page():
-        pass
+    by_table = pages.reads.rows_read = {rows.schema.name: 0}
+    while page := await pages.next_page():
+        await finish(pages.reads, page)
+    rows_read = sum(by_table.values())
+    by_table[rows.schema.name] -= pages.rows_read
+    text = _paths_text(rows, pages, query)
+    if inner := [f"{count} of table {table!r}" for table, count in by_table.items() if count]:
+        text += f"; read for subqueries and children: {', '.join(inner)}"
+    text = f"table {rows.schema.name!r}: {text}; rows read: {rows_read}, returned: {pages.rows_returned}"
+    found = _explanation(text, rows, pages.main_plan)
+    found.rows_read, found.rows_returned = rows_read, pages.rows_returned
+    found.tried = tuple(dict.fromkeys(run.plan.index_name for run in pages.runs))
+    return found
+
+
+def _paths_text(rows: Rows[R], pages: RowPages[R], query: Query) -> str:
 
     used = [run for run in pages.runs if run.is_used]
     texts = [_path_text(rows, run.plan, query, run.projection) for run in used]
@@ -52,11 +66,7 @@ async def explain_run(txn: Reader, rows: Rows[R], plan: Plan, query: Query) -> E
     if others:
         text += f"; also tried: {'; '.join(others)}"
 
-    text = f"table {rows.schema.name!r}: {text}; rows read: {pages.rows_read}, returned: {pages.rows_returned}"
-    found = _explanation(text, rows, pages.main_plan)
-    found.rows_read, found.rows_returned = pages.rows_read, pages.rows_returned
-    found.tried = tuple(dict.fromkeys(run.plan.index_name for run in pages.runs))
-    return found
+    return text
 
 
 def _path_text(rows: Rows[R], plan: Plan, query: Query, projection: Projection) -> str:

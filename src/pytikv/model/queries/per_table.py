@@ -2,23 +2,25 @@
 
 from __future__ import annotations
 
+import contextlib
 import functools
-from collections.abc import Awaitable, Callable, Coroutine, Sequence
+from collections.abc import Callable, Coroutine, Sequence
 from typing import TYPE_CHECKING, Any, Generic, NamedTuple, TypeVar
 
 from pytikv.client.txn.blocking.client import Snapshot, Transaction
 from pytikv.client.txn.for_tables.access import Reader, core_of, is_observed
-from pytikv.model.errors import CursorError, RowMissing, shown
+from pytikv.model.errors import CursorError, RowError, RowMissing, shown
 from pytikv.model.queries.explaining import explain_plan, explain_run
 from pytikv.model.queries.language.columns import Columns, FieldTypes
 from pytikv.model.queries.language.query import Query
 from pytikv.model.queries.planning.optimizer import Optimizer
 from pytikv.model.queries.planning.planner import Planner
 from pytikv.model.queries.planning.plans import Plan
-from pytikv.model.queries.running.executor import RowPages
+from pytikv.model.queries.running.executor import Finish, RowPages
 from pytikv.model.queries.running.observing import noted, page_source
-from pytikv.model.queries.running.preparing import with_subqueries, with_subqueries_read
+from pytikv.model.queries.running.preparing import with_subqueries
 from pytikv.model.queries.running.reads import Reads
+from pytikv.model.queries.running.semi_join import with_subqueries_read
 from pytikv.model.rows.by_key import Rows
 from pytikv.model.storage.dispatch import iterate_async, iterate_blocking, reader_of, reading, recorded
 
@@ -28,8 +30,6 @@ if TYPE_CHECKING:
 
 R = TypeVar("R")
 
-Finish = Callable[[Reads, Sequence[Any]], Awaitable[Sequence[Any]]]
-"""Turns some rows into as many results. It may read more, and then sees what their query has seen."""
 _NextPage = Callable[[], Coroutine[object, None, Sequence[object]]]
 
 
@@ -115,12 +115,12 @@ class Queries(Generic[R]):
             return self.grouping.plan_of_distinct(query)
         return self.optimizer.plan(query)
 
-    def explain(self, txn: object, query: Query) -> object:
+    def explain(self, txn: object, query: Query, finish: Finish = as_they_are) -> object:
         """Describe a query, and run it unless `txn` is None."""
         plan, query = self.plan(query), query.before_distinct()
         if txn is None:
             return explain_plan(self.rows, plan, query)
-        return reading(self.rows.schema, "explain", txn, explain_run, self.rows, plan, query)
+        return reading(self.rows.schema, "explain", txn, explain_run, self.rows, plan, query, finish)
 
     # --- the work of `dispatch.reading` -------------------------------------------------------------------------------
 
@@ -189,6 +189,10 @@ class Queries(Generic[R]):
         except CursorError:
             if plan.pending is None:
                 raise
+        # Before a release declared an index for a `Has`, its subquery could only be asked.
+        with contextlib.suppress(CursorError, RowError):
+            asking = query._replace(asks_subqueries=True)
+            return self._cursors.open(self.planner.plans_for_cursor(asking, self.optimizer.plan(asking)), cursor)
         # Earlier versions always read the subqueries first, and their results can lead to another plan.
         query = await with_subqueries_read(Reads(txn), query)
         return self._cursors.open(self.planner.plans_for_cursor(query, self.optimizer.plan(query)), cursor)

@@ -16,11 +16,11 @@ from pytikv.errors import InvalidArgument
 from pytikv.model.queries.language.columns import Column, name_of
 from pytikv.model.queries.language.leaves import one_of
 from pytikv.model.queries.language.query import Query
-from pytikv.model.queries.per_table import Finish, Queries
-from pytikv.model.queries.running.executor import RowPages
+from pytikv.model.queries.per_table import Queries
+from pytikv.model.queries.running.executor import Finish, RowPages
 from pytikv.model.queries.running.lockstep import in_lockstep
-from pytikv.model.queries.running.preparing import with_subqueries_read
 from pytikv.model.queries.running.reads import Reads
+from pytikv.model.queries.running.semi_join import CorrelatedQuery
 from pytikv.model.references.choosing import reference_between
 from pytikv.model.references.relations import Relations
 from pytikv.model.storage.layout import given_key
@@ -83,15 +83,18 @@ class Children(NamedTuple):
 
     async def read(self, keys: Sequence[Key], reads: Reads) -> list[object]:
         """Return the children for each key."""
-        query = await with_subqueries_read(reads, self.source.query)
+        query = CorrelatedQuery(reads, self.source.query)
         lists: list[list[object]] = []
         for at in range(0, len(keys), _PARENTS_AT_ONCE):
             some = keys[at : at + _PARENTS_AT_ONCE]
-            lists += await in_lockstep(reads, [functools.partial(self._of, query, key) for key in some])
+            lists += await query.run(functools.partial(self._of_each, some))
 
         # The children of all parents get their own related rows together.
         results = iter(await self.source.finish(reads, [row for rows in lists for row in rows]))
         return [[next(results) for _ in rows] for rows in lists]
+
+    async def _of_each(self, keys: Sequence[Key], reads: Reads, query: Query) -> list[list[object]]:
+        return await in_lockstep(reads, [functools.partial(self._of, query, key) for key in keys])
 
     async def _of(self, query: Query, key: Key, reads: Reads) -> list[object]:
         queries = self.source.queries

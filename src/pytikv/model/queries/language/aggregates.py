@@ -7,7 +7,9 @@ from __future__ import annotations
 
 import dataclasses
 import decimal
-from collections.abc import Mapping, Sequence
+import itertools
+import warnings
+from collections.abc import Collection, Mapping, Sequence
 from typing import Any, Final
 
 from pytikv._dates import datetime
@@ -16,6 +18,7 @@ from pytikv.model.errors import shown
 from pytikv.model.queries.language.arguments import check_choice
 from pytikv.model.queries.language.columns import Column, FieldTypes, has_elements, name_of
 from pytikv.model.queries.language.formulas import Formula, check_subjects, refuse_hidden, subjects_of
+from pytikv.model.queries.language.query import Query, QueryWarning
 from pytikv.model.records.sql_expressions import sql_advice
 from pytikv.model.records.values import ValueType, names_of
 from pytikv.model.storage.table_schema import Part
@@ -122,6 +125,39 @@ def checked_groups(types: FieldTypes[Any], fields: Sequence[object]) -> tuple[Pa
             raise types.records.error("is in group_by twice", field)
         parts[field] = Part(field, isinstance(one, Desc))
     return tuple(parts.values())
+
+
+def checked_group_order(types: FieldTypes[Any], given: Sequence[object]) -> tuple[Part, ...]:
+    """Return the arguments of `Grouped.order_by`. Raises WrongType and RowError."""
+    check_choice(types.records, "order_by", given, takes_properties=True)
+    parts = []
+    for one in given:
+        name = name_of(one.value if isinstance(one, Desc) else one)
+        if not isinstance(name, str):
+            raise WrongType(f"groups are ordered by their fields or by keywords of aggregate, not by {shown(one)}")
+        parts.append(Part(name, isinstance(one, Desc)))
+    return tuple(parts)
+
+
+def order_of_groups(
+    types: FieldTypes[Any], query: Query, groups: Sequence[Part], totals: Collection[str], own: tuple[Part, ...] | None
+) -> tuple[Part, ...]:
+    """Return the groups' `own` order, or else that of their query. Raises InvalidArgument for an unknown name."""
+    by_field = {part.field: part for part in groups}
+    if own is not None:
+        names = [*by_field, *totals]
+        for part in own:
+            if part.field not in names:
+                raise InvalidArgument(f"cannot order the groups by {part.field!r}: they have {', '.join(names)}")
+        return own
+    if query.is_sliced:
+        # This order chooses the rows.
+        return ()
+    if query.order and query.order[0].field not in by_field:
+        text = "is not in group_by, so it does not order the groups: call order_by after group_by"
+        warnings.warn(str(types.records.error(text, query.order[0].field)), QueryWarning, stacklevel=3)
+    leading = itertools.takewhile(lambda part: part.field in by_field, query.order)
+    return tuple([Part(part.field, part.is_descending or by_field[part.field].is_descending) for part in leading])
 
 
 def refuse_collection(kind: ValueType, use: str) -> None:

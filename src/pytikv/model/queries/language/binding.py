@@ -4,15 +4,14 @@ from __future__ import annotations
 
 import dataclasses
 from abc import abstractmethod
-from collections.abc import Callable, Collection, Iterable
+from collections.abc import Callable, Collection
 from typing import Any, cast
 
-from pytikv.model.queries.language.conditions import AllOf, AnyOf, Condition, Negation, Read
+from pytikv.model.queries.language.conditions import AllOf, AnyOf, Condition, Negation
 from pytikv.model.queries.language.leaves import OneOf, one_of
 from pytikv.model.queries.language.nested import Nested
 from pytikv.model.queries.language.query import Query
-from pytikv.model.queries.language.subqueries import WITH_PARTS, InQuery, Results, Row, Use, leaves_of
-from pytikv.model.records.values import Subject, comparable
+from pytikv.model.queries.language.subqueries import WITH_PARTS, InQuery, Results, Row, RowIn, Use, leaves_of
 
 
 @dataclasses.dataclass(frozen=True, slots=True, eq=False, repr=False)
@@ -20,23 +19,6 @@ class Bound(OneOf):
     """An `InQuery` with its values."""
 
     origin: InQuery
-
-    def __repr__(self) -> str:
-        return repr(self.origin)
-
-
-@dataclasses.dataclass(frozen=True, slots=True, eq=False, repr=False)
-class _BoundRows(Condition):
-    """An `InQuery` on several fields, with their values."""
-
-    origin: InQuery
-    rows: frozenset[Row]
-
-    def matches(self, read: Read) -> bool:
-        return tuple([comparable(read(subject.field)) for subject in self.subjects()]) in self.rows
-
-    def subjects(self) -> Iterable[Subject]:
-        return self.origin.subjects()
 
     def __repr__(self) -> str:
         return repr(self.origin)
@@ -91,8 +73,8 @@ def _with_rows(condition: InQuery, rows: Collection[Row]) -> Condition:
     parts = [Bound(one.subject, one.values, condition) for one in lists]
     if len(parts) == 1:
         return parts[0]
-    # An index searches the values of each field, and a filter checks their combination.
-    return AllOf((*parts, _BoundRows(condition, frozenset(rows))))
+    # The lists let the planner choose an index, which then searches only the combinations that occur.
+    return AllOf((*parts, RowIn(tuple(condition.subjects()), frozenset(rows), condition)))
 
 
 def related_to(outer: object, condition: Condition) -> Condition:

@@ -14,6 +14,7 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import ClassVar, Final, NoReturn, cast
 
 from pytikv.errors import InvalidArgument, WrongType
+from pytikv.model.errors import RowError
 from pytikv.model.records.values import Subject, comparable
 
 Read = Callable[[str], object]
@@ -220,7 +221,11 @@ class _Combination(Condition):
 
 
 class AllOf(_Combination):
-    """All `parts` are met."""
+    """All `parts` are met.
+
+    A part that is not met decides, even if an earlier part cannot be evaluated. An index may search any of the parts,
+    so their order must not matter.
+    """
 
     __slots__ = ()
     _operator = " & "
@@ -228,9 +233,15 @@ class AllOf(_Combination):
 
     def matches(self, read: Read) -> bool:
         """See `Condition`."""
-        for part in self.parts:  # noqa: SIM110 (a generator costs more than the comparison of a row)
-            if not part.matches(read):
-                return False
+        failed = None
+        for part in self.parts:
+            try:
+                if not part.matches(read):
+                    return False
+            except RowError as error:
+                failed = failed or error
+        if failed is not None:
+            raise failed
         return True
 
 

@@ -61,6 +61,8 @@ class Query(NamedTuple):
     """With `distinct`: the most different rows. None without it."""
     has_results: bool = False
     """Whether the results of subqueries have been put into its conditions."""
+    asks_subqueries: bool = False
+    """Whether each subquery that can be asked about rows is asked, and not read whole."""
 
     @property
     def rules(self) -> Rules:

@@ -12,17 +12,17 @@ from __future__ import annotations
 import dataclasses
 import itertools
 from abc import abstractmethod
-from collections.abc import Collection, Iterable, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from typing import Any, Final, NamedTuple, TypeVar
 
 from pytikv._pickles import loads_older_pickles
 from pytikv.errors import InvalidArgument, WrongType
 from pytikv.model.errors import RowError
-from pytikv.model.queries.language.conditions import AllOf, AnyOf, Condition, Negation, spelled
+from pytikv.model.queries.language.conditions import AllOf, AnyOf, Condition, Negation, Read, spelled
 from pytikv.model.queries.language.leaves import Leaf, one_of
 from pytikv.model.queries.language.nested import Nested
 from pytikv.model.queries.language.query import Query
-from pytikv.model.records.values import Subject, ValueType
+from pytikv.model.records.values import Subject, ValueType, comparable
 
 # ruff: noqa: SLF001 (the methods of `Subquery` are hidden only from the users of `Select`)
 
@@ -108,6 +108,26 @@ class InQuery(Leaf):
         return spelled(self._pieces())
 
 
+@dataclasses.dataclass(frozen=True, slots=True, eq=False, repr=False)
+class RowIn(Condition):
+    """Several fields together have the values of one of `rows`, which belong to the subquery `origin`."""
+
+    fields: tuple[Subject, ...]
+    rows: frozenset[Row]
+    origin: InQuery
+
+    def matches(self, read: Read) -> bool:
+        """See `Condition`."""
+        return tuple([comparable(read(subject.field)) for subject in self.fields]) in self.rows
+
+    def subjects(self) -> Iterable[Subject]:
+        """See `Condition`."""
+        return self.fields
+
+    def __repr__(self) -> str:
+        return repr(self.origin)
+
+
 def in_query(
     kinds: Sequence[ValueType], source: Subquery, *, is_nested: bool = False, may_only_ask: bool = False
 ) -> InQuery:
@@ -144,7 +164,7 @@ def _can_ask(condition: InQuery) -> bool:
         if own.is_loose or other.is_loose or own.key_classes != other.key_classes:
             return False
     use = Use(condition, is_negated=True)
-    question = use.question([(None,)] if use.may_have_none() else [])
+    question = use.question(use.query(), [(None,)] if use.may_have_none() else [])
     try:
         filters = source._check_plan(question)
     except RowError:
@@ -170,13 +190,19 @@ class Use(NamedTuple):
         return self.condition.source._as_subquery()._replace(is_negated=self.is_negated)
 
     def inner(self) -> list[Use]:
-        """Return the subqueries that are read before this one is."""
+        """Return the subqueries within this one that can be read whole."""
         return readable_in(self.query())
 
-    def question(self, rows: Collection[Row]) -> Query:
-        """Return a query for the subquery's rows that have some values. With several fields, it may find more."""
-        query, kinds = self.query(), self.condition.source._value_types()
-        own = [one_of(kind.subject, [row[at] for row in rows]) for at, kind in enumerate(kinds)]
+    def prerequisites(self) -> list[Use]:
+        """Return the subqueries that must be read before this one is, because they cannot be asked."""
+        return [use for use in self.inner() if not use.condition.can_ask]
+
+    def question(self, query: Query, rows: Collection[Row]) -> Query:
+        """Return a query for those rows of a variant of the subquery that have some values."""
+        subjects = tuple([kind.subject for kind in self.condition.source._value_types()])
+        own: list[Condition] = [one_of(subject, [row[at] for row in rows]) for at, subject in enumerate(subjects)]
+        if len(subjects) > 1 and len(rows) > 1:
+            own.append(RowIn(subjects, frozenset(rows), self.condition))
         return query._replace(conditions=(*own, *query.conditions), anchor=query.fields or (), max_distinct=None)
 
     async def read(self, reads: object, query: Query) -> list[Row]:
@@ -230,15 +256,16 @@ def subqueries_in(query: Query) -> list[Use]:
 
 def readable_in(query: Query) -> list[Use]:
     """Return those subqueries of a query that can be read whole. The others can only be asked about rows."""
-    return [use for use in subqueries_in(query) if use.condition.can_read]
+    readable = [use for use in subqueries_in(query) if use.condition.can_read]
+    return [use for use in readable if not (query.asks_subqueries and use.condition.can_ask)]
 
 
-def innermost_first(uses: Iterable[Use]) -> list[Use]:
-    """Return some subqueries and all those within them, each once, and each after the ones that it needs."""
+def innermost_first(uses: Iterable[Use], inner_of: Callable[[Use], list[Use]]) -> list[Use]:
+    """Return some subqueries and their inner ones at any depth, each once, and each after the ones that it needs."""
     ordered: dict[Use, None] = {}
     waiting = list(uses)
     while waiting:
-        missing = [use for use in waiting[-1].inner() if use not in ordered]
+        missing = [use for use in inner_of(waiting[-1]) if use not in ordered]
         if missing:
             waiting += missing
         else:

@@ -18,6 +18,7 @@ from pytikv.model.queries.language.columns import FieldTypes
 from pytikv.model.queries.language.conditions import AllOf, AnyOf, Condition, Negation
 from pytikv.model.queries.language.leaves import Between, OneOf, StartsWith
 from pytikv.model.queries.language.query import Query, QueryWarning
+from pytikv.model.queries.language.subqueries import Row, RowIn
 from pytikv.model.queries.language.values import equal_numbers, wider_bounds
 from pytikv.model.queries.planning.access_paths import AccessPath
 from pytikv.model.queries.planning.plans import IndexFacts, Plan
@@ -40,6 +41,7 @@ KEPT_BY_KEYS: Final = frozenset({type(None), *(scalar.cls for scalar in SCALARS 
 _NO_POINTS: Final = frozenset[bytes]()
 _values_of: Final = operator.attrgetter("values")
 
+_Lists = Sequence[Sequence[object]]
 _Ranges = dict[Range, tuple[object, ...]]
 """Ranges, each with the values that all its keys begin with."""
 
@@ -100,6 +102,7 @@ class PlanBuilder(Generic[R]):
         plan.merged, plan.ties, plan.has_alternatives = path.merged, path.ties, path.has_alternatives
         plan.searches, plan.asks_subqueries = request.searches, request.asks_subqueries
         plan.has_subqueries = query.has_results or request.asks_subqueries
+        plan.searched = [part.field for part in path.parts[: path.served]]
         plan.has_repeats = _has_repeats(path, served)
         if path.merged and ranges:
             self._merge(request, path, plan, ranges)
@@ -131,17 +134,19 @@ class PlanBuilder(Generic[R]):
     def _ranges(self, request: Request, path: AccessPath, served: list[Search]) -> tuple[_Ranges, frozenset[bytes]]:
         """Return the ranges of some searches, and `Plan.points`."""
         lists = list(map(_values_of, served[:-1] if path.ends_in_range else served))
-        most = _most_ranges(request, lists)
-        has_points = self._has_points and path.finds_single_keys
-        if has_points and len(lists) > 1:
-            self._limit_combinations(path, lists)
         if self._is_text:
             # None has no text, so no key has it.
             lists = [[value for value in values if value is not None] for values in lists]
-        if not has_points:
-            self._limit_ranges(path, math.prod(map(len, lists)), most)
+        places, rows = self._listed_together(request.query, path, lists)
+        sizes = [len(rows), *[len(values) for at, values in enumerate(lists) if at not in places]]
+        most = _most_ranges(request, max(sizes))
+        has_points = self._has_points and path.finds_single_keys
+        if has_points:
+            self._limit_combinations(path, sizes)
+        else:
+            self._limit_ranges(path, math.prod(sizes), most)
+        combinations = _combinations(lists, places, rows)
 
-        combinations = list(itertools.product(*lists))
         if path.ends_in_range:
             ranges: _Ranges = {}
             for values in combinations:
@@ -157,12 +162,29 @@ class PlanBuilder(Generic[R]):
         self._limit_ranges(path, len(ranges) - len(points), most)
         return ranges, points
 
+    def _listed_together(self, query: Query, path: AccessPath, lists: _Lists) -> tuple[Sequence[int], Sequence[Row]]:
+        """Return the places of the lists that come from one `RowIn`, and the combinations that they have in it."""
+        for condition in query.conditions:
+            if not isinstance(condition, RowIn):
+                continue
+            # A loose field is searched for other values than those in the rows.
+            columns = {one.field: at for at, one in enumerate(condition.fields) if not self._is_loose(one.field)}
+            places = [at for at in range(len(lists)) if path.parts[at].field in columns]
+            if len(places) > 1:
+                pick = operator.itemgetter(*[columns[path.parts[at].field] for at in places])
+                allowed = [set(lists[at]) for at in places]
+                rows = dict.fromkeys(map(pick, condition.rows))
+                return places, [row for row in rows if all(map(operator.contains, allowed, row))]
+        return (), [()]
+
+    def _is_loose(self, field: str) -> bool:
+        return self._types.searched(field).is_loose
+
     def _limit_ranges(self, path: AccessPath, count: int, most: int) -> None:
         if count > most:
             raise self._too_many(path, f"would need more than {most} ranges for this query")
 
-    def _limit_combinations(self, path: AccessPath, lists: Sequence[Sequence[object]]) -> None:
-        sizes = list(map(len, lists))
+    def _limit_combinations(self, path: AccessPath, sizes: Sequence[int]) -> None:
         if math.prod(sizes) > max(MAX_COMBINATIONS, *sizes):
             raise self._too_many(path, f"would need more than {MAX_COMBINATIONS} keys for these lists of values")
 
@@ -181,8 +203,18 @@ class PlanBuilder(Generic[R]):
         return PartRanges(self._layout, path.index, before, loose).of(search.within)
 
 
-def _most_ranges(request: Request, lists: Sequence[Sequence[object]]) -> int:
-    longest = max(map(len, lists), default=0)
+def _combinations(lists: _Lists, places: Sequence[int], rows: Sequence[Row]) -> list[Row]:
+    """Return the product of some lists, in which those at `places` vary together as in `rows`."""
+    found: list[Row] = []
+    factors = list(lists)
+    for row in rows:
+        for at, value in zip(places, row, strict=True):
+            factors[at] = (value,)
+        found += itertools.product(*factors)
+    return found
+
+
+def _most_ranges(request: Request, longest: int) -> int:
     if request.is_wide:
         return max(MAX_COMBINATIONS, longest)
     if request.query.rules.tries_paths:

@@ -59,8 +59,10 @@ class Optimizer(Generic[R]):
 
     def plan(self, query: Query, left_out: frozenset[str] = _NOTHING) -> Plan:
         """Return the fixed plan, which has `choices` if another way may be cheaper. Raises RowError."""
-        if not query.rules.tries_paths or query.named is not None or query.anchor:
+        if not query.rules.tries_paths or query.anchor:
             return self._planner.plan(query)
+        if query.named is not None:
+            return self._with_named_index(query)
         try:
             plan = self._planner.plan(query, left_out)
         except RowError:
@@ -76,6 +78,13 @@ class Optimizer(Generic[R]):
             plan.pending = plan.pending._replace(plan_with=functools.partial(self._with_results, query, left_out))
         if plan.index is not None:
             plan.fallback = functools.partial(self._without, query, left_out, plan.index.name)
+        return plan
+
+    def _with_named_index(self, query: Query) -> Plan:
+        """Plan a query with `using`, which leaves only the choice between reading and asking its subqueries."""
+        plan = self._planner.plan(query)
+        if plan.pending is not None and self._has_choices(query, plan):
+            plan.choices = functools.partial(self._tree, query, plan.sort is not None, True)
         return plan
 
     def _with_results(self, query: Query, left_out: frozenset[str], results: Results) -> Plan:
@@ -96,7 +105,9 @@ class Optimizer(Generic[R]):
             return False
         if query.has_results and with_lists_joined(query).conditions != query.conditions:
             return True
-        return plan.has_alternatives or any(map(_may_divide, query.conditions))
+        if plan.has_alternatives or self._planner.further_searches(query):
+            return True
+        return any(map(_may_divide, query.conditions))
 
     # --- trees --------------------------------------------------------------------------------------------------------
 
@@ -167,6 +178,8 @@ class Optimizer(Generic[R]):
 
     def _with_unions(self, task: _Task, plans: Sequence[Plan], conditions: Sequence[Condition]) -> list[Node]:
         """Return `plans`, and a union for each of the `conditions` that can be searched as a union."""
+        if task.query.named is not None:
+            return list(plans)
         for plan in plans:
             if _is_few_keys(plan):
                 return [plan]
@@ -203,10 +216,13 @@ def _with_empty_results(query: Query) -> Query:
 def _terms(query: Query, divided: Condition) -> Iterator[tuple[Condition, Query]]:
     """Yield each term of `a | b`, with a query for those of its rows that no earlier term has."""
     assert isinstance(divided, AnyOf)
-    others = [one for one in query.conditions if one is not divided]
+    # The term keeps its place, because it may guard the conditions that follow.
+    place = query.conditions.index(divided)
+    before = query.conditions[:place]
+    after = [one for one in query.conditions[place:] if one is not divided]
     for at, term in enumerate(divided.parts):
         earlier = [NoneOf(divided.parts[:at])] if at else []
-        yield term, query._replace(conditions=(*others, *_parts_of(term), *earlier))
+        yield term, query._replace(conditions=(*before, *earlier, *_parts_of(term), *after))
 
 
 def _parts_of(term: Condition) -> Sequence[Condition]:

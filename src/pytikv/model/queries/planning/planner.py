@@ -19,12 +19,12 @@ from pytikv.model.errors import RowError
 from pytikv.model.queries.language.binding import with_results
 from pytikv.model.queries.language.columns import FieldTypes
 from pytikv.model.queries.language.query import Query
-from pytikv.model.queries.language.subqueries import Results, subqueries_in
+from pytikv.model.queries.language.subqueries import Results, readable_in, subqueries_in
 from pytikv.model.queries.planning.access_paths import AccessPath, Shape
 from pytikv.model.queries.planning.key_ranges import PlanBuilder, Request, TooManyRanges
 from pytikv.model.queries.planning.path_choice import PathChoice, candidate_paths
 from pytikv.model.queries.planning.plans import FIRST_KEYS, Pending, Plan
-from pytikv.model.queries.planning.searches import FILTER, SINGLE, Kind, Search, searches_of
+from pytikv.model.queries.planning.searches import FILTER, SINGLE, Kind, Search, further_searches, searches_of
 from pytikv.model.storage.layout import Layout
 
 R = TypeVar("R")
@@ -71,7 +71,7 @@ class Planner(Generic[R]):
         subqueries = subqueries_in(query)
         if not subqueries:
             return plan_of(query, False)
-        readable = [use for use in subqueries if use.condition.can_read]
+        readable = readable_in(query)
 
         def plan_with(results: Results) -> Plan:
             return plan_of(with_results(query, results), len(readable) < len(subqueries))
@@ -93,12 +93,34 @@ class Planner(Generic[R]):
         With `one_of`, each path must search one of these fields.
         """
         request = self._request(query, bool(subqueries_in(query)), left_out)
-        while True:
-            shape = self._shape(request)._replace(one_of=one_of)
+        plans = self._candidate_plans(request, one_of)
+        for field, search in self.further_searches(query):
+            if not any(field in plan.searched for plan in plans):
+                continue
+            # A scan of the table is safe here, because it only competes with a path that searches.
+            other = request._replace(query=query._replace(scan=True), searches={**request.searches, field: search})
+            known = [plan.spans for plan in plans]
+            plans += [plan for plan in self._candidate_plans(other, one_of) if plan.spans not in known]
+        return plans
+
+    def further_searches(self, query: Query) -> list[tuple[str, Search]]:
+        """Return the searches that may be cheaper than those of the fixed plan, each with its field."""
+        if query.named is not None:
+            return []
+        return further_searches(query.conditions, self._types, trusts_types=self._is_text)
+
+    def _candidate_plans(self, request: Request, one_of: frozenset[str]) -> list[Plan]:
+        plans = []
+        for path in self._candidate_paths(self._shape(request)._replace(one_of=one_of)):
             try:
-                return [self._builder.along(request, path) for path in self._candidate_paths(shape)]
+                plans.append(self._builder.along(request, path))
             except TooManyRanges as error:
-                request = request._replace(searches={**request.searches, error.field: FILTER})
+                searches = {**request.searches, error.field: FILTER}
+                return self._candidate_plans(request._replace(searches=searches), one_of)
+            except RowError:
+                # This path cannot search for these values, but another one can filter by them.
+                continue
+        return plans
 
     def constants(self, query: Query) -> dict[str, object]:
         """Return the fields for which a query allows a single value, with that value as keys have it."""

@@ -28,7 +28,7 @@ from pytikv.model.storage.layout import Layout, Span
 from pytikv.model.storage.table_schema import IndexSchema, Part
 
 FIRST_KEYS: Final = 100
-"""The size of each path's first page in a trial. A path with no more rows than this is *narrow*, and wins at once."""
+"""The size of each path's first page in a trial. A path with no more rows than this is *short*, and wins at once."""
 _MANY_TERMS: Final = 8
 
 
@@ -89,6 +89,8 @@ class Plan:
     """Returns the next best plan, for when the index is not built. None if there is no other plan."""
     shape: Shape | None = dataclasses.field(default=None, compare=False)
     searches: Mapping[str, Search] = dataclasses.field(default_factory=dict[str, Search], compare=False)
+    searched: Sequence[str] = ()
+    """The fields whose searches the ranges serve."""
     asks_subqueries: bool = False
     """Whether some filters have subqueries, which are asked about each row."""
     has_alternatives: bool = False

@@ -47,6 +47,9 @@ class Search(NamedTuple):
         return self.kind == "filter" or any(value is None for value in self.values)
 
 
+_MAX_ELEMENT_SEARCHES: Final = 8
+_MANY_GAPS: Final = 32
+
 FILTER: Final = Search("filter")
 
 _Usable = dict[Condition, Condition]
@@ -75,6 +78,30 @@ def searches_of(conditions: Sequence[Condition], types: FieldTypes[R], *, trusts
         kind = types.searched(field)
         found[field] = _search(usable, kind, is_loose=kind.is_loose and not trusts_types)
     return found
+
+
+def further_searches(
+    conditions: Sequence[Condition], types: FieldTypes[R], *, trusts_types: bool
+) -> list[tuple[str, Search]]:
+    """Return the searches that may be cheaper than those of `searches_of`, each with its field."""
+    found: list[tuple[str, Search]] = []
+    # Any of several elements may be the rarest.
+    for field in sorted(types.by_element):
+        listed = [one for one in conditions if isinstance(one, HasElement) and isinstance(one.inner, OneOf)]
+        for condition in [one for one in listed if one.subject.field == field][1:_MAX_ELEMENT_SEARCHES]:
+            found += searches_of([condition], types, trusts_types=trusts_types).items()
+    # Each gap between excluded values takes a request, so reading across them may cost less.
+    if excluding := list(filter(_excludes_many, conditions)):
+        rest = searches_of([one for one in conditions if one not in excluding], types, trusts_types=trusts_types)
+        fields = dict.fromkeys(subject.field for one in excluding for subject in one.subjects())
+        found += [(field, search) for field in fields if (search := rest.get(field, FILTER)).kind not in EQUAL]
+    return found
+
+
+def _excludes_many(condition: Condition) -> bool:
+    if not isinstance(condition, Negation) or not isinstance(condition.inner, OneOf):
+        return False
+    return len(condition.inner.values) > _MANY_GAPS
 
 
 def _searched(given: Condition, by_element: bool) -> Condition | None:

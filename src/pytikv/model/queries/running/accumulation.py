@@ -9,6 +9,7 @@ from __future__ import annotations
 import collections
 import decimal
 import math
+import sys
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from typing import Any, NamedTuple, cast
 
@@ -62,6 +63,9 @@ class Totals(NamedTuple):
     max_groups: int | None = None
     keys_of: Callable[[Sequence[object]], Iterable[object]] = with_one_nan
     """Gives the groups for the values of a field. Only a count by one field may put a row into several groups."""
+    order: tuple[Part, ...] = ()
+    """Fields of the groups and names of aggregates by which the result is sorted, before `groups` break ties."""
+    limit: int | None = None
 
     def fields(self) -> tuple[str, ...]:
         """Return the fields and properties that are needed of each row."""
@@ -126,9 +130,9 @@ class Accumulation:
             values = (key,) if len(self._fields) == 1 else key
             rows.append(dict(zip(self._fields, values, strict=True)) | self._aggregates_of(key))
         # Sorting is stable, so the last field comes first.
-        for part in reversed(self._totals.groups):
+        for part in reversed((*self._totals.order, *self._totals.groups)):
             self._sort(rows, part)
-        return rows
+        return rows[: self._totals.limit]
 
     def _sort(self, rows: list[dict[str, Any]], part: Part) -> None:
         try:
@@ -194,11 +198,19 @@ def _values(operand: object, page: ColumnPage) -> Sequence[Any]:
     if not isinstance(operand, Column):
         return [operand] * page.size
     (subject,) = subjects_of(operand)
-    values = page.columns[subject.field]
-    if subject.field == name_of(operand):
+    values = _without_unset(page.columns[subject.field])
+    if subject.field != name_of(operand):
+        # The column is a nested value.
+        values = _without_unset([value_of(operand, {subject.field: value}.__getitem__) for value in values])
+    return values
+
+
+def _without_unset(values: Sequence[Any]) -> Sequence[Any]:
+    """Replace msgspec's UNSET by None, since it stands for a missing value too."""
+    msgspec = sys.modules.get("msgspec")
+    if msgspec is None or msgspec.UnsetType not in set(map(type, values)):
         return values
-    # The column is a nested value.
-    return [value_of(operand, {subject.field: value}.__getitem__) for value in values]
+    return [None if value is msgspec.UNSET else value for value in values]
 
 
 def _computed(formula: Formula, page: ColumnPage) -> list[object]:

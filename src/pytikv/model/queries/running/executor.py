@@ -7,12 +7,12 @@ offset and the limit.
 from __future__ import annotations
 
 import functools
-from collections.abc import Collection, Sequence
-from typing import Final, Generic, TypeVar, cast
+from collections.abc import Awaitable, Callable, Collection, Sequence
+from typing import Any, Final, Generic, TypeVar, cast
 
 from pytikv.client.txn.for_tables.access import Reader
 from pytikv.model.queries.language.query import Query
-from pytikv.model.queries.language.subqueries import Results, Row, Use, innermost_first
+from pytikv.model.queries.language.subqueries import Results, Row, Use
 from pytikv.model.queries.planning.plans import AfterSubqueries, CheapestOf, Node, Plan, Tree, UnionOf
 from pytikv.model.queries.planning.positions import Mark, mark_at, mark_of_rank, position_of, rank_of
 from pytikv.model.queries.planning.projection import projection_of
@@ -21,15 +21,19 @@ from pytikv.model.queries.running.loading import END, RowBatch
 from pytikv.model.queries.running.observing import MIN_WASTE, report_waste
 from pytikv.model.queries.running.preparing import prepared, tree_of
 from pytikv.model.queries.running.reads import Reads
-from pytikv.model.queries.running.semi_join import check_with_none, read_whole
+from pytikv.model.queries.running.semi_join import read_whole
 from pytikv.model.queries.running.sorting import Sort, Sorting, Union, ranks_of
-from pytikv.model.queries.running.steps import Deferred, Fields, Matching, Step
+from pytikv.model.queries.running.steps import Deferred, Fields, Matching, RowErrors, Step, call_in_trial
 from pytikv.model.queries.running.trial import Trial
+from pytikv.model.queries.running.trial_history import history_of
 from pytikv.model.queries.running.usage import Usage
 from pytikv.model.rows.by_key import Rows
 from pytikv.model.storage.walk import Found
 
 R = TypeVar("R")
+
+Finish = Callable[[Reads, Sequence[Any]], Awaitable[Sequence[Any]]]
+"""Turns some rows into as many results. It may read more, and then sees what their query has seen."""
 
 _ALL_ROWS: Final = Query()
 
@@ -74,6 +78,7 @@ class RowPages(Generic[R]):
         self._to_skip = query.offset if after is None else 0
         self._reads_all = reads_all
         self._reads = reads
+        self._errors = RowErrors()
         self._tree: Tree | None = None
         self._step: Step | None = None
         self._usage: Usage | None = None
@@ -104,7 +109,7 @@ class RowPages(Generic[R]):
     @property
     def is_done(self) -> bool:
         """Whether the query has begun, and it is known without a request that no row is left."""
-        return self._step is not None and (self._left == 0 or self._step.is_done)
+        return self._step is not None and (self._left == 0 or (not self._errors.by_key and self._step.is_done))
 
     async def next_page(self) -> Sequence[object]:
         """Return the next rows. There are none only at the end. Raises SchemaError if the index is not built."""
@@ -153,7 +158,7 @@ class RowPages(Generic[R]):
         """Return the position that the last row of a page has in the fixed plan."""
         plan, tree = self.plan, self._tree
         if tree is None or tree.order is None:
-            return page.pairs[-1][0][plan.head_size :] if page.ranks is None else page.ranks[-1]
+            return page.pairs[-1][0][(page.plan or plan).head_size :] if page.ranks is None else page.ranks[-1]
         (rank,) = ranks_of(page.between(-1, None), tree.order)
         return position_of(plan, {**tree.constants, **mark_of_rank(plan.layout, tree.order, rank)}, tree.order)
 
@@ -198,7 +203,9 @@ class RowPages(Generic[R]):
 
     async def decoded(self, pairs: Sequence[Found]) -> Sequence[object]:
         """Return the rows of some pairs of `next_stored` that meet all conditions."""
-        return (await self.runs[0].decoded(pairs)).rows
+        page = await self.runs[0].decoded(pairs)
+        self._errors.raise_any()
+        return page.rows
 
     # --- the offset and the limit -------------------------------------------------------------------------------------
 
@@ -207,15 +214,30 @@ class RowPages(Generic[R]):
             return END
         step = self._step or await self._begin()
         while (page := await step.next_page()).rows:
+            if self._errors.by_key:
+                page = self._without_errors(page)
             page = self._within_slice(page)
             if page.rows:
                 break
+        if not page.rows and self._takes_any_rows():
+            self._errors.raise_any()
         self.rows_returned += len(page.rows)
         self._usage = page.usage
         if page.usage is not None:
             page.usage.returned(page.pairs)
         if not page.rows or self._left == 0:
             self._report_waste()
+        return page
+
+    def _takes_any_rows(self) -> bool:
+        """Tell whether any rows can fill the limit, as in `exists`."""
+        return self._left is not None and self._query.takes_any_rows and not self._query.order
+
+    def _without_errors(self, page: RowBatch) -> RowBatch:
+        """Raise the error of a row on which the result depends. Leave out those whose places other rows may fill."""
+        if self._takes_any_rows():
+            return page.only([not has_failed for has_failed in self._errors.has_failed(page)])
+        self._errors.raise_for(page.between(0, None if self._left is None else self._to_skip + self._left))
         return page
 
     def _within_slice(self, page: RowBatch) -> RowBatch:
@@ -265,13 +287,16 @@ class RowPages(Generic[R]):
 
         step: Step
         if tree is None:
-            step = run = IndexScan(self.reads, self._rows, self.plan, query, demand, after)
+            step = run = IndexScan(self.reads, self._rows, self.plan, query, demand, after, self._errors)
             self.runs = (run,)
         else:
-            mark = None if after is None else mark_at(self.plan, after, tree.order or ())
-            builder = _StepBuilder(self._rows, tree, query, demand, mark)
+            builder = _StepBuilder(self._rows, self.plan, tree, query, demand, after, self._errors)
             step, self.runs, self.results = builder.step(tree.root, self.reads), builder.runs, builder.results
-        return step if function is None else Matching(step, function, self._rows.records, fields)
+        if function is None:
+            return step
+        if self.reads.meter is not None:
+            function = functools.partial(call_in_trial, function)
+        return Matching(step, function, self._rows.records, fields, demand.rows, self._errors)
 
 
 def _pairs_are_rows(txn: Reader, rows: Rows[R], plan: Plan, query: Query) -> bool:
@@ -280,9 +305,21 @@ def _pairs_are_rows(txn: Reader, rows: Rows[R], plan: Plan, query: Query) -> boo
 
 
 class _StepBuilder(Generic[R]):
-    """Makes steps that return the rows of a tree in the form `query.fields`, from the row after `mark` on."""
+    """Makes steps that return the rows of a tree in the form `query.fields`.
 
-    def __init__(self, rows: Rows[R], tree: Tree, query: Query, demand: Demand, mark: Mark | None) -> None:
+    They begin behind `after`, which is a position of the plan `fixed`.
+    """
+
+    def __init__(
+        self,
+        rows: Rows[R],
+        fixed: Plan,
+        tree: Tree,
+        query: Query,
+        demand: Demand,
+        after: bytes | None,
+        errors: RowErrors,
+    ) -> None:
         self.runs: list[IndexScan[R]] = []
         """The steps of all plans so far."""
         self.results: dict[Use, Collection[Row]] = {}
@@ -291,19 +328,22 @@ class _StepBuilder(Generic[R]):
         self._order = tree.order
         self._query = query
         self._demand = demand
-        self._mark = None if mark is None else {**tree.constants, **mark}
+        self._shape = fixed.shape
+        self._errors = errors
+        self._after = after
+        self._mark: Mark | None = None
+        if after is not None and tree.order is not None:
+            self._mark = {**tree.constants, **mark_at(fixed, after, tree.order)}
 
     def step(self, node: Node, reads: Reads) -> Step:
         """Return the step for a node."""
         match node:
             case CheapestOf():
-                return Trial(reads, [functools.partial(self.step, one) for one in node.options], self._order)
+                history = history_of(self._rows, self._shape, node.options)
+                return Trial(reads, node.options, self.step, self._order, history)
             case UnionOf():
                 return Union(reads, [functools.partial(self.step, one) for one in node.arms], self._order)
             case AfterSubqueries():
-                # Check now, because a trial would ignore this error whenever another option wins.
-                for use in innermost_first(node.subqueries):
-                    check_with_none(use)
                 return Deferred(functools.partial(self._after_subqueries, node, reads), is_sure=node.is_complete)
             case Plan():
                 return self._path(node, reads)
@@ -316,7 +356,8 @@ class _StepBuilder(Generic[R]):
     def _path(self, plan: Plan, reads: Reads) -> Step:
         order, mark = self._order, self._mark
         if order is None:
-            return self._run(plan, reads, self._query, self._demand, None)
+            # Only a query with `using` has a position without an order, and all its plans read the same index.
+            return self._run(plan, reads, self._query, self._demand, self._after)
         # A plan for a single row has no order from which a rank could be taken.
         if plan.sort is None and not plan.has_one_row():
             after = None if mark is None else position_of(plan, mark, order)
@@ -330,5 +371,5 @@ class _StepBuilder(Generic[R]):
         return Sort(self._run(plan, reads, query, Demand(), None), self._rows.records, sorting)
 
     def _run(self, plan: Plan, reads: Reads, query: Query, demand: Demand, after: bytes | None) -> Step:
-        self.runs.append(IndexScan(reads, self._rows, plan, query, demand, after))
+        self.runs.append(IndexScan(reads, self._rows, plan, query, demand, after, self._errors))
         return self.runs[-1]

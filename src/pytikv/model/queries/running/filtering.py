@@ -3,54 +3,71 @@
 from __future__ import annotations
 
 import functools
-from collections.abc import Callable, Sequence
+from collections.abc import Iterable, Sequence
 from typing import Any
 
-from pytikv.client.txn.for_tables.access import Reader, is_strict
-from pytikv.model.queries.language.conditions import AllOf, Condition, RowValues
+from pytikv.client.txn.for_tables.access import is_strict
+from pytikv.model.errors import RowError
+from pytikv.model.queries.language.conditions import AllOf, Condition, Read, RowValues
 from pytikv.model.queries.language.query import Query
 from pytikv.model.queries.language.subqueries import subqueries_of
 from pytikv.model.queries.language.type_mismatches import watched
 from pytikv.model.queries.planning.plans import Plan
 from pytikv.model.queries.running.loading import RowBatch
+from pytikv.model.queries.running.reads import Reads
 from pytikv.model.queries.running.semi_join import SemiJoin
+from pytikv.model.queries.running.steps import Fields, RowErrors, reader_of_fields
 from pytikv.model.records.classes import Records
 
 
 class Filter:
-    """The filters of one plan. `read` takes a field from a loaded row."""
+    """The filters of one plan, for rows of the form `fields`.
 
-    __slots__ = ("_asking", "_filters", "_plan", "_read")
+    If a condition cannot be evaluated for a row, the row is kept unless another condition drops it; see `RowErrors`.
+    """
+
+    __slots__ = ("_asking", "_errors", "_filters", "_plan", "_read", "_semi_join")
 
     def __init__(
-        self, records: Records[Any], plan: Plan, query: Query, read: Callable[[Any, str], object], txn: Reader
+        self, reads: Reads, records: Records[Any], plan: Plan, query: Query, fields: Fields, errors: RowErrors
     ) -> None:
-        self._filters = plan.filters and watched(plan.filters, records, query, strict=is_strict(txn))
+        self._filters = watched(plan.filters, records, query, strict=is_strict(reads.txn))
         self._asking: Sequence[Condition] = ()
         if plan.asks_subqueries:
             self._filters, self._asking = _before_and_after_asking(plan.filters, self._filters)
+        self._semi_join = SemiJoin(reads, query)
         self._plan = plan
-        self._read = read
+        self._read = reader_of_fields(records, fields)
+        self._errors = errors
 
-    def matching(self, page: RowBatch) -> RowBatch:
-        """Return the rows that meet the filters that come before any subquery is asked."""
-        return self._meeting(page, self._filters)
-
-    async def confirmed(self, page: RowBatch, semi_join: SemiJoin) -> RowBatch:
-        """Return the rows that meet the other filters."""
+    async def matching(self, page: RowBatch) -> RowBatch:
+        """Return the rows that no filter drops."""
+        errors: dict[bytes, RowError] = {}
+        page = self._meeting(page, self._filters, errors)
         for condition in self._asking:
-            page = self._meeting(page, await semi_join.bound_for([condition], page.rows, self._read))
+            if page.rows:
+                bound = await self._semi_join.bound_for([condition], page.rows, self._read)
+                page = self._meeting(page, bound, errors)
+        if errors:
+            self._errors.add({key: errors[key] for key in page.encoded_keys() if key in errors})
         return page
 
-    def _meeting(self, page: RowBatch, filters: Sequence[Condition]) -> RowBatch:
-        read = self._read
+    def _meeting(self, page: RowBatch, filters: Sequence[Condition], errors: dict[bytes, RowError]) -> RowBatch:
+        if not filters:
+            return page
+        condition = filters[0] if len(filters) == 1 else AllOf(tuple(filters))
+        readers: Iterable[Read] = [functools.partial(self._read, row) for row in page.rows]
         if self._plan.has_many_terms():
             # A row's values are prepared once for all conditions, since there may be thousands of both.
-            everything = AllOf(tuple(filters))
-            return page.only([everything.matches(RowValues(functools.partial(read, row))) for row in page.rows])
-        for condition in filters:
-            page = page.only([condition.matches(functools.partial(read, row)) for row in page.rows])
-        return page
+            readers = map(RowValues, readers)
+        kept: list[bool] = []
+        for read in readers:
+            try:
+                kept.append(condition.matches(read))
+            except RowError as error:
+                errors.setdefault(page.encoded_keys()[len(kept)], error.with_traceback(None))
+                kept.append(True)
+        return page.only(kept)
 
 
 def _before_and_after_asking(

@@ -2,7 +2,7 @@
 
 1. `ranges` reads the next stored pairs: rows, or entries of an index.
 2. `loading` turns them into rows, and reads only what `projection` asks for.
-3. `filtering` drops the rows that the ranges could not exclude, and `semi_join` those that a subquery excludes.
+3. `filtering` drops the rows that the ranges could not exclude.
 
 If each pair is known to be a row of the result, an offset and a count need only the first stage.
 """
@@ -22,9 +22,8 @@ from pytikv.model.queries.planning.projection import may_drop_rows, needed_group
 from pytikv.model.queries.running.filtering import Filter
 from pytikv.model.queries.running.loading import END, Loader, RowBatch, rereads_rows
 from pytikv.model.queries.running.ranges import FIRST_PAGE, KeysAlong, StoredPages
-from pytikv.model.queries.running.reads import Reads
-from pytikv.model.queries.running.semi_join import SemiJoin
-from pytikv.model.queries.running.steps import MAX_HELD, Estimate, in_form, reader_of_fields
+from pytikv.model.queries.running.reads import Meter, Reads
+from pytikv.model.queries.running.steps import MAX_HELD, Estimate, RowErrors, in_form
 from pytikv.model.queries.running.ties import TiesByKey
 from pytikv.model.queries.running.usage import followed, for_projection
 from pytikv.model.rows.by_key import Rows
@@ -57,12 +56,12 @@ class Demand(NamedTuple):
         return self.rows is None and self.reads_all
 
 
-def paging_for(plan: Plan, demand: Demand, *, keys_only: bool, in_trial: bool) -> tuple[Paging, int]:
+def paging_for(plan: Plan, demand: Demand, *, keys_only: bool, meter: Meter | None) -> tuple[Paging, int]:
     """Return the paging of a plan's scans, and the number of pairs to work on first.
 
     A caller that iterates may stop early, so its pages begin small and then double. A caller that takes every row
-    gets large pages at once. With a limit, the first request asks for no more than the query needs. In a trial, every
-    path begins with a small page and doubles.
+    gets large pages at once. With a limit, the first request asks for no more than the query needs. An option of a
+    trial, which has a `meter`, begins with a small page and doubles.
     """
     wanted = demand.rows
     are_small = keys_only or (plan.index is not None and not plan.index.covering)
@@ -75,9 +74,12 @@ def paging_for(plan: Plan, demand: Demand, *, keys_only: bool, in_trial: bool) -
     if wanted is not None:
         first = max(1, min(first, wanted))
 
-    if in_trial:
-        # One more pair shows that a narrow path ends. Rows are larger than entries, so their first page is shorter.
-        page = FIRST_KEYS + 1 if plan.index is not None else min(first, FIRST_PAGE)
+    if meter is not None:
+        # One more pair shows that a short path ends.
+        page = FIRST_KEYS + 1
+        if plan.index is None and not (meter.is_preferred and plan.searched):
+            # Rows are larger than entries, so their first page is shorter.
+            page = min(first, FIRST_PAGE)
         return Paging(page, growth=_TRIAL_GROWTH, long_after=None), min(first, FIRST_KEYS)
     if wanted is None:
         return Paging(first), min(first, MAX_FETCHED)
@@ -88,7 +90,14 @@ class IndexScan(Generic[R]):
     """The rows of a plan that follow the position `after`, in the order of its path and in the form `query.fields`."""
 
     def __init__(
-        self, reads: Reads, rows: Rows[R], plan: Plan, query: Query, demand: Demand, after: bytes | None
+        self,
+        reads: Reads,
+        rows: Rows[R],
+        plan: Plan,
+        query: Query,
+        demand: Demand,
+        after: bytes | None,
+        errors: RowErrors,
     ) -> None:
         txn = self._txn = reads.txn
         self.plan = plan
@@ -107,12 +116,12 @@ class IndexScan(Generic[R]):
         self._may_drop_rows = may_drop_rows(rows, plan, query)
         self._wanted = demand.rows
 
-        self._semi_join = SemiJoin(reads, query) if plan.asks_subqueries else None
+        self._filter: Filter | None = None
+        if plan.filters:
+            self._filter = Filter(reads, rows.records, plan, query, self.projection.fields, errors)
         reads, self.usage = followed(reads, plan)
         self._reads = for_projection(reads, rows, plan, self.projection, counts_keys=self._keys_only)
         self._loader = Loader(txn, rows, plan, self.projection, self._reads)
-        self._filter = Filter(rows.records, plan, query, reader_of_fields(rows.records, self.projection.fields), txn)
-
         self._stored: StoredPages | TiesByKey | None = None
         self._size = 0
         self._ahead: list[Found] = []
@@ -155,7 +164,7 @@ class IndexScan(Generic[R]):
 
     def estimate(self) -> Estimate:
         """See `Step`."""
-        if self._stored is None or self._semi_join is not None:
+        if self._stored is None or self.plan.asks_subqueries:
             return Estimate()
         left = self._in_work + len(self._ahead) if self._fetches_rows() else 0
         return Estimate(left if self._stored.is_done else None, left if self._demand.takes_all else 0)
@@ -163,12 +172,10 @@ class IndexScan(Generic[R]):
     async def decoded(self, pairs: Sequence[Found]) -> RowBatch:
         """Return the rows of some pairs of `next_stored` that meet all conditions."""
         page = await self._loader.load(pairs)
-        if self._may_drop_rows:
-            page = self._filter.matching(page)
-        if self._semi_join is not None and page.rows:
-            page = await self._filter.confirmed(page, self._semi_join)
-        page.rows = in_form(self._rows.records, page.rows, self.projection.fields, self._query.fields)
         page.plan, page.usage = self.plan, self.usage
+        if self._filter is not None:
+            page = await self._filter.matching(page)
+        page.rows = in_form(self._rows.records, page.rows, self.projection.fields, self._query.fields)
         return page
 
     # --- stored pairs -------------------------------------------------------------------------------------------------
@@ -182,7 +189,7 @@ class IndexScan(Generic[R]):
             pairs = await self._next_in_trial(self._stored, most)
         else:
             pairs = await self._stored.next_page(most)
-            self.rows_read += len(pairs)
+            self._count(pairs)
         self._size = min(MAX_FETCHED, 2 * self._size)
         if pairs:
             self.last_key = pairs[-1][0]
@@ -196,15 +203,26 @@ class IndexScan(Generic[R]):
 
     async def _next_in_trial(self, stored: StoredPages | TiesByKey, most: int | None) -> Sequence[Found]:
         """Read ahead of the rows. If all are needed, the cheap keys alone can show which path has fewer."""
-        ahead = MAX_HELD if self._demand.takes_all and self._fetches_rows() and not self._semi_join else 1
+        ahead = 1
+        if self._demand.takes_all and self.plan.asks_subqueries:
+            # Each row may take a request, and a whole batch shows that cost before the first one is sent.
+            ahead = most = MAX_FETCHED
+        elif self._demand.takes_all and self._fetches_rows():
+            ahead = MAX_HELD
         if not self._ahead:
             while len(self._ahead) < ahead and not stored.is_done:
                 pairs = await stored.next_page(self.rows_read + FIRST_KEYS + 1)
                 self._ahead += pairs
-                self.rows_read += len(pairs)
+                self._count(pairs)
         taken = self._ahead[:most]
         del self._ahead[:most]
         return taken
+
+    def _count(self, pairs: Sequence[Found]) -> None:
+        self.rows_read += len(pairs)
+        if (by_table := self._reads.rows_read) is not None:
+            table = self._rows.schema.name
+            by_table[table] = by_table.get(table, 0) + len(pairs)
 
     def _fetches_rows(self) -> bool:
         return self.plan.index is not None and not self.projection.from_entries
@@ -218,7 +236,7 @@ class IndexScan(Generic[R]):
         if self.projection.keys_only or self.projection.from_entries:
             return None
         # Fetching rows or groups takes a request, which is wasted if the caller stops early.
-        fetches = self.plan.index is not None or bool(self._rows.schema.groups) or self._semi_join is not None
+        fetches = self.plan.index is not None or bool(self._rows.schema.groups) or self.plan.asks_subqueries
         return self._size if fetches else None
 
     async def skip(self, count: int) -> int:
@@ -229,7 +247,7 @@ class IndexScan(Generic[R]):
         stored = self._stored = self._open(None, demand, keys_only=self._keys_only or is_separate)
         position = None
         while self.rows_read < count and (pairs := await stored.next_page(min(count - self.rows_read, MAX_FETCHED))):
-            self.rows_read += len(pairs)
+            self._count(pairs)
             position = pairs[-1][0][self.plan.head_size :]
         self.returned(self.rows_read)
         if is_separate and not stored.is_done:
@@ -237,8 +255,13 @@ class IndexScan(Generic[R]):
         return self.rows_read
 
     def _open(self, after: bytes | None, demand: Demand, *, keys_only: bool) -> StoredPages | TiesByKey:
-        plan = self.plan
-        paging, self._size = paging_for(plan, demand, keys_only=keys_only, in_trial=self._meter is not None)
+        plan, meter = self.plan, self._meter
+        if self._query.anchor and demand.rows is not None and not self._may_drop_rows:
+            # This query runs for each of many values, and its limit says exactly what it needs.
+            meter = None
+        elif meter is not None and demand.takes_all and not self._query.anchor:
+            meter.expect(sum(map(len, plan.spans)) - len(plan.points))
+        paging, self._size = paging_for(plan, demand, keys_only=keys_only, meter=meter)
         along = None if keys_only else self._groups_along()
         open_pages = functools.partial(StoredPages, self._reads, keys_only=keys_only, along=along)
         if plan.ties is None:

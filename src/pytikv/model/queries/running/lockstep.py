@@ -11,13 +11,16 @@ one operation at a time.
 
 from __future__ import annotations
 
+import functools
+import math
 import types
 from collections.abc import Callable, Coroutine, Generator, Mapping, Sequence
 from typing import Any, Generic, NamedTuple, TypeVar
 
-from pytikv.model.queries.running.reads import Job, Meter, Reads
+from pytikv.model.queries.running.reads import FREE_REQUESTS, Job, Meter, Reads
 
 T = TypeVar("T")
+Clock = Callable[[], float]
 
 
 class _Jobs(NamedTuple):
@@ -40,6 +43,10 @@ async def in_lockstep(reads: Reads, queries: Sequence[Callable[[Reads], Coroutin
     """Return the results of some queries. Each must read through the `Reads` that it gets."""
     if len(queries) == 1:
         return [await queries[0](reads.through(reads.run, reads.read))]
+    if reads.meter is not None and len(queries) > FREE_REQUESTS:
+        # A cheaper option of the trial may end before these queries are even planned.
+        reads.meter.expect(len(queries))
+        await reads.run([])
     running = [query(reads.through(_run, _read)) for query in queries]
     try:
         stops = [await _resume(one, None) for one in running]
@@ -73,7 +80,10 @@ def paused_reads(reads: Reads, meter: Meter | None) -> Reads:
 class PausedCall(Generic[T]):
     """Calls a function again and again, and pauses it at each request. It must read through `paused_reads`."""
 
-    def __init__(self, function: Callable[[], Coroutine[Any, Any, T]]) -> None:
+    def __init__(self, function: Callable[[], Coroutine[Any, Any, T]], meter: Meter | None = None) -> None:
+        self.took_s = math.inf
+        """The time of its quickest request, among those that were timed."""
+        self._meter = meter or Meter(None)
         self._function = function
         self._call: Coroutine[Any, Any, T] | None = None
         self._stop: _Stop | None = None
@@ -82,6 +92,16 @@ class PausedCall(Generic[T]):
     def is_idle(self) -> bool:
         """Whether no call is under way, and no result waits."""
         return self._call is None
+
+    @property
+    def is_paused(self) -> bool:
+        """Whether the call stands at a request or at its result."""
+        return self._stop is not None
+
+    @property
+    def cost(self) -> int:
+        """What the calls have cost in bytes, with the requests that wait."""
+        return self._meter.cost_with(len(self.jobs or ()))
 
     @property
     def has_result(self) -> bool:
@@ -114,7 +134,14 @@ class PausedCall(Generic[T]):
 
     def note_sent(self) -> None:
         """Let `advance` resume the call, now that its requests have their responses."""
+        self._meter.requests += len(self.jobs or ())
         self._stop = None
+
+    async def timed(self, job: Job, clock: Clock) -> None:
+        """Run one of `jobs`, and note its time."""
+        began = clock()
+        await job()
+        self.took_s = min(self.took_s, clock() - began)
 
     def close(self) -> None:
         """Give up the call that is under way."""
@@ -122,13 +149,28 @@ class PausedCall(Generic[T]):
             self._call.close()
 
 
-async def send_together(reads: Reads, calls: Sequence[PausedCall[T]]) -> None:
-    """Send the requests for which some calls have paused."""
+async def send_together(reads: Reads, calls: Sequence[PausedCall[Any]], clock: Clock | None = None) -> None:
+    """Send the requests for which some calls have paused. With a clock, they are timed."""
     waiting = {call: call.jobs for call in calls if call.jobs is not None}
+    if clock is not None:
+        for call, jobs in waiting.items():
+            waiting[call] = [functools.partial(call.timed, job, clock) for job in jobs]
     if waiting:
         await reads.run([job for jobs in waiting.values() for job in jobs])
     for call in waiting:
         call.note_sent()
+
+
+async def send_cheapest(reads: Reads, calls: Sequence[PausedCall[Any]], clock: Clock | None = None) -> None:
+    """Like `send_together` for calls that compete, of which those wait that have cost more than the others.
+
+    A request at most doubles the cost of its call. With this lead, k calls cost at most 2k times as much as the best.
+    """
+    if len(calls) > 1:
+        lead = (2 * len(calls) - 1) / (2 * len(calls) - 2)
+        most = lead * min(call.cost for call in calls)
+        calls = [call for call in calls if call.cost <= most]
+    await send_together(reads, calls, clock)
 
 
 async def _run(jobs: Sequence[Job]) -> None:

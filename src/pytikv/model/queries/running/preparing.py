@@ -6,12 +6,9 @@ from typing import TypeVar
 
 from pytikv.client.txn.for_tables.access import Reader
 from pytikv.model.errors import SchemaError
-from pytikv.model.queries.language.binding import with_results
-from pytikv.model.queries.language.query import Query
-from pytikv.model.queries.language.subqueries import readable_in
 from pytikv.model.queries.planning.plans import Plan, Tree
 from pytikv.model.queries.running.reads import Reads
-from pytikv.model.queries.running.semi_join import read_whole
+from pytikv.model.queries.running.semi_join import check_with_none, read_whole
 from pytikv.model.rows.by_key import Rows
 
 R = TypeVar("R")
@@ -23,12 +20,6 @@ async def with_subqueries(txn: Reader, plan: Plan, reads: Reads | None = None) -
         return plan
     subqueries, plan_with, changes_rows = plan.pending
     return plan_with(await read_whole(reads or Reads(txn), subqueries, changes_rows))
-
-
-async def with_subqueries_read(reads: Reads, query: Query) -> Query:
-    """Return a query with the results of the subqueries that can be read, for when many plans will be made of it."""
-    uses = readable_in(query)
-    return with_results(query, await read_whole(reads, uses, query.changes_rows)) if uses else query
 
 
 async def prepared(txn: Reader, rows: Rows[R], plan: Plan, *, is_resumed: bool, reads: Reads | None = None) -> Plan:
@@ -79,6 +70,9 @@ async def tree_of(txn: Reader, rows: Rows[R], plan: Plan) -> Tree | None:
     Raises SchemaError if a union needs an index that is not built.
     """
     assert plan.choices is not None
+    if plan.pending is not None:
+        # Check now, because a trial would ignore this error whenever another option wins.
+        check_with_none(plan.pending.subqueries)
     tree = plan.choices(frozenset(await _unbuilt(txn, rows, plan, asks_again=False)))
     if tree is not None or not plan.is_stand_in:
         return tree

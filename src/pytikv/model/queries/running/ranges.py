@@ -17,7 +17,7 @@ from pytikv.client.txn.for_tables.access import ParallelReads
 from pytikv.model.queries.planning.density import MAX_ENTRIES, Density
 from pytikv.model.queries.planning.plans import Plan
 from pytikv.model.queries.running.merging import CoalescedScan, OpenGroup, OpenRange
-from pytikv.model.queries.running.reads import RESPONSE_BYTES, Reads
+from pytikv.model.queries.running.reads import Reads
 from pytikv.model.storage.layout import Span
 from pytikv.model.storage.walk import Found
 
@@ -217,13 +217,9 @@ class StoredPages:
         await self._fetch(due)
 
     async def _fetch(self, ranges: Sequence[OpenRange]) -> None:
-        meter = self._meter
-        if meter is not None:
-            # The responses count before they are requested, so a path with very many ranges waits for the others.
-            meter.spend(len(ranges) * RESPONSE_BYTES)
         await self._run([one.fetch for one in ranges])
-        if meter is not None:
-            meter.spend(sum([one.fetched_bytes() for one in ranges]))
+        if self._meter is not None:
+            self._meter.spend(sum([one.fetched_bytes() for one in ranges]))
 
     def _early(self, pairs: int) -> list[OpenRange]:
         """Return the ranges of later groups that fetch a page now, as far as the next `pairs` pairs may reach."""

@@ -17,28 +17,43 @@ from pytikv.model.storage.stored_rows import Read
 Job = Callable[[], Coroutine[Any, Any, object]]
 Run = Callable[[Sequence[Job]], Awaitable[None]]
 
-RESPONSE_BYTES: Final = 64
-"""About what a response takes without its pairs. An option that finds nothing must still use up its budget."""
+REQUEST_BYTES: Final = 8192
+"""A request takes about as much of the client's time as so many bytes of rows."""
+FREE_REQUESTS: Final = 32
+"""An option's first requests are not charged, because holding them back would cost round trips."""
 
 
 class Meter:
-    """The bytes that one option of a trial has received (`spent`), and whether the result depends on it (`counts`).
+    """What one option of a trial has cost, and whether the result depends on it (`counts`).
 
-    `outer` is the meter of the enclosing option, if the race is nested in another race.
+    `outer` is the meter of the enclosing option, if the trial is nested in another trial.
     """
 
-    __slots__ = ("_outer", "counts", "spent")
+    __slots__ = ("_expected", "_outer", "_received", "counts", "is_preferred", "requests")
 
     def __init__(self, outer: Meter | None) -> None:
         self._outer = outer
-        self.spent = 0
+        self._received = 0
+        self._expected = 0
+        self.requests = 0
         self.counts = False
+        self.is_preferred = False
+        """Whether the option wins if it is short, whatever the others find."""
 
     def spend(self, size: int) -> None:
         """Note some bytes of responses."""
-        self.spent += size
+        self._received += size
         if self._outer is not None:
             self._outer.spend(size)
+
+    def expect(self, requests: int) -> None:
+        """Charge in advance for requests that the option is sure to need."""
+        self._expected = max(self._expected, self.requests) + requests
+
+    def cost_with(self, requests: int) -> int:
+        """Return the cost in bytes once some more requests are sent."""
+        charged = max(self._expected, self.requests + requests) - FREE_REQUESTS
+        return self._received + REQUEST_BYTES * max(0, charged)
 
     def is_void(self) -> bool:
         """Tell whether the result is independent of all that the option has read."""
@@ -48,7 +63,7 @@ class Meter:
 class Reads:
     """What all reads of one query share."""
 
-    __slots__ = ("_bind", "along", "has_points", "meter", "own", "parallel", "read", "run", "txn")
+    __slots__ = ("_bind", "along", "has_points", "meter", "own", "parallel", "read", "rows_read", "run", "txn")
 
     def __init__(self, txn: Reader) -> None:
         self.txn = txn
@@ -61,6 +76,8 @@ class Reads:
         self.has_points = not reads_single_keys(txn)
         self.meter: Meter | None = None
         """Set within a trial."""
+        self.rows_read: dict[str, int] | None = None
+        """Set by `explain`: the rows or index entries that were looked at, by the names of their tables."""
         self.run: Run = self.parallel.run
         """Runs jobs that use `parallel`."""
         self._bind: Callable[[ParallelReads], Read] | None = functools.partial(_direct_read, txn)
@@ -68,11 +85,17 @@ class Reads:
         self.read: Read = _direct_read(txn, self.parallel)
         """Reads keys. It must be called outside the jobs of `run`."""
 
+    @property
+    def is_explained(self) -> bool:
+        """Whether the query runs for `explain`."""
+        return self.rows_read is not None
+
     def _copy(self) -> Reads:
         # `copy.copy` takes ten times as long for a class with slots.
         other = object.__new__(Reads)
         other.txn, other.own, other.has_points, other.meter = self.txn, self.own, self.has_points, self.meter
         other.parallel, other.along, other.run, other.read = self.parallel, self.along, self.run, self.read
+        other.rows_read = self.rows_read
         other._bind = self._bind  # noqa: SLF001 (it is a copy of this one)
         return other
 
@@ -131,7 +154,7 @@ def _read_by_job(run: Run, meter: Meter | None, parallel: ParallelReads) -> Read
         if keys:
             await run([job])
         if meter is not None:
-            meter.spend(RESPONSE_BYTES + _size_of(found))
+            meter.spend(_size_of(found))
         return found
 
     return read

@@ -2,37 +2,108 @@
 
 from __future__ import annotations
 
+import contextlib
 import functools
-from collections.abc import Callable, Collection, Iterable, Sequence
-from typing import Any, Final
+from collections.abc import Callable, Collection, Coroutine, Sequence
+from typing import Any, Final, TypeVar
 
+from pytikv.model.errors import RowError, SchemaError
 from pytikv.model.queries.language.binding import bound, with_results
 from pytikv.model.queries.language.conditions import Condition
 from pytikv.model.queries.language.query import Query
-from pytikv.model.queries.language.subqueries import Results, Row, Use, innermost_first, subqueries_of
-from pytikv.model.queries.running.lockstep import in_lockstep
-from pytikv.model.queries.running.reads import Reads
-from pytikv.model.queries.running.steps import MAX_HELD
+from pytikv.model.queries.language.subqueries import Results, Row, Use, innermost_first, readable_in, subqueries_of
+from pytikv.model.queries.running.lockstep import PausedCall, in_lockstep, paused_reads, send_cheapest
+from pytikv.model.queries.running.reads import Meter, Reads
+from pytikv.model.queries.running.steps import MAX_HELD, raise_final
 from pytikv.model.records.values import comparable
+
+T = TypeVar("T")
 
 _ASKED_AT_ONCE: Final = 512
 
 
-async def read_whole(reads: Reads, uses: Iterable[Use], changes_rows: bool) -> Results:
-    """Read subqueries from the inside out, so that their depth takes no room on the stack."""
+async def read_whole(reads: Reads, uses: Sequence[Use], changes_rows: bool) -> Results:
+    """Read subqueries from the inside out, so that their depth takes no room on the stack.
+
+    An inner subquery that can be asked is left to the query around it, whose trial decides whether to read it.
+    """
+    check_with_none(uses)
     results: dict[Use, Collection[Row]] = {}
-    for use in innermost_first(uses):
-        check_with_none(use)
-        query = with_results(use.query(), results) if use.inner() else use.query()
+    # If several queries share a subquery, their trials would multiply its reads from level to level.
+    inner_of = Use.inner if _share_a_subquery(uses) else Use.prerequisites
+    for use in innermost_first(uses, inner_of):
+        query = with_results(use.query(), results) if inner_of(use) else use.query()
         results[use] = await use.read(reads, query._replace(changes_rows=changes_rows))
     return results
 
 
-def check_with_none(use: Use) -> None:
+def _share_a_subquery(uses: Sequence[Use]) -> bool:
+    inner = [one for use in innermost_first(uses, Use.inner) for one in use.inner()]
+    return len(set(inner)) < len(inner)
+
+
+async def with_subqueries_read(reads: Reads, query: Query) -> Query:
+    """Return a query with the results of the subqueries that can be read, for when many plans will be made of it."""
+    uses = readable_in(query)
+    return with_results(query, await read_whole(reads, uses, query.changes_rows)) if uses else query
+
+
+def check_with_none(uses: Sequence[Use]) -> None:
     """Raise the error that a None from an inner subquery would cause. The indexes of text keys lack None."""
-    if use.is_negated and (inner := use.inner()):
-        results: Results = {one: [(None,)] if one.may_have_none() else [] for one in inner}
-        use.check(with_results(use.query(), results))
+    for use in innermost_first(uses, Use.inner):
+        if use.is_negated and (inner := use.inner()):
+            results: Results = {one: [(None,)] if one.may_have_none() else [] for one in inner}
+            use.check(with_results(use.query(), results))
+
+
+class CorrelatedQuery:
+    """A query that runs for each of many values: a subquery that is asked, or the query for the children of rows.
+
+    A trial in each of these runs would begin to read the query's own subqueries again and again. So the runs ask them,
+    while one call beside the runs reads them whole, at the same cost. Once that call ends, the runs use its results.
+    """
+
+    def __init__(self, reads: Reads, query: Query) -> None:
+        self._reads = reads
+        self._query = query._replace(asks_subqueries=True)
+        self._asking_meter = Meter(reads.meter)
+        self._reading_meter = Meter(reads.meter)
+        self._reading: PausedCall[Results] | None = None
+        if uses := [use for use in readable_in(query) if use.condition.can_ask]:
+            read = functools.partial(read_whole, paused_reads(reads, self._reading_meter), uses, query.changes_rows)
+            self._reading = PausedCall(read, self._reading_meter)
+
+    async def run(self, work: Callable[[Reads, Query], Coroutine[Any, Any, T]]) -> T:
+        """Return the result of `work`, which runs the query for some values. It may be given up and called again."""
+        self._query = await with_subqueries_read(self._reads, self._query)
+        if (reading := self._reading) is not None:
+            ask = functools.partial(work, paused_reads(self._reads, self._asking_meter), self._query)
+            with contextlib.closing(PausedCall(ask, self._asking_meter)) as asking:
+                if await self._first_to_end(asking, reading) is asking:
+                    self._asking_meter.counts = True
+                    return asking.result
+            self._reading_meter.counts = True
+            self._query, self._reading = with_results(self._query, reading.result), None
+        return await work(self._reads, self._query)
+
+    async def _first_to_end(self, *calls: PausedCall[Any]) -> PausedCall[Any]:
+        """Run calls side by side, and return the first that has a result. Raises an error only if all fail."""
+        running = list(calls)
+        while True:
+            for call in list(running):
+                try:
+                    await call.advance()
+                except (RowError, SchemaError) as error:
+                    running.remove(call)
+                    if call is self._reading:
+                        self._reading = None
+                    if not running:
+                        # The program may catch the error and act on it.
+                        self._asking_meter.counts = self._reading_meter.counts = True
+                        raise_final(self._reads, error)
+                if call.has_result:
+                    return call
+            await send_cheapest(self._reads, running)
 
 
 class SemiJoin:
@@ -43,23 +114,28 @@ class SemiJoin:
         self._query = query
         self._whole = dict(known or {})
         self._answers: dict[Use, dict[Row, bool]] = {}
+        self._asked: dict[Use, CorrelatedQuery] = {}
 
     async def bound_for(
         self, conditions: Sequence[Condition], rows: Sequence[Any], read: Callable[[Any, str], object]
     ) -> list[Condition]:
         """Return the conditions with each subquery replaced by its values, as far as `rows` need them."""
         is_negated = self._query.is_negated
-        results: dict[Use, Collection[Row]] = {}
-        for use in subqueries_of(conditions, is_negated):
-            if use not in self._whole and not use.condition.can_ask:
-                self._whole |= await read_whole(self._reads, [use], self._query.changes_rows)
-            if use in self._whole:
-                results[use] = self._whole[use]
-                continue
-            fields = [subject.field for subject in use.condition.subjects()]
-            values = {tuple([comparable(read(row, field)) for field in fields]): None for row in rows}
-            results[use] = await self._among(use, [one for one in values if None not in one or use.may_have_none()])
+        results = {use: await self._result(use, rows, read) for use in subqueries_of(conditions, is_negated)}
         return [bound(condition, results, is_negated) for condition in conditions]
+
+    async def _result(self, use: Use, rows: Sequence[Any], read: Callable[[Any, str], object]) -> Collection[Row]:
+        if use in self._whole:
+            return self._whole[use]
+        if use.condition.can_ask:
+            try:
+                return await self._among(use, _values_of(use, rows, read))
+            except SchemaError:
+                # The index for the questions is not built. A `CorrelatedQuery` reads the subquery once for all runs.
+                if self._query.anchor or not use.condition.can_read:
+                    raise
+        self._whole |= await read_whole(self._reads, [use], self._query.changes_rows)
+        return self._whole[use]
 
     async def _among(self, use: Use, values: Sequence[Row]) -> list[Row]:
         """Return the `values` that the subquery's result contains."""
@@ -74,17 +150,34 @@ class SemiJoin:
         return [one for one in values if answers[one]]
 
     async def _ask(self, use: Use, values: Sequence[Row]) -> list[Row]:
-        changes_rows = self._query.changes_rows
-        together = use.question(values)._replace(changes_rows=changes_rows)
-        varying = sum(len(set(column)) > 1 for column in zip(*values, strict=True))
-        if varying <= 1 and use.finds_single_keys(together):
-            return await use.read(self._reads, together)
-
-        # A value may have any number of rows, and finding the first is enough.
-        questions = [use.question([one])._replace(limit=1, changes_rows=changes_rows) for one in values]
-        found = await in_lockstep(self._reads, [functools.partial(_answer, use, question) for question in questions])
-        return [one for one, rows in zip(values, found, strict=True) if rows]
+        if use not in self._asked:
+            outer = self._query
+            # If the outer query runs for many values, a call beside it is already reading this subquery whole.
+            only_asks = outer.asks_subqueries and use.condition.can_read
+            query = use.query()._replace(changes_rows=outer.changes_rows, asks_subqueries=only_asks)
+            self._asked[use] = CorrelatedQuery(self._reads, query)
+        return await self._asked[use].run(functools.partial(_found_values, use, values))
 
 
-async def _answer(use: Use, question: Query, reads: Reads) -> list[Row]:
-    return await use.read(reads, question)
+def _values_of(use: Use, rows: Sequence[Any], read: Callable[[Any, str], object]) -> list[Row]:
+    """Return the distinct values of some rows that a subquery may contain."""
+    fields = [subject.field for subject in use.condition.subjects()]
+    values: dict[Row, None] = {}
+    for row in rows:
+        # If a property fails here, it fails again when the condition is evaluated for its row.
+        with contextlib.suppress(RowError):
+            values[tuple([comparable(read(row, field)) for field in fields])] = None
+    return [one for one in values if None not in one or use.may_have_none()]
+
+
+async def _found_values(use: Use, values: Sequence[Row], reads: Reads, query: Query) -> list[Row]:
+    if use.finds_single_keys(use.question(query, values[:1])):
+        return await use.read(reads, use.question(query, values))
+    # A value may have any number of rows, and finding the first is enough.
+    first = query._replace(limit=1)
+    found = await in_lockstep(reads, [functools.partial(_answer, use, first, one) for one in values])
+    return [one for one, rows in zip(values, found, strict=True) if rows]
+
+
+async def _answer(use: Use, query: Query, value: Row, reads: Reads) -> list[Row]:
+    return await use.read(reads, use.question(query, [value]))

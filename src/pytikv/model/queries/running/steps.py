@@ -5,8 +5,8 @@ A step returns its rows in pages, and gets them from the steps below it:
     RowPages            the offset and the limit
       Sort              if no path gives the order
         Matching        the functions among the conditions
-          Trial          if several options may be the cheapest
-            IndexScan     the ranges of one plan, their rows, and the filters
+          Trial         if several options may be the cheapest
+            IndexScan   the ranges of one plan, their rows, and the filters
             Union       the terms of `a | b`, each by its own path
 
 Every step works on a whole page, because a Python call for each row would cost more than decoding the row.
@@ -14,10 +14,12 @@ Every step works on a whole page, because a Python call for each row would cost 
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Coroutine, Sequence
-from typing import Any, Final, NamedTuple, Protocol
+from collections.abc import Awaitable, Callable, Coroutine, Mapping, Sequence
+from typing import Any, Final, NamedTuple, NoReturn, Protocol
 
+from pytikv.model.errors import RowError
 from pytikv.model.queries.running.loading import END, RowBatch
+from pytikv.model.queries.running.reads import Reads
 from pytikv.model.records.classes import Records
 
 MAX_HELD: Final = 100_000
@@ -55,14 +57,83 @@ class Step(Protocol):
         ...
 
 
-class Matching:
-    """Drops the records for which a function is false, and returns the others in the form `fields`."""
+class RowErrors:
+    """The rows for which a condition could not be evaluated, and their errors.
 
-    def __init__(self, inner: Step, function: Callable[[Any], object], records: Records[Any], fields: Fields) -> None:
+    Such a row passes through the steps like a match, and raises only if it reaches the caller. How far a path reads
+    beyond the query's limit therefore makes no difference.
+    """
+
+    __slots__ = ("by_key",)
+
+    def __init__(self) -> None:
+        self.by_key: dict[bytes, RowError] = {}
+
+    def add(self, errors: Mapping[bytes, RowError]) -> None:
+        """Note the errors of some rows by their encoded keys. Raises one if there are too many to keep."""
+        self.by_key.update(errors)
+        if len(self.by_key) > MAX_HELD:
+            self.raise_any()
+
+    def has_failed(self, page: RowBatch) -> list[bool]:
+        """Tell for each row whether it has an error."""
+        if not self.by_key:
+            return [False] * len(page.rows)
+        return [key in self.by_key for key in page.encoded_keys()]
+
+    def raise_for(self, page: RowBatch) -> None:
+        """Raise the error of the first row that has one."""
+        for key in page.encoded_keys():
+            if key in self.by_key:
+                raise self.by_key[key]
+
+    def raise_any(self) -> None:
+        """Raise the first error, if there is one."""
+        for error in self.by_key.values():
+            raise error
+
+
+class _FunctionFailed(RowError):
+    """Carries the error of a user's function out of an option of a trial, so that another option can take over."""
+
+
+def call_in_trial(function: Callable[[Any], object], record: object) -> object:
+    """Call the function of a subquery that an option of a trial runs."""
+    try:
+        return function(record)
+    except Exception as error:
+        raise _FunctionFailed("the function of a subquery has failed") from error
+
+
+def raise_final(reads: Reads, error: Exception) -> NoReturn:
+    """Raise the error with which a trial ends. The outermost trial raises a function's own error."""
+    if isinstance(error, _FunctionFailed) and error.__cause__ is not None and reads.meter is None:
+        raise error.__cause__
+    raise error
+
+
+class Matching:
+    """Drops the records for which a function is false, and returns the others in the form `fields`.
+
+    The function is not called again once `wanted` records have passed.
+    """
+
+    def __init__(
+        self,
+        inner: Step,
+        function: Callable[[Any], object],
+        records: Records[Any],
+        fields: Fields,
+        wanted: int | None,
+        errors: RowErrors,
+    ) -> None:
         self._inner = inner
         self._function = function
         self._records = records
         self._fields = fields
+        self._wanted = wanted
+        self._errors = errors
+        self._passed = 0
 
     @property
     def is_done(self) -> bool:
@@ -72,11 +143,19 @@ class Matching:
     async def next_page(self) -> RowBatch:
         """See `Step`."""
         while (page := await self._inner.next_page()).rows:
-            page = page.only(map(self._function, page.rows))
+            page = page.only(map(self._keeps, page.rows, self._errors.has_failed(page)))
             if page.rows:
                 page.rows = in_form(self._records, page.rows, None, self._fields)
                 return page
         return END
+
+    def _keeps(self, record: object, has_failed: bool) -> bool:
+        if has_failed:
+            return True
+        if self._passed == self._wanted or not self._function(record):
+            return False
+        self._passed += 1
+        return True
 
     def estimate(self) -> Estimate:
         """See `Step`."""

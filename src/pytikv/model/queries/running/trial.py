@@ -1,11 +1,13 @@
-"""Run all options of a trial side by side, until one ends or the caller has enough rows.
+"""Run the options of a query side by side, until one ends or the caller has enough rows.
 
 TiKV has no statistics, so only reading can tell which path is the cheapest. The options send their requests together,
-and each doubles its pages. One that has received more bytes than the others waits for them. So k options receive at
-most 2k times the bytes of the best one, plus their first pages.
+and each doubles its pages. One that has cost more than the others waits for them; see `send_cheapest`. Some options
+start late, or never; see `trial_history`.
 
 Rows are returned as soon as any option finds them, each row once. An option wins early if it has at most `FIRST_KEYS`
 rows left to fetch. An option drops out early if it must fetch at least as many rows as another option has left.
+
+An option may fail on a row that is not part of the result, or on an index that is not built. The others then take over.
 
 A serializable transaction checks only the reads of those options on which the result depends; see `Meter`.
 """
@@ -13,163 +15,270 @@ A serializable transaction checks only the reads of those options on which the r
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from typing import Final
+from typing import Final, NoReturn
 
-from pytikv.model.errors import RowError
-from pytikv.model.queries.planning.plans import FIRST_KEYS
+from pytikv.client.txn.for_tables.access import backend_of, is_serializable
+from pytikv.model.errors import RowError, SchemaError
+from pytikv.model.queries.planning.plans import FIRST_KEYS, Node
 from pytikv.model.queries.running.loading import RowBatch
-from pytikv.model.queries.running.lockstep import PausedCall, paused_reads, send_together
-from pytikv.model.queries.running.reads import RESPONSE_BYTES, Meter, Reads
+from pytikv.model.queries.running.lockstep import PausedCall, paused_reads, send_cheapest
+from pytikv.model.queries.running.reads import Meter, Reads
 from pytikv.model.queries.running.sorting import ranks_of
-from pytikv.model.queries.running.steps import MAX_HELD, Estimate, Step
+from pytikv.model.queries.running.steps import MAX_HELD, Estimate, Step, raise_final
+from pytikv.model.queries.running.trial_history import History, Start
 from pytikv.model.storage.table_schema import Part
 
-_FIRST_REQUESTS: Final = 100
-"""An option that begins with more requests waits until the others have received as much."""
+_TRIP_BYTES: Final = 4096
+_ROW_BYTES: Final = 200
+"""What a round trip, and a row that must still be fetched, count toward the start of a late option."""
+_SPARE_ROWS: Final = 16
+"""A preferred option wins although it must fetch up to so many more rows than another one."""
+_FALLBACK_BYTES: Final = 8 << 20
+"""If a short option has failed, the others may cost this much. Otherwise one damaged row could start a scan of all."""
 
 
-class _Runner:
-    """One option of a trial: its step, the paused call of that step, and the bytes and rows that it has got."""
+class _Option:
+    """An option that has started: its step, the paused call of that step, and what it has cost and found."""
 
-    def __init__(self, reads: Reads, make: Callable[[Reads], Step]) -> None:
-        self.meter = Meter(reads.meter)
-        self.step = make(paused_reads(reads, self.meter))
-        self.run = PausedCall(self.step.next_page)
+    def __init__(self, place: int, step: Step, meter: Meter) -> None:
+        self.place = place
+        self.step = step
+        self.meter = meter
+        self.call = PausedCall(step.next_page, meter)
         self.rows_found = 0
 
 
 class Trial:
     """The rows of some options. All give them in `order`, or in any order if that is None."""
 
-    def __init__(self, reads: Reads, options: Sequence[Callable[[Reads], Step]], order: Sequence[Part] | None) -> None:
+    def __init__(
+        self,
+        reads: Reads,
+        nodes: Sequence[Node],
+        make_step: Callable[[Node, Reads], Step],
+        order: Sequence[Part] | None,
+        history: History,
+    ) -> None:
         self._reads = reads
-        self._order = order
-        self._runners = [_Runner(reads, make) for make in options]
-        self._stakes = [runner.meter for runner in self._runners]
-        self._lead = lead_allowed(len(options))
-        self._is_first_trip = True
-        self._rows_given = 0
-        self._keys_given: set[bytes] = set()
-        self._last_rank: bytes | None = None
+        self._nodes = nodes
+        self._make_step = make_step
+        self._history = history
+        self._is_serializable = is_serializable(reads.txn)
+        self._waiting = history.starts(nodes, is_serializable=self._is_serializable, tries_all=reads.is_explained)
+        self._preference = [start.place for start in self._waiting]
+        self._running: list[_Option] = []
+        self._meters: list[Meter] = []
+        self._given = _GivenRows(order)
+        self._trips = 0
+        self._errors: dict[int, RowError | SchemaError] = {}
+        self._has_short_failure = False
+        self._start_options(0)
 
     @property
     def is_done(self) -> bool:
         """See `Step`."""
-        winner, *others = self._runners
-        if others or not winner.run.is_idle or not winner.step.is_done:
+        if len(self._running) != 1:
             return False
-        self._rely_on_only(winner)
+        (option,) = self._running
+        if not option.call.is_idle or not option.step.is_done:
+            return False
+        self._rely_on_only(option)
         return True
 
     def estimate(self) -> Estimate:
         """See `Step`."""
-        outlooks = self._outlooks()
-        left = min([one.rows_left for one in outlooks if one.rows_left is not None], default=None)
-        return Estimate(left, min(one.rows_at_least for one in outlooks), min(one.rows_held for one in outlooks))
+        estimates = self._estimates() or [Estimate()]
+        left = min([one.rows_left for one in estimates if one.rows_left is not None], default=None)
+        # An option that has not started may need no rows at all.
+        at_least = 0 if self._waiting else min(one.rows_at_least for one in estimates)
+        return Estimate(left, at_least, min(one.rows_held for one in estimates))
 
     async def next_page(self) -> RowBatch:
         """See `Step`."""
         while True:
             await self._advance()
-            if len(self._runners) > 1:
-                self._keep([self._runners[at] for at in still_running(self._outlooks())])
-            ready = [runner for runner in self._runners if runner.run.has_result]
+            if len(self._running) > 1 or self._waiting:
+                self._drop_losers()
+            ready = [option for option in self._running if option.call.has_result]
             if not ready:
-                await self._send()
+                await self._go_on()
                 continue
             # An option that has ended makes the others needless.
-            runner = min(ready, key=lambda one: bool(one.run.result.rows))
-            page = runner.run.take()
+            option = min(ready, key=lambda one: bool(one.call.result.rows))
+            page = option.call.take()
             if not page.rows:
-                self._keep([runner])
-                self._rely_on_only(runner)
+                self._declare_winner(option)
+                self._rely_on_only(option)
                 return page
-            if (page := self._new_rows(runner, page)).rows:
+            if (page := self._new_rows(option, page)).rows:
                 return page
 
-    def _outlooks(self) -> list[Estimate]:
-        return [runner.step.estimate() for runner in self._runners]
+    def _new_rows(self, option: _Option, page: RowBatch) -> RowBatch:
+        """Return the rows of a page that no option has given before."""
+        option.rows_found += len(page.rows)
+        page = self._given.add(option.meter, page)
+        if not page.rows:
+            return page
+        self._history.winner = option.place
+        option.meter.counts = True
+        if self._given.order is not None:
+            # This option has found all earlier rows too.
+            self._rely_on_only(option)
+        if self._given.is_full:
+            self._declare_winner(max(self._running, key=lambda one: one.rows_found / (1 + one.call.cost)))
+        return page
+
+    # --- starting and sending -----------------------------------------------------------------------------------------
+
+    def _start_options(self, effort: int) -> bool:
+        """Start the options whose delay is over, and tell whether there were any."""
+        due = [start for start in self._waiting if start.delay <= effort]
+        for start in due:
+            self._waiting.remove(start)
+            meter = Meter(self._reads.meter)
+            meter.is_preferred = self._is_serializable and start.place == self._preference[0]
+            step = self._make_step(self._nodes[start.place], paused_reads(self._reads, meter))
+            self._meters.append(meter)
+            self._running.append(_Option(start.place, step, meter))
+        self._running.sort(key=lambda option: self._preference.index(option.place))
+        return bool(due)
+
+    def _effort(self) -> int:
+        """Return what the cheapest running option has cost, or is known to cost."""
+        costs = [option.call.cost + _ROW_BYTES * option.step.estimate().rows_at_least for option in self._running]
+        if self._is_serializable:
+            # A few round trips cost less than a conflict over a busy range.
+            return min(costs)
+        return min(costs) + _TRIP_BYTES * self._trips
+
+    async def _go_on(self) -> None:
+        """Start further options if they are due. Otherwise send the next requests."""
+        if self._waiting and self._start_options(self._effort()):
+            return
+        if self._has_short_failure and min(option.call.cost for option in self._running) > _FALLBACK_BYTES:
+            self._give_up()
+        new = [option for option in self._running if not option.meter.requests]
+        clock = backend_of(self._reads.txn).rt.now
+        await send_cheapest(self._reads, [option.call for option in self._running], clock if new else None)
+        self._trips += 1
+        if seconds := {option.place: option.call.took_s for option in new if option.meter.requests}:
+            self._history.note_times(seconds)
+
+    # --- failing ------------------------------------------------------------------------------------------------------
 
     async def _advance(self) -> None:
         """Let each option work until it needs the store or has rows."""
-        for runner in self._runners:
+        while due := [option for option in self._running if not option.call.is_paused]:
+            option = due[0]
             try:
-                await runner.run.advance()
-            except RowError:
-                # If the row that it could not read belongs to the result, the other options fail too.
-                if len(self._runners) == 1:
-                    raise
-                self._keep([other for other in self._runners if other is not runner])
+                await option.call.advance()
+            except (RowError, SchemaError) as error:
+                self._errors[option.place] = error.with_traceback(None)
+                self._replace_failed(option)
 
-    async def _send(self) -> None:
-        """Send the requests of the options that are not ahead of the others."""
-        most = self._lead * min(runner.meter.spent for runner in self._runners)
-        if self._is_first_trip:
-            most, self._is_first_trip = max(most, _FIRST_REQUESTS * RESPONSE_BYTES), False
-        await send_together(self._reads, [runner.run for runner in self._runners if runner.meter.spent <= most])
+    def _replace_failed(self, option: _Option) -> None:
+        """Go on without an option. If it was the last one, those that have lost or not started begin anew."""
+        self._has_short_failure |= option.step.estimate().rows_left is not None
+        self._running.remove(option)
+        if self._running:
+            return
+        self._waiting = [Start(place, 0) for place in self._preference if place not in self._errors]
+        if self._given.is_full or not self._start_options(0):
+            self._give_up()
 
-    def _keep(self, runners: list[_Runner]) -> None:
-        for runner in self._runners:
-            if runner not in runners:
-                runner.run.close()
-        self._runners = runners
-        if len(runners) == 1:
-            runners[0].meter.counts = True
+    def _give_up(self) -> NoReturn:
+        # The program may catch the error and act on it.
+        for meter in self._meters:
+            meter.counts = True
+        # An index that is not built matters only if no option could run without it.
+        place = min(self._errors, key=lambda one: (isinstance(self._errors[one], SchemaError), one))
+        raise_final(self._reads, self._errors.pop(place))
 
-    def _rely_on_only(self, runner: _Runner) -> None:
-        for meter in self._stakes:
-            meter.counts = meter is runner.meter
+    # --- winning ------------------------------------------------------------------------------------------------------
 
-    # --- each row once ------------------------------------------------------------------------------------------------
+    def _estimates(self) -> list[Estimate]:
+        return [option.step.estimate() for option in self._running]
 
-    def _new_rows(self, runner: _Runner, page: RowBatch) -> RowBatch:
-        """Return the rows of a page that no option has given before."""
-        runner.rows_found += len(page.rows)
-        page = self._not_among_keys(page) if self._order is None else self._after_last_rank(page, self._order)
-        if not page.rows:
-            return page
-        runner.meter.counts = True
-        if self._order is not None:
-            # This option has found all earlier rows too.
-            self._rely_on_only(runner)
-        self._rows_given += len(page.rows)
-        if self._rows_given > MAX_HELD:
-            self._keep([max(self._runners, key=lambda one: one.rows_found / (1 + one.meter.spent))])
+    def _drop_losers(self) -> None:
+        estimates = self._estimates()
+        # A conflict costs a transaction more than any short range does.
+        winner = early_winner(estimates, FIRST_KEYS if self._is_serializable else _SPARE_ROWS)
+        if winner is None:
+            self._keep([self._running[at] for at in still_running(estimates)])
+        else:
+            self._declare_winner(self._running[winner])
+
+    def _declare_winner(self, option: _Option) -> None:
+        self._history.winner = option.place
+        self._waiting = []
+        self._keep([option])
+
+    def _keep(self, options: list[_Option]) -> None:
+        for option in self._running:
+            if option not in options:
+                option.call.close()
+        self._running = options
+        if len(options) == 1 and not self._waiting:
+            options[0].meter.counts = True
+
+    def _rely_on_only(self, option: _Option) -> None:
+        for meter in self._meters:
+            meter.counts = meter is option.meter
+
+
+class _GivenRows:
+    """The rows that a trial has returned, so that no option returns one of them again."""
+
+    def __init__(self, order: Sequence[Part] | None) -> None:
+        self.order = order
+        self._count = 0
+        self._keys: set[bytes] = set()
+        self._last_row: RowBatch | None = None
+        self._last_source: object = None
+
+    @property
+    def is_full(self) -> bool:
+        """Whether further rows are not remembered, so that they must all come from one option."""
+        return self._count > MAX_HELD
+
+    def add(self, source: object, page: RowBatch) -> RowBatch:
+        """Return the rows of an option's page that are new. `source` identifies the option."""
+        order = self.order
+        page = self._not_among_keys(page) if order is None else self._after_last_row(source, page, order)
+        self._count += len(page.rows)
         return page
 
     def _not_among_keys(self, page: RowBatch) -> RowBatch:
-        given = self._keys_given
-        if given:
-            page = page.only([key not in given for key in page.encoded_keys()])
-        if len(self._runners) > 1:
-            given.update(page.encoded_keys())
+        if self._keys:
+            page = page.only([key not in self._keys for key in page.encoded_keys()])
+        if not self.is_full:
+            self._keys.update(page.encoded_keys())
         return page
 
-    def _after_last_rank(self, page: RowBatch, order: Sequence[Part]) -> RowBatch:
-        last = self._last_rank
-        if last is not None:
+    def _after_last_row(self, source: object, page: RowBatch, order: Sequence[Part]) -> RowBatch:
+        if self._last_row is not None and source is not self._last_source:
+            (last,) = ranks_of(self._last_row, order)
             page = page.only([rank > last for rank in ranks_of(page, order)])
         if page.rows:
-            is_open = len(self._runners) > 1
-            self._last_rank = ranks_of(page.between(-1, None), order)[0] if is_open else None
+            self._last_row, self._last_source = page.between(-1, None), source
         return page
 
 
-def lead_allowed(options: int) -> float:
-    """Return the factor by which an option may exceed the lowest byte count of all options before it must wait.
+def early_winner(estimates: Sequence[Estimate], spare_rows: int) -> int | None:
+    """Return the index of the first option that is short, and at most `spare_rows` longer than the shortest."""
+    left = _rows_left(estimates)
+    most = min(FIRST_KEYS, min(left.values(), default=0) + spare_rows)
+    return next((at for at, rows in left.items() if rows <= most), None)
 
-    A request at most doubles the bytes of its option. The others then have 2k - 1 times the bytes of the best one.
-    """
-    return (2 * options - 1) / (2 * options - 2)
+
+def still_running(estimates: Sequence[Estimate]) -> list[int]:
+    """Return the indexes of the options that may still be the cheapest."""
+    places = list(range(len(estimates)))
+    if left := _rows_left(estimates):
+        best = min(left, key=left.__getitem__)
+        places = [at for at in places if at == best or estimates[at].rows_at_least < left[best]]
+    return [at for at in places if estimates[at].rows_held <= MAX_HELD] or places[:1]
 
 
-def still_running(outlooks: Sequence[Estimate]) -> list[int]:
-    """Return the indexes in `outlooks` of the options that may still be the cheapest."""
-    ended = {at: one.rows_left for at, one in enumerate(outlooks) if one.rows_left is not None}
-    places = list(range(len(outlooks)))
-    if ended:
-        best = min(ended, key=ended.__getitem__)
-        if ended[best] <= FIRST_KEYS:
-            return [best]
-        places = [at for at in places if at == best or outlooks[at].rows_at_least < ended[best]]
-    return [at for at in places if outlooks[at].rows_held <= MAX_HELD] or places[:1]
+def _rows_left(estimates: Sequence[Estimate]) -> dict[int, int]:
+    return {at: one.rows_left for at, one in enumerate(estimates) if one.rows_left is not None}

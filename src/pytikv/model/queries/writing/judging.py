@@ -17,7 +17,7 @@ from typing import Generic, TypeVar
 from pytikv.client.txn.for_tables.access import Reader, is_strict, reads_newest
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import WriteConflict
-from pytikv.model.queries.language.conditions import Condition
+from pytikv.model.queries.language.conditions import AllOf, Condition
 from pytikv.model.queries.language.query import Query
 from pytikv.model.queries.language.subqueries import Results
 from pytikv.model.queries.language.type_mismatches import watched
@@ -63,7 +63,7 @@ class Judge(Generic[R]):
         index = self._plan.index
         if conditions:
             read = functools.partial(self._rows.records.get, record)
-            if not all(condition.matches(read) for condition in conditions):
+            if not AllOf(tuple(conditions)).matches(read):
                 return False
         if self._where is not None and not self._where(record):
             return False
